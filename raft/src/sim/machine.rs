@@ -6,6 +6,7 @@
 
 use super::random::{Chance, mix, mix_bytes};
 use crate::{Entry, EntryKind, Index, LogId, Membership, SnapshotMeta};
+use byteorder::{ByteOrder, LE};
 
 /// The number of lists.
 pub(super) const KEYS: usize = 3;
@@ -31,8 +32,7 @@ pub(super) fn command(key: usize, value: u64, padding: usize) -> Vec<u8> {
 }
 
 fn parse(payload: &[u8]) -> (usize, u64) {
-    let value = payload[1..9].try_into().expect("a command has its value");
-    (usize::from(payload[0]), u64::from_le_bytes(value))
+    (usize::from(payload[0]), LE::read_u64(&payload[1..9]))
 }
 
 impl State {

@@ -2,6 +2,7 @@
 //! the whole run.
 
 use crate::clock::Random;
+use byteorder::{ByteOrder, LE};
 
 /// A generator; the same as in the replica.
 pub(super) struct Chance {
@@ -55,7 +56,6 @@ pub(super) fn mix_bytes(hash: u64, bytes: &[u8]) -> u64 {
         .remainder()
         .iter()
         .fold(bytes.len() as u64, |sum, byte| (sum << 8) | u64::from(*byte));
-    let hash = words
-        .fold(hash, |h, word| mix(h, u64::from_le_bytes(word.try_into().expect("eight bytes"))));
+    let hash = words.fold(hash, |h, word| mix(h, LE::read_u64(word)));
     mix(hash, rest)
 }

@@ -3,6 +3,7 @@
 //!
 //! Decoding never panics. It allocates at most the name in a vote.
 
+use byteorder::{ByteOrder, LE};
 use std::sync::Arc;
 
 use crc32c::crc32c_append;
@@ -63,35 +64,30 @@ pub(super) enum HeaderError {
 impl SegmentHeader {
     pub fn encode(&self) -> Vec<u8> {
         let mut page = vec![0u8; PAGE_BYTES as usize];
-        let mut put =
-            |offset: usize, bytes: &[u8]| page[offset..offset + bytes.len()].copy_from_slice(bytes);
-        put(0, &SEGMENT_MAGIC);
-        put(8, &FORMAT_VERSION.to_le_bytes());
-        put(12, &(if self.reset { SEGMENT_FLAG_RESET } else { 0 }).to_le_bytes());
-        put(16, &self.cluster_id.0.to_le_bytes());
-        put(32, &self.seq.to_le_bytes());
-        put(40, &self.salt.to_le_bytes());
-        put(48, &self.base.term.0.to_le_bytes());
-        put(56, &self.base.index.0.to_le_bytes());
-        put(64, &self.prev_end.to_le_bytes());
-        put(68, &self.prev_chain.to_le_bytes());
-        put(72, &self.hard_state.term.0.to_le_bytes());
+        page[..8].copy_from_slice(&SEGMENT_MAGIC);
+        LE::write_u32(&mut page[8..], FORMAT_VERSION);
+        LE::write_u32(&mut page[12..], if self.reset { SEGMENT_FLAG_RESET } else { 0 });
+        LE::write_u128(&mut page[16..], self.cluster_id.0);
+        LE::write_u64(&mut page[32..], self.seq);
+        LE::write_u64(&mut page[40..], self.salt);
+        LE::write_u64(&mut page[48..], self.base.term.0);
+        LE::write_u64(&mut page[56..], self.base.index.0);
+        LE::write_u32(&mut page[64..], self.prev_end);
+        LE::write_u32(&mut page[68..], self.prev_chain);
+        LE::write_u64(&mut page[72..], self.hard_state.term.0);
         let vote = vote_bytes(&self.hard_state);
-        put(
-            80,
-            &u32::try_from(vote.len())
-                .expect("a vote's name was checked against its limit")
-                .to_le_bytes(),
-        );
-        put(HEADER_VOTE_OFFSET, vote);
+        let vote_len =
+            u32::try_from(vote.len()).expect("a vote's name was checked against its limit");
+        LE::write_u32(&mut page[80..], vote_len);
+        page[HEADER_VOTE_OFFSET..][..vote.len()].copy_from_slice(vote);
         let crc = crc32c::crc32c(&page[..HEADER_CRC_OFFSET]);
-        page[HEADER_CRC_OFFSET..].copy_from_slice(&crc.to_le_bytes());
+        LE::write_u32(&mut page[HEADER_CRC_OFFSET..], crc);
         page
     }
 
     /// The start value of the chain of this segment's records.
     pub fn chain(&self) -> u32 {
-        u32_at(&self.encode(), HEADER_CRC_OFFSET)
+        LE::read_u32(&self.encode()[HEADER_CRC_OFFSET..])
     }
 
     /// Returns the header and the start value of the chain of its records.
@@ -102,31 +98,34 @@ impl SegmentHeader {
         if page[..8] != SEGMENT_MAGIC {
             return Err(HeaderError::Damaged("the segment header has no magic"));
         }
-        let crc = u32_at(page, HEADER_CRC_OFFSET);
+        let crc = LE::read_u32(&page[HEADER_CRC_OFFSET..]);
         let crc_good = crc == crc32c::crc32c(&page[..HEADER_CRC_OFFSET]);
-        let version = u32_at(page, 8);
+        let version = LE::read_u32(&page[8..]);
         if !crc_good {
             return Err(HeaderError::Damaged("the segment header does not match its checksum"));
         }
         if version != FORMAT_VERSION {
             return Err(HeaderError::Version(version));
         }
-        let vote_len = u32_at(page, 80) as usize;
+        let vote_len = LE::read_u32(&page[80..]) as usize;
         if vote_len > NODE_ID_BYTES_MAX {
             return Err(HeaderError::Damaged("the vote in the segment header is too long"));
         }
         let vote = &page[HEADER_VOTE_OFFSET..HEADER_VOTE_OFFSET + vote_len];
-        let Some(hard_state) = hard_state_of(u64_at(page, 72), vote) else {
+        let Some(hard_state) = hard_state_of(LE::read_u64(&page[72..]), vote) else {
             return Err(HeaderError::Damaged("the vote in the segment header is not text"));
         };
         let header = SegmentHeader {
-            cluster_id: ClusterId(u128::from_le_bytes(page[16..32].try_into().expect("16 bytes"))),
-            seq: u64_at(page, 32),
-            salt: u64_at(page, 40),
-            reset: u32_at(page, 12) & SEGMENT_FLAG_RESET != 0,
-            base: LogId { term: Term(u64_at(page, 48)), index: Index(u64_at(page, 56)) },
-            prev_end: u32_at(page, 64),
-            prev_chain: u32_at(page, 68),
+            cluster_id: ClusterId(LE::read_u128(&page[16..32])),
+            seq: LE::read_u64(&page[32..]),
+            salt: LE::read_u64(&page[40..]),
+            reset: LE::read_u32(&page[12..]) & SEGMENT_FLAG_RESET != 0,
+            base: LogId {
+                term: Term(LE::read_u64(&page[48..])),
+                index: Index(LE::read_u64(&page[56..])),
+            },
+            prev_end: LE::read_u32(&page[64..]),
+            prev_chain: LE::read_u32(&page[68..]),
             hard_state,
         };
         Ok((header, crc))
@@ -206,48 +205,50 @@ impl RecordHeader {
     /// records before it.
     pub fn encode(&self, seal: Seal) -> ([u8; RECORD_HEADER_BYTES], u32) {
         let mut bytes = [0u8; RECORD_HEADER_BYTES];
-        let mut put =
-            |offset: usize, part: &[u8]| bytes[offset..offset + part.len()].copy_from_slice(part);
-        put(0, &RECORD_MAGIC.to_le_bytes());
-        put(4, &[self.kind.code(), if self.truncates { RECORD_FLAG_TRUNCATES } else { 0 }]);
-        put(6, &seal.seq_low.to_le_bytes());
-        put(8, &self.payload_bytes.to_le_bytes());
-        put(12, &self.payload_crc.to_le_bytes());
-        put(16, &self.id.term.0.to_le_bytes());
-        put(24, &self.id.index.0.to_le_bytes());
-        put(32, &self.prev_term.0.to_le_bytes());
-        put(40, &self.synced_to.to_le_bytes());
-        put(44, &self.offset.to_le_bytes());
-        put(48, &self.prev_chain.to_le_bytes());
+        LE::write_u32(&mut bytes, RECORD_MAGIC);
+        bytes[4] = self.kind.code();
+        bytes[5] = if self.truncates { RECORD_FLAG_TRUNCATES } else { 0 };
+        LE::write_u16(&mut bytes[6..], seal.seq_low);
+        LE::write_u32(&mut bytes[8..], self.payload_bytes);
+        LE::write_u32(&mut bytes[12..], self.payload_crc);
+        LE::write_u64(&mut bytes[16..], self.id.term.0);
+        LE::write_u64(&mut bytes[24..], self.id.index.0);
+        LE::write_u64(&mut bytes[32..], self.prev_term.0);
+        LE::write_u32(&mut bytes[40..], self.synced_to);
+        LE::write_u32(&mut bytes[44..], self.offset);
+        LE::write_u32(&mut bytes[48..], self.prev_chain);
         let chain = crc32c_append(seal.seed, &bytes[..RECORD_HEADER_BYTES - 4]);
-        bytes[RECORD_HEADER_BYTES - 4..].copy_from_slice(&chain.to_le_bytes());
+        LE::write_u32(&mut bytes[RECORD_HEADER_BYTES - 4..], chain);
         (bytes, chain)
     }
 
     /// Decodes a record header of the segment with this seal, which was written at `offset`.
     /// Returns `None` for anything else. Does not check the payload or the records before it.
     pub fn decode(bytes: &[u8], seal: Seal, offset: u64) -> Option<(RecordHeader, u32)> {
-        if bytes.len() < RECORD_HEADER_BYTES || u32_at(bytes, 0) != RECORD_MAGIC {
+        if bytes.len() < RECORD_HEADER_BYTES || LE::read_u32(bytes) != RECORD_MAGIC {
             return None;
         }
-        let chain = u32_at(bytes, RECORD_HEADER_BYTES - 4);
+        let chain = LE::read_u32(&bytes[RECORD_HEADER_BYTES - 4..]);
         if chain != crc32c_append(seal.seed, &bytes[..RECORD_HEADER_BYTES - 4])
-            || u16::from_le_bytes([bytes[6], bytes[7]]) != seal.seq_low
-            || u64::from(u32_at(bytes, 44)) != offset
-            || u64::from(u32_at(bytes, 8)) > PAYLOAD_BYTES_MAX
+            || LE::read_u16(&bytes[6..]) != seal.seq_low
+            || u64::from(LE::read_u32(&bytes[44..])) != offset
+            || u64::from(LE::read_u32(&bytes[8..])) > PAYLOAD_BYTES_MAX
         {
             return None;
         }
         let header = RecordHeader {
             kind: RecordKind::from_code(bytes[4])?,
             truncates: bytes[5] & RECORD_FLAG_TRUNCATES != 0,
-            payload_bytes: u32_at(bytes, 8),
-            payload_crc: u32_at(bytes, 12),
-            id: LogId { term: Term(u64_at(bytes, 16)), index: Index(u64_at(bytes, 24)) },
-            prev_term: Term(u64_at(bytes, 32)),
-            synced_to: u32_at(bytes, 40),
-            offset: u32_at(bytes, 44),
-            prev_chain: u32_at(bytes, 48),
+            payload_bytes: LE::read_u32(&bytes[8..]),
+            payload_crc: LE::read_u32(&bytes[12..]),
+            id: LogId {
+                term: Term(LE::read_u64(&bytes[16..])),
+                index: Index(LE::read_u64(&bytes[24..])),
+            },
+            prev_term: Term(LE::read_u64(&bytes[32..])),
+            synced_to: LE::read_u32(&bytes[40..]),
+            offset: LE::read_u32(&bytes[44..]),
+            prev_chain: LE::read_u32(&bytes[48..]),
         };
         Some((header, chain))
     }
@@ -295,12 +296,4 @@ pub(super) fn salt_of(boot_salt: u64, seq: u64, chain: u32) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     x ^ (x >> 31)
-}
-
-fn u32_at(bytes: &[u8], offset: usize) -> u32 {
-    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
-}
-
-fn u64_at(bytes: &[u8], offset: usize) -> u64 {
-    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }

@@ -10,6 +10,7 @@
 //! in the same way, which says nothing about the users in the file.
 
 use crate::telemetry::audit::{Line, User};
+use byteorder::{ByteOrder, LE};
 use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -115,7 +116,7 @@ impl Attempts {
         let group = blake3::keyed_hash(&self.key, username.as_bytes()).as_bytes()[0] % GROUPS;
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let hash = hasher.update(origin.as_bytes()).update(&[group]).finalize();
-        let owner = hash.as_bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+        let owner = LE::read_u64(hash.as_bytes());
         (owner as usize % SLOTS, owner)
     }
 }

@@ -9,6 +9,7 @@
 use super::{AccessControl, Callers, Credentials, Operation, Permission, Permissions, Users};
 use crate::command::{Grants, Right, TableRights};
 use crate::text::lint::is_comment;
+use byteorder::{ByteOrder, LE};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -207,7 +208,7 @@ impl AccessControl {
         let guard = self.guard.as_ref()?;
         let caller = callers.as_slice().first().filter(|caller| guard.is_known(caller));
         let hash = blake3::hash(caller.map_or("", Credentials::username).as_bytes());
-        Some(u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at])))
+        Some(LE::read_u64(hash.as_bytes()))
     }
 }
 

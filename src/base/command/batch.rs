@@ -1,6 +1,7 @@
 //! The steps of a session, their results, and the log entry that holds them (feature level 3).
 
 use super::{Column, SqlError, Statement, VALUE_BYTES, Value};
+use byteorder::{ByteOrder, LE};
 
 /// One SQL statement of a session.
 #[derive(Clone, Debug, PartialEq)]
@@ -158,8 +159,8 @@ impl SessionState {
 
     pub fn encode(self) -> [u8; SessionState::BYTES] {
         let mut bytes = [0; SessionState::BYTES];
-        bytes[..8].copy_from_slice(&self.last_insert_rowid.to_le_bytes());
-        bytes[8..16].copy_from_slice(&self.changes.to_le_bytes());
+        LE::write_i64(&mut bytes[..8], self.last_insert_rowid);
+        LE::write_i64(&mut bytes[8..16], self.changes);
         bytes[16..20].copy_from_slice(&self.pragmas);
         bytes[20] = u8::from(self.defers_foreign_keys)
             | (u8::from(self.has_failed_commit) << 1)
@@ -170,10 +171,9 @@ impl SessionState {
 
     /// Any bytes give a state that a client could also reach with SQL through one of the APIs.
     pub fn decode(bytes: [u8; SessionState::BYTES]) -> SessionState {
-        let number = |at: usize| i64::from_le_bytes(std::array::from_fn(|n| bytes[at + n]));
         SessionState {
-            last_insert_rowid: number(0),
-            changes: number(8),
+            last_insert_rowid: LE::read_i64(&bytes[..8]),
+            changes: LE::read_i64(&bytes[8..16]),
             pragmas: std::array::from_fn(|n| bytes[16 + n]),
             defers_foreign_keys: bytes[20] & 1 != 0,
             has_failed_commit: bytes[20] & 2 != 0,

@@ -15,6 +15,7 @@ use super::{
     Batch, BatchResult, Code, Condition, DecodeError, Observed, SessionState, SqlError, Step,
     StepRows,
 };
+use byteorder::{ByteOrder, LE};
 
 const STEP_BYTES_MIN: usize = 9;
 
@@ -178,6 +179,6 @@ impl Observed {
         let mut bytes = Vec::new();
         encode_step_result(&mut bytes, result, usize::MAX);
         let hash = blake3::hash(&bytes);
-        u128::from_le_bytes(std::array::from_fn(|n| hash.as_bytes()[n]))
+        LE::read_u128(hash.as_bytes())
     }
 }

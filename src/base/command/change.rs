@@ -16,6 +16,7 @@
 
 use super::bytes::{Input, decode_value, encode_bytes, encode_length, encode_value, kind_of};
 use super::{DecodeError, Value, ValueRef};
+use byteorder::{ByteOrder, LE};
 use std::sync::Arc;
 
 const VERSION: u8 = 1;
@@ -97,7 +98,7 @@ fn record(out: &mut Vec<u8>, tag: u8, write: impl FnOnce(&mut Vec<u8>)) {
     write(out);
     let length = u32::try_from(out.len() - start - LENGTH_BYTES)
         .expect("a change is shorter than the largest entry");
-    out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
+    LE::write_u32(&mut out[start..start + LENGTH_BYTES], length);
 }
 
 /// Adds the record of a table. The rows after it belong to that table.
@@ -206,8 +207,8 @@ impl ChunkHead {
     pub fn encode(&self) -> [u8; CHUNK_HEAD_BYTES] {
         let mut head = [0; CHUNK_HEAD_BYTES];
         head[0] = VERSION;
-        head[1..5].copy_from_slice(&self.first.to_le_bytes());
-        head[5..].copy_from_slice(&self.time_us.to_le_bytes());
+        LE::write_u32(&mut head[1..5], self.first);
+        LE::write_i64(&mut head[5..], self.time_us);
         head
     }
 

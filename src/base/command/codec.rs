@@ -37,6 +37,7 @@ use super::{
     LoadCommit, LoadScript, Parameter, Request, RequestId, Reservation, RowidRange, Settings,
     Statement, Value,
 };
+use byteorder::{ByteOrder, LE};
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use std::time::Duration;
 
@@ -85,8 +86,8 @@ pub enum DecodeError {
 /// # Panics
 /// `bytes` are too short for a command.
 pub fn stamp(bytes: &mut [u8], unix_time_us: i64, seed: u64) {
-    bytes[TIME_RANGE].copy_from_slice(&unix_time_us.to_le_bytes());
-    bytes[SEED_RANGE].copy_from_slice(&seed.to_le_bytes());
+    LE::write_i64(&mut bytes[TIME_RANGE], unix_time_us);
+    LE::write_u64(&mut bytes[SEED_RANGE], seed);
 }
 
 /// Says in a command that is not stamped yet how long it may wait for the write lock.
@@ -97,13 +98,13 @@ pub fn limit_wait(bytes: &mut [u8], wait_max: Duration) {
 /// Labels a command that is not stamped yet, so that the list of activities learns its entry.
 pub fn set_label(bytes: &mut [u8], label: u64) {
     if let Some(seed) = bytes.get_mut(SEED_RANGE) {
-        seed.copy_from_slice(&label.to_le_bytes());
+        LE::write_u64(seed, label);
     }
 }
 
 /// What [`set_label`] has set; 0: nothing.
 pub fn label(bytes: &[u8]) -> u64 {
-    bytes.get(SEED_RANGE).and_then(|seed| seed.try_into().ok()).map_or(0, u64::from_le_bytes)
+    bytes.get(SEED_RANGE).map_or(0, LE::read_u64)
 }
 
 /// What [`limit_wait`] has said.
@@ -117,7 +118,7 @@ pub fn unix_time_us(bytes: &[u8]) -> Option<i64> {
     if is_configure(bytes) {
         return None;
     }
-    Some(i64::from_le_bytes(bytes.get(TIME_RANGE)?.try_into().ok()?))
+    bytes.get(TIME_RANGE).map(LE::read_i64)
 }
 
 /// Whether the bytes are a command with SQL. Only the tag is checked.

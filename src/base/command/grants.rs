@@ -6,6 +6,7 @@
 
 use super::DecodeError;
 use super::bytes::{Input, encode_bytes, encode_length};
+use byteorder::{ByteOrder, LE};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
@@ -81,7 +82,7 @@ impl Grants {
         let mut bytes = Vec::new();
         grants.encode(&mut bytes);
         let hash = blake3::hash(&bytes);
-        grants.digest |= u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
+        grants.digest |= LE::read_u64(hash.as_bytes());
         grants
     }
 

@@ -2,6 +2,7 @@
 
 use super::bytes::Input;
 use super::{Action, Batch, DecodeError, Grants, LoadCommit, LoadScript, SessionState, codec};
+use byteorder::{ByteOrder, LE};
 use raft::Index;
 use std::sync::Arc;
 
@@ -226,7 +227,7 @@ fn fingerprint(action: &Action) -> u64 {
         _ => codec::action_bytes(action),
     };
     let hash = blake3::hash(&bytes);
-    u64::from_le_bytes(hash.as_bytes()[..8].try_into().expect("eight bytes"))
+    LE::read_u64(hash.as_bytes())
 }
 
 #[cfg(test)]

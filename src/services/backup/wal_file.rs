@@ -6,6 +6,7 @@
 
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use byteorder::{BE, ByteOrder, LE, NativeEndian};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
@@ -50,10 +51,7 @@ struct Sum {
 
 impl Sum {
     fn add(&mut self, bytes: &[u8]) {
-        let word = |bytes: &[u8]| {
-            let bytes = bytes.try_into().expect("a word has four bytes");
-            if self.is_big_endian { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) }
-        };
+        let word = |it| if self.is_big_endian { BE::read_u32(it) } else { LE::read_u32(it) };
         let (mut a, mut b) = self.words;
         for pair in bytes.chunks_exact(8) {
             a = a.wrapping_add(word(&pair[..4])).wrapping_add(b);
@@ -63,12 +61,8 @@ impl Sum {
     }
 
     fn is_at(&self, bytes: &[u8], at: usize) -> bool {
-        self.words == (u32_at(bytes, at), u32_at(bytes, at + 4))
+        self.words == (BE::read_u32(&bytes[at..]), BE::read_u32(&bytes[at + 4..]))
     }
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
 impl WalFile {
@@ -92,8 +86,8 @@ impl WalFile {
         if !fill(&mut reader, &mut header).context(UNREAD)? {
             return Ok(None);
         }
-        let magic = u32_at(&header, 0);
-        let page_bytes = u32_at(&header, 8);
+        let magic = BE::read_u32(&header);
+        let page_bytes = BE::read_u32(&header[8..]);
         let mut sum = Sum { is_big_endian: magic & 1 == 1, words: (0, 0) };
         sum.add(&header[..24]);
         let is_sound = magic & !1 == MAGIC
@@ -103,14 +97,14 @@ impl WalFile {
         if !is_sound {
             return Err(Failed("its header is damaged".into()));
         }
-        let salt = [u32_at(&header, 16), u32_at(&header, 20)];
+        let salt = [BE::read_u32(&header[16..]), BE::read_u32(&header[20..])];
         let mut found = WalFile { page_bytes, salt, committed: 0, pages: 0, end: End::Clean };
         let mut frame = vec![0; FRAME_HEADER_BYTES + page_bytes as usize];
         let (mut number, mut broken) = (0, None);
         while fill(&mut reader, &mut frame).context(UNREAD)? {
             number += 1;
             let is_of_this_generation = frame[8..16] == header[16..24];
-            let pages = u32_at(&frame, 4);
+            let pages = BE::read_u32(&frame[4..]);
             match broken {
                 Some(first) if is_of_this_generation && pages > 0 => {
                     return Ok(Some(WalFile { end: End::Broken(first), ..found }));
@@ -126,7 +120,7 @@ impl WalFile {
             }
             sum.add(&frame[..8]);
             sum.add(&frame[FRAME_HEADER_BYTES..]);
-            if !sum.is_at(&frame, 16) || u32_at(&frame, 0) == 0 {
+            if !sum.is_at(&frame, 16) || BE::read_u32(&frame) == 0 {
                 broken = Some(number);
                 continue;
             }
@@ -145,15 +139,16 @@ impl WalFile {
     pub fn committed_by(&self, index: &File) -> Option<u64> {
         let mut header = [0; 40];
         index.read_exact_at(&mut header, 0).ok()?;
-        let frames = u32::from_ne_bytes(header.as_chunks().0[4]);
-        ([u32_at(&header, 32), u32_at(&header, 36)] == self.salt).then_some(frames.into())
+        let frames = NativeEndian::read_u32(&header[16..]);
+        ([BE::read_u32(&header[32..]), BE::read_u32(&header[36..])] == self.salt)
+            .then_some(frames.into())
     }
 
     /// Writes the pages of all whole transactions to the database that the WAL belongs to.
     pub fn apply(&self, file: &File, database: &File) -> io::Result<()> {
         let mut header = [0; 18];
         let has_pages = database.read_exact_at(&mut header, 0).is_ok();
-        let page_bytes = match u16::from_be_bytes([header[16], header[17]]) {
+        let page_bytes = match BE::read_u16(&header[16..]) {
             1 => 65_536,
             page_bytes => u32::from(page_bytes),
         };
@@ -171,7 +166,7 @@ impl WalFile {
         let mut frame = vec![0; FRAME_HEADER_BYTES + self.page_bytes as usize];
         for _ in 0..self.committed {
             reader.read_exact(&mut frame)?;
-            let offset = u64::from(u32_at(&frame, 0) - 1) * u64::from(self.page_bytes);
+            let offset = u64::from(BE::read_u32(&frame) - 1) * u64::from(self.page_bytes);
             database.write_all_at(&frame[FRAME_HEADER_BYTES..], offset)?;
         }
         database.set_len(u64::from(self.pages) * u64::from(self.page_bytes))

@@ -14,6 +14,7 @@ use crate::own_table;
 use crate::own_table::changes::ROW_CHUNK_BEHIND;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, Step};
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::{LoadChunk, LoadCommit};
 use raft::bytes::Reader;
 
@@ -204,10 +205,10 @@ fn read(connection: &Connection) -> Result<Option<PendingLoad>, Fatal> {
 impl PendingLoad {
     fn encode(&self) -> [u8; ROW_LOAD_BYTES] {
         let mut row = [0; ROW_LOAD_BYTES];
-        row[..16].copy_from_slice(&self.load.to_le_bytes());
-        row[16..20].copy_from_slice(&self.chunks.to_le_bytes());
-        row[20..28].copy_from_slice(&self.bytes.to_le_bytes());
-        row[28..].copy_from_slice(&self.time_us.to_le_bytes());
+        LE::write_u128(&mut row[..16], self.load);
+        LE::write_u32(&mut row[16..20], self.chunks);
+        LE::write_u64(&mut row[20..28], self.bytes);
+        LE::write_i64(&mut row[28..], self.time_us);
         row
     }
 

@@ -37,6 +37,7 @@ use crate::own_table::changes::ROW_CHUNK_FIRST;
 use crate::own_table::record::{ROW_TRIMMED, TRIMMED_BYTES};
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, Step};
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::request_id::TEXT_EXPIRED;
 use ferrolite_base::command::{Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time};
 use raft::bytes::Reader;
@@ -481,8 +482,8 @@ impl RequestIds {
         }
         if any {
             let mut bytes = [0; TRIMMED_BYTES];
-            bytes[..8].copy_from_slice(&self.trimmed_to[0].0.to_le_bytes());
-            bytes[8..].copy_from_slice(&self.trimmed_to[1].0.to_le_bytes());
+            LE::write_u64(&mut bytes[..8], self.trimmed_to[0].0);
+            LE::write_u64(&mut bytes[8..], self.trimmed_to[1].0);
             connection
                 .overwrite_blob(c"sqlite_ferrolite", c"value", ROW_TRIMMED, &bytes)
                 .map_err(|error| Fatal::sqlite("deleting request ids", &error))?;

@@ -6,6 +6,7 @@
 //! (`hash`).
 
 use crate::sqlite::Written;
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::FeatureLevel;
 use raft::Index;
 
@@ -56,7 +57,7 @@ impl Digest {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Digest> {
-        let number = |at: usize| bytes.as_chunks().0.get(at).copied().map(u64::from_le_bytes);
+        let number = |at: usize| bytes.chunks_exact(8).nth(at).map(LE::read_u64);
         Some(Digest {
             since: Index(number(0)?),
             value: number(1)?,

@@ -18,6 +18,7 @@ use crate::sqlite::memory::Budget;
 use crate::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::sqlite::{Connection, SqliteError, code};
 use crate::{backup, extensions, limits};
+use byteorder::{BE, ByteOrder};
 use ferrolite_base::command::{Extensions, LOAD_CHUNK_BYTES};
 use raft::ClusterId;
 use std::cell::Cell;
@@ -120,9 +121,7 @@ impl Geometry {
         if !has_magic(header) {
             return invalid("file is not a database");
         }
-        let u32_at =
-            |at: usize| u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
-        let page_bytes = match u16::from_be_bytes([header[16], header[17]]) {
+        let page_bytes = match BE::read_u16(&header[16..]) {
             1 => PAGE_BYTES_MAX,
             page_bytes => u32::from(page_bytes),
         };
@@ -139,8 +138,8 @@ impl Geometry {
         let pages = bytes / u64::from(page_bytes);
         // The header holds the number of pages, unless the file was last written by a SQLite before
         // 3.7.
-        let counted = u32_at(28);
-        let is_reported = counted > 0 && u32_at(24) == u32_at(92);
+        let counted = BE::read_u32(&header[28..]);
+        let is_reported = counted > 0 && BE::read_u32(&header[24..]) == BE::read_u32(&header[92..]);
         let pages = match u32::try_from(pages) {
             Ok(pages)
                 if pages > 0

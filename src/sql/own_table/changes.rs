@@ -7,6 +7,7 @@
 use crate::limits::VALUE_BYTES_MAX;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::ValueRef;
 use raft::Index;
 
@@ -51,11 +52,11 @@ impl Setting {
 
     pub fn encode(&self) -> [u8; SETTING_BYTES] {
         let mut row = [0; SETTING_BYTES];
-        row[..8].copy_from_slice(&self.bytes_max.to_le_bytes());
-        row[8..16].copy_from_slice(&self.age_us_max.to_le_bytes());
-        row[16..24].copy_from_slice(&self.bytes.to_le_bytes());
-        row[24..32].copy_from_slice(&self.after.0.to_le_bytes());
-        row[32..].copy_from_slice(&self.sent.0.to_le_bytes());
+        LE::write_u64(&mut row[..8], self.bytes_max);
+        LE::write_i64(&mut row[8..16], self.age_us_max);
+        LE::write_u64(&mut row[16..24], self.bytes);
+        LE::write_u64(&mut row[24..32], self.after.0);
+        LE::write_u64(&mut row[32..], self.sent.0);
         row
     }
 

@@ -27,6 +27,7 @@ use crate::own_table::{self, catalogue};
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::policy::settings::PragmaSettings;
 use crate::sqlite::{Connection, PreparedStatement};
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::{FeatureLevel, ValueRef};
 use raft::{ClusterId, Index, LogId, Term};
 
@@ -122,63 +123,55 @@ impl EntryProgress {
 impl Record {
     fn encode(&self) -> [u8; RECORD_BYTES] {
         let mut bytes = [0; RECORD_BYTES];
-        let mut at = 0;
-        let mut put = |field: &[u8]| {
-            bytes[at..at + field.len()].copy_from_slice(field);
-            at += field.len();
-        };
-        put(&(u32::from(self.level.0) + 1).to_le_bytes());
-        put(&self.cluster.0.to_le_bytes());
-        put(&self.applied.index.0.to_le_bytes());
-        put(&self.applied.term.0.to_le_bytes());
-        put(&self.time_us.to_le_bytes());
-        put(&self.changed.0.to_le_bytes());
-        put(&self.last_insert_id.to_le_bytes());
-        put(&self.rows_affected.to_le_bytes());
-        put(&self.vacuum_us.to_le_bytes());
-        put(&self.optimize_us.to_le_bytes());
-        put(&self.created_us.to_le_bytes());
-        put(&self.progress.statements.to_le_bytes());
-        put(&self.progress.last_insert_rowid.to_le_bytes());
-        put(&self.progress.total_changes.to_le_bytes());
-        put(&self.progress.encode_used().to_le_bytes());
-        put(&self.progress.settings.encode());
+        LE::write_u32(&mut bytes[..4], u32::from(self.level.0) + 1);
+        LE::write_u128(&mut bytes[4..20], self.cluster.0);
+        LE::write_u64(&mut bytes[20..28], self.applied.index.0);
+        LE::write_u64(&mut bytes[28..36], self.applied.term.0);
+        LE::write_i64(&mut bytes[36..44], self.time_us);
+        LE::write_u64(&mut bytes[44..52], self.changed.0);
+        LE::write_i64(&mut bytes[52..60], self.last_insert_id);
+        LE::write_i64(&mut bytes[60..68], self.rows_affected);
+        LE::write_i64(&mut bytes[68..76], self.vacuum_us);
+        LE::write_i64(&mut bytes[76..84], self.optimize_us);
+        LE::write_i64(&mut bytes[84..92], self.created_us);
+        LE::write_u64(&mut bytes[92..100], self.progress.statements);
+        LE::write_i64(&mut bytes[100..108], self.progress.last_insert_rowid);
+        LE::write_i64(&mut bytes[108..116], self.progress.total_changes);
+        LE::write_u64(&mut bytes[116..124], self.progress.encode_used());
+        bytes[124..].copy_from_slice(&self.progress.settings.encode());
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Record, Fatal> {
         let bytes: &[u8; RECORD_BYTES] =
             bytes.try_into().map_err(|_| Fatal::damaged("the applied row has an unknown size"))?;
-        let mut rest = &bytes[..];
-        let format = u32::from_le_bytes(take(&mut rest));
+        let format = LE::read_u32(&bytes[..4]);
         if !(FORMAT_MIN..=FORMAT).contains(&format) {
             let text = format!("the database has format {format}, this program knows {FORMAT}");
             return Err(Fatal::new(text).with_advice(ADVICE_FORMAT));
         }
+        let used = LE::read_u64(&bytes[116..124]);
         Ok(Record {
             level: FeatureLevel((format - 1) as u8).max(FeatureLevel::FIRST),
-            cluster: ClusterId(u128::from_le_bytes(take(&mut rest))),
-            applied: decode_id(&take(&mut rest)),
-            time_us: i64::from_le_bytes(take(&mut rest)),
-            changed: Index(u64::from_le_bytes(take(&mut rest))),
-            last_insert_id: i64::from_le_bytes(take(&mut rest)),
-            rows_affected: i64::from_le_bytes(take(&mut rest)),
-            vacuum_us: i64::from_le_bytes(take(&mut rest)),
-            optimize_us: i64::from_le_bytes(take(&mut rest)),
-            created_us: i64::from_le_bytes(take(&mut rest)),
-            progress: {
-                let (statements, last_insert_rowid) =
-                    (u64::from_le_bytes(take(&mut rest)), i64::from_le_bytes(take(&mut rest)));
-                let (total_changes, used) =
-                    (i64::from_le_bytes(take(&mut rest)), u64::from_le_bytes(take(&mut rest)));
-                EntryProgress {
-                    statements,
-                    last_insert_rowid,
-                    total_changes,
-                    steps_used: used & STEPS_MAX,
-                    written: (used >> STEPS_BITS) as u16,
-                    settings: PragmaSettings::decode(take(&mut rest)),
-                }
+            cluster: ClusterId(LE::read_u128(&bytes[4..20])),
+            applied: LogId {
+                index: Index(LE::read_u64(&bytes[20..28])),
+                term: Term(LE::read_u64(&bytes[28..36])),
+            },
+            time_us: LE::read_i64(&bytes[36..44]),
+            changed: Index(LE::read_u64(&bytes[44..52])),
+            last_insert_id: LE::read_i64(&bytes[52..60]),
+            rows_affected: LE::read_i64(&bytes[60..68]),
+            vacuum_us: LE::read_i64(&bytes[68..76]),
+            optimize_us: LE::read_i64(&bytes[76..84]),
+            created_us: LE::read_i64(&bytes[84..92]),
+            progress: EntryProgress {
+                statements: LE::read_u64(&bytes[92..100]),
+                last_insert_rowid: LE::read_i64(&bytes[100..108]),
+                total_changes: LE::read_i64(&bytes[108..116]),
+                steps_used: used & STEPS_MAX,
+                written: (used >> STEPS_BITS) as u16,
+                settings: PragmaSettings::decode(std::array::from_fn(|n| bytes[124 + n])),
             },
             digest: Digest::default(),
         })
@@ -341,15 +334,13 @@ pub fn read_installed(connection: &Connection) -> Result<Option<LogId>, Fatal> {
 }
 
 fn decode_id(bytes: &[u8; 16]) -> LogId {
-    let mut rest = &bytes[..];
-    let index = Index(u64::from_le_bytes(take(&mut rest)));
-    LogId { index, term: Term(u64::from_le_bytes(take(&mut rest))) }
+    LogId { index: Index(LE::read_u64(&bytes[..8])), term: Term(LE::read_u64(&bytes[8..])) }
 }
 
 fn encode_id(id: LogId) -> [u8; 16] {
     let mut bytes = [0; 16];
-    bytes[..8].copy_from_slice(&id.index.0.to_le_bytes());
-    bytes[8..].copy_from_slice(&id.term.0.to_le_bytes());
+    LE::write_u64(&mut bytes[..8], id.index.0);
+    LE::write_u64(&mut bytes[8..], id.term.0);
     bytes
 }
 
@@ -426,12 +417,6 @@ pub fn prepare_read(connection: &Connection) -> Result<PreparedStatement, Fatal>
 
 fn read_row(connection: &Connection, row: i64) -> Result<Option<Vec<u8>>, Fatal> {
     own_table::read_row(connection, row, "reading the applied row")
-}
-
-fn take<const N: usize>(rest: &mut &[u8]) -> [u8; N] {
-    let (taken, left) = rest.split_at(N);
-    *rest = left;
-    taken.try_into().expect("split_at gives the asked length")
 }
 
 #[cfg(test)]

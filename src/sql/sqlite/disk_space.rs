@@ -11,6 +11,7 @@ use super::temp_dir::temporary_dir;
 use super::vfs::{occupied, written};
 use super::writeback::Written;
 use super::{Connection, patched};
+use byteorder::{BE, ByteOrder};
 use crossbeam_channel::Sender;
 use ferrolite_base::sys::machine::disk::free_bytes;
 use ferrolite_base::sys::mutant::mutant;
@@ -470,8 +471,8 @@ pub(super) fn admit_write(file: &Written, offset: u64, bytes: &[u8]) -> bool {
         if !file.is_temporary {
             meter.usage.wal_written += bytes.len() as u64;
             // The frame that commits has the new size of the database.
-            if let Ok([_, _, _, _, a, b, c, d, ..]) = <[u8; FRAME_HEADER_BYTES]>::try_from(bytes)
-                && let pages @ 1.. = u32::from_be_bytes([a, b, c, d])
+            if bytes.len() == FRAME_HEADER_BYTES
+                && let pages @ 1.. = BE::read_u32(&bytes[4..8])
             {
                 let size = u64::from(pages) * meter.page_bytes;
                 if !meter.allocate(size) {

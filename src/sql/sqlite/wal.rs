@@ -12,6 +12,7 @@ use super::error::checked;
 use super::vfs::written;
 use super::wal_index::{Header, Index, checksum};
 use super::{Connection, SqliteError};
+use byteorder::{BE, ByteOrder};
 use ferrolite_base::sys::machine::writeback::PORTION_BYTES;
 use rusqlite::ffi;
 use std::ffi::c_int;
@@ -143,7 +144,7 @@ impl<'a> Wal<'a> {
             frame => self.offset(frame) + FRAME_HEADER_BYTES as u64 - 8,
         };
         self.read(&mut before, before_at)?;
-        let mut sum = [0, 1].map(|at| u32::from_be_bytes(before.as_chunks().0[at]));
+        let mut sum = [BE::read_u32(&before[..4]), BE::read_u32(&before[4..])];
         let mut bytes = vec![0; tail.newest.len() * self.frame_bytes()];
         let frames = bytes.chunks_exact_mut(self.frame_bytes()).zip(&tail.newest);
         for (number, (frame, (from, page, _))) in (1..).zip(frames) {
@@ -152,9 +153,9 @@ impl<'a> Wal<'a> {
                 return Err(SqliteError::from_code(ffi::SQLITE_CORRUPT));
             }
             let commit = if number == tail.pages() { self.header.database_pages() } else { 0 };
-            frame[4..8].copy_from_slice(&commit.to_be_bytes());
+            BE::write_u32(&mut frame[4..8], commit);
             sum = checksum(checksum(sum, &frame[..8]), &frame[FRAME_HEADER_BYTES..]);
-            frame[16..FRAME_HEADER_BYTES].copy_from_slice(sum.map(u32::to_be_bytes).as_flattened());
+            BE::write_u32_into(&sum, &mut frame[16..FRAME_HEADER_BYTES]);
         }
         let header = self.header.with_end(tail.after + tail.pages(), sum);
         let frames = tail.newest.iter().map(|(_, page, sum)| (*page, *sum)).collect();

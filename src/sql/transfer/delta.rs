@@ -8,6 +8,7 @@
 //! checksum of the whole snapshot fails, and the next snapshot has another key.
 
 use super::reader::{READ_BYTES_MAX, SnapshotHeader};
+use byteorder::{ByteOrder, LE};
 use std::ops::Range;
 
 pub const HASH_BYTES: usize = 8;
@@ -25,7 +26,7 @@ pub fn page_hash(meta: &SnapshotHeader, page: &[u8]) -> [u8; HASH_BYTES] {
 
 pub fn keyed_hash(id: u128, page: &[u8]) -> [u8; HASH_BYTES] {
     let mut key = [0; 32];
-    key[..16].copy_from_slice(&id.to_le_bytes());
+    LE::write_u128(&mut key[..16], id);
     *blake3::keyed_hash(&key, page).as_bytes().first_chunk().expect("a hash is longer")
 }
 

@@ -15,6 +15,7 @@ use super::frame::FrameKind;
 use super::limits::{CHUNK_BYTES, RECEIPT_WAIT_MAX};
 use super::outgoing::Connected;
 use super::transfer;
+use byteorder::{ByteOrder, LE};
 use raft::config::ENTRY_OVERHEAD_BYTES;
 use raft::{ClusterId, Entry, Envelope, Index, Message};
 use std::io;
@@ -81,7 +82,7 @@ impl BulkSender {
         self.batch.resize(start, 0);
         raft::wire::encode(envelope, &mut self.batch);
         let length = (self.batch.len() - start) as u32;
-        self.batch[start - 4..start].copy_from_slice(&length.to_le_bytes());
+        LE::write_u32(&mut self.batch[start - 4..start], length);
         if self.batch.len() >= CHUNK_BYTES / 2 { self.flush(to) } else { Ok(()) }
     }
 

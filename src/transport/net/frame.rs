@@ -18,6 +18,7 @@ use super::limits::{
     BUFFER_KEPT_BYTES, FRAME_BYTES_PER_S_MIN, FRAME_STALL_MAX, INCOMING_BYTES_MAX,
     MEMBER_BYTES_PER_S_MIN, READ_BUFFER_BYTES,
 };
+use byteorder::{ByteOrder, LE};
 use raft::ClusterId;
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -173,12 +174,12 @@ fn write_header(
     out[4] = VERSION;
     out[5] = kind.byte();
     out[6..8].copy_from_slice(&[0; 2]);
-    out[8..12].copy_from_slice(&length.to_le_bytes());
-    out[12..28].copy_from_slice(&cluster.map_or(0, |id| id.0).to_le_bytes());
-    out[28..36].copy_from_slice(&tag.to_le_bytes());
-    out[36..40].copy_from_slice(&payload_crc.to_le_bytes());
+    LE::write_u32(&mut out[8..12], length);
+    LE::write_u128(&mut out[12..28], cluster.map_or(0, |id| id.0));
+    LE::write_u64(&mut out[28..36], tag);
+    LE::write_u32(&mut out[36..40], payload_crc);
     let crc = crc32c::crc32c(&out[..CHECKED_BYTES]);
-    out[40..44].copy_from_slice(&crc.to_le_bytes());
+    LE::write_u32(&mut out[40..44], crc);
 }
 
 /// Appends a complete frame to `out`.
@@ -212,28 +213,25 @@ pub fn header_of(
 /// # Errors
 /// The bytes are not a valid header of this version.
 pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header, FrameError> {
-    let u32_at = |at: usize| {
-        u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes were taken"))
-    };
     if bytes.starts_with(&TLS) {
         return Err(FrameError::Encrypted);
     }
     if bytes[0..4] != MAGIC {
         return Err(FrameError::Foreign);
     }
-    if u32_at(40) != crc32c::crc32c(&bytes[..CHECKED_BYTES]) {
+    if LE::read_u32(&bytes[40..44]) != crc32c::crc32c(&bytes[..CHECKED_BYTES]) {
         return Err(FrameError::HeaderChecksum);
     }
     if bytes[4] != VERSION || bytes[6..8] != [0; 2] {
         return Err(FrameError::Version(bytes[4]));
     }
     let kind = FrameKind::from_byte(bytes[5]).ok_or(FrameError::Kind(bytes[5]))?;
-    let length = usize::try_from(u32_at(8))
+    let length = usize::try_from(LE::read_u32(&bytes[8..12]))
         .map_err(|_| FrameError::TooLong { length: usize::MAX, max: 0 })?;
-    let cluster = u128::from_le_bytes(bytes[12..28].try_into().expect("sixteen bytes were taken"));
-    let tag = u64::from_le_bytes(bytes[28..36].try_into().expect("eight bytes were taken"));
+    let cluster = LE::read_u128(&bytes[12..28]);
+    let tag = LE::read_u64(&bytes[28..36]);
     let cluster = (cluster != 0).then_some(ClusterId(cluster));
-    Ok(Header { kind, length, cluster, tag, payload_crc: u32_at(36) })
+    Ok(Header { kind, length, cluster, tag, payload_crc: LE::read_u32(&bytes[36..40]) })
 }
 
 /// The memory for large frames that are being received, in bytes, for all connections together.

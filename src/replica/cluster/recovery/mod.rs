@@ -18,6 +18,7 @@ use crate::node::Store;
 use crate::node::history::epoch::{Cause, Epoch};
 use crate::node::repair::quarantine::Quarantine;
 use crate::node::startup::inventory::Inventory;
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::changes::ForkPoint;
 use peers_json::Peers;
@@ -127,8 +128,7 @@ fn shared_id(old: ClusterId, members: &[Member]) -> Option<ClusterId> {
     let mut ids: Vec<&str> = voters(members).map(|voter| &*voter.id.0).collect();
     ids.sort_unstable();
     let hash = blake3::hash(serde_json::json!([old.to_string(), ids]).to_string().as_bytes());
-    let bytes = *hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
-    (ids.len() > 1).then_some(ClusterId(u128::from_le_bytes(bytes)))
+    (ids.len() > 1).then_some(ClusterId(LE::read_u128(hash.as_bytes())))
 }
 
 /// Continues with the members that the operator has named.

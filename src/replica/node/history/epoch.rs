@@ -16,6 +16,7 @@
 //! backups within ten seconds of the start; if the recovered log has another, uncommitted entry at
 //! that index; or if a quorum runs on old copies of its directories.
 
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::time::PLAUSIBLE_FROM_US;
 use ferrolite_base::sys::durable;
 use ferrolite_sql::changes::INDEX_END;
@@ -243,9 +244,7 @@ impl EntryHash {
         hasher.update(&entry.id.term.0.to_le_bytes());
         hasher.update(&[kind_byte(entry.kind)]);
         hasher.update(&entry.payload);
-        let bytes = hasher.finalize();
-        let (first, _) = bytes.as_bytes().split_first_chunk().expect("a hash is longer");
-        EntryHash(u64::from_le_bytes(*first))
+        EntryHash(LE::read_u64(hasher.finalize().as_bytes()))
     }
 
     pub fn text(self) -> String {

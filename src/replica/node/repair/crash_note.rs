@@ -16,6 +16,7 @@
 //! may fall back further. A single voter then replays its whole log first; other nodes serve
 //! `level=none` from the data that they have.
 
+use byteorder::{ByteOrder, LE};
 use parking_lot::Mutex;
 use raft::{Index, LogId, Term};
 use std::fs::{File, OpenOptions};
@@ -250,15 +251,13 @@ pub fn blame_machine() {
 impl Note {
     fn encode(&self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
-        bytes[..4].copy_from_slice(&VERSION.to_le_bytes());
-        bytes[4..8].copy_from_slice(&(self.state as u32).to_le_bytes());
+        LE::write_u32(&mut bytes[..4], VERSION);
+        LE::write_u32(&mut bytes[4..8], self.state as u32);
         let numbers =
             [self.entry.index.0, self.entry.term.0, self.ends, self.boot, self.acknowledged.0];
-        for (at, number) in numbers.into_iter().enumerate() {
-            bytes[8 + 8 * at..][..8].copy_from_slice(&number.to_le_bytes());
-        }
+        LE::write_u64_into(&numbers, &mut bytes[8..BYTES - 8]);
         let sum = checksum(&bytes[..BYTES - 8]);
-        bytes[BYTES - 8..].copy_from_slice(&sum.to_le_bytes());
+        LE::write_u64(&mut bytes[BYTES - 8..], sum);
         bytes
     }
 
@@ -271,8 +270,7 @@ impl Note {
     }
 
     fn decode(bytes: &[u8; BYTES]) -> Option<Note> {
-        let number =
-            |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
+        let number = |at: usize| LE::read_u64(&bytes[at..]);
         let head = number(0);
         if checksum(&bytes[..BYTES - 8]) != number(BYTES - 8) || head as u32 != VERSION {
             return None;

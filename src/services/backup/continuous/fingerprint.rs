@@ -4,6 +4,7 @@
 //! A node remembers in a small file which fingerprint it has used for which entries. So entries
 //! that an earlier build has applied are marked as such, although this build archives them.
 
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::sys::durable;
 use ferrolite_sql::build_check;
 use raft::Index;
@@ -44,8 +45,7 @@ impl Fingerprint {
 
     pub fn digest(&self) -> FingerprintDigest {
         let hash = blake3::hash(self.to_string().as_bytes());
-        let (first, _) = hash.as_bytes().split_first_chunk().expect("a hash is longer");
-        FingerprintDigest(u32::from_le_bytes(*first))
+        FingerprintDigest(LE::read_u32(hash.as_bytes()))
     }
 
     pub fn to_json(&self) -> Value {

@@ -6,6 +6,7 @@ use crate::backup::periodic::listing::PeriodicBackup;
 use crate::backup::periodic::{DOWNLOAD_TIME_MAX, DOWNLOADS_MAX, fetch_with};
 use crate::backup::schedule::retry;
 use crate::backup::storage::{Error, ErrorKind};
+use byteorder::{BE, ByteOrder};
 use ferrolite_base::sys::machine::disk;
 use ferrolite_base::text::size::friendly;
 use ferrolite_sql::load::{adopted_file, has_magic};
@@ -66,11 +67,10 @@ pub fn lack_of_space(bytes: u64, free: u64) -> Option<String> {
 /// The size of a database, if its header tells it.
 fn size_in(header: &[u8]) -> Option<u64> {
     let header: &[u8; HEADER_BYTES] = header.try_into().ok()?;
-    let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-    let page_bytes = match number(&header[16..18]) {
+    let page_bytes = match BE::read_u16(&header[16..18]) {
         1 => 65_536,
-        bytes => bytes,
+        bytes => u64::from(bytes),
     };
     let is_current = header[24..28] == header[92..96];
-    (has_magic(header) && is_current).then(|| page_bytes * number(&header[28..32]))
+    (has_magic(header) && is_current).then(|| page_bytes * u64::from(BE::read_u32(&header[28..32])))
 }

@@ -27,6 +27,7 @@ use crate::fatal::Fatal;
 use crate::own_table;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::{Outcome, Repeat, RequestId, ValueRef};
 use index::{HashIndex, STEP_KEYS, Sweep};
 use raft::bytes::Reader;
@@ -91,7 +92,7 @@ fn digest_of(id: &RequestId) -> Digest {
 }
 
 fn hash_of(digest: &Digest) -> u32 {
-    u32::from_le_bytes(*digest.first_chunk().expect("a digest has 16 bytes"))
+    LE::read_u32(digest)
 }
 
 /// What a start would otherwise have to count.

@@ -2,6 +2,7 @@
 //! file, so it may be opened and closed at any time.
 
 use crate::sqlite::wal_index::checksum;
+use byteorder::{BE, ByteOrder};
 use rusqlite::ffi;
 use std::fs::File;
 use std::io;
@@ -24,7 +25,7 @@ pub(crate) fn new_salt() -> Salt {
 }
 
 pub(super) fn word(bytes: &[u8], number: usize) -> u32 {
-    u32::from_be_bytes(bytes.as_chunks().0[number])
+    BE::read_u32(&bytes[4 * number..])
 }
 
 /// The salt and the page size in a header. `None`: it is damaged, or of another byte order.

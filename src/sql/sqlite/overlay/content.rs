@@ -3,6 +3,7 @@
 use super::{JOURNAL_BYTES, JOURNAL_DELETE, ReadPage};
 use crate::space::spill::{Spill, SpillError, SpillFile, pieces};
 use crate::sqlite::{SqliteError, code};
+use byteorder::{BE, ByteOrder};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -60,7 +61,7 @@ impl Content {
                 let mut first = vec![0; self.page_bytes];
                 self.read_page(1, &mut first)?;
                 self.changed = SpillFile::new(&self.spill, self.page_bytes);
-                u32::from_be_bytes(first[COUNTS[0].clone()].try_into().expect("four bytes"))
+                BE::read_u32(&first[COUNTS[0].clone()])
             }
         };
         self.count = Some(count.wrapping_add(1));
@@ -103,7 +104,7 @@ impl Content {
         if page == 1 {
             out[JOURNAL_BYTES].fill(JOURNAL_DELETE);
             if let Some(count) = self.count {
-                COUNTS.into_iter().for_each(|at| out[at].copy_from_slice(&count.to_be_bytes()));
+                COUNTS.into_iter().for_each(|at| BE::write_u32(&mut out[at], count));
             }
         }
         Ok(())
