@@ -31,11 +31,10 @@
 //!
 //! # Why the engine is our own
 //!
-//! `tiny_http` 0.12 is unsafe on a public port, and that cannot be fixed from outside: one request
-//! can abort the process, and neither threads nor time are bounded. It also takes about twice the
-//! CPU time for a GET (`tests/bench/engine.rs`). So the default engine is built on `httparse`. The
-//! feature `tiny-http` selects the other one, for trusted networks and without HTTPS;
-//! `engine/tiny.rs` lists its faults.
+//! `tiny_http` 0.12.2 is unsafe on a public port: threads and request heads have no limit, requests
+//! have no deadline, and running out of file descriptors closes the port until a restart. So the
+//! default engine is built on `httparse`. The feature `tiny-http` selects the other one, for
+//! trusted networks and without HTTPS; `engine/tiny.rs` lists its faults.
 //!
 //! # Formats
 //!

@@ -1,15 +1,12 @@
 //! An engine with the same interface, built on the tiny_http crate. Only for trusted networks.
 //!
-//! It is not the default because of problems in the crate that cannot be solved from outside:
-//! - A request that announces a huge length aborts the process, because the crate allocates that
-//!   length when the request is dropped.
-//! - After one failed accept, for example at the limit of file descriptors, it accepts no more
-//!   connections.
+//! It is not the default because of these problems in version 0.12.2 of the crate:
 //! - Every connection has its own thread, even if it is idle or slow, and there is no limit.
-//! - There are no deadlines.
-//! - A body that is cut off within a chunk counts as complete.
-//! - The size of a head has no limit.
-//! - A request with `HTTP/2.0` leaks a thread and file descriptors.
+//! - Requests have no deadline, so a stalled client keeps its thread and two file descriptors.
+//! - Once an accept fails at the limit of file descriptors, the port stays closed until a restart.
+//! - The size of a head has no limit, so one request can use up the memory.
+//! - A request with `HTTP/2.0` gets no response, and leaks a thread and two file descriptors.
+//! - A body that is too large is refused only after all of it has arrived. A worker waits for it.
 //!
 //! Threads: besides those of the crate, `http-intake-N` takes the requests of one listener, and
 //! `http-N` run handlers and write responses. A slow client blocks the worker that writes its
@@ -344,7 +341,7 @@ impl Worker {
             (Arc::clone(&held), self.shared.completions_tx.clone());
         let responder = Responder::to_queue(token, move |completion| {
             if let Some(request) = held_elsewhere.lock().take() {
-                // If the workers have ended, the request is dropped, which closes the connection.
+                // If the workers have ended, the request is dropped, and the crate answers 500.
                 let _ = completions_tx.send(Pending { request, mode, completion });
             }
         });

@@ -2,7 +2,7 @@
 //! process. The hostile client gets an error status or loses its connection, a normal client is
 //! served meanwhile, and afterwards no resource is leaked.
 
-// tiny_http survives only a few of these tests. That is why it is not the default.
+// tiny_http lacks the limits and deadlines that these tests need: see src/api/engine/tiny.rs.
 #![cfg(not(feature = "tiny-http"))]
 
 mod handshakes;
