@@ -3,5 +3,4 @@
 mod dependencies;
 mod docs;
 mod reference;
-mod thread_locals;
 mod tidy;

@@ -1,7 +1,7 @@
 //! Every thread-local variable of `src/sql`, by its owner. What one entry leaves in such a variable
 //! for the next makes replicas differ, so no further one may appear unnoticed.
 
-use super::tidy::sources;
+use super::sources;
 use std::collections::BTreeSet;
 
 /// Each line names a file and its variables.

@@ -1,6 +1,9 @@
 //! The house rules as a test. It reads the sources as text and reports for each breach how to fix
 //! it. It must never need a tool or the network, so that it runs wherever the tests run.
 
+#[path = "thread_locals.rs"]
+mod thread_locals;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -155,15 +158,15 @@ const PARTS: &[(&str, &[&str])] = &[
 /// How a module offers again what a release had there. Nothing else may name `released`.
 const OLD_PATHS: &str = "#[doc(hidden)]\npub use crate::released::";
 
-pub(super) struct Source {
+struct Source {
     /// Path from the root of the project, with slashes.
-    pub(super) path: String,
+    path: String,
     text: String,
 }
 
 impl Source {
     /// Returns the lines that are neither comments nor tests, each with its number.
-    pub(super) fn code(&self) -> Vec<(usize, &str)> {
+    fn code(&self) -> Vec<(usize, &str)> {
         if is_test_file(&self.path) { Vec::new() } else { without_tests(&self.text) }
     }
 }
@@ -173,7 +176,7 @@ fn root() -> &'static Path {
 }
 
 /// Returns all Rust sources below the given directories, sorted by path.
-pub(super) fn sources(dirs: &[&str]) -> Vec<Source> {
+fn sources(dirs: &[&str]) -> Vec<Source> {
     let mut paths = Vec::new();
     for dir in dirs {
         collect(&root().join(dir), &mut paths);
