@@ -58,10 +58,11 @@ fn main() {
     println!("cargo:rerun-if-changed={}", source.display());
     let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
 
+    let has_assertions = cfg!(feature = "sqlite-debug");
     let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let mut build = cc::Build::new();
     // Level 3 is larger and no faster. Tests run real load, so they need level 1.
-    build.opt_level(if is_release { 2 } else { 1 }).warnings(false);
+    build.opt_level(if is_release && !has_assertions { 2 } else { 1 }).warnings(false);
     if !is_release {
         build.debug(false);
     }
@@ -71,6 +72,7 @@ fn main() {
     compile.args(usual.get_args().filter(|flag| !changes_results(flag)));
     let patched = out.join("sqlite3.c");
     compile.args(SQLITE_OPTIONS).args(EXACT_ARITHMETIC).arg("-include").arg(&patched);
+    compile.args(has_assertions.then_some("-DSQLITE_DEBUG"));
     compile.args(["-c", "sqlite/additions.c"]);
 
     let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
