@@ -1,4 +1,4 @@
-//! Compiles SQLite with Ferrolite's options and patch.
+//! Compiles SQLite with Ferrolite's options and patches.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 /// So its source is compiled again here. Linked whole and first, this copy defines every symbol,
 /// and the linker takes nothing from the other.
 fn main() {
-    for file in ["additions.c", "resets.c", "seeks.c", "written.c"] {
+    for file in ["additions.c", "patches", "resets.c", "seeks.c", "written.c"] {
         println!("cargo:rerun-if-changed=sqlite/{file}");
     }
     println!("cargo:rerun-if-env-changed=FERROLITE_SQLITE_DIR");
@@ -77,14 +77,29 @@ fn main() {
 
     let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
     check_connection_fields(&text);
-    let patch = diffy::Patch::from_str(include_str!("sqlite/sqlite3.patch"))
-        .expect("sqlite3.patch is a unified diff");
-    let text = diffy::apply(&text, &patch).expect("sqlite3.patch fits this SQLite");
-    std::fs::write(&patched, text).expect("OUT_DIR is writable");
+    std::fs::write(&patched, apply_patches(text)).expect("OUT_DIR is writable");
     let object = out.join("sqlite3.o");
     let status = compile.arg("-o").arg(&object).status().expect("a C compiler is installed");
     assert!(status.success(), "SQLite does not compile: {compile:?}");
     build.object(object).link_lib_modifier("+whole-archive").compile("ferrolite_sqlite3");
+}
+
+/// Applies the patches in the order of their names.
+fn apply_patches(mut source: String) -> String {
+    let mut paths: Vec<_> = std::fs::read_dir("sqlite/patches")
+        .expect("the patches are part of this crate")
+        .map(|entry| entry.expect("the directory is readable").path())
+        .filter(|path| path.extension().is_some_and(|ending| ending == "patch"))
+        .collect();
+    paths.sort();
+    for path in paths {
+        let text = std::fs::read_to_string(&path).expect("a patch is readable");
+        let patch = diffy::Patch::from_str(&text)
+            .unwrap_or_else(|error| panic!("{} is no unified diff: {error}", path.display()));
+        source = diffy::apply(&source, &patch)
+            .unwrap_or_else(|error| panic!("{} does not fit this SQLite: {error}", path.display()));
+    }
+    source
 }
 
 /// Whatever a connection remembers can make replicas differ, so somebody must review each field.

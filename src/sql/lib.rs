@@ -59,9 +59,8 @@
 //!   `sqlite/written.c`, and the sizes of large transactions in `sqlite::disk_space` and
 //!   `apply::large`.
 //!
-//! The changes of `sqlite/sqlite3.patch` do nothing until a connection switches them on, so earlier
-//! levels replay as they did. Later versions of SQLite correct FTS5's `secure-delete` themselves,
-//! so they need the old behaviour back below level 6.
+//! Each file in `sqlite/patches/` names its level. A patch with a level does nothing until a
+//! connection switches it on, so earlier levels replay as they did.
 //!
 //! # What could make replicas differ
 //!

@@ -1,4 +1,4 @@
-//! What `sqlite3.patch` and `additions.c` add to a connection: switches that make its results
+//! What `patches/` and `additions.c` add to a connection: switches that make its results
 //! reproducible, and facts about what a statement has done, so that no caller has to guess.
 
 use super::{Connection, PreparedStatement};
