@@ -110,6 +110,12 @@ fn log_panic(info: &PanicHookInfo, queue: &LogQueue) {
     let location = info.location().map_or_else(String::new, |location| format!(" at {location}"));
     let text = info.payload_as_str().unwrap_or("no message");
     let message = format!("thread '{}' panicked{location}: {text}", thread.name().unwrap_or("?"));
+    // A node survives the panic of a request, which a campaign would take for one of its faults.
+    #[cfg(feature = "testing")]
+    if let Some(path) = std::env::var_os("TEST_PANIC_LOG") {
+        let file = std::fs::File::options().create(true).append(true).open(path);
+        drop(file.and_then(|mut file| file.write_all(format!("{message}\n").as_bytes())));
+    }
     let backtrace = Backtrace::capture();
     let backtrace =
         (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
