@@ -916,7 +916,7 @@ def take_pictures(browser, server, work, folder):
         context.close()
 
 
-def main(server, browser_path, only, pictures):
+def main(server, browser_path, only, without, pictures):
     expect.set_options(timeout=WAIT_MS)
     failed = 0
     with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
@@ -932,6 +932,8 @@ def main(server, browser_path, only, pictures):
 
         def run(name, act):
             nonlocal failed
+            if without and without in name:
+                return
             began = time.monotonic()
             try:
                 act()
@@ -970,4 +972,4 @@ def main(server, browser_path, only, pictures):
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:5]))
+    sys.exit(main(*sys.argv[1:6]))
