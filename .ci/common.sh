@@ -1,54 +1,42 @@
-# What `run` and `full` share: stages, and the programs that tests need.
+# What `run` and `full` share: their environment, the programs that tests need, and the release build.
 # shellcheck shell=bash
+. .ci/stages.sh
+. .ci/cache.sh
 
-# With CI, a test whose programs are missing fails instead of being left out.
-export CI=true CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0
-tools=$PWD/target/ci-tools
-logs=$PWD/target/ci-logs
+# A test whose programs or rights are missing fails instead of being left out.
+export FERROLITE_REQUIRE_ALL=1
+export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0
 export server=$PWD/target/release/ferrolite
-export PATH="$tools/bin:$PATH:$tools/conda/bin"
-mkdir -p "$logs"
-trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
 
-# stage NAME COMMAND...
-stage() {
-    local name=$1 began=$SECONDS
-    shift
-    echo
-    echo "=== $name ==="
-    "$@"
-    echo "--- $name: $((SECONDS - began)) s"
+# prepare [STAGE...]
+prepare() {
+    choose_stages "$@"
+    lock_cache
+    PATH=$PATH:$cache/tools/programs/bin
 }
 
-# The same beside other stages: for those that mostly wait, or that use one core. `finish` waits for them all.
-declare -A running=()
-beside() {
-    stage "$@" >"$logs/$1.log" 2>&1 &
-    running[$1]=$!
-}
-# The logs of failed stages come last, where a reader looks first.
-finish() {
-    local name failed=()
-    for name in "${!running[@]}"; do
-        if wait "${running[$name]}"; then
-            cat "$logs/$name.log"
-        else
-            failed+=("$name")
-        fi
-    done
-    running=()
-    for name in "${failed[@]}"; do
-        cat "$logs/$name.log"
-        echo "--- $name FAILED"
-    done
-    [ ${#failed[@]} -eq 0 ]
+# Use it only for this workspace: Cargo would confuse the crates of another copy with ours. The programs still appear under target/.
+compile_in_cache() {
+    export CARGO_BUILD_BUILD_DIR=$cache/cargo
+    # SQLite is part of one of our crates, so Cargo compiles it in each clone. Its patched source is always a new file.
+    export CCACHE_DIR=$cache/ccache CCACHE_MAXSIZE=300M CCACHE_SLOPPINESS=include_file_ctime,include_file_mtime
+    export HOST_CC="ccache ${CC:-cc}"
 }
 
-# Missing Debian packages need root. MinIO and Consul come from conda-forge.
-install_packages() {
+from_debian() {
+    if [ "$(id -u)" -ne 0 ]; then
+        echo "missing Debian packages: $*"
+        return 1
+    fi
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@"
+}
+
+packages() {
     local missing=()
     command -v cc >/dev/null || missing+=(gcc libc6-dev)
     command -v c++ >/dev/null || missing+=(g++)
+    command -v ccache >/dev/null || missing+=(ccache)
     command -v age >/dev/null || missing+=(age)
     command -v curl >/dev/null || missing+=(curl)
     command -v openssl >/dev/null || missing+=(openssl)
@@ -70,21 +58,18 @@ install_packages() {
     command -v tinyproxy >/dev/null || missing+=(tinyproxy-bin)
     command -v npm >/dev/null || missing+=(nodejs npm)
     command -v chromium >/dev/null || missing+=(chromium)
-    if [ ${#missing[@]} -gt 0 ]; then
-        if [ "$(id -u)" -ne 0 ]; then
-            echo "missing Debian packages: ${missing[*]}"
-            return 1
-        fi
-        apt-get update -qq
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}"
-    fi
-    if ! command -v minio >/dev/null || ! command -v consul >/dev/null; then
-        micromamba create --yes --quiet --prefix "$tools/conda" --channel conda-forge minio-server consul
-    fi
+    [ ${#missing[@]} -eq 0 ] || from_debian "${missing[@]}"
+    clean_cache
+    install_once programs from_conda minio-server consul kubernetes-helm docker-compose
     cargo --version
     python3 --version
 }
 
-conformance() {
+build() {
+    compile_in_cache
+    cargo build --release --workspace
+}
+
+compare_answers() {
     python3 tests/conformance/conformance.py --server "$@"
 }
