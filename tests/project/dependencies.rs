@@ -1,4 +1,4 @@
-//! What the project may depend on: licences that allow any use, and no async runtime.
+//! What the project may depend on. The allowed licences are in `.cargo/deny.toml`.
 //!
 //! Needs no network: cargo reads the packages that the build has fetched.
 
@@ -6,38 +6,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-const LICENCES: &[&str] = &[
-    "0BSD",
-    "Apache-2.0",
-    "Apache-2.0 WITH LLVM-exception",
-    "BSD-2-Clause",
-    "BSD-3-Clause",
-    "CC0-1.0",
-    "ISC",
-    "MIT",
-    "MIT-0",
-    "Unicode-3.0",
-    "Unlicense",
-    "Zlib",
-];
-
 /// Packages that bring an async runtime. Ferrolite runs on threads of the system.
 const RUNTIMES: &[&str] = &["tokio", "async-std", "smol", "async-executor", "glommio", "monoio"];
 
-/// True if one of the alternatives of an SPDX expression needs only allowed licences. Old packages
-/// write `/` for `OR`.
-fn is_allowed(expression: &str) -> bool {
-    let expression = expression.replace('/', " OR ").replace(['(', ')'], "");
-    expression.split(" OR ").any(|alternative| {
-        alternative.split(" AND ").all(|licence| LICENCES.contains(&licence.trim()))
-    })
-}
-
-/// The name of every package that `cargo tree` prints with these arguments, and one `detail` of
-/// it: `{l}` is its licence, and `{f}` its features.
-fn packages(detail: &str, arguments: &[&str]) -> BTreeSet<(String, String)> {
+/// The name and the features of every package that `cargo tree` prints with these arguments.
+fn packages(arguments: &[&str]) -> BTreeSet<(String, String)> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--offline", "--prefix", "none", "--format", &format!("{{p}}|{detail}|")])
+        .args(["tree", "--offline", "--prefix", "none", "--format", "{p}|{f}|"])
         .args(arguments)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
@@ -54,20 +29,6 @@ fn packages(detail: &str, arguments: &[&str]) -> BTreeSet<(String, String)> {
     packages
 }
 
-#[test]
-fn every_dependency_has_an_allowed_licence() {
-    let refused: Vec<_> = packages("{l}", &["--workspace", "--edges", "all"])
-        .iter()
-        .filter(|(_, licence)| !is_allowed(licence))
-        .map(|(package, licence)| format!("{package}: `{licence}`"))
-        .collect();
-    assert!(
-        refused.is_empty(),
-        "licences that are not in the list of tests/project/dependencies.rs:\n{}",
-        refused.join("\n")
-    );
-}
-
 /// Licences ask that a program which contains the code names its authors.
 #[test]
 fn every_package_in_the_program_is_named_under_licenses() {
@@ -75,7 +36,7 @@ fn every_package_in_the_program_is_named_under_licenses() {
     let text = std::fs::read_to_string(path).expect("the file is part of the project");
     let is_part = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
     let named: BTreeSet<&str> = text.split(|c| !is_part(c)).collect();
-    let missing: Vec<_> = packages("{l}", &["--package", "ferrolite", "--edges", "normal"])
+    let missing: Vec<_> = packages(&["--package", "ferrolite", "--edges", "normal"])
         .into_iter()
         .map(|(name, _)| name)
         .filter(|name| !name.starts_with("ferrolite") && !named.contains(name.as_str()))
@@ -85,7 +46,7 @@ fn every_package_in_the_program_is_named_under_licenses() {
 
 #[test]
 fn the_program_is_built_without_the_hooks_for_tests() {
-    for (name, features) in packages("{f}", &["--workspace", "--edges", "normal"]) {
+    for (name, features) in packages(&["--workspace", "--edges", "normal"]) {
         assert!(!features.split(',').any(|it| it == "testing"), "{name} has {features}");
     }
 }
@@ -99,19 +60,4 @@ fn no_dependency_is_an_async_runtime() {
     assert!(packages.contains("ferrolite"), "Cargo.lock could not be read");
     let found: Vec<_> = RUNTIMES.iter().filter(|name| packages.contains(**name)).collect();
     assert!(found.is_empty(), "Cargo.lock has {found:?}: choose a library that needs no runtime");
-}
-
-#[test]
-fn licence_expressions_are_understood() {
-    for (expression, expected) in [
-        ("MIT", true),
-        ("MIT/Apache-2.0", true),
-        ("GPL-3.0 OR MIT", true),
-        ("(MIT OR Apache-2.0) AND Unicode-3.0", true),
-        ("BSD-3-Clause AND GPL-2.0", false),
-        ("GPL-3.0", false),
-        ("", false),
-    ] {
-        assert_eq!(is_allowed(expression), expected, "{expression}");
-    }
 }
