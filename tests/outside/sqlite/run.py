@@ -128,7 +128,7 @@ class Bench:
                 name = os.path.join(self.args.work, "crash-%s-%d.json" % (os.path.basename(self.file), self.count))
                 with open(name, "w") as f:
                     json.dump(self.since_reset, f)
-                self.note("CRASH", path + " " + str(body)[:2000], "status %s\n%s" % (status, self.node.tail(40)), name)
+                self.note("CRASH", path + " " + str(body)[:2000], "status %s\n%s" % (status, self.node.tail(40)[-550:]), name)
             self.node.kill()
             self.start()
             raise Failed("the node had to be replaced") from None
