@@ -29,7 +29,7 @@ int ferrolite_hold_snapshot(sqlite3 *db, FerroliteSnapshot *snapshot) {
     Btree *tree = db->aDb[0].pBt;
     db->busyHandler.nBusy = 0;
     int rc = sqlite3BtreeBeginTrans(tree, 0, &snapshot->schema_version);
-    snapshot->pages = sqlite3BtreeLastPage(tree);
+    snapshot->pages = btreePagecount(tree->pBt);
     snapshot->page_bytes = sqlite3BtreeGetPageSize(tree);
     return rc;
 }
@@ -40,7 +40,7 @@ int ferrolite_release_snapshot(sqlite3 *db) {
 
 int ferrolite_read_page(sqlite3 *db, u32 number, void *out, size_t bytes) {
     Btree *tree = db->aDb[0].pBt;
-    if (sqlite3BtreeTxnState(tree) == SQLITE_TXN_NONE || number > sqlite3BtreeLastPage(tree)
+    if (sqlite3BtreeTxnState(tree) == SQLITE_TXN_NONE || number > btreePagecount(tree->pBt)
         || bytes != (size_t)sqlite3BtreeGetPageSize(tree)) {
         return SQLITE_MISUSE;
     }
