@@ -181,9 +181,10 @@ static void ferrolite_visit_table(sqlite3 *db, Table *table) {
     table->zColAff = 0; // It is derived from the columns.
     table->tabFlags &= ~TF_MaybeReanalyze; // Our PRAGMA optimize looks at all tables.
     if (IsView(table)) {
-        // Its columns are derived from its query, under fixed PRAGMAs.
+        // Its columns and their width are derived from its query before any use, under fixed PRAGMAs.
         table->aCol = 0;
         table->nCol = table->nNVCol = 0;
+        table->szTabRow = 0;
         table->tabFlags &= ~COLFLAG_NOINSERT;
     } else {
         table->u.tab.pFKey = 0;

@@ -63,6 +63,7 @@ mod tests {
             (true, "CREATE INDEX by_name ON plans(name)", true),
             (true, "SELECT * FROM counted, plans", false),
             (false, "SELECT * FROM counted, plans", true),
+            (true, "SELECT * FROM renamed", false),
             (true, "DELETE FROM plans WHERE id IN (SELECT rowid FROM words('a'))", false),
             (true, "INSERT INTO users SELECT id, name FROM plans", false),
         ] {
@@ -70,6 +71,7 @@ mod tests {
             let schema = "CREATE TABLE plans(id INTEGER PRIMARY KEY, name);
                 CREATE TABLE users(plan REFERENCES plans ON DELETE CASCADE, name TEXT UNIQUE);
                 CREATE VIEW counted AS SELECT plan, count(*) FROM users GROUP BY plan;
+                CREATE VIEW renamed(number, title) AS SELECT * FROM plans;
                 CREATE VIRTUAL TABLE words USING fts5(text);
                 INSERT INTO plans VALUES(1, 'a'); ANALYZE; PRAGMA foreign_keys = ON";
             connection.execute(schema).unwrap();
