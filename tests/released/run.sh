@@ -7,21 +7,22 @@ work=$PWD/target/api
 old=$work/$1
 mkdir -p "$work/new"
 
-# describe DIRECTORY [FLAG...]
+# describe DIRECTORY TARGET [FLAG...]
 describe() {
     RUSTDOC=$PWD/tests/released/rustdoc.sh cargo doc --locked --workspace --lib --no-deps --features ferrolite-raft/sim \
-        --target-dir target "${@:2}"
-    mv target/doc/{ferrolite*,raft}.json "$1"
+        --target-dir "$2" "${@:3}"
+    mv "$2"/doc/{ferrolite*,raft}.json "$1"
 }
 
 if [ ! -e "$old/raft.json" ]; then
     mkdir -p "$old"
     git archive "$1" | tar -x -C "$old"
-    # Without its build script and with our profile, it shares most libraries that are already built.
+    # Without their build scripts and with one profile, the releases share most libraries.
+    # They cannot share our target directory: Cargo would take crates of the same version for ours.
     rm "$old/build.rs"
-    FERROLITE_COMMIT=$1 FERROLITE_BUILD_TIME=0 FERROLITE_TOOLCHAIN=rustc describe "$old" \
+    FERROLITE_COMMIT=$1 FERROLITE_BUILD_TIME=0 FERROLITE_TOOLCHAIN=rustc describe "$old" "$work/cargo" \
         --manifest-path "$old/Cargo.toml" --config profile.dev.opt-level=0 \
         --config 'profile.dev.package."*".opt-level=0' --config 'profile.dev.package."*".debug-assertions=false'
 fi
-describe "$work/new"
+describe "$work/new" target
 python3 tests/released/compare.py "$old" "$work/new" "${@:2}"
