@@ -13,7 +13,6 @@
 //! - A block that cannot run has a comment `<!-- not run: the reason -->` on the line before it.
 
 use crate::support::node::free_port;
-use crate::support::tools::are_there;
 use crate::support::{TempDir, needs};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -344,8 +343,7 @@ fn is_line_match(expected: &str, got: &str) -> bool {
 #[test]
 fn every_example_prints_what_the_page_says() {
     needs!("age", "age-keygen", "curl", "openssl");
-    let mut pages = pages();
-    pages.retain(|(_, text)| !text.contains("pip download") || are_there(&["pip3"]));
+    let pages = pages();
     let failures: Vec<String> = std::thread::scope(|scope| {
         let players: Vec<_> =
             pages.iter().map(|(page, text)| scope.spawn(move || play(page, text))).collect();

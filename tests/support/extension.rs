@@ -1,15 +1,8 @@
-//! Extensions of SQLite for tests: one that is compiled here, and `sqlite-vec` from PyPI.
+//! Compiles an extension of SQLite for tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-
-/// The version that the tests use.
-const SQLITE_VEC: &str = "sqlite-vec==0.1.9";
-
-fn scratch() -> &'static Path {
-    Path::new(env!("CARGO_TARGET_TMPDIR"))
-}
 
 /// Runs cargo in this package, and returns its output.
 fn cargo(arguments: &[&str]) -> String {
@@ -58,35 +51,4 @@ pub fn compile(dir: &Path, name: &str, definitions: &[&str]) -> PathBuf {
         .expect("a C compiler is installed; the bundled SQLite needs it too");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     library
-}
-
-/// The library of `sqlite-vec`. It is fetched once.
-pub fn sqlite_vec() -> PathBuf {
-    fetch_sqlite_vec().expect("the test has asked whether pip works")
-}
-
-pub fn fetch_sqlite_vec() -> Result<PathBuf, String> {
-    static FETCHED: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    FETCHED.get_or_init(download).clone()
-}
-
-fn download() -> Result<PathBuf, String> {
-    let dir = scratch().join(SQLITE_VEC);
-    let library = dir.join("sqlite_vec/vec0.so");
-    if library.exists() {
-        return Ok(library);
-    }
-    let fresh = scratch().join(format!("{SQLITE_VEC}-{}", std::process::id()));
-    let script = format!(
-        "mkdir -p '{0}' && cd '{0}' && python3 -m pip download --quiet --no-deps {SQLITE_VEC} && python3 -m zipfile -e *.whl .",
-        fresh.display()
-    );
-    let output = Command::new("sh").args(["-c", &script]).output().expect("there is a shell");
-    if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).into_owned());
-    }
-    // Another test may have been faster.
-    let _ = std::fs::rename(&fresh, &dir);
-    assert!(library.exists(), "the package holds the library");
-    Ok(library)
 }

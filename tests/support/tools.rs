@@ -21,8 +21,6 @@ const PACKAGES: [(&str, &str); 8] = [
 
 /// Stands among the programs for the right to make networks and mounts.
 pub const ROOT: &str = "root";
-/// Stands for Python with pip, and a network over which it gets packages.
-pub const PIP: &str = "pip3";
 
 /// Begins a test that needs these programs. Without them the test ends here.
 macro_rules! needs {
@@ -53,10 +51,6 @@ pub fn are_there(programs: &[&str]) -> bool {
 fn advice(program: &str) -> Option<String> {
     if program == ROOT {
         return (!may_isolate()).then(|| "run it as root".to_owned());
-    }
-    if program == PIP {
-        let why = super::extension::fetch_sqlite_vec().err()?;
-        return Some(format!("pip cannot fetch a package (apt-get install python3-pip): {why}"));
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {

@@ -6,4 +6,3 @@ mod built_in;
 mod later;
 mod log;
 mod sources;
-mod vectors;
