@@ -1,10 +1,10 @@
 //! `ferrolite check`, and that a start comes to the same verdict.
 
 use crate::support::pki::{EC, Pki};
-use crate::support::tools::ROOT;
+use crate::support::tools::{IPV6, ROOT, are_there};
 use crate::support::{Launch, TempDir, needs};
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -220,7 +220,7 @@ fn an_address_without_a_host_covers_each_family_that_the_machine_has() {
     let mut launch = Launch::new(&dir.path().join("data"), &[&format!("-http-addr=:{port}")]);
     launch.http_port = port;
     let _node = launch.start();
-    assert_eq!(TcpStream::connect(("::1", port)).is_ok(), TcpListener::bind("[::1]:0").is_ok());
+    assert_eq!(TcpStream::connect(("::1", port)).is_ok(), are_there(&[IPV6]));
 }
 
 #[test]

@@ -3,7 +3,8 @@
 
 use crate::support::group::{Group, LIMIT};
 use crate::support::node::free_port;
-use crate::support::{Client, TempDir, poll};
+use crate::support::tools::are_there;
+use crate::support::{Client, TempDir, needs, poll};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
@@ -22,16 +23,6 @@ fn file(path: &str) -> PathBuf {
 
 fn text(path: &str) -> String {
     fs::read_to_string(file(path)).expect("it is part of the project")
-}
-
-/// Whether a tool of Prometheus is there. CI must have it.
-fn has(tool: &str) -> bool {
-    let found = Command::new(tool).arg("--version").output().is_ok();
-    assert!(found || std::env::var_os("CI").is_none(), "install the Debian package prometheus");
-    if !found {
-        println!("left out: there is no {tool} (Debian package prometheus)");
-    }
-    found
 }
 
 fn metrics(group: &Group, at: usize) -> String {
@@ -95,7 +86,7 @@ fn every_metric_is_well_formed_and_every_chart_and_alert_has_one() {
             .collect();
         assert!(unknown.is_empty(), "{path} names {unknown:?}");
     }
-    if has("promtool") {
+    if are_there(&["promtool"]) {
         promtool(&["check", "metrics"], &shown);
         promtool(&["check", "rules", &file(ALERTS).to_string_lossy()], "");
     }
@@ -103,9 +94,7 @@ fn every_metric_is_well_formed_and_every_chart_and_alert_has_one() {
 
 #[test]
 fn a_cluster_without_any_running_node_has_no_leader() {
-    if !has("promtool") {
-        return;
-    }
+    needs!("promtool");
     let dir = TempDir::new("promtool");
     let tests = format!(
         r#"{{"rule_files": [{:?}], "evaluation_interval": "10s", "tests": [{{
@@ -170,9 +159,7 @@ impl Prometheus {
 
 #[test]
 fn prometheus_watches_three_nodes_and_tells_when_one_is_killed() {
-    if !has("prometheus") {
-        return;
-    }
+    needs!("prometheus");
     let mut group = Group::start("metrics-alert", 3, &[]);
     let dir = TempDir::new("prometheus");
     let ports: Vec<u16> = group.launches.iter().map(|launch| launch.http_port).collect();

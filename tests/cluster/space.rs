@@ -4,7 +4,8 @@
 use crate::support::fault::{Fault, SmallDisk};
 use crate::support::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::ledger::{Load, Round, SCHEMA};
-use crate::support::{Launch, Node, Rng, TempDir, poll, seed};
+use crate::support::tools::MOUNT;
+use crate::support::{Launch, Node, Rng, TempDir, needs, poll, seed};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -72,10 +73,9 @@ pub(super) fn accepts(node: &Node, body: &str) -> bool {
 
 #[test]
 fn a_full_node_takes_reads_and_deletes_and_recovers_by_itself() {
+    needs!(MOUNT);
     let mut group = Group::plan("space-single");
-    let Some(disk) = SmallDisk::mount_at(&group.data(0), DISK_BYTES) else {
-        return println!("left out: this user may not mount a small disk");
-    };
+    let disk = SmallDisk::mount_at(&group.data(0), DISK_BYTES);
     group.add(&[FLAG]);
     let node = group.node(0);
     node.execute(SCHEMA);
@@ -120,10 +120,9 @@ fn a_full_node_takes_reads_and_deletes_and_recovers_by_itself() {
 
 #[test]
 fn a_leader_with_a_full_disk_hands_over_and_catches_up_later() {
+    needs!(MOUNT);
     let mut group = Group::plan("space-leader");
-    let Some(disk) = SmallDisk::mount_at(&group.data(0), DISK_BYTES) else {
-        return println!("left out: this user may not mount a small disk");
-    };
+    let disk = SmallDisk::mount_at(&group.data(0), DISK_BYTES);
     for _ in 0..3 {
         group.add(&[FLAG]);
     }
@@ -154,12 +153,9 @@ fn a_leader_with_a_full_disk_hands_over_and_catches_up_later() {
 
 #[test]
 fn two_full_disks_of_three_refuse_growth_until_rows_are_deleted() {
+    needs!(MOUNT);
     let mut group = Group::plan("space-followers");
-    let disks: Vec<_> =
-        [1, 2].iter().filter_map(|at| SmallDisk::mount_at(&group.data(*at), DISK_BYTES)).collect();
-    if disks.len() < 2 {
-        return println!("left out: this user may not mount a small disk");
-    }
+    let _disks = [1, 2].map(|at| SmallDisk::mount_at(&group.data(at), DISK_BYTES));
     for _ in 0..3 {
         group.add(&[FLAG]);
     }
@@ -177,11 +173,10 @@ fn two_full_disks_of_three_refuse_growth_until_rows_are_deleted() {
 
 #[test]
 fn below_level_6_a_write_that_needs_more_than_the_disk_waits_for_room() {
+    needs!(MOUNT);
     const ROWS: u64 = 20_000;
     let mut group = Group::plan("space-large");
-    let Some(disk) = SmallDisk::mount_at(&group.data(0), DISK_BYTES) else {
-        return println!("left out: this user may not mount a small disk");
-    };
+    let disk = SmallDisk::mount_at(&group.data(0), DISK_BYTES);
     group.add(&[FLAG, "-feature-level-max=5"]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(0)"]"#);
     let large = format!(
@@ -215,10 +210,9 @@ fn below_level_6_a_write_that_needs_more_than_the_disk_waits_for_room() {
 
 #[test]
 fn a_node_that_is_short_of_space_prepares_no_log_segment() {
+    needs!(MOUNT);
     let dir = TempDir::new("space-spare");
-    let Some(disk) = SmallDisk::mount_at(&dir.path().join("n1"), 60 << 20) else {
-        return println!("left out: this user may not mount a small disk");
-    };
+    let disk = SmallDisk::mount_at(&dir.path().join("n1"), 60 << 20);
     let node = Node::start(disk.path(), &[FLAG]);
     // It fills more than half of the segment. A node with room prepares the next after a second.
     node.execute(&format!(r#"["CREATE TABLE t AS SELECT length('{}') n"]"#, "x".repeat(3 << 20)));
@@ -232,11 +226,10 @@ fn a_node_that_is_short_of_space_prepares_no_log_segment() {
 /// The node may give up its reserve between a write that fails and its look at the disk.
 #[test]
 fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
+    needs!(MOUNT);
     for path in ["/db.sqlite-wal", "/raft-wal/"] {
         let dir = TempDir::new("space-freed");
-        let Some(disk) = SmallDisk::mount_at(&dir.path().join("n1"), 1 << 30) else {
-            return println!("left out: this user may not mount a small disk");
-        };
+        let disk = SmallDisk::mount_at(&dir.path().join("n1"), 1 << 30);
         let fault = Fault { call: "write", path, errno: libc::ENOSPC, sticky: true, short: false };
         let (launch, armed) = fault.add_to(Launch::new(disk.path(), &[FLAG]), dir.path(), 1, false);
         let mut node = launch.start();
@@ -257,10 +250,9 @@ fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
 
 #[test]
 fn temporary_files_that_fill_a_disk_do_not_end_the_process() {
+    needs!(MOUNT);
     let dir = TempDir::new("space-scratch");
-    let Some(disk) = SmallDisk::mount_at(&dir.path().join("scratch"), 12 << 20) else {
-        return println!("left out: this user may not mount a small disk");
-    };
+    let disk = SmallDisk::mount_at(&dir.path().join("scratch"), 12 << 20);
     // A later level refuses the write (`space_writes`).
     let launch = Launch::new(&dir.path().join("n1"), &["-feature-level-max=5"]);
     let launch = launch.env("SQLITE_TMPDIR", disk.path());

@@ -5,7 +5,8 @@ use super::space::{DISK_BYTES, FLAG, accepts, free_bytes, take, take_the_rest};
 use crate::support::fault::SmallDisk;
 use crate::support::group::{Group, LIMIT, applied, local_rows, status};
 use crate::support::http::Reply;
-use crate::support::{Launch, Node, TempDir, poll};
+use crate::support::tools::MOUNT;
+use crate::support::{Launch, Node, TempDir, needs, poll};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -14,7 +15,6 @@ const SMALL: &str = r#"["INSERT INTO t(kind, body) VALUES(1, 'small')"]"#;
 /// Stands for the table where replicas are compared.
 const ROWS: &str = "(SELECT count(*), sum(id), sum(kind), sum(length(body)) FROM t)";
 const SCHEMA: &str = r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, kind, body)"]"#;
-const LEFT_OUT: &str = "left out: this user may not mount a small disk";
 
 /// Two rows fill a page.
 fn insert(mib: u64) -> String {
@@ -57,17 +57,16 @@ fn assert_refused(reply: &Reply) {
     assert!(reply.status == 507 && reply.text().contains("bytes"), "{}", reply.text());
 }
 
-/// Voters with these disks, of which 0 is a large one. `None`: they cannot be mounted.
-fn cluster(name: &str, sizes: &[u64], flags: &[&str]) -> Option<(Vec<SmallDisk>, Group)> {
+/// Voters with these disks, of which 0 is a large one.
+fn cluster(name: &str, sizes: &[u64], flags: &[&str]) -> (Vec<SmallDisk>, Group) {
     let mut group = Group::plan(name);
     let small = sizes.iter().enumerate().filter(|(_, bytes)| **bytes > 0);
-    let disks = small.map(|(at, bytes)| SmallDisk::mount_at(&group.data(at), *bytes));
-    let disks = disks.collect::<Option<_>>()?;
+    let disks = small.map(|(at, bytes)| SmallDisk::mount_at(&group.data(at), *bytes)).collect();
     for _ in sizes {
         group.add(&[&[FLAG], flags].concat());
     }
     group.wait_voters(sizes.len());
-    Some((disks, group))
+    (disks, group)
 }
 
 /// Leaves so much free, as if the `-wal` file were empty.
@@ -93,9 +92,8 @@ fn wait_equal(node: &Node, other: &Node) {
 
 #[test]
 fn writes_that_are_too_large_fail_and_change_nothing() {
-    let Some((disks, mut group)) = cluster("room-single", &[DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, mut group) = cluster("room-single", &[DISK_BYTES], &[]);
     let node = group.node(0);
     fill(node, 50);
     node.execute(r#"["CREATE VIRTUAL TABLE words USING fts5(text)"]"#);
@@ -160,9 +158,8 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
 
 #[test]
 fn a_single_node_refuses_even_a_small_write_that_it_has_no_room_for() {
-    let Some((disks, group)) = cluster("room-small", &[DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, group) = cluster("room-small", &[DISK_BYTES], &[]);
     let node = group.node(0);
     fill(node, 20);
     let disk = disks[0].path();
@@ -181,9 +178,8 @@ fn a_single_node_refuses_even_a_small_write_that_it_has_no_room_for() {
 
 #[test]
 fn a_committed_write_gets_its_result_again_while_others_are_refused() {
-    let Some((disks, group)) = cluster("room-repeat", &[DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, group) = cluster("room-repeat", &[DISK_BYTES], &[]);
     let node = group.node(0);
     node.execute(SCHEMA);
     let send = |key| {
@@ -205,9 +201,8 @@ fn a_committed_write_gets_its_result_again_while_others_are_refused() {
 
 #[test]
 fn a_sort_of_a_read_fails_before_the_disk_is_full() {
-    let Some((disks, group)) = cluster("room-sort", &[DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, group) = cluster("room-sort", &[DISK_BYTES], &[]);
     let node = group.node(0);
     fill(node, 20);
     let sort =
@@ -224,9 +219,8 @@ fn a_sort_of_a_read_fails_before_the_disk_is_full() {
 
 #[test]
 fn growth_is_allocated_before_the_commit() {
-    let Some((disks, mut group)) = cluster("room-growth", &[1 << 30], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, mut group) = cluster("room-growth", &[1 << 30], &[]);
     fill(group.node(0), 10);
     let bytes = group.node(0).number("SELECT page_count * 4096 FROM pragma_page_count") as u64;
     let file = disks[0].path().join("db.sqlite").metadata().expect("it is there");
@@ -240,9 +234,8 @@ fn growth_is_allocated_before_the_commit() {
 
 #[test]
 fn a_write_for_which_no_quorum_has_room_is_refused_everywhere() {
-    let Some((_disks, group)) = cluster("room-quorum", &[0, DISK_BYTES, DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (_disks, group) = cluster("room-quorum", &[0, DISK_BYTES, DISK_BYTES], &[]);
     fill(group.node(0), 5);
     wait_for_reports(group.node(0));
     let before = local_rows(group.node(0), ROWS);
@@ -263,9 +256,8 @@ fn a_write_for_which_no_quorum_has_room_is_refused_everywhere() {
 
 #[test]
 fn a_leader_without_room_hands_over_and_catches_up_when_it_has_some() {
-    let Some((disks, group)) = cluster("room-leader", &[DISK_BYTES, 0, 0], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, group) = cluster("room-leader", &[DISK_BYTES, 0, 0], &[]);
     fill(group.node(0), 5);
     wait_for_reports(group.node(0));
     write(group.node(1), &insert(70));
@@ -285,10 +277,9 @@ fn a_leader_without_room_hands_over_and_catches_up_when_it_has_some() {
 
 #[test]
 fn an_edge_replica_without_room_says_how_much_it_needs() {
+    needs!(MOUNT);
     let dir = TempDir::new("room-edge");
-    let Some(disk) = SmallDisk::mount_at(&dir.path().join("edge"), 64 << 20) else {
-        return println!("{LEFT_OUT}");
-    };
+    let disk = SmallDisk::mount_at(&dir.path().join("edge"), 64 << 20);
     let source = Node::start(&dir.path().join("source"), &[]);
     fill(&source, 5);
     let edge = edge(disk.path(), &source);
@@ -304,9 +295,8 @@ fn an_edge_replica_without_room_says_how_much_it_needs() {
 
 #[test]
 fn a_scheduled_vacuum_waits_for_room_with_an_alarm() {
-    let Some((disks, mut group)) = cluster("room-vacuum", &[DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, mut group) = cluster("room-vacuum", &[DISK_BYTES], &[]);
     fill(group.node(0), 50);
     group.stop(0);
     group.replan(0, &[FLAG, "-auto-vacuum-int=1s"]);
@@ -322,10 +312,9 @@ fn a_scheduled_vacuum_waits_for_room_with_an_alarm() {
 
 #[test]
 fn temporary_files_that_fill_their_own_disk_fail_the_write() {
+    needs!(MOUNT);
     let dir = TempDir::new("room-scratch");
-    let Some(disk) = SmallDisk::mount_at(&dir.path().join("scratch"), 16 << 20) else {
-        return println!("{LEFT_OUT}");
-    };
+    let disk = SmallDisk::mount_at(&dir.path().join("scratch"), 16 << 20);
     let node = Launch::new(&dir.path().join("n1"), &[]).env("SQLITE_TMPDIR", disk.path()).start();
     fill(&node, 25);
     for sql in ["CREATE INDEX by_body ON t(body)", "VACUUM"] {
@@ -341,9 +330,8 @@ fn temporary_files_that_fill_their_own_disk_fail_the_write() {
 
 #[test]
 fn a_long_read_is_ended_before_its_wal_fills_the_disk() {
-    let Some((_disks, group)) = cluster("room-reader", &[DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (_disks, group) = cluster("room-reader", &[DISK_BYTES], &[]);
     let node = group.node(0);
     fill(node, 5);
     let endless =
@@ -362,9 +350,8 @@ fn a_long_read_is_ended_before_its_wal_fills_the_disk() {
 
 #[test]
 fn a_snapshot_replaces_the_database_in_place_only_behind_a_quorum() {
-    let Some((disks, mut group)) = cluster("room-snapshot", &[0, 0, 1 << 30], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, mut group) = cluster("room-snapshot", &[0, 0, 1 << 30], &[]);
     fill(group.node(0), 50);
     group.assert_equal_copies(&[ROWS]);
     group.stop(2);
@@ -400,10 +387,9 @@ fn a_snapshot_replaces_the_database_in_place_only_behind_a_quorum() {
 
 #[test]
 fn the_disk_of_the_log_is_watched_too() {
+    needs!(MOUNT);
     let mut group = Group::plan("room-log");
-    let Some(disk) = SmallDisk::mount_at(&group.data(0).join("raft-wal"), 64 << 20) else {
-        return println!("{LEFT_OUT}");
-    };
+    let disk = SmallDisk::mount_at(&group.data(0).join("raft-wal"), 64 << 20);
     group.add(&[FLAG]);
     let node = group.node(0);
     node.execute(SCHEMA);
@@ -466,9 +452,8 @@ fn results_behind_commits(node: &Node, last: &[&str]) -> [Vec<serde_json::Value>
 
 #[test]
 fn a_request_that_runs_out_of_room_keeps_its_earlier_results() {
-    let Some((_disks, group)) = cluster("room-results", &[68 << 20], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (_disks, group) = cluster("room-results", &[68 << 20], &[]);
     let node = group.node(0);
     fill(node, 15);
     for results in results_behind_commits(node, &[&insert(60), "DELETE FROM marks"]) {
@@ -494,9 +479,8 @@ fn a_request_that_times_out_keeps_its_earlier_results() {
 
 #[test]
 fn concurrent_writes_of_a_medium_size_leave_room_for_a_delete() {
-    let Some((_disks, group)) = cluster("room-crowd", &[96 << 20; 3], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (_disks, group) = cluster("room-crowd", &[96 << 20; 3], &[]);
     let node = group.node(0);
     fill(node, 5);
     let statuses: Vec<_> = std::thread::scope(|scope| {
@@ -512,9 +496,8 @@ fn concurrent_writes_of_a_medium_size_leave_room_for_a_delete() {
 
 #[test]
 fn a_script_of_medium_transactions_leaves_room_for_a_delete() {
-    let Some((_disks, group)) = cluster("room-script", &[96 << 20; 3], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (_disks, group) = cluster("room-script", &[96 << 20; 3], &[]);
     let (node, part) = (group.node(0), insert(1));
     node.execute(SCHEMA);
     wait_for_reports(node);
@@ -529,8 +512,8 @@ fn a_script_of_medium_transactions_leaves_room_for_a_delete() {
 }
 
 /// Three voters that refuse inserts, with 30 MiB of rows of which a delete frees no page.
-fn full_cluster(name: &str, flags: &[&str]) -> Option<(Vec<SmallDisk>, Group)> {
-    let (disks, group) = cluster(name, &[1 << 30; 3], flags)?;
+fn full_cluster(name: &str, flags: &[&str]) -> (Vec<SmallDisk>, Group) {
+    let (disks, group) = cluster(name, &[1 << 30; 3], flags);
     let node = group.node(0);
     fill(node, 60);
     group.assert_equal_copies(&[ROWS]);
@@ -548,7 +531,7 @@ fn full_cluster(name: &str, flags: &[&str]) -> Option<(Vec<SmallDisk>, Group)> {
         disks.iter().for_each(|disk| leave(disk.path(), 28 << 20));
         status(group.node(group.leader()), "disk.refuses").is_string().then_some(())
     });
-    Some((disks, group))
+    (disks, group)
 }
 
 /// Deletes every other row of the 0.8 MB with this number.
@@ -558,9 +541,8 @@ fn scattered_delete(part: u64) -> String {
 
 #[test]
 fn deletes_do_not_fill_the_disks_with_the_change_stream() {
-    let Some((_disks, group)) = full_cluster("room-changes", &["-changes-size=256MB"]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (_disks, group) = full_cluster("room-changes", &["-changes-size=256MB"]);
     for part in 0..77 {
         let delete = json!([scattered_delete(part)]).to_string();
         poll("a delete", LIMIT, || accepts(group.node(0), &delete).then_some(()));
@@ -571,12 +553,11 @@ fn deletes_do_not_fill_the_disks_with_the_change_stream() {
 
 #[test]
 fn deletes_are_refused_before_the_backlog_of_a_webhook_stops_the_log() {
+    needs!(MOUNT);
     // It never answers.
     let receiver = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let flag = format!("-cdc-config=http://{}/", receiver.local_addr().expect("an address"));
-    let Some((_disks, group)) = full_cluster("room-backlog", &[&flag]) else {
-        return println!("{LEFT_OUT}");
-    };
+    let (_disks, group) = full_cluster("room-backlog", &[&flag]);
     let mut replies =
         (0..77).map(|part| post(group.node(0), "/db/execute", &[&scattered_delete(part)]));
     let refusal = replies.find(|reply| reply.status == 507).expect("a refusal");
@@ -589,14 +570,13 @@ fn deletes_are_refused_before_the_backlog_of_a_webhook_stops_the_log() {
 
 #[test]
 fn a_backup_on_command_says_at_once_that_its_base_has_no_room() {
+    needs!(MOUNT);
     let dir = TempDir::new("room-backup");
     let (config, store) = (dir.path().join("backup.json"), dir.path().join("store"));
     let settings = json!({"version": 1, "type": "file", "continuous": true, "sub": {"dir": store}});
     std::fs::write(&config, settings.to_string()).expect("it is written");
     let flag = format!("-auto-backup={}", config.display());
-    let Some((disks, group)) = cluster("room-base", &[33 << 20], &[&flag]) else {
-        return println!("{LEFT_OUT}");
-    };
+    let (disks, group) = cluster("room-base", &[33 << 20], &[&flag]);
     let back_up = || {
         let mut client = group.node(0).client().with_timeout(LIMIT);
         client.post("/backups?timeout=1h", "").expect("an answer")
@@ -609,9 +589,8 @@ fn a_backup_on_command_says_at_once_that_its_base_has_no_room() {
 
 #[test]
 fn a_vacuum_on_a_tight_disk_gives_its_space_back() {
-    let Some((disks, group)) = cluster("room-shrink", &[DISK_BYTES], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, group) = cluster("room-shrink", &[DISK_BYTES], &[]);
     let node = group.node(0);
     fill(node, 30);
     write(node, "DELETE FROM t");
@@ -624,9 +603,8 @@ fn a_vacuum_on_a_tight_disk_gives_its_space_back() {
 
 #[test]
 fn a_long_request_is_refused_before_it_fills_the_log() {
-    let Some((disks, group)) = cluster("room-body", &[0, 48 << 20, 48 << 20], &[]) else {
-        return println!("{LEFT_OUT}");
-    };
+    needs!(MOUNT);
+    let (disks, group) = cluster("room-body", &[0, 48 << 20, 48 << 20], &[]);
     let node = group.node(0);
     node.execute(SCHEMA);
     wait_for_reports(node);

@@ -9,6 +9,7 @@
 use crate::support::fault::{Fault, SmallDisk};
 use crate::support::ledger::{Load, Round, SCHEMA};
 use crate::support::node::EXIT_LIMIT;
+use crate::support::tools::{MOUNT, are_there};
 use crate::support::{Exit, Launch, Node, Rng, TempDir, poll};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -131,7 +132,7 @@ fn a_full_disk_stops_the_node_and_it_restarts_once_there_is_space() {
     const SMALL_BYTES: u64 = 80 << 20;
     const LARGE_BYTES: u64 = 600 << 20;
     let scratch = TempDir::new("enospc");
-    let disk = SmallDisk::mount("small-disk", SMALL_BYTES);
+    let disk = are_there(&[MOUNT]).then(|| SmallDisk::mount("small-disk", SMALL_BYTES));
     let home = disk.as_ref().map_or(scratch.path(), SmallDisk::path);
     // Without a limit, the node does not refuse writes before the disk is full.
     let plain = Launch::new(&home.join("data"), &["-disk-min-free=0"]);

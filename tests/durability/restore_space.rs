@@ -4,7 +4,8 @@
 use crate::support::fault::SmallDisk;
 use crate::support::group::LIMIT;
 use crate::support::node::free_port;
-use crate::support::{Launch, Node, TempDir, poll, tools};
+use crate::support::tools::MOUNT;
+use crate::support::{Launch, Node, TempDir, needs, poll, tools};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -54,9 +55,7 @@ fn auto_restore(source: &Path, target: &Path) -> Launch {
 /// Both ways fail on 24 MiB, leave it free, and then succeed on `mib`.
 fn check(source: &Path, mib: u64) {
     for at_start in [false, true] {
-        let Some(disk) = SmallDisk::mount("restore-disk", 24 * MIB) else {
-            return println!("left out: this user may not mount a small disk");
-        };
+        let disk = SmallDisk::mount("restore-disk", 24 * MIB);
         let dir = disk.path().join("data");
         let launch = auto_restore(source, &dir);
         let (code, text) = match at_start {
@@ -89,6 +88,7 @@ fn check(source: &Path, mib: u64) {
 
 #[test]
 fn a_file_needs_little_more_than_its_database() {
+    needs!(MOUNT);
     let dir = TempDir::new("restore-space-files");
     let dir = dir.path();
     let mut node = filled(dir, &[]);
@@ -101,7 +101,7 @@ fn a_file_needs_little_more_than_its_database() {
     let sub = json!({"dir": dir.join("source"), "name": "db.sqlite"});
     let wal_mib = dir.join("source/db.sqlite-wal").metadata().expect("a WAL").len() / MIB;
     check(&configure(dir, "node", json!({}), sub), 48 + wal_mib);
-    if tools::are_there(&["age"]) {
+    if tools::are_there(&["age", "age-keygen"]) {
         let key = dir.join("key");
         let run = |command: &mut Command| assert!(command.output().expect("age").status.success());
         run(Command::new("age-keygen").arg("-o").arg(&key));
@@ -115,6 +115,7 @@ fn a_file_needs_little_more_than_its_database() {
 
 #[test]
 fn a_continuous_backup_needs_little_more_than_its_database() {
+    needs!(MOUNT);
     // The data are in the log, or in the base backup.
     for is_in_log in [true, false] {
         let dir = TempDir::new("restore-space-continuous");

@@ -4,7 +4,8 @@ use crate::hrana::kit::{
     LIMIT, Server, Socket, Stream, create_table, execute, integer, three_with_extension,
 };
 use crate::support::fault::SmallDisk;
-use crate::support::{Node, TempDir};
+use crate::support::tools::MOUNT;
+use crate::support::{Node, TempDir, needs};
 use serde_json::json;
 
 const MIB: u64 = 1 << 20;
@@ -104,9 +105,8 @@ fn open_transactions_take_no_descriptors() {
 
 #[test]
 fn a_transaction_that_fills_the_disk_fails_and_the_node_goes_on() {
-    let Some(disk) = SmallDisk::mount("migration-disk", 160 * MIB) else {
-        return println!("left out: this user may not mount a small disk");
-    };
+    needs!(MOUNT);
+    let disk = SmallDisk::mount("migration-disk", 160 * MIB);
     let node = Node::start(&disk.path().join("data"), &[]);
     create_table(&node);
     with_table(&node, 1);

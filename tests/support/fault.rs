@@ -138,16 +138,25 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Returns `None` if this user may not mount.
-    pub fn mount(name: &str, bytes: u64) -> Option<SmallDisk> {
+    /// Tries it, because in a container even root may not.
+    pub fn may_mount() -> bool {
+        let dir = TempDir::new("may-mount");
+        SmallDisk::try_mount(dir.path(), 1 << 20).is_some()
+    }
+
+    pub fn mount(name: &str, bytes: u64) -> SmallDisk {
         let dir = TempDir::new(name);
-        let mut disk = SmallDisk::mount_at(dir.path(), bytes)?;
+        let mut disk = SmallDisk::mount_at(dir.path(), bytes);
         disk._dir = Some(dir);
-        Some(disk)
+        disk
     }
 
     /// The same on a directory of the test, which is created if it is missing.
-    pub fn mount_at(path: &Path, bytes: u64) -> Option<SmallDisk> {
+    pub fn mount_at(path: &Path, bytes: u64) -> SmallDisk {
+        SmallDisk::try_mount(path, bytes).expect("the test begins with needs!(MOUNT)")
+    }
+
+    fn try_mount(path: &Path, bytes: u64) -> Option<SmallDisk> {
         std::fs::create_dir_all(path).expect("the directory of the test is writable");
         run("mount", &["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"], path)
             .then(|| SmallDisk { path: path.to_owned(), _dir: None })

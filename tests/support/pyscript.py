@@ -30,6 +30,12 @@ def expect(holds: object, otherwise: str) -> None:
         raise Failed(otherwise)
 
 
+def leave_out(what: str, reason: object) -> bool:
+    """Says that a check cannot run on this machine. Returns whether the script may pass without it."""
+    print(f"LEFT OUT: {what}: {reason}", flush=True)
+    return os.environ.get("FERROLITE_REQUIRE_ALL") != "1"
+
+
 def wait(what: str, probe: Callable[[], T | None], limit_s: float = WAIT_S, pause_s: float = 0.05, despite: tuple[type[Exception], ...] = ()) -> T:
     """Returns the first result of `probe` that counts as true. The errors in `despite` only mean "not yet"."""
     deadline, last = time.monotonic() + limit_s, ""

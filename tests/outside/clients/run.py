@@ -24,7 +24,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(HERE)))
 sys.path.insert(0, os.path.join(ROOT, "tests", "support"))
 from pycluster import Cluster, electing, numbered  # noqa: E402
 from pypackages import install, pip  # noqa: E402
-from pyscript import arguments  # noqa: E402
+from pyscript import arguments, leave_out  # noqa: E402
 
 RQDB = "rqdb==1.6.5"
 PYTHON = [RQDB, "pyrqlite==2.2.3", "sqlalchemy==2.0.30", "sqlalchemy-rqlite==2.0", "pytest==8.3.4"]
@@ -85,7 +85,7 @@ def main():
                 shutil.copy(os.path.join(HERE, "javascript_client.mjs"), script)
                 is_fine &= run("rqlite-js", ["node", script], hosts, cwd=work)
             else:
-                print("rqlite-js: left out, npm is not installed")
+                is_fine &= leave_out("rqlite-js", "npm is not installed")
     sys.exit(0 if is_fine else 1)
 
 

@@ -4,7 +4,7 @@
     run.py --server target/release/ferrolite [--all] [--only TEXT]... [--jobs N]
 
 --all adds the stories that take long or need root. --only selects among all stories by a part of their name. Some need nginx, tinyproxy, nft,
-ip and tc: without them they are left out, or fail if the variable CI is set. Exit status 0 if all passed.
+ip and tc: without them they are left out, or fail with FERROLITE_REQUIRE_ALL=1. Exit status 0 if all passed.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from pathlib import Path
 TESTS = Path(__file__).resolve().parents[2]
 sys.path += [str(TESTS / folder) for folder in ("support", "fault", "outside/grants", "outside/proxies")]
 from pynode import ERRORS
-from pyscript import arguments, folder_in_memory
+from pyscript import arguments, folder_in_memory, leave_out
 from world import STORIES, Device, LeftOut, World
 
 CHAPTERS = ["networks", "outages", "histories", "serving", "freshness", "space", "fleet"]
@@ -49,8 +49,7 @@ def passes(server: str, tell: Callable[[World], None]) -> bool:
             tell(world)
             world.check()
         except LeftOut as reason:
-            print(f"LEFT OUT: {name}: {reason}", flush=True)
-            return "CI" not in os.environ
+            return leave_out(name, reason)
         except ERRORS as error:
             line = next(frame for frame in traceback.extract_tb(error.__traceback__) if frame.name == tell.__name__)
             print(f"FAILED  {name} ({Path(line.filename).name}:{line.lineno}): {error}\n{evidence(world)}", flush=True)
