@@ -27,6 +27,8 @@ fn acknowledged_writes_outlive_kills_stops_cuts_and_restarts() {
     let key = Path::new(env!("CARGO_TARGET_TMPDIR")).join("jepsen-smoke.key");
     std::fs::write(&key, made.stdout).expect("the directory is writable");
     let output = Command::new(env!("CARGO_BIN_EXE_ferrolite-jepsen"))
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| !is_setting(&name.to_string_lossy())))
         .args(OPTIONS)
         .arg("--key")
         .arg(&key)
@@ -49,6 +51,11 @@ fn acknowledged_writes_outlive_kills_stops_cuts_and_restarts() {
     for fault in ["kill-leader", "pause-leader", "isolate-leader", "rolling"] {
         assert!(text.contains(&format!("\"fault\":\"{fault}\"")), "{fault} was not done");
     }
+}
+
+/// Whether the nodes would take a setting of the host from this variable.
+fn is_setting(name: &str) -> bool {
+    name == "RUST_LOG" || name.starts_with("FERROLITE_")
 }
 
 /// The server, built as this test was.

@@ -48,7 +48,7 @@ fn under_the_name_rqlited_only_json_shows_the_level() {
         let mut command = Command::new(&program);
         let addresses = ["http", "raft"].map(|it| format!("-{it}-addr=127.0.0.1:{}", free_port()));
         command.arg(format).args(addresses).arg(&file);
-        String::from_utf8(command.env_remove("RUST_LOG").output().unwrap().stderr).unwrap()
+        String::from_utf8(command.output().unwrap().stderr).unwrap()
     };
     let (text, last) = (log("-log-format=text"), objects(&log("-log-format=json")).pop().unwrap());
     assert_eq!([&last["level"], &last["component"]], ["ERROR", "rqlited"]);

@@ -5,6 +5,7 @@
 //! `Node` goes out of scope.
 
 pub mod databases;
+mod environment;
 pub mod extension;
 pub mod fault;
 pub mod group;

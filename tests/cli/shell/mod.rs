@@ -66,9 +66,6 @@ impl Place {
     fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command.current_dir(self.dir.path()).env("HOME", self.dir.path()).env("TERM", "xterm");
-        for name in ["RQLITE_HOST", "RQLITE_USER", "NO_COLOR", "HTTP_PROXY", "http_proxy"] {
-            command.env_remove(name);
-        }
         command
     }
 
