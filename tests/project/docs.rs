@@ -12,8 +12,10 @@
 //!   line waits until all nodes are ready.
 //! - A block that cannot run has a comment `<!-- not run: the reason -->` on the line before it.
 
+use crate::support::group::STEADY;
 use crate::support::node::free_port;
 use crate::support::{TempDir, needs};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -23,7 +25,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// How long one page may take.
-const PAGE_MAX: Duration = Duration::from_secs(60);
+const PAGE_MAX: Duration = Duration::from_secs(300);
+/// How many pages are played at once. Each has its own nodes, and other tests run beside them.
+const PLAYERS: usize = 4;
 /// Stands in the shell's output before the output of each command.
 const MARK: &str = "@@ example";
 
@@ -39,7 +43,7 @@ ferrolite() {
     if [ "$1" != serve ]; then "$SERVER" "$@"; return; fi
     shift
     local address=$HTTP flag last=
-    local member="-raft-addr $RAFT -join-interval 100ms -join-attempts 100"
+    local member="-raft-addr $RAFT -join-interval 100ms -join-attempts 900 $STEADY"
     case " $* " in *" -follow "*) member= ;; esac
     for flag; do [ "$last" = -http-addr ] && address=$flag; last=$flag; done
     "$SERVER" serve -http-addr "$HTTP" $member "$@" >"node-$address.log" 2>&1 &
@@ -264,7 +268,7 @@ fn play(page: &str, text: &str) -> Vec<String> {
     let child = Command::new("bash")
         .arg(&script_path)
         .current_dir(dir.path())
-        .envs([("HTTP", &http), ("RAFT", &raft)])
+        .envs([("HTTP", &http), ("RAFT", &raft), ("STEADY", &STEADY.join(" "))])
         .env("SERVER", env!("CARGO_BIN_EXE_ferrolite"))
         .stdin(Stdio::null())
         .stdout(output)
@@ -343,10 +347,13 @@ fn is_line_match(expected: &str, got: &str) -> bool {
 #[test]
 fn every_example_prints_what_the_page_says() {
     needs!("age", "age-keygen", "curl", "openssl");
-    let pages = pages();
+    let pages = Mutex::new(pages());
+    let player = || -> Vec<String> {
+        let unplayed = std::iter::from_fn(|| pages.lock().pop());
+        unplayed.flat_map(|(page, text)| play(&page, &text)).collect()
+    };
     let failures: Vec<String> = std::thread::scope(|scope| {
-        let players: Vec<_> =
-            pages.iter().map(|(page, text)| scope.spawn(move || play(page, text))).collect();
+        let players: Vec<_> = (0..PLAYERS).map(|_| scope.spawn(player)).collect();
         players.into_iter().flat_map(|player| player.join().expect("no page panics")).collect()
     });
     assert!(failures.is_empty(), "{} examples fail\n\n{}", failures.len(), failures.join("\n\n"));
