@@ -8,6 +8,7 @@ use crate::hrana::kit::{
 use crate::support::group::status;
 use crate::support::{Node, TempDir, poll};
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
@@ -29,6 +30,12 @@ fn write(node: &Node, query: &str, sql: &str) -> Value {
 
 fn insert(node: &Node, query: &str) -> Value {
     write(node, query, "INSERT INTO t VALUES('plain')")["results"][0]["last_insert_id"].take()
+}
+
+/// Whether `/db/activity` lists something in this state.
+fn has_activity(node: &Node, state: &str) -> bool {
+    let listed = node.client().get("/db/activity").unwrap().json();
+    listed["activity"].as_array().unwrap().iter().any(|item| item["state"] == state)
 }
 
 #[test]
@@ -100,20 +107,25 @@ fn a_holder_with_slow_writes_gives_way_in_time_for_them_to_be_applied() {
 fn a_full_write_queue_leaves_workers_for_the_holder() {
     let server = Server::start(&["-http-workers=16", "-write-queue-capacity=1"]);
     let (node, mut holder) = (&server.node, hold(&server.node));
-    scope(|scope| {
-        for _ in 0..16 {
-            scope.spawn(|| {
-                (0..40).for_each(|_| drop(write(node, "queue", "INSERT INTO t VALUES(random())")))
-            });
+    let answered = AtomicU64::new(0);
+    let client = || {
+        for _ in 0..40 {
+            write(node, "queue", "INSERT INTO t VALUES(random())");
+            answered.fetch_add(1, SeqCst);
         }
+    };
+    scope(|scope| {
+        let clients: Vec<_> = (0..16).map(|_| scope.spawn(client)).collect();
         poll("a batch that waits", LIMIT, || {
             holder.run("SELECT 1");
             (node.counter("queue", "num_flush") > 0).then_some(())
         });
-        for _ in 0..10 {
-            sleep(Duration::from_millis(50));
+        poll("all clients to wait for room in the queue", LIMIT, || {
             holder.run("SELECT 1");
-        }
+            let running = clients.iter().filter(|client| !client.is_finished()).count() as u64;
+            let received = node.counter("http", "queued_executions");
+            (received == answered.load(SeqCst) + running).then_some(())
+        });
         holder.run("COMMIT");
     });
     write(node, "queue&wait", "INSERT INTO t VALUES('last')");
@@ -128,7 +140,10 @@ fn a_request_that_waits_for_a_worker_is_no_silence() {
     let (node, mut holder) = (&server.node, hold(&server.node));
     scope(|scope| {
         let plain = scope.spawn(|| insert(node, ""));
-        sleep(Duration::from_millis(200));
+        poll("a write that waits", LIMIT, || {
+            holder.run("SELECT 1");
+            has_activity(node, "waiting").then_some(())
+        });
         let reads: Vec<_> =
             (0..16).map(|_| scope.spawn(|| node.rows("SELECT pause(4500)"))).collect();
         reads.into_iter().for_each(|read| drop(read.join().unwrap()));
@@ -163,6 +178,7 @@ fn a_vacuum_waits_for_the_lock_and_a_strong_read_does_not() {
     let changed = || status(&server.node, "store.db_applied_index");
     let before = changed();
     assert!(before.is_u64());
+    // This lets two intervals of the vacuum pass.
     for _ in 0..5 {
         sleep(Duration::from_millis(500));
         let read =
@@ -179,21 +195,18 @@ fn a_vacuum_waits_for_the_lock_and_a_strong_read_does_not() {
 #[test]
 fn a_closed_websocket_frees_the_lock_whether_it_holds_it_or_waits_for_it() {
     let dir = TempDir::new("locks-socket");
-    let group = three_with_extension(&dir, &["-write-lock-idle=10s", "-write-lock-wait=5m"]);
+    // No timeout frees the lock before the test gives up.
+    let flags = ["-write-lock-idle=5m", "-write-lock-wait=5m", "-transaction-idle=5m"];
+    let group = three_with_extension(&dir, &flags);
     let node = group.node(group.follower());
     let (mut holder, mut waiter) = (Socket::open(node.port()), Socket::open(node.port()));
     holder.ask(0, execute("BEGIN IMMEDIATE"));
     holder.ask(0, execute("INSERT INTO t VALUES('held')"));
     waiter.ask(0, execute("BEGIN IMMEDIATE"));
     waiter.request(1, 0, execute("INSERT INTO t VALUES('waiting')"));
-    // It falls silent after the holder. So it is rolled back if the lock is only freed by silence.
-    let mut witness = Stream::of(node);
-    witness.run("BEGIN");
-    witness.run("SELECT 1");
+    poll("the waiter", LIMIT, || has_activity(node, "waiting for write lock").then_some(()));
     drop((waiter, holder));
     hold(node).run("COMMIT");
-    sleep(Duration::from_millis(1500));
-    witness.run("COMMIT");
 }
 
 #[test]
