@@ -33,6 +33,8 @@ enum Query {
 /// Discovers nodes by the address or SRV records of a name.
 pub struct Dns {
     query: Query,
+    /// The value of [`HOSTS_VARIABLE`].
+    listed: Option<String>,
     lookup_thread: LookupThread,
     last: Mutex<Last>,
 }
@@ -83,7 +85,8 @@ impl Dns {
         };
         let lookup_thread =
             LookupThread::start().map_err(|it| SettingsError::invalid(it.to_string()))?;
-        Ok(Dns { query, lookup_thread, last: Mutex::default() })
+        let listed = std::env::var(HOSTS_VARIABLE).ok().filter(|hosts| !hosts.is_empty());
+        Ok(Dns { query, listed, lookup_thread, last: Mutex::default() })
     }
 
     fn log_target(&self) -> &'static str {
@@ -96,8 +99,7 @@ impl Dns {
 
 impl Discovery for Dns {
     fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String> {
-        let listed = std::env::var(HOSTS_VARIABLE).ok().filter(|hosts| !hosts.is_empty());
-        let query = match (&self.query, listed) {
+        let query = match (&self.query, &self.listed) {
             (Query::Addresses { .. }, Some(hosts)) => {
                 Query::Listed(hosts.split(',').map(str::to_owned).collect())
             }
@@ -210,6 +212,7 @@ mod tests {
 
     fn dns(mode: DiscoMode, text: &str) -> Result<Dns, SettingsError> {
         Dns::new(mode, &Settings::parse(text).expect("valid JSON"), "0.0.0.0:4012")
+            .map(|dns| Dns { listed: None, ..dns })
     }
 
     #[test]
