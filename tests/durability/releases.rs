@@ -23,10 +23,10 @@ use std::time::{Duration, UNIX_EPOCH};
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 6] =
-    ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11"];
-const AT_LEVEL_5: [&str; 2] = ["level-5", "ed90ac11"];
-/// Only the archives at level 5 have these.
+const WITH_SERVICES: [&str; 7] =
+    ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11", "9125ac51"];
+const SINCE_LEVEL_5: [&str; 3] = ["level-5", "ed90ac11", "9125ac51"];
+/// Only the archives from level 5 on have these.
 const ENCRYPTED_BACKUPS: [&str; 2] = ["encrypted-backup.json", "encrypted-continuous.json"];
 
 /// An unpacked archive.
@@ -171,8 +171,31 @@ fn data_directories_of_ed90ac11_open() {
 }
 
 #[test]
+fn data_directories_of_9125ac51_open() {
+    assert_directories_open("9125ac51");
+}
+
+#[test]
+fn a_restored_directory_of_9125ac51_keeps_its_ancestry_keys_and_backup_directory() {
+    let frozen = Frozen::unpack("9125ac51");
+    let backup = "-auto-backup=file:///proc/self/cwd/vanished";
+    let output = frozen.run(&["check", "-node-id=n1", backup, "successor"]);
+    assert!(format!("{output:?}").contains("has vanished"), "{output:?}");
+    assert_requests_repeat(&frozen, "successor", &[]);
+}
+
+#[test]
 fn edge_replicas_of_ed90ac11_serve_offline_and_resume_from_the_log() {
-    let frozen = Frozen::unpack("ed90ac11");
+    assert_edge_replicas_resume("ed90ac11");
+}
+
+#[test]
+fn edge_replicas_of_9125ac51_serve_offline_and_resume_from_the_log() {
+    assert_edge_replicas_resume("9125ac51");
+}
+
+fn assert_edge_replicas_resume(release: &str) {
+    let frozen = Frozen::unpack(release);
     let assert_content = |edge: &Node, name: &str| {
         for (sql, rows) in frozen.expected[name]["content"].as_object().unwrap() {
             let answer = edge.client().post("/db/query", &json!([sql]).to_string()).unwrap().json();
@@ -207,7 +230,7 @@ fn edge_replicas_of_ed90ac11_serve_offline_and_resume_from_the_log() {
 
 #[test]
 fn page_checksums_of_level_5_still_find_damage() {
-    AT_LEVEL_5.into_iter().for_each(assert_checksums_find_damage);
+    SINCE_LEVEL_5.into_iter().for_each(assert_checksums_find_damage);
 }
 
 fn assert_checksums_find_damage(archive: &str) {
@@ -226,14 +249,18 @@ fn assert_checksums_find_damage(archive: &str) {
 
 #[test]
 fn keys_of_level_5_keep_their_users_and_transactions() {
-    AT_LEVEL_5.into_iter().for_each(assert_keys_keep_their_owners);
+    SINCE_LEVEL_5.into_iter().for_each(assert_keys_keep_their_owners);
 }
 
 fn assert_keys_keep_their_owners(archive: &str) {
     let frozen = Frozen::unpack(archive);
-    let auth = frozen.flag("-auth", "roles.json");
-    let mut node = frozen.launch("roles", &[auth.as_str()]).start();
-    for request in list(&frozen.expected["roles"]["repeated"]) {
+    assert_requests_repeat(&frozen, "roles", &[&frozen.flag("-auth", "roles.json")]);
+}
+
+/// The recorded requests of a directory get the same answers again, and change nothing.
+fn assert_requests_repeat(frozen: &Frozen, name: &str, flags: &[&str]) {
+    let mut node = frozen.launch(name, flags).start();
+    for request in list(&frozen.expected[name]["repeated"]) {
         let headers = request["headers"].as_object().unwrap();
         let headers: Vec<(&str, &str)> =
             headers.iter().map(|(name, value)| (name.as_str(), text(value))).collect();
@@ -246,14 +273,14 @@ fn assert_keys_keep_their_owners(archive: &str) {
         }
     }
     node.kill9();
-    frozen.assert_content(&frozen.launch("roles", &[]).start(), "roles");
+    frozen.assert_content(&frozen.launch(name, &[]).start(), name);
 }
 
 /// Each kind of backup of each release that has them.
 fn backups() -> impl Iterator<Item = (Frozen, &'static str)> {
     let of = |release| BACKUPS.into_iter().map(move |backup| (Frozen::unpack(release), backup));
     let encrypted = |release| ENCRYPTED_BACKUPS.map(|backup| (Frozen::unpack(release), backup));
-    WITH_SERVICES.into_iter().flat_map(of).chain(AT_LEVEL_5.into_iter().flat_map(encrypted))
+    WITH_SERVICES.into_iter().flat_map(of).chain(SINCE_LEVEL_5.into_iter().flat_map(encrypted))
 }
 
 #[test]
@@ -381,13 +408,16 @@ fn level_5_applies_its_recorded_log_unchanged() {
 /// A restore fails if its result digests differ from those in the segments.
 #[test]
 fn level_5_computes_its_recorded_result_digests() {
-    AT_LEVEL_5.into_iter().for_each(assert_log_gives_its_digests);
+    assert_log_gives_its_digests("level-5");
+    assert_log_gives_its_digests("ed90ac11");
 }
 
 #[test]
 fn level_6_applies_its_recorded_log_unchanged_and_computes_its_digests() {
-    assert_log_gives_its_hashes("level-6");
-    assert_log_gives_its_digests("level-6");
+    for archive in ["level-6", "9125ac51"] {
+        assert_log_gives_its_hashes(archive);
+        assert_log_gives_its_digests(archive);
+    }
 }
 
 fn assert_log_gives_its_digests(archive: &str) {
@@ -403,7 +433,7 @@ fn assert_log_gives_its_digests(archive: &str) {
 #[test]
 fn the_log_of_the_newest_level_has_every_kind_of_entry() {
     const COMMAND: u8 = 1;
-    let frozen = Frozen::unpack("level-5");
+    let frozen = Frozen::unpack("9125ac51");
     let place = place(&frozen.path("continuous"));
     let (_, backups) = Catalog::read(&*place.storage).unwrap().clusters.pop_first().unwrap();
     let mut kinds = BTreeMap::new();
