@@ -112,7 +112,10 @@ impl Acceptor {
     fn close_gently(&mut self) {
         let now_ms = self.shared.now_ms();
         let closes_ms = *self.closes_ms.get_or_insert_with(|| {
-            self.listeners.iter().for_each(ignore_new_connections);
+            for listener in &self.listeners {
+                // If it fails, a client that connects just as the port closes may get a reset.
+                let _ = ignore_new_connections(listener);
+            }
             now_ms + HANDSHAKE_WAIT_MS
         });
         if now_ms >= closes_ms {

@@ -1,6 +1,7 @@
 //! How far the engine has drained, that is, sent its clients to other nodes before it stops.
 //! `server` takes the steps, and the acceptor and the connections follow.
 
+use std::io;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -41,8 +42,9 @@ impl Drain {
 }
 
 /// Has the kernel drop the packets that open a connection. Handshakes that have begun go on.
+/// Some kernels refuse this to a process without privileges.
 #[cfg(target_os = "linux")]
-pub(super) fn ignore_new_connections(listener: &TcpListener) {
+pub(super) fn ignore_new_connections(listener: &TcpListener) -> io::Result<()> {
     use libc::{BPF_ABS, BPF_B, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET};
     use std::os::fd::AsRawFd;
     const TCP_FLAGS_OFFSET: u32 = 13;
@@ -56,21 +58,23 @@ pub(super) fn ignore_new_connections(listener: &TcpListener) {
         step(BPF_RET | BPF_K, 0, u32::MAX),
     ];
     let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
-    // SAFETY: the call copies the program, which outlives it, and the descriptor is open. If it
-    // fails, a client that connects just as the port closes may get a reset.
-    unsafe {
+    // SAFETY: the call copies the program, which outlives it, and the descriptor is open.
+    let status = unsafe {
         libc::setsockopt(
             listener.as_raw_fd(),
             libc::SOL_SOCKET,
             libc::SO_ATTACH_FILTER,
             (&raw const program).cast(),
             size_of::<libc::sock_fprog>() as libc::socklen_t,
-        );
-    }
+        )
+    };
+    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn ignore_new_connections(_listener: &TcpListener) {}
+pub(super) fn ignore_new_connections(_listener: &TcpListener) -> io::Result<()> {
+    Ok(())
+}
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
@@ -84,7 +88,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let mut early = TcpStream::connect(address).unwrap();
-        ignore_new_connections(&listener);
+        if let Err(error) = ignore_new_connections(&listener) {
+            let is_required = std::env::var_os("FERROLITE_REQUIRE_ALL").is_some_and(|it| it == "1");
+            assert!(error.kind() == ErrorKind::PermissionDenied && !is_required, "{error}");
+            let test = std::thread::current().name().unwrap_or("a test").to_owned();
+            let note = format!("LEFT OUT: {test}: it needs the right to filter a TCP socket\n");
+            // Unlike `eprintln`, this shows in the output of a test that passes.
+            return io::stderr().write_all(note.as_bytes()).unwrap();
+        }
         let late = TcpStream::connect_timeout(&address, Duration::from_millis(100));
         assert_eq!(late.unwrap_err().kind(), ErrorKind::TimedOut);
         early.write_all(b"x").unwrap();
