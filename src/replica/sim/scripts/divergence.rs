@@ -191,6 +191,28 @@ fn a_leader_that_has_inherited_the_mismatch_is_outvoted() {
     assert!(leader != wrong && world.node(leader).unwrap().shared().last_repair.outdates(Index(1)));
 }
 
+/// While the check runs, the leader goes on comparing the digests, which have begun anew and agree.
+#[test]
+fn a_slow_check_does_not_blame_the_followers_for_an_inherited_mismatch() {
+    let (mut world, [leader, wrong, _]) = trio();
+    world.falsify(wrong);
+    world.hosts.iter_mut().for_each(|host| host.hash_time = secs(3));
+    world.write(leader, REVEAL);
+    world.make_leader(wrong);
+    assert_eq!(world.healed_rows(), [11]);
+}
+
+#[test]
+fn what_a_new_leader_has_told_its_clients_outranks_two_followers_in_a_slow_check() {
+    let (mut world, [one, leader, other]) = trio();
+    world.make_leader(leader);
+    world.falsify(one);
+    world.falsify(other);
+    world.hosts.iter_mut().for_each(|host| host.hash_time = secs(3));
+    world.write(leader, REVEAL);
+    assert_eq!(world.healed_rows(), [11]);
+}
+
 #[test]
 fn of_two_voters_the_one_that_led_during_the_write_wins_after_a_change_of_leader() {
     for change in ["transfer", "the leader restarts", "the follower restarts"] {

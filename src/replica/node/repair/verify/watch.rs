@@ -130,9 +130,11 @@ struct Watched {
     is_metered: bool,
     /// The leader's digest at the last comparison.
     compared: Option<Digest>,
+    /// The digest that began before this term has agreed during it.
     has_agreed: bool,
-    /// By this its earlier digests differ from the leader's, although the content was equal.
-    gap: Option<u64>,
+    /// By this its earlier digests differ from the leader's, as far as that is dealt with. The
+    /// index is the beginning of the digest that was current then.
+    gap: Option<(Index, u64)>,
     /// The last check in which it has taken part.
     checked: Index,
     /// A mismatch after that check.
@@ -247,22 +249,27 @@ impl Watched {
             let Some(agrees) = own.and_then(|own| own.agrees_with(mark.digest)) else { continue };
             self.compared = own;
             if agrees {
-                self.has_agreed |= mark.index >= term_start;
+                self.has_agreed |= mark.index >= term_start && mark.digest.since < term_start;
                 continue;
             }
-            // All digests are equal where they begin.
-            self.deviates |= self.has_agreed || mark.digest.since >= term_start;
+            self.deviates |= self.was_equal_in_term(mark.digest.since, term_start);
             if !std::mem::replace(&mut self.differs, true) {
                 state.replica_mismatch.suspect(mark.index, id);
             }
         }
-        self.compare_earlier(state, id, asked.digest, evidence);
+        self.compare_earlier(node, id, asked.digest, evidence);
+    }
+
+    /// Whether the digest that began at `since` has equalled the leader's in this term. Otherwise a
+    /// difference in it may be the leader's own. All digests are equal where they begin.
+    fn was_equal_in_term(&self, since: Index, term_start: Index) -> bool {
+        since >= term_start || self.has_agreed
     }
 
     /// Finds a difference from before the digests began anew, which no check has dealt with.
     fn compare_earlier(
         &mut self,
-        state: &SharedState,
+        node: &NodeHandle,
         id: &str,
         own: Digest,
         evidence: &DigestReport,
@@ -270,19 +277,26 @@ impl Watched {
         let is_current = evidence.marks.last().is_some_and(|it| it.digest.since == own.since);
         let Some(earlier) = evidence.earlier.filter(|_| is_current) else { return };
         let gap = earlier ^ own.earlier;
+        let state = node.shared();
         let were_hashed = evidence.has_hash.zip(has_last_hash(state)) == Some((true, true));
         match self.gap {
-            _ if gap == 0 || self.checked >= own.since => self.gap = Some(gap),
-            Some(known) if known == gap => {}
-            Some(_) => {
-                self.deviates = true;
+            // A check asks about the digest that it has ended, so responses come out of order.
+            Some((since, _)) if since > own.since => return,
+            _ if gap == 0 || self.checked >= own.since => {}
+            Some((_, known)) if known == gap => {}
+            Some((since, _)) => {
+                self.deviates |= self.was_equal_in_term(since, node.leads_from());
                 if !std::mem::replace(&mut self.differs, true) {
                     state.replica_mismatch.suspect(own.since, id);
                 }
             }
             // Under an earlier leader. The member compares the hashes (`replica_mismatch`).
-            None if were_hashed => self.gap = Some(gap),
-            None => self.is_awaited = true,
+            None if were_hashed => {}
+            None => {
+                self.is_awaited = true;
+                return;
+            }
         }
+        self.gap = Some((own.since, gap));
     }
 }
