@@ -18,22 +18,30 @@ use std::sync::Arc;
 pub(crate) struct EntryInputs {
     /// What SQL sees as `now`, in microseconds since the Unix epoch.
     pub time_us: i64,
+    /// With `seed`, the key of its random numbers.
+    pub index: u64,
+    pub seed: u64,
     pub grants: Option<Arc<Grants>>,
     /// The entry shares its transaction, and must leave it if that gets large.
     pub may_split: bool,
 }
 
 impl EntryInputs {
-    /// For the entry that follows `applied`, and holds this command.
-    pub(super) fn of(applied: &Record, command: Option<&Command>) -> EntryInputs {
-        let time_us = command.map_or(applied.time_us, |command| match &command.action {
+    /// For the entry that follows the applied one, and holds this command.
+    pub(super) fn of(record: &Record, command: Option<&Command>) -> EntryInputs {
+        let time_us = command.map_or(record.time_us, |command| match &command.action {
             // A transaction keeps the time that its client has seen.
             Action::Commit(commit) => commit.time_us,
             Action::Batch(Batch { told: Some(observed), .. }) => observed.time_us,
-            _ => time::after_at(applied.level, applied.time_us, command.unix_time_us),
+            _ => time::after_at(record.level, record.time_us, command.unix_time_us),
         });
-        let grants = command.and_then(Command::grants).cloned();
-        EntryInputs { time_us, grants, may_split: false }
+        EntryInputs {
+            time_us,
+            index: record.applied.index.next().0,
+            seed: command.map_or(0, |command| command.seed),
+            grants: command.and_then(Command::grants).cloned(),
+            may_split: false,
+        }
     }
 }
 
@@ -55,7 +63,7 @@ impl EntryGuard {
         EntryGuard {
             _clock: clock::scoped(inputs.time_us),
             _grants: grants::scoped(inputs.grants),
-            _random: random::scoped(),
+            _random: random::scoped(inputs.index, inputs.seed),
             _authorizer: authorizer::scoped(),
             _change_counts: change_counts::scoped(),
             _disk_usage: disk_limit::scoped(),

@@ -16,9 +16,9 @@ thread_local! {
     static GENERATOR: RefCell<Random> = const { RefCell::new(Random::new([0; 8])) };
 }
 
-/// A generator with a fixed key, until the first statement restarts it.
-pub(crate) fn scoped() -> Scoped<Random> {
-    Scoped::set(&GENERATOR, Random::new([0; 8]))
+/// The numbers of an entry before its first statement. No statement has this position.
+pub(crate) fn scoped(index: u64, seed: u64) -> Scoped<Random> {
+    Scoped::set(&GENERATOR, Random::for_statement(index, seed, u64::MAX))
 }
 
 /// Starts the random numbers of a statement.

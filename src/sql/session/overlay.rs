@@ -234,8 +234,13 @@ impl SessionOverlay {
 
     /// The caller has put the grants of the client in force.
     fn enter_step(&self) -> EntryGuard {
-        let grants = grants::in_force();
-        EntryGuard::enter(EntryInputs { time_us: self.time_us, grants, may_split: false })
+        EntryGuard::enter(EntryInputs {
+            time_us: self.time_us,
+            index: self.session.scope.index,
+            seed: self.session.scope.seed,
+            grants: grants::in_force(),
+            may_split: false,
+        })
     }
 
     fn resize_cache(&mut self, bytes: usize) -> Result<(), SqlError> {

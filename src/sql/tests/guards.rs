@@ -30,7 +30,13 @@ fn entries_ignore_the_state_of_their_thread_and_restore_it() {
 
         let node = node_at(level);
         let grants = Some(Grants::of("read:t"));
-        let _other = EntryGuard::enter(EntryInputs { time_us: 1, grants, may_split: true });
+        let _other = EntryGuard::enter(EntryInputs {
+            time_us: 1,
+            index: 1,
+            seed: 1,
+            grants,
+            may_split: true,
+        });
         random::restart(Random::for_statement(1, 2, 3));
         change_counts::override_changes(0, 77);
         assert_eq!(apply(node), expected);
@@ -61,4 +67,9 @@ fn maintenance_does_not_continue_the_random_numbers_of_the_entry_before() {
     let on_new_thread = std::thread::spawn(move || optimized(restarted)).join().unwrap();
     assert!(on_new_thread > 1 << 32, "the rowid is random");
     assert_eq!(optimized(prepared()), on_new_thread);
+
+    // With the same numbers in each entry, SQLite would give up after 100 collisions.
+    let mut later = prepared();
+    later.one(Action::Barrier);
+    assert_ne!(optimized(later), on_new_thread);
 }
