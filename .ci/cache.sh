@@ -1,7 +1,8 @@
 # Keeps compiled dependencies and installed tools outside the checkout, where the next clone finds them.
 # shellcheck shell=bash
 
-cache=$(realpath -m "${FERROLITE_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ferrolite-ci}")
+# It is always a directory of our own, because `clean_cache` deletes in it.
+cache=$(realpath -m "${FERROLITE_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}")/ferrolite-ci
 cache_megabytes_max=10000
 
 # The lock lasts until the last process of this run has ended.
@@ -9,8 +10,8 @@ lock_cache() {
     mkdir -p "$cache"
     exec 8>"$cache/lock"
     if ! flock --nonblock 8; then
-        echo "Another run is using $cache, so this one uses target/ci-cache."
-        cache=$PWD/target/ci-cache
+        echo "Another run is using $cache, so this one uses target/ferrolite-ci."
+        cache=$PWD/target/ferrolite-ci
         mkdir -p "$cache"
         exec 8>"$cache/lock"
         flock 8

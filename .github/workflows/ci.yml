@@ -42,7 +42,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
         env:
-          FERROLITE_CI_CACHE: /var/cache/ferrolite-ci
+          FERROLITE_CI_CACHE: /var/cache
 
   advisories:
     runs-on: ubuntu-24.04
