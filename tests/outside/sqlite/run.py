@@ -373,7 +373,7 @@ def main():
                 print("%s: %s" % (path, error), flush=True)
         bench.node.kill()
     print(bench.count, "statements;", dict(bench.tally))
-    sys.exit(1 if bench.tally["CRASH"] else 0)
+    sys.exit(1 if bench.tally["CRASH"] or not bench.count else 0)
 
 
 EMPTY = b""
