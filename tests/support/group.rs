@@ -183,7 +183,7 @@ fn leader_id(node: &Node) -> Option<String> {
     reply.json().as_str().filter(|id| !id.is_empty()).map(str::to_owned)
 }
 
-fn voters(node: &Node) -> usize {
+pub fn voters(node: &Node) -> usize {
     let nodes = status(node, "store.nodes");
     nodes.as_array().map_or(0, |nodes| nodes.iter().filter(|n| n["suffrage"] == "voter").count())
 }

@@ -6,6 +6,7 @@ use super::task;
 use crossbeam_channel::select;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_replica::coordinator::Coordinator;
+use ferrolite_replica::coordinator::backup::backup_now::LastQuorum;
 use ferrolite_replica::node::NodeHandle;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,7 +55,8 @@ impl LastBackup {
 
     fn run(&self, coordinator: &Coordinator, node: &NodeHandle) -> Result<(), String> {
         let began = Instant::now();
-        if !coordinator.stop_ends_cluster() || self.is_continuous && node.is_leader() {
+        let Some(mut quorum) = LastQuorum::find(coordinator) else { return Ok(()) };
+        if self.is_continuous && node.is_leader() {
             return Ok(());
         }
         log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
@@ -62,16 +64,23 @@ impl LastBackup {
         loop {
             let left = TIME_MAX.saturating_sub(began.elapsed());
             let Err(error) = coordinator.demand_last_backup(left) else { return Ok(()) };
-            // The other nodes may have made it, and gone.
-            let changed = node.shared().applier.changed_index.load(Ordering::Acquire);
-            let cluster = node.shared().facts.cluster.to_string();
-            if changed == 0 || (self.stored)(&cluster).is_ok_and(|it| it >= Some(changed)) {
+            let gives_up = node.members().len() == 1 || began.elapsed() >= RETRY_TIME;
+            // This replica may lack the newest writes, and the leader needs it for its quorum. So
+            // its own state counts only when no leader can answer any more.
+            if (gives_up || !quorum.is_reachable()) && self.has_all_writes_of(node) {
                 return Ok(());
             }
-            if node.members().len() == 1 || began.elapsed() >= RETRY_TIME {
+            if gives_up {
                 return Err(error.to_string());
             }
             std::thread::sleep(RETRY_PAUSE);
         }
+    }
+
+    /// Asks the destination, because the other nodes may have made the backup and stopped.
+    fn has_all_writes_of(&self, node: &NodeHandle) -> bool {
+        let changed = node.shared().applier.changed_index.load(Ordering::Acquire);
+        let cluster = node.shared().facts.cluster.to_string();
+        changed == 0 || (self.stored)(&cluster).is_ok_and(|it| it >= Some(changed))
     }
 }

@@ -1,6 +1,8 @@
 //! Backups that no schedule has asked for. The schedules here never come round.
 
 use super::*;
+use crate::support::fault::{Fault, hold_writes};
+use crate::support::group::{PATIENT, voters};
 
 fn both_kinds() -> [Value; 2] {
     [json!({"interval": "24h", "timestamp": true}), json!({"continuous": true, "lag": "1h"})]
@@ -109,4 +111,34 @@ fn nodes_that_stop_at_once_make_a_last_backup() {
         }
         assert_eq!(site.restore(&[]), Ok(2));
     }
+}
+
+/// The leader's first attempt fails, and the destination has all that the follower has applied.
+#[test]
+fn a_lagging_follower_keeps_the_quorum_until_the_last_backup_is_made() {
+    let site = Site::new(&both_kinds()[0]);
+    let launch = |name| PATIENT.into_iter().fold(site.launch(name), Launch::flag);
+    let scratch = TempDir::new("failed-upload");
+    let fault =
+        Fault { call: "write", path: "/nas/", errno: libc::EIO, sticky: false, short: false };
+    let (leader, failure) = fault.add_to(launch("n1"), scratch.path(), 1, false);
+    let join = format!("-join=127.0.0.1:{}", leader.raft_port);
+    let leader = leader.start();
+    let hold = site.path("hold");
+    let (follower, _) = hold_writes(launch("n2"), "/db.sqlite-wal", &hold);
+    let mut follower = follower.flag("-node-id=n2").flag(&join).start();
+    poll("two voters", LIMIT, || (voters(&follower) == 2).then_some(()));
+    write(&leader, 1);
+    back_up_now(&site, &leader).expect("a backup");
+
+    std::fs::write(&hold, "").expect("a file");
+    write(&leader, 2);
+    failure.arm();
+    follower.signal(libc::SIGTERM);
+    follower.wait_for_log("upload service shutting down");
+    assert!(failure.fired().is_some());
+    assert_eq!(site.restore(&[]), Ok(2));
+    std::fs::remove_file(&hold).expect("it is there");
+    let exit = follower.wait_exit();
+    assert!(exit.code == Some(0) && !exit.log.contains(FAILED), "{}", exit.log);
 }

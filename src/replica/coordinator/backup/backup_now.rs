@@ -139,24 +139,55 @@ impl Coordinator {
         }
     }
 
-    /// Notes that this node stops, and tells whether the others lack a quorum without it. Blocks.
+    /// Asks a voter whether it keeps running. `None` means that it is unreachable.
+    fn goes_on(&self, voter: &Member) -> Option<bool> {
+        match self.ask_node(&voter.address, &Callers::default(), GOES_ON) {
+            Ok(response) => Some(response == b"true"),
+            // An earlier release refuses the question.
+            Err(NetError::Unauthorized | NetError::Failed(_)) => Some(true),
+            Err(_) => None,
+        }
+    }
+}
+
+/// The voters that can make the last backup together with this node, whose stop ends the cluster.
+pub struct LastQuorum<'a> {
+    coordinator: &'a Coordinator,
+    /// Unreachable voters are left out, so that each delays the stop only once.
+    others: Vec<Member>,
+    size: usize,
+}
+
+impl LastQuorum<'_> {
+    /// Notes that this node stops. Returns `None` if the others have a quorum without it. Blocks.
     ///
     /// Each node takes the note before it asks. So if all stop at once, a whole quorum of them
     /// finds that the cluster ends, and stays for the last backup.
-    #[doc(hidden)]
-    pub fn stop_ends_cluster(&self) -> bool {
-        self.demands.is_stopping.store(true, Ordering::SeqCst);
-        let mut voters = self.replica.member().map(|node| node.members()).unwrap_or_default();
+    pub fn find(coordinator: &Coordinator) -> Option<LastQuorum<'_>> {
+        coordinator.demands.is_stopping.store(true, Ordering::SeqCst);
+        let mut voters = coordinator.replica.member()?.members();
         voters.retain(|member| member.suffrage == Suffrage::Voter);
-        let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
-        voters.retain(|member| *member.id.0 != *self.settings.node_id);
-        let goes_on = |it: &&Member| match self.ask_node(&it.address, &Callers::default(), GOES_ON)
-        {
-            Ok(response) => response == b"true",
-            // An earlier release refuses the question.
-            Err(error) => matches!(error, NetError::Unauthorized | NetError::Failed(_)),
-        };
-        voters.len() < count && voters.iter().filter(goes_on).take(quorum).count() < quorum
+        let size = voters.len() / 2 + 1;
+        let own = voters.iter().position(|it| *it.id.0 == *coordinator.settings.node_id)?;
+        voters.remove(own);
+
+        let mut others = Vec::new();
+        let mut going_on = 0;
+        for voter in voters {
+            let Some(goes_on) = coordinator.goes_on(&voter) else { continue };
+            going_on += usize::from(goes_on);
+            if going_on == size {
+                return None;
+            }
+            others.push(voter);
+        }
+        Some(LastQuorum { coordinator, others, size })
+    }
+
+    /// Whether enough voters still respond. Blocks.
+    pub fn is_reachable(&mut self) -> bool {
+        self.others.retain(|voter| self.coordinator.goes_on(voter).is_some());
+        self.others.len() + 1 >= self.size
     }
 }
 
