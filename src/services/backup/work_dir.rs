@@ -1,8 +1,10 @@
 //! Temporary directories for copies of a database. Any thread.
 
+use ferrolite_base::sys::files::if_found;
 use ferrolite_base::sys::machine::writeback::free;
 use ferrolite_base::sys::random;
 use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -22,12 +24,15 @@ impl WorkDir {
     /// # Errors
     /// The directory `dir` cannot be written.
     pub fn create(dir: &Path) -> io::Result<WorkDir> {
-        let path = dir.join(format!("{WORK_DIR}{:016x}", random::u64()?));
-        // It holds everything that is in the database.
-        DirBuilder::new().mode(0o700).create(&path)?;
-        let lock = File::open(&path)?;
-        flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
-        Ok(WorkDir { path, _lock: lock })
+        loop {
+            let path = dir.join(format!("{WORK_DIR}{:016x}", random::u64()?));
+            // It holds everything that is in the database.
+            DirBuilder::new().mode(0o700).create(&path)?;
+            // Until it is locked, `clear` in another process takes it for abandoned.
+            if let Some(lock) = try_lock(&path)? {
+                return Ok(WorkDir { path, _lock: lock });
+            }
+        }
     }
 }
 
@@ -54,10 +59,47 @@ pub fn clear(dir: &Path) -> io::Result<()> {
         if !found.file_name().to_string_lossy().starts_with(WORK_DIR) {
             continue;
         }
-        let lock = File::open(found.path())?;
-        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok() {
+        // A directory that cannot be opened belongs to another user.
+        if let Ok(Some(_lock)) = try_lock(&found.path()) {
             std::fs::remove_dir_all(found.path())?;
         }
     }
     Ok(())
+}
+
+/// Returns `None` if somebody else has locked the directory or removed it.
+fn try_lock(path: &Path) -> io::Result<Option<File>> {
+    let Some(lock) = if_found(File::open(path))? else { return Ok(None) };
+    match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+        // The previous holder may have removed it since it was opened.
+        Ok(()) => Ok(path.try_exists()?.then_some(lock)),
+        Err(Errno::WOULDBLOCK) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ferrolite_base::sys::testing::Scratch;
+
+    #[test]
+    fn concurrent_commands_clear_only_abandoned_directories() {
+        let scratch = Scratch::new();
+        let dir = scratch.dir();
+        std::fs::create_dir(dir.join(format!("{WORK_DIR}abandoned"))).unwrap();
+        let commands = || {
+            for _ in 0..2000 {
+                clear(dir).unwrap();
+                let work = WorkDir::create(dir).unwrap();
+                std::fs::write(work.path.join("db.sqlite"), "").unwrap();
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(commands);
+            }
+        });
+        assert_eq!(std::fs::read_dir(dir).unwrap().count(), 0);
+    }
 }
