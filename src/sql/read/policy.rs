@@ -12,6 +12,7 @@ use crate::policy::pragma::{Rule, rule};
 use crate::policy::random::Random;
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{callable, geopoly, work};
+use crate::scoped::Scoped;
 use crate::sqlite::{Arguments, AuthRequest, Connection, SqliteError, Verdict, Volatility, code};
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
@@ -30,7 +31,7 @@ thread_local! {
     /// What the compiled SQL reads, if somebody wants to know.
     static DEPENDENCIES: RefCell<Option<Dependencies>> = const { RefCell::new(None) };
     /// Set while a reader runs internal SQL.
-    static IS_OURS: Cell<bool> = const { Cell::new(false) };
+    static IS_OURS: RefCell<bool> = const { RefCell::new(false) };
     /// This thread's random numbers; the seed comes from the operating system.
     static RANDOM: RefCell<Random> = RefCell::new(Random::new(random_key()));
 }
@@ -103,13 +104,7 @@ fn note_dependency(request: &AuthRequest<'_>) {
 
 /// Runs `f` without the policy for clients.
 pub fn without_client_policy<T>(f: impl FnOnce() -> T) -> T {
-    struct Restore(bool);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            IS_OURS.set(self.0);
-        }
-    }
-    let _restore = Restore(IS_OURS.replace(true));
+    let _ours = Scoped::set(&IS_OURS, true);
     f()
 }
 
@@ -145,7 +140,7 @@ pub fn install(connection: &Connection) -> Result<(), SqliteError> {
 }
 
 fn authorize(request: &AuthRequest<'_>) -> Verdict {
-    if IS_OURS.get() {
+    if IS_OURS.with_borrow(|is_ours| *is_ours) {
         return Verdict::Allow;
     }
     note_dependency(request);

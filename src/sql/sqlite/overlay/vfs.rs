@@ -4,11 +4,12 @@
 //! (such as the one that `VACUUM INTO` creates) go to the default VFS.
 
 use super::content::{Content, FileId};
+use crate::scoped::Scoped;
 use crate::sqlite::SqliteError;
 use crate::sqlite::vfs::{Default, now_julian_ms, register_changed};
 use parking_lot::Mutex;
 use rusqlite::ffi;
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +25,7 @@ static OPEN: Mutex<BTreeMap<u64, Arc<Mutex<Content>>>> = Mutex::new(BTreeMap::ne
 
 thread_local! {
     /// The overlay that gets the files without a name. SQLite does not say whose they are.
-    static OWNER: Cell<Option<u64>> = const { Cell::new(None) };
+    static OWNER: RefCell<Option<u64>> = const { RefCell::new(None) };
 }
 
 /// SQLite finds an overlay under it, until the overlay is dropped.
@@ -43,14 +44,7 @@ impl Name {
     }
 
     pub fn with_temporary_files<T>(&self, work: impl FnOnce() -> T) -> T {
-        /// Also after a panic.
-        struct Restore(Option<u64>);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                OWNER.set(self.0);
-            }
-        }
-        let _restore = Restore(OWNER.replace(Some(self.0)));
+        let _owner = Scoped::set(&OWNER, Some(self.0));
         work()
     }
 }
@@ -151,7 +145,8 @@ unsafe extern "C" fn open(
     // SAFETY: the arguments come from SQLite: a name that is NULL or ends with NUL, and `szOsFile`
     // bytes for the file. The default VFS was found and has the method (checked at registration).
     unsafe {
-        let number = if name.is_null() { OWNER.get() } else { number_of(name) };
+        let number =
+            if name.is_null() { OWNER.with_borrow(|owner| *owner) } else { number_of(name) };
         let Some(content) = number.and_then(|number| OPEN.lock().get(&number).cloned()) else {
             let method = (*default_vfs()).xOpen.expect("asserted at registration");
             return method(default_vfs(), name, file, flags, flags_out);
