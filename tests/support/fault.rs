@@ -140,8 +140,11 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// Tries it, because in a container even root may not.
     pub fn may_mount() -> bool {
-        let dir = TempDir::new("may-mount");
-        SmallDisk::try_mount(dir.path(), 1 << 20).is_some()
+        static MAY: OnceLock<bool> = OnceLock::new();
+        *MAY.get_or_init(|| {
+            let dir = TempDir::new("may-mount");
+            SmallDisk::try_mount(dir.path(), 1 << 20).is_some()
+        })
     }
 
     pub fn mount(name: &str, bytes: u64) -> SmallDisk {
