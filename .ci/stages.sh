@@ -115,6 +115,8 @@ report_and_exit() {
         if [[ ${result[$name]-} =~ FAILED|interrupted ]]; then
             printf '\n=== %s %s: the end of %s ===\n' "$name" "${result[$name]}" "$logs/$name.log"
             tail -n 60 "$logs/$name.log"
+            # Cargo goes on after a failed test, so its message can be far from the end.
+            grep -a -m 5 -A 5 'panicked at' "$logs/$name.log" | cut -c -1000 || true
         fi
     done
     echo
