@@ -69,9 +69,10 @@ fn cluster(name: &str, sizes: &[u64], flags: &[&str]) -> (Vec<SmallDisk>, Group)
     (disks, group)
 }
 
-/// Leaves so much free, as if the `-wal` file were empty.
+/// Leaves so much free, as if the `-wal` file were empty, and no reserve to release.
 fn leave(disk: &Path, bytes: u64) {
-    let _ = std::fs::remove_file(disk.join("disk-reserve"));
+    // The node would replace a missing reserve while the disk fills, and less would be left.
+    std::fs::write(disk.join("disk-reserve"), "").expect("the reserve can be emptied");
     let wal = disk.join("db.sqlite-wal").metadata().map_or(0, |file| file.len());
     take(disk, (free_bytes(disk) + wal).saturating_sub(bytes));
 }
