@@ -5,6 +5,7 @@
 //! normal test, it only checks that the measured code returns the right results.
 //! `FERROLITE_BENCH_ROUNDS` sets the number of rounds.
 
+use crate::support::is_alone;
 use ferrolite::command::{Column, Parameter, Request, ResultSink, Statement, Value, ValueRef};
 use ferrolite::db::sqlite::{Access, Connection};
 use ferrolite::db::{ReaderOptions, Readers};
@@ -118,7 +119,7 @@ impl ResultSink for Hold<'_> {
 #[test]
 fn memory_of_open_connections() {
     const CONNECTIONS: usize = 64;
-    if !is_alone("database::read_costs::memory_of_open_connections") {
+    if !is_alone() {
         return;
     }
     let dir = std::env::temp_dir().join(format!("ferrolite-read-memory-{}", std::process::id()));
@@ -158,20 +159,6 @@ fn memory_of_open_connections() {
     }
     drop(writer);
     std::fs::remove_dir_all(&dir).unwrap();
-}
-
-/// Runs the test in a process of its own, whose memory no other test changes. True in that process.
-fn is_alone(test: &str) -> bool {
-    const ALONE: &str = "FERROLITE_TEST_ALONE";
-    if std::env::var_os(ALONE).is_some() {
-        return true;
-    }
-    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-    let output = command.args(["--exact", test, "--nocapture"]).env(ALONE, "1").output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    print!("{text}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && text.contains(" 1 passed"));
-    false
 }
 
 /// Returns the resident memory of this process, or 0 if the system does not report it.

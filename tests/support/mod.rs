@@ -81,3 +81,23 @@ pub fn seeds(default: std::ops::Range<u64>) -> std::ops::Range<u64> {
     let number = |text: &str| text.parse().expect("FERROLITE_SEEDS is a range of numbers");
     number(from)..number(upto)
 }
+
+/// Runs the calling test again in a process of its own, which shares no memory and no global state
+/// with other tests. Returns true in that process.
+pub fn is_alone() -> bool {
+    const ALONE: &str = "FERROLITE_TEST_ALONE";
+    if std::env::var_os(ALONE).is_some() {
+        return true;
+    }
+    let thread = std::thread::current();
+    let test = thread.name().expect("the thread of a test has its name");
+    let output = std::process::Command::new(std::env::current_exe().expect("it has a path"))
+        .args(["--exact", test, "--nocapture"])
+        .env(ALONE, "1")
+        .output()
+        .expect("it starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    print!("{text}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && text.contains(" 1 passed"));
+    false
+}

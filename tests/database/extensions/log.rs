@@ -1,8 +1,10 @@
 //! The same log gives the same database, however its entries are grouped and whenever a node
 //! restarts, also while the extensions change.
+//!
+//! `extensions::provide` changes what the whole process offers, so tests that call it run alone.
 
-use crate::support::TempDir;
 use crate::support::extension::compile;
+use crate::support::{TempDir, is_alone};
 use ferrolite::command::{Action, Command, Extensions, Outcome, Request, Statement};
 use ferrolite::db::{Item, Writer, WriterOptions, dump, extensions};
 use raft::{ClusterId, Index, LogId, Term};
@@ -35,6 +37,9 @@ fn shown(outcome: &Outcome) -> String {
 
 #[test]
 fn the_place_in_the_log_decides_which_extensions_an_entry_uses() {
+    if !is_alone() {
+        return;
+    }
     let dir = TempDir::new("extension-log");
     let edition = |number: &str| -> Extensions {
         let library =
@@ -111,6 +116,9 @@ fn entries_are_not_applied_without_the_extensions_that_they_need() {
 
 #[test]
 fn writes_do_not_get_functions_that_depend_on_when_the_database_was_opened() {
+    if !is_alone() {
+        return;
+    }
     let dir = TempDir::new("extension-remembers");
     let library = compile(dir.path(), "remembers.so", &["REMEMBERS"]);
     let offered = extensions::provide(&dir.path().join("data"), &[library], &[]);
