@@ -30,7 +30,8 @@ fn an_idle_websocket_needs_less_than_50_kb_even_after_large_messages() {
 #[test]
 fn dropped_connections_wrong_batons_and_endless_growth_leave_nothing_behind() {
     const DROPPED: usize = 10_000;
-    let server = Server::start(&[]);
+    // Transactions must expire well within `LIMIT`.
+    let server = Server::start(&["-transaction-idle=20s"]);
     let (node, port) = (&server.node, server.node.port());
     let before = node.usage();
     let steps = ["BEGIN IMMEDIATE", "INSERT INTO t VALUES(zeroblob(20000))"];
