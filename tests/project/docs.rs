@@ -36,12 +36,19 @@ const MARK: &str = "@@ example";
 const PRELUDE: &str = r#"
 exec 2>&1 </dev/null
 export RQLITE_HOST="http://$HTTP"
-waiting=
+waiting= stopping=
 # On a terminal curl shows no progress either.
 curl() { command curl -sS "$@"; }
+kill() {
+    case $1 in %*) stopping="$stopping $(jobs -p "$@")" ;; esac
+    builtin kill "$@"
+}
 ferrolite() {
     if [ "$1" != serve ]; then "$SERVER" "$@"; return; fi
     shift
+    # A node that is still stopping holds its ports, and would pass for its successor.
+    [ -z "$stopping" ] || wait $stopping 2>/dev/null
+    stopping=
     local address=$HTTP flag last=
     local member="-raft-addr $RAFT -join-interval 100ms -join-attempts 900 $STEADY"
     case " $* " in *" -follow "*) member= ;; esac
