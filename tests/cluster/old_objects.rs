@@ -61,13 +61,14 @@ fn a_place_that_refuses_to_delete_raises_an_alarm() {
         std::fs::create_dir(&path).expect("the name is free");
     }
     let text = "x".repeat(1_000_000);
-    let alarms = poll("an alarm", LIMIT, || {
+    // Reading these objects fails too, and that alarm may come first.
+    poll("the alarm", LIMIT, || {
         group.node(0).execute(&json!([["INSERT INTO t VALUES(?)", text]]).to_string());
         wait_until_sent(&group, applied(&group));
         let reply = group.node(0).client().get("/readyz?alarms").expect("an answer");
-        (reply.status == 503).then(|| reply.text())
+        let is_raised = reply.text().contains("old objects cannot be deleted: ");
+        (reply.status == 503 && is_raised).then_some(())
     });
-    assert!(alarms.contains("old objects cannot be deleted: "), "{alarms}");
 }
 
 #[test]

@@ -197,6 +197,7 @@ fn below_level_6_a_write_that_needs_more_than_the_disk_waits_for_room() {
     disk.resize(1 << 30);
     poll("the write", LIMIT, || (count(&group)? == ROWS + 1).then_some(()));
     group.node(0).wait_cleared("applier_stopped");
+    group.node(0).wait_cleared("disk_space");
     assert!(!group.node(0).log().contains("restarting"));
     let vacuum = |group: &Group| group.node(0).client().post("/db/execute", r#"["VACUUM"]"#);
     disk.resize(400 << 20);

@@ -353,7 +353,12 @@ fn an_idle_archive_is_rarely_listed_and_still_notices_a_loss_and_a_rival() {
     let name = newest.strip_prefix(&objects).expect("it is inside").display();
     minio.call("DELETE", &format!("/{name}/000000"), &[]);
     let wait = |what, is_done: &dyn Fn() -> bool| poll(what, 2 * LIMIT, || is_done().then_some(()));
-    wait("the loss", &|| node.log().contains("the destination has lost"));
+    // The loss is logged before its alarm is raised.
+    wait("the loss and a new base backup", &|| {
+        let log = node.log();
+        log.split_once("the destination has lost")
+            .is_some_and(|(_, later)| later.contains("a base backup up to"))
+    });
     node.wait_for_alarms("no alarms");
     assert_eq!(site.restore(&[]), Ok(1));
 
