@@ -15,7 +15,7 @@ const WRITE: &str = "UPDATE t SET n = n + 1 WHERE id = 100";
 
 /// After the load, 2 MB of rows are in the database files and not in the `-wal` files.
 fn filled(name: &str, count: usize) -> Group {
-    fill(Group::for_failover(name, count, &[]))
+    fill(Group::start(name, count, &[]))
 }
 
 fn with_replica(name: &str) -> Group {

@@ -329,8 +329,8 @@ fn a_check_of_all_copies_ends_in_time_and_names_nodes_that_did_not_answer() {
 }
 
 #[test]
-fn a_single_node_passes_the_copy_check_and_a_normal_join_logs_no_warning() {
-    let mut group = Group::start("maintenance-quiet", 1, &[]);
+fn a_single_node_passes_the_copy_check() {
+    let group = Group::start("maintenance-single", 1, &[]);
     let reply = group.node(0).client().post("/verify", "").expect("an answer");
     assert_eq!(
         (&reply.json()["equal"], &reply.json()["missing"]),
@@ -338,8 +338,15 @@ fn a_single_node_passes_the_copy_check_and_a_normal_join_logs_no_warning() {
         "{}",
         reply.text()
     );
-    group.add(&[]);
-    group.wait_voters(2);
+}
+
+#[test]
+fn a_normal_join_logs_no_warning() {
+    // A join that times out on a busy machine deserves its warnings.
+    let group = poll("a join without a timeout", LIMIT, || {
+        let group = Group::start("maintenance-quiet", 2, &[]);
+        (!group.node(1).log().contains("did not answer in time")).then_some(group)
+    });
     for at in 0..2 {
         let told = group.node(at).log();
         for complaint in

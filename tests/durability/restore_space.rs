@@ -2,7 +2,7 @@
 //! one that is too small.
 
 use crate::support::fault::SmallDisk;
-use crate::support::group::LIMIT;
+use crate::support::group::{FEW_JOINS, LIMIT};
 use crate::support::node::free_port;
 use crate::support::tools::MOUNT;
 use crate::support::{Launch, Node, TempDir, needs, poll, tools};
@@ -148,10 +148,10 @@ fn a_node_waits_to_join_one_that_restores() {
     let join = format!("-join=127.0.0.1:{}", first.raft_port);
     let mut first = first.spawn();
     first.wait_for_log("restoring the backup slow");
-    let flags = [&*join, "-node-id=n2", "-join-attempts=1", "-join-interval=50ms"];
+    let flags = [&*join, "-node-id=n2", FEW_JOINS[0], FEW_JOINS[1]];
     let mut second = Launch::new(&dir.join("n2"), &flags).spawn();
-    poll("several attempts", LIMIT, || {
-        (second.log().matches("is restoring a backup").count() > 2).then_some(())
+    poll("more attempts than the flag allows", LIMIT, || {
+        (second.log().matches("is restoring a backup").count() > 4).then_some(())
     });
     let content = crate::support::databases::made("CREATE TABLE t(x); INSERT INTO t VALUES(1)");
     sender.write_all(&content).expect("it fits into the pipe");

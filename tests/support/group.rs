@@ -17,6 +17,9 @@ pub const PATIENT: [&str; 3] =
 /// For a node whose join is refused. One attempt is too few: it ends after a second, answered or
 /// not.
 pub const FEW_JOINS: [&str; 2] = ["-join-attempts=3", "-join-interval=10ms"];
+/// On a busy machine an attempt can time out after the leader has added the node. With the default
+/// interval, that member would then be missing for three seconds.
+const PROMPT_JOINS: [&str; 2] = ["-join-attempts=150", "-join-interval=100ms"];
 
 /// Nodes `n1`, `n2`, ... of one cluster, with [`STEADY`] timeouts unless the test opts out.
 pub struct Group {
@@ -78,7 +81,7 @@ impl Group {
     pub fn add(&mut self, flags: &[&str]) -> usize {
         let at = self.launches.len();
         let join = (at > 0).then(|| format!("-join={}", self.raft_address(0)));
-        let flags: Vec<&str> = join.as_deref().into_iter().chain(flags.iter().copied()).collect();
+        let flags = [join.as_deref().as_slice(), &PROMPT_JOINS, flags].concat();
         self.launches.push(self.launch(at, &flags));
         self.nodes.push(Some(self.launches[at].start()));
         at
