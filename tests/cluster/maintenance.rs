@@ -342,17 +342,19 @@ fn a_single_node_passes_the_copy_check() {
 
 #[test]
 fn a_normal_join_logs_no_warning() {
-    // A join that times out on a busy machine deserves its warnings.
-    let group = poll("a join without a timeout", LIMIT, || {
-        let group = Group::start("maintenance-quiet", 2, &[]);
-        (!group.node(1).log().contains("did not answer in time")).then_some(group)
+    // The shortest timeout of a join. On a busy machine, a slower join may deserve its warnings.
+    const NORMAL_MAX: Duration = Duration::from_millis(800);
+    let complaints =
+        ["does not speak", "belongs to no cluster yet", "no majority", "forget to set -join-as"];
+    poll("a join without a warning", LIMIT, || {
+        let mut group = Group::start("maintenance-quiet", 1, &[]);
+        let began = Instant::now();
+        group.add(&[]);
+        let is_slow = began.elapsed() >= NORMAL_MAX;
+        group.wait_voters(2);
+        let logs = group.node(0).log() + &group.node(1).log();
+        let is_quiet = !complaints.iter().any(|complaint| logs.contains(complaint));
+        assert!(is_quiet || is_slow, "{logs}");
+        is_quiet.then_some(())
     });
-    for at in 0..2 {
-        let told = group.node(at).log();
-        for complaint in
-            ["does not speak", "belongs to no cluster yet", "no majority", "forget to set -join-as"]
-        {
-            assert!(!told.contains(complaint), "n{}: {told}", at + 1);
-        }
-    }
 }

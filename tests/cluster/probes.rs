@@ -5,7 +5,9 @@
 use crate::cluster::snapshots::{falsify, verify};
 use crate::support::databases::{load, made};
 use crate::support::fault::hold_writes;
-use crate::support::group::{Group, LIMIT, PATIENT, applied, local_rows, query, status};
+use crate::support::group::{
+    Group, LIMIT, PATIENT, applied, execute_until_done, local_rows, query, status,
+};
 use crate::support::{Node, poll};
 use ferrolite::db::sqlite::{Access, Connection};
 use serde_json::json;
@@ -101,7 +103,7 @@ fn two_replicas_that_differ_raise_an_alarm_until_they_are_equal() {
     group.restart(1 - leader);
     let follower = group.follower();
     group.node(follower).wait_for_alarms("store: replicas differ");
-    group.node(0).execute(r#"["UPDATE t SET x = 'equal'"]"#);
+    execute_until_done(group.node(0), "UPDATE t SET x = 'equal'");
     assert_eq!(verify(&group, 0)["equal"], true);
     (0..2).for_each(|at| group.node(at).wait_for_alarms("no alarms"));
 }

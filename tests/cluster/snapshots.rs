@@ -44,7 +44,11 @@ fn a_node_too_far_behind_for_the_log_gets_a_snapshot() {
 }
 
 pub(super) fn verify(group: &Group, at: usize) -> Value {
-    let reply = group.node(at).client().post("/verify", "").expect("an answer");
+    // The leader of two voters steps down if the other one is slow to restart.
+    let reply = poll("a check without an election", LIMIT, || {
+        let reply = group.node(at).client().post("/verify", "").expect("an answer");
+        (reply.status == 200 || !reply.text().contains("leader")).then_some(reply)
+    });
     assert_eq!(reply.status, 200, "{}", reply.text());
     reply.json()
 }
