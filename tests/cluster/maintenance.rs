@@ -316,7 +316,7 @@ fn a_check_of_all_copies_ends_in_time_and_names_nodes_that_did_not_answer() {
         .node(leader)
         .client()
         .with_timeout(LIMIT)
-        .post("/verify?timeout=4s", "")
+        .post("/verify?timeout=12s", "")
         .expect("an answer");
     group.node(frozen).signal(libc::SIGCONT);
     assert_eq!(

@@ -83,13 +83,19 @@ fn a_request_with_an_idempotency_key_runs_once_on_any_node() {
 
 #[test]
 fn the_cluster_survives_the_loss_of_its_leader_and_readmits_it() {
-    let mut group = Group::for_failover("cluster-failover", 3, &[]);
+    let mut group = Group::start("cluster-failover", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
-    let leader = group.leader();
-    group.kill(leader);
-    // The request waits for the next leader.
-    group.node((leader + 1) % 3).execute(r#"["INSERT INTO t VALUES(2)"]"#);
-    group.restart(leader);
+    // A request waits only if it arrives before its node has noticed the loss.
+    let (leader, reply) = poll("a request that waits for the next leader", LIMIT, || {
+        let leader = group.leader();
+        let mut client = group.node((leader + 1) % 3).client();
+        group.kill(leader);
+        let reply = client.post("/db/execute", r#"["INSERT INTO t VALUES(2)"]"#);
+        let reply = reply.expect("an answer");
+        group.restart(leader);
+        (reply.text() != "leader not found\n").then_some((leader, reply))
+    });
+    assert_eq!(reply.json()["results"][0]["rows_affected"], 1, "{}", reply.text());
     group.assert_equal_copies(&["t"]);
     assert_eq!(local_rows(group.node(leader), "t"), json!([[1], [2]]));
 }
