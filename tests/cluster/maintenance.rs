@@ -3,6 +3,7 @@
 
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, status};
 use crate::support::{Client, poll};
+use ferrolite::net::limits::IDENTITY_WAIT_MAX;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -342,15 +343,14 @@ fn a_single_node_passes_the_copy_check() {
 
 #[test]
 fn a_normal_join_logs_no_warning() {
-    // The shortest timeout of a join. On a busy machine, a slower join may deserve its warnings.
-    const NORMAL_MAX: Duration = Duration::from_millis(800);
     let complaints =
         ["does not speak", "belongs to no cluster yet", "no majority", "forget to set -join-as"];
     poll("a join without a warning", LIMIT, || {
         let mut group = Group::start("maintenance-quiet", 1, &[]);
         let began = Instant::now();
         group.add(&[]);
-        let is_slow = began.elapsed() >= NORMAL_MAX;
+        // A join that outlasts its shortest timeout may deserve its warnings.
+        let is_slow = began.elapsed() >= IDENTITY_WAIT_MAX;
         group.wait_voters(2);
         let logs = group.node(0).log() + &group.node(1).log();
         let is_quiet = !complaints.iter().any(|complaint| logs.contains(complaint));

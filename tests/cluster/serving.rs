@@ -95,6 +95,7 @@ fn the_cluster_survives_the_loss_of_its_leader_and_readmits_it() {
         group.restart(leader);
         (reply.text() != "leader not found\n").then_some((leader, reply))
     });
+    assert_eq!(reply.status, 200, "{}", reply.text());
     assert_eq!(reply.json()["results"][0]["rows_affected"], 1, "{}", reply.text());
     group.assert_equal_copies(&["t"]);
     assert_eq!(local_rows(group.node(leader), "t"), json!([[1], [2]]));

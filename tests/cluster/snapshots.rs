@@ -47,7 +47,8 @@ pub(super) fn verify(group: &Group, at: usize) -> Value {
     // The leader of two voters steps down if the other one is slow to restart.
     let reply = poll("a check without an election", LIMIT, || {
         let reply = group.node(at).client().post("/verify", "").expect("an answer");
-        (reply.status == 200 || !reply.text().contains("leader")).then_some(reply)
+        let errors = ["leadership lost", "leader not found", "not leader"];
+        (!errors.iter().any(|error| reply.text().contains(error))).then_some(reply)
     });
     assert_eq!(reply.status, 200, "{}", reply.text());
     reply.json()
