@@ -24,8 +24,11 @@ impl FeatureLevel {
     /// Each transaction behaves as on a new connection, and the result digest covers values.
     #[doc(hidden)]
     pub const SIXTH: FeatureLevel = FeatureLevel(6);
+    /// Any write can be refused for lack of space, and copied names are stored as in SQLite.
+    #[doc(hidden)]
+    pub const SEVENTH: FeatureLevel = FeatureLevel(7);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: FeatureLevel = FeatureLevel::SIXTH;
+    pub const NEWEST: FeatureLevel = FeatureLevel::SEVENTH;
 }
 
 impl Default for FeatureLevel {

@@ -74,7 +74,7 @@ pub(crate) struct Rules {
 impl Rules {
     pub fn of(level: FeatureLevel) -> Rules {
         let (fourth, fifth) = (level >= FeatureLevel::FOURTH, level >= FeatureLevel::FIFTH);
-        let sixth = level >= FeatureLevel::SIXTH;
+        let (sixth, seventh) = (level >= FeatureLevel::SIXTH, level >= FeatureLevel::SEVENTH);
         Rules {
             level,
             has_builtins: fourth,
@@ -102,7 +102,7 @@ impl Rules {
             explains_alterations: sixth,
             hides_checks: sixth,
             records_kept_statements: sixth,
-            refuses_copied_names: sixth,
+            refuses_copied_names: sixth && !seventh,
         }
     }
 }
