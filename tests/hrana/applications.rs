@@ -1,6 +1,7 @@
 //! What applications send that were written for a local SQLite file, or for libSQL.
 
-use crate::hrana::kit::{Server, Socket, Stream, execute};
+use crate::hrana::kit::{LIMIT, Server, Socket, Stream, execute};
+use crate::support::poll;
 use serde_json::json;
 
 #[test]
@@ -33,8 +34,8 @@ const TABLES: &str = r#"["CREATE TABLE old(a)", "INSERT INTO old VALUES(1)",
     "CREATE TABLE new(a, b, c AS (1))"]"#;
 
 #[test]
-fn a_copy_does_not_fill_a_column_with_its_own_name() {
-    let server = Server::start(&[]);
+fn at_level_6_a_copy_does_not_fill_a_column_with_its_own_name() {
+    let server = Server::start(&["-feature-level-max=6"]);
     server.node.execute(TABLES);
     let mut stream = Stream::of(&server.node);
     for sql in [
@@ -88,4 +89,31 @@ fn below_level_6_such_a_copy_runs_as_it_did() {
     server.node.execute(TABLES);
     Stream::of(&server.node).run(r#"INSERT INTO new("a", "b") SELECT "a", "b" FROM old"#);
     assert_eq!(server.node.number("SELECT count(*) FROM new WHERE b = 'b'"), 1);
+}
+
+#[test]
+fn a_copy_stores_names_as_sqlite_does_and_only_committed_ones_raise_the_alarm() {
+    let server = Server::start(&[]);
+    server.node.execute(TABLES);
+    let (mut stream, copy) =
+        (Stream::of(&server.node), r#"INSERT INTO new SELECT "a", "b" FROM old"#);
+    let harmless = format!(
+        r#"{copy} WHERE 0; BEGIN; {copy}; ROLLBACK; SAVEPOINT s; {copy}; ROLLBACK TO s;
+           INSERT INTO new SELECT "a", "text" FROM old; RELEASE s"#
+    );
+    server.node.execute(&json!([harmless]).to_string());
+    harmless.split(';').for_each(|sql| drop(stream.run(sql)));
+    server.node.wait_for_alarms("no alarms");
+
+    server.node.execute(&json!([copy, "CREATE TABLE wide(a, x, y)"]).to_string());
+    for sql in ["BEGIN", r#"INSERT INTO wide SELECT "a", "x", "y" FROM old"#, "COMMIT"] {
+        stream.run(sql);
+    }
+    assert_eq!(server.node.number("SELECT count(*) FROM new, wide WHERE b || x || y = 'bxy'"), 1);
+    for (table, column) in [("new", "b"), ("wide", "x"), ("wide", "y")] {
+        let text = format!("column {column:?} of table {table:?}");
+        server.node.wait_for_alarms(&text);
+        poll("the log line", LIMIT, || server.node.log().contains(&text).then_some(()));
+    }
+    assert!(!server.node.log().contains(r#"column "a""#));
 }

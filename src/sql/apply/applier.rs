@@ -100,13 +100,7 @@ impl ExtensionsInUse {
         let extensions = &in_force.extensions;
         let refused = add_for_writes(connection, extensions).map_err(failed)?;
         let has_vectors = rules.has_builtins
-            && builtins::add_for_writes(
-                connection,
-                extensions,
-                &refused,
-                rules.has_second_builtins,
-            )
-            .map_err(failed)?;
+            && builtins::add_for_writes(connection, extensions, &refused, rules).map_err(failed)?;
         Ok(ExtensionsInUse { in_force, refused, has_vectors })
     }
 }
@@ -305,6 +299,7 @@ impl Applier {
                 request_ids,
                 load_parts,
                 restored: RestoredTables::default(),
+                copied_names: Default::default(),
                 metrics: StatementMetrics::default(),
                 schema: SchemaMemory::open(&connection, rules)?,
                 changes,

@@ -71,7 +71,7 @@ pub(crate) mod reserved_rowids;
 mod restored_tables;
 mod result;
 pub mod rowids;
-mod rules;
+pub(crate) mod rules;
 mod schema;
 mod sequences;
 pub mod session;

@@ -11,6 +11,7 @@ use crate::apply::restored_tables::RestoredTables;
 use crate::apply::rowids::FullTables;
 use crate::apply::schema::SchemaMemory;
 use crate::apply::sequences::Sequences;
+use crate::apply::statement::CopiedNames;
 use crate::apply::statement_metrics::StatementMetrics;
 use crate::apply::written_tables::WrittenTables;
 use crate::fatal::Fatal;
@@ -25,6 +26,7 @@ pub struct Observers {
     pub request_ids: RequestIds,
     pub load_parts: LoadParts,
     pub restored: RestoredTables,
+    pub(crate) copied_names: CopiedNames,
     pub metrics: StatementMetrics,
     pub schema: SchemaMemory,
     pub changes: Changes,
@@ -34,7 +36,7 @@ pub struct Observers {
 
 impl Observers {
     /// All observers, in the order in which they get each event.
-    fn all(&mut self) -> [&mut dyn Observer; 12] {
+    fn all(&mut self) -> [&mut dyn Observer; 13] {
         [
             &mut self.counters,
             &mut self.full_tables,
@@ -43,6 +45,7 @@ impl Observers {
             &mut self.request_ids,
             &mut self.load_parts,
             &mut self.restored,
+            &mut self.copied_names,
             &mut self.metrics,
             &mut self.schema,
             &mut self.changes,

@@ -69,6 +69,11 @@ pub(crate) struct Rules {
     pub records_kept_statements: bool,
     /// `INSERT ... SELECT` does not take the name of a column for a string to fill it with.
     pub refuses_copied_names: bool,
+
+    /// It does, as in SQLite, and the node raises an alarm.
+    pub reports_copied_names: bool,
+    /// A value that has left a window leaves no trace in its variance.
+    pub has_exact_variance: bool,
 }
 
 impl Rules {
@@ -103,6 +108,8 @@ impl Rules {
             hides_checks: sixth,
             records_kept_statements: sixth,
             refuses_copied_names: sixth && !seventh,
+            reports_copied_names: seventh,
+            has_exact_variance: seventh,
         }
     }
 }

@@ -19,14 +19,15 @@ mod variance;
 mod vector;
 pub(crate) mod vector_index;
 
+use crate::apply::rules::Rules;
 use crate::policy::{self, work};
 use crate::sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
 use aggregates::{AND, AnyValue, Bits, OR, XOR};
-use ferrolite_base::command::Extensions;
+use ferrolite_base::command::{Extensions, FeatureLevel};
 use ferrolite_base::sys::random;
 use ferrolite_base::tls::digest;
 use std::ffi::CStr;
-use variance::Variance;
+use variance::{Exact, Rounded, Sums, Variance};
 
 /// Name, number of arguments (-1: any), and code.
 type Scalar = (&'static CStr, i32, ScalarFunction);
@@ -53,16 +54,18 @@ const SECOND_SCALARS: [Scalar; 5] = [
 
 type Create = fn(&Connection, &CStr) -> Result<(), SqliteError>;
 
-const SECOND_AGGREGATES: [(&CStr, Create); 8] = [
-    (c"var_pop", Connection::create_aggregate::<Variance<false, false>>),
-    (c"var_samp", Connection::create_aggregate::<Variance<true, false>>),
-    (c"stddev_pop", Connection::create_aggregate::<Variance<false, true>>),
-    (c"stddev_samp", Connection::create_aggregate::<Variance<true, true>>),
-    (c"bit_and", Connection::create_aggregate::<Bits<AND>>),
-    (c"bit_or", Connection::create_aggregate::<Bits<OR>>),
-    (c"bit_xor", Connection::create_aggregate::<Bits<XOR>>),
-    (c"any_value", Connection::create_aggregate::<AnyValue>),
-];
+fn second_aggregates<S: Sums>() -> [(&'static CStr, Create); 8] {
+    [
+        (c"var_pop", Connection::create_aggregate::<Variance<S, false, false>>),
+        (c"var_samp", Connection::create_aggregate::<Variance<S, true, false>>),
+        (c"stddev_pop", Connection::create_aggregate::<Variance<S, false, true>>),
+        (c"stddev_samp", Connection::create_aggregate::<Variance<S, true, true>>),
+        (c"bit_and", Connection::create_aggregate::<Bits<AND>>),
+        (c"bit_or", Connection::create_aggregate::<Bits<OR>>),
+        (c"bit_xor", Connection::create_aggregate::<Bits<XOR>>),
+        (c"any_value", Connection::create_aggregate::<AnyValue>),
+    ]
+}
 
 const HASHED_BYTES_PER_STEP: usize = 8;
 
@@ -75,7 +78,8 @@ pub(crate) fn add_for_reads(
         Ok(bytes) => call.return_text(&uuid(bytes)),
         Err(error) => call.return_error(&SqliteError::in_sql(&format!("uuid4: {error}"))),
     };
-    add(connection, &names_in_use(connection, extensions)?, true, uuid4).map(drop)
+    add(connection, &names_in_use(connection, extensions)?, Rules::of(FeatureLevel::NEWEST), uuid4)
+        .map(drop)
 }
 
 /// The same for a connection that writes. `refused` are the names of extensions that writes may not
@@ -84,12 +88,12 @@ pub(crate) fn add_for_writes(
     connection: &Connection,
     extensions: &Extensions,
     refused: &[String],
-    has_second_set: bool,
+    rules: Rules,
 ) -> Result<bool, SqliteError> {
     let mut taken = names_in_use(connection, extensions)?;
     // Ours must not run in writes where the extension's runs in reads, unless both are random.
     taken.extend(refused.iter().filter(|name| *name != "uuid4").cloned());
-    add(connection, &taken, has_second_set, |call| {
+    add(connection, &taken, rules, |call| {
         let mut bytes = [0; 16];
         policy::random::fill(&mut bytes);
         call.return_text(&uuid(bytes));
@@ -112,7 +116,7 @@ fn names_in_use(
 fn add(
     connection: &Connection,
     taken: &[String],
-    has_second_set: bool,
+    rules: Rules,
     uuid4: ScalarFunction,
 ) -> Result<bool, SqliteError> {
     let is_free =
@@ -127,9 +131,13 @@ fn add(
     if is_free(c"median") {
         connection.create_aggregate::<median::Median>(c"median")?;
     }
-    if has_second_set {
+    if rules.has_second_builtins {
         SECOND_SCALARS.iter().filter(|(name, ..)| is_free(name)).try_for_each(create)?;
-        let mut aggregates = SECOND_AGGREGATES.iter().filter(|(name, _)| is_free(name));
+        let all = match rules.has_exact_variance {
+            true => second_aggregates::<Exact>(),
+            false => second_aggregates::<Rounded>(),
+        };
+        let mut aggregates = all.iter().filter(|(name, _)| is_free(name));
         aggregates.try_for_each(|(name, create)| create(connection, name))?;
     }
     // All or none, because an extension may store its vectors in another layout.

@@ -3,7 +3,7 @@
 mod second_set;
 
 use super::vector::{Component, cosine, euclidean};
-use super::{SECOND_AGGREGATES, SECOND_SCALARS};
+use super::{Exact, SECOND_SCALARS, second_aggregates};
 use crate::policy::callable::BUILT_IN;
 use crate::policy::random::Random;
 use crate::session::overlays::{OpenOverlay, Start};
@@ -65,7 +65,7 @@ fn the_authorizer_knows_every_name_of_the_first_set() {
     extensions::add_for_reads(&connection, &Default::default()).unwrap();
     let mut added = connection.functions().unwrap();
     added.retain(|function| !before.contains(function));
-    let second = (SECOND_SCALARS.map(|it| it.0), SECOND_AGGREGATES.map(|it| it.0));
+    let second = (SECOND_SCALARS.map(|it| it.0), second_aggregates::<Exact>().map(|it| it.0));
     added.retain(|function| {
         !second.0.iter().chain(&second.1).any(|name| name.to_bytes() == function.name.as_bytes())
     });

@@ -7,13 +7,14 @@
 //! Runs on the thread that checks the file.
 
 use super::error::{LoadError, invalid};
+use crate::apply::rules::Rules;
 use crate::builtins;
 use crate::extensions;
 use crate::limits;
 use crate::policy::authorizer::{
     self, Authority, AuthorityGuard, RESERVED_TABLE, belongs_to_sqlite, is_reserved,
 };
-use ferrolite_base::command::Extensions;
+use ferrolite_base::command::{Extensions, FeatureLevel};
 
 use crate::language::quote::literal;
 use crate::policy::functions;
@@ -147,7 +148,7 @@ fn recreate(
     limits::set_all(&empty, 0);
     empty.harden(false)?;
     let refused = extensions::add_for_writes(&empty, extensions)?;
-    builtins::add_for_writes(&empty, extensions, &refused, true)?;
+    builtins::add_for_writes(&empty, extensions, &refused, Rules::of(FeatureLevel::NEWEST))?;
     functions::install(&empty)?;
     empty.set_authorizer(authorizer::authorize_write);
     let mut ordered: Vec<_> = objects.iter().collect();

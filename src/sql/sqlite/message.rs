@@ -7,6 +7,7 @@ pub(crate) enum Message<'a> {
     Syntax,
     /// With the name as the message shows it.
     UnknownTable(&'a str),
+    UnknownColumn(&'a str),
     UnknownFunction(&'a str),
     /// The authorizer has refused. For a function, the code is not `SQLITE_AUTH`.
     NotAuthorized,
@@ -21,6 +22,7 @@ impl Message<'_> {
     pub fn of(text: &str) -> Message<'_> {
         match text.split_once(": ") {
             Some(("no such table", name)) => Message::UnknownTable(name),
+            Some(("no such column", name)) => Message::UnknownColumn(name),
             Some(("no such function" | "unknown function", name)) => Message::UnknownFunction(name),
             _ if text == "database disk image is malformed" => Message::DamagedPages,
             _ if text.starts_with("malformed database schema") => Message::MalformedSchema,
@@ -64,7 +66,8 @@ mod tests {
                 &format!("INSERT INTO t VALUES (zeroblob(9000)); {edit} rootpage = 3; {reload}"),
                 Message::DamagedPages,
             ),
-            ("SELECT y FROM t", Message::Other),
+            ("SELECT y FROM t", Message::UnknownColumn("y")),
+            ("COMMIT", Message::Other),
         ] {
             let connection =
                 Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();

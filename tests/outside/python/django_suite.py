@@ -30,7 +30,6 @@ EXPECTED_FAILURES = {
         "backends.sqlite.test_features.FeaturesTests.test_supports_json_field_operational_error",
     ],
     NAMES_A_FILE: ["backends.sqlite.test_creation.TestDbSignatureTests.test_get_test_db_clone_settings_name"],
-    "Its outdated model fills a column with its own name, which the server refuses.": ["schema.tests.SchemaTests.test_autofield_to_o2o"],
 }
 if django.VERSION >= (6,):
     EXPECTED_FAILURES["The time is fixed for a whole transaction."] = ["basic.tests.ModelTest.test_save_expressions"]

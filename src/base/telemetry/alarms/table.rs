@@ -101,6 +101,11 @@ alarms! {
     QueueDropped("queue_dropped", "queue", DAY)
         "Queued writes were accepted and then dropped, or their outcome is unknown."
         => "Remove the cause that the alarm names, check the data, and send the writes again.";
+    CopiedName("copied_name", "store", DAY)
+        "An `INSERT ... SELECT` has filled a column with its own name, because its source has no \
+         such column and SQLite then takes a double-quoted name for a string."
+        => "Unless the migration has filled that column afterwards, \
+            [correct its values](migrations.md#rebuild-a-table).";
     OutsideReader("outside_reader", "store", None)
         "[Another process](operations.md#reading-the-database-file) holds a read transaction, and \
          the `-wal` file has grown beyond 135 MB."

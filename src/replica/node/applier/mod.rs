@@ -270,6 +270,14 @@ impl Applier {
         if let Some(index) = self.writer.take_deviation() {
             self.state.result_mismatch.note(index, now);
         }
+        for (table, column) in self.writer.take_copied_names() {
+            let text = format!(
+                "INSERT ... SELECT has filled column {column:?} of table {table:?} with its own name"
+            );
+            if self.state.alarms.raise(Alarm::CopiedName, &text, &text) {
+                log::warn!(target: "sql", "{text}");
+            }
+        }
         self.writer.move_largest_rowids(&self.state.largest_rowids);
         self.publish(*last);
         metrics::APPLY_ENTRIES.record(outcomes.len() as u64);

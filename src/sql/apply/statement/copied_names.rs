@@ -1,15 +1,24 @@
-//! Refuses an `INSERT ... SELECT` that would fill a column with its own name (feature level 6).
+//! Finds an `INSERT ... SELECT` that fills a column with its own name. Feature level 6 refuses it.
+//! Later levels only report it, because a later statement may fill that column.
 //!
 //! Migration tools copy a table with `INSERT INTO new("a", "b") SELECT "a", "b" FROM old`. If `old`
 //! has no column `b`, SQLite takes `"b"` for a string, and the tool goes on to drop the original.
 
 use super::Core;
+use crate::Writer;
+use crate::apply::observer::{Observer, UndoableList};
+use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::language::tokens::{self, Token};
-use crate::sqlite::{Script, SqliteError, code};
+use crate::sqlite::{Connection, Message, Script, SqliteError, code};
 use crate::table_info;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// Each reported column of a statement costs a compilation.
+const REPORTED_MAX: usize = 16;
 
 /// A token, and where it is in the text.
-type SpannedToken<'a> = (Token<'a>, std::ops::Range<usize>);
+type SpannedToken<'a> = (Token<'a>, Range<usize>);
 
 /// The words that end the result columns of a SELECT.
 const AFTER_COLUMNS: [&str; 11] = [
@@ -29,15 +38,94 @@ const AFTER_COLUMNS: [&str; 11] = [
 /// What may stand between the start of a result column and its value.
 const BEFORE_VALUE: [&str; 5] = ["distinct", "all", "cast", "coalesce", "ifnull"];
 
+/// The tables and columns that were filled with their names.
+#[derive(Default)]
+pub struct CopiedNames {
+    uncommitted: UndoableList<(String, String)>,
+    stored: BTreeSet<(String, String)>,
+}
+
+impl Observer for CopiedNames {
+    fn committed(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        self.stored.extend(self.uncommitted.take());
+        self.rolled_back(connection)
+    }
+
+    fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
+        self.uncommitted.clear();
+        Ok(())
+    }
+
+    fn savepoint_set(&mut self) {
+        self.uncommitted.savepoint_set();
+    }
+
+    fn rolled_back_to(&mut self, _: &Connection, number: usize) -> Result<(), Fatal> {
+        self.uncommitted.rolled_back_to(number);
+        Ok(())
+    }
+
+    fn savepoint_released(&mut self, number: usize) {
+        self.uncommitted.savepoint_released(number);
+    }
+}
+
+impl Writer {
+    /// The tables and columns that commits have filled with their names since the previous call.
+    #[doc(hidden)]
+    pub fn take_copied_names(&mut self) -> BTreeSet<(String, String)> {
+        std::mem::take(&mut self.applier.observers.copied_names.stored)
+    }
+}
+
+/// The double-quoted values of a statement that name the columns which they fill.
+#[derive(Default)]
+struct Suspects {
+    table: String,
+    names: Vec<(String, Range<usize>)>,
+}
+
 impl Core<'_> {
     /// `sql` is one statement that compiles.
     pub(super) fn check_copied_names(&mut self, sql: &str) -> Result<(), SqliteError> {
+        let suspects = self.suspects(sql)?;
+        let Some(text) = self.error_as_columns(sql, &suspects)? else { return Ok(()) };
+        // The next statements of the request may drop the original.
+        self.scope.was_refused = true;
+        let advice = "INSERT ... SELECT would fill that column with its own name. \
+                      Leave it out, or write a string in single quotes";
+        Err(SqliteError { code: code::SQLITE_ERROR, text: format!("{text}: {advice}") })
+    }
+
+    /// `sql` has stored rows. It has its result already, which no finding or error here changes.
+    pub(super) fn report_copied_names(&mut self, sql: &str) -> Result<(), Fatal> {
+        match self.note_copied_names(sql) {
+            Err(error) if error_cause(&error) == ErrorCause::Machine => {
+                Err(Fatal::sqlite("looking for copied names", &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn note_copied_names(&mut self, sql: &str) -> Result<(), SqliteError> {
+        let mut suspects = self.suspects(sql)?;
+        for _ in 0..REPORTED_MAX {
+            let Some(text) = self.error_as_columns(sql, &suspects)? else { break };
+            let Message::UnknownColumn(column) = Message::of(&text) else { break };
+            suspects.names.retain(|(name, _)| name != column);
+            let found = (suspects.table.clone(), column.to_owned());
+            self.db.observers.copied_names.uncommitted.push(found);
+        }
+        Ok(())
+    }
+
+    fn suspects(&self, sql: &str) -> Result<Suspects, SqliteError> {
         if !sql.contains('"') || !tokens::mentions(sql, "select") {
-            return Ok(());
+            return Ok(Suspects::default());
         }
         let tokens = placed(sql);
         let Some(Insert { schema, table, mut columns, source }) = Insert::parse(&tokens) else {
-            return Ok(());
+            return Ok(Suspects::default());
         };
         let quoted = column_values(source);
         let quoted: Vec<_> =
@@ -50,29 +138,34 @@ impl Core<'_> {
                 columns.extend(all.into_iter().filter(|it| it.is_plain).map(|it| it.name));
             }
         }
-        // A name in backticks is never a string.
-        let (mut strict, mut done) = (String::new(), 0);
+        let mut names = Vec::new();
         for (position, (token, at)) in quoted {
             let name = token.name();
             let targets = position.map_or(&columns[..], |at| columns.get(at..=at).unwrap_or(&[]));
             if targets.iter().any(|column| column.eq_ignore_ascii_case(&name)) {
-                let name = sql[at.start + 1..at.end - 1].replace("\"\"", "\"").replace('`', "``");
-                strict += &format!("{} `{name}` ", &sql[done..at.start]);
-                done = at.end;
+                names.push((sql[at.start + 1..at.end - 1].replace("\"\"", "\""), at.clone()));
             }
+        }
+        Ok(Suspects { table, names })
+    }
+
+    /// Why the statement does not compile with the suspects in backticks, which make no string.
+    fn error_as_columns(
+        &mut self,
+        sql: &str,
+        suspects: &Suspects,
+    ) -> Result<Option<String>, SqliteError> {
+        let (mut strict, mut done) = (String::new(), 0);
+        for (name, at) in &suspects.names {
+            strict += &format!("{} `{}` ", &sql[done..at.start], name.replace('`', "``"));
+            done = at.end;
         }
         if done == 0 {
-            return Ok(());
+            return Ok(None);
         }
         match self.take(&mut Script::new(&(strict + &sql[done..])), false) {
-            Err(SqliteError { code: code::SQLITE_ERROR, text }) => {
-                // The next statements of the request may drop the original.
-                self.scope.was_refused = true;
-                let advice = "INSERT ... SELECT would fill that column with its own name. \
-                              Leave it out, or write a string in single quotes";
-                Err(SqliteError { code: code::SQLITE_ERROR, text: format!("{text}: {advice}") })
-            }
-            other => other.map(drop),
+            Err(SqliteError { code: code::SQLITE_ERROR, text }) => Ok(Some(text)),
+            other => other.map(|_| None),
         }
     }
 }

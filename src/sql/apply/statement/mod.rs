@@ -34,6 +34,7 @@ mod scope;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use copied_names::CopiedNames;
 pub(crate) use parts::Parts;
 pub(crate) use scope::{BudgetUsage, Policy, Route, Scope};
 
@@ -117,6 +118,9 @@ impl Core<'_> {
         };
         if matches!(ran, StatementEnd::Done(_)) && !compiled.meta.readonly {
             self.add_to_digest(&compiled.meta);
+            if self.db.rules.reports_copied_names && compiled.meta.dml && self.scope.changes > 0 {
+                self.report_copied_names(compiled.statement.sql())?;
+            }
         }
         Ok(ran)
     }

@@ -43,7 +43,9 @@ fn berlin() -> Vec<u8> {
 #[test]
 fn writes_get_the_functions_at_the_entry_that_raises_the_level() {
     let scalars = super::SECOND_SCALARS.map(|(name, count, _)| (name, count as usize));
-    let calls = scalars.into_iter().chain(super::SECOND_AGGREGATES.map(|(name, _)| (name, 1)));
+    let calls = scalars
+        .into_iter()
+        .chain(super::second_aggregates::<super::Exact>().map(|(name, _)| (name, 1)));
     let (writes, errors): (Vec<_>, Vec<_>) = calls
         .map(|(name, count)| {
             let (name, arguments) = (name.to_str().unwrap(), vec!["NULL"; count].join(","));
@@ -198,6 +200,28 @@ fn aggregates_work_on_groups_and_windows() {
         ("SELECT bit_or(1.5)", "is not an integer"),
     ];
     assert_errors(&mut node, &cases);
+}
+
+#[test]
+fn from_level_7_on_a_moving_variance_depends_only_on_its_window() {
+    let mut node = node(&[
+        "CREATE TABLE out(x)",
+        "CREATE TABLE t AS WITH n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT 100)
+         SELECT i, CASE i WHEN 0 THEN -1e100 WHEN 20 THEN 3.4028235e38 WHEN 22 THEN 1e-200
+         WHEN 40 THEN 9223372036854775807 ELSE 18 + min(i, 90) * 37 % 70 / 10.0 END AS x FROM n",
+    ]);
+    let wrong = |name: &str| {
+        format!(
+            "SELECT i FROM (SELECT i, {name}(x) OVER (ORDER BY i ROWS 4 PRECEDING) AS moving FROM t) w
+             WHERE moving IS NOT (SELECT {name}(x) FROM t WHERE i BETWEEN w.i - 4 AND w.i)"
+        )
+    };
+    node.one(execute(&[&format!("INSERT INTO out {}", wrong("var_pop"))]));
+    node.one(at_level(FeatureLevel::SEVENTH));
+    assert_results(&mut node, &[("SELECT count(*) > 50 FROM out", "1")]);
+    for name in ["var_pop", "var_samp", "stddev_pop", "stddev_samp"] {
+        assert_results(&mut node, &[(&format!("SELECT count(*) FROM ({})", wrong(name)), "0")]);
+    }
 }
 
 #[test]
