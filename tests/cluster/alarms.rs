@@ -30,6 +30,25 @@ fn a_queued_write_that_cannot_commit_is_reported() {
 }
 
 #[test]
+fn a_failed_request_takes_no_other_of_its_queued_transaction_with_it() {
+    let flags = ["-fk", "-write-queue-tx", "-write-queue-batch-size=4", "-write-queue-timeout=1h"];
+    let group = Group::start("queue-others", 1, &flags);
+    let node = group.node(0);
+    node.execute(
+        r#"["CREATE TABLE t(id UNIQUE, up REFERENCES t(id) DEFERRABLE INITIALLY DEFERRED)"]"#,
+    );
+    let good = r#"["INSERT INTO t DEFAULT VALUES", "", "SELECT 1; SELECT 2", "-- nothing"]"#;
+    for bad in ["INSERT INTO t(id) VALUES(1)", "SELEC", "BEGIN", "INSERT INTO t VALUES(2, 3)"] {
+        let bad = format!(r#"["INSERT INTO t(id) VALUES(1)", "{bad}"]"#);
+        for (wait, body) in [("", good), ("", &bad), ("", &bad), ("&wait", good)] {
+            node.client().post(&format!("/db/execute?queue{wait}"), body).expect("an answer");
+        }
+        assert_eq!(node.number("SELECT count(*) + 10 * count(id) FROM t"), 2, "{bad}");
+        node.execute(r#"["DELETE FROM t"]"#);
+    }
+}
+
+#[test]
 fn an_expired_ca_of_the_nodes_is_reported_until_it_is_renewed() {
     needs!("openssl");
     let pki = Pki::new();

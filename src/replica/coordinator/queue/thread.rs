@@ -5,6 +5,7 @@ use super::{QueueOptions, Queued, Waiter};
 use crate::coordinator::{Coordinator, Error, RequestOptions, ServeWrites, Written};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
 use ferrolite_base::auth::{Callers, Operation};
+use ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
 use ferrolite_base::command::{Request, StatementResult};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
@@ -60,6 +61,8 @@ pub struct QueueThread {
     /// How many different callers may be written together. One, after the leader has refused a
     /// caller of this batch.
     callers_max: usize,
+    /// How many requests may be written together. One, after the COMMIT of this batch has failed.
+    requests_max: usize,
     stage: Stage,
     collects: bool,
     stop_by: Option<Instant>,
@@ -84,6 +87,7 @@ impl QueueThread {
             batch: Vec::new(),
             under_way: 0,
             callers_max: Callers::MAX,
+            requests_max: usize::MAX,
             stage: Stage::Collect { deadline: None },
             collects: true,
             stop_by: None,
@@ -179,7 +183,8 @@ impl QueueThread {
         }
         vars::queue::NUM_FLUSH.add(1);
         self.stage = Stage::Writing;
-        let (under_way, callers) = callers_of(&self.batch, self.callers_max);
+        let front = &self.batch[..self.batch.len().min(self.requests_max)];
+        let (under_way, callers) = callers_of(front, self.callers_max);
         self.under_way = under_way;
         let requests = || {
             self.batch[..under_way]
@@ -221,6 +226,12 @@ impl QueueThread {
         );
         match response {
             Ok(written) => {
+                if let Some(failed) = self.cause_of_rollback(&written.results) {
+                    // It keeps its place, so that its client is answered in order.
+                    failed.statements.clear();
+                    self.stage = Stage::Retry { at: Instant::now() };
+                    return;
+                }
                 self.report_refused(&written.results);
                 vars::http::QUEUED_EXECUTIONS_OK.add(self.under_way as u64);
                 self.finish();
@@ -234,14 +245,31 @@ impl QueueThread {
                 self.callers_max = 1;
                 self.stage = Stage::Retry { at: Instant::now() };
             }
+            Err(Error::Request(text))
+                if text == TEXT_FOREIGN_KEY && self.options.transaction && self.under_way > 1 =>
+            {
+                self.requests_max = 1;
+                self.stage = Stage::Retry { at: Instant::now() };
+            }
             Err(error) => self.drop_batch(&error),
         }
+    }
+
+    /// With `-write-queue-tx`: the request whose SQL error has also undone all the others.
+    fn cause_of_rollback(&mut self, results: &[StatementResult]) -> Option<&mut Queued> {
+        if !self.options.transaction || results.iter().any(is_refusal) {
+            return None;
+        }
+        let (failed, mut seen) = (results.iter().position(StatementResult::is_error)?, 0);
+        self.batch[..self.under_way].iter_mut().find(|queued| {
+            seen += result_count(queued);
+            seen > failed
+        })
     }
 
     /// Tells of the requests for which the disks had no room. They must not be tried again: that
     /// would hold up the deletes behind them.
     fn report_refused(&mut self, results: &[StatementResult]) {
-        let is_refusal = |it: &StatementResult| matches!(it, StatementResult::Error { text, .. } if text == TEXT_NO_SPACE);
         if !results.iter().any(is_refusal) {
             return;
         }
@@ -250,7 +278,7 @@ impl QueueThread {
         log::error!(target: "http", "{text}");
         let mut results = results.iter();
         for queued in &mut self.batch[..self.under_way] {
-            let count = queued.statements.iter().filter(|it| !it.sql.is_empty()).count();
+            let count = result_count(queued);
             let refusals = results.by_ref().take(count).filter(|it| is_refusal(it)).count();
             let tell = |waiter: Waiter| waiter.respond(Err(Error::NoSpace(why.to_owned())));
             let is_dropped = refusals > 0 || self.options.transaction;
@@ -283,7 +311,7 @@ impl QueueThread {
         self.under_way = 0;
         self.stage = match self.batch.is_empty() {
             true => {
-                self.callers_max = Callers::MAX;
+                (self.callers_max, self.requests_max) = (Callers::MAX, usize::MAX);
                 Stage::Collect { deadline: None }
             }
             false => Stage::Retry { at: Instant::now() },
@@ -320,6 +348,14 @@ impl QueueThread {
             admission.admit();
         }
     }
+}
+
+fn is_refusal(result: &StatementResult) -> bool {
+    matches!(result, StatementResult::Error { text, .. } if text == TEXT_NO_SPACE)
+}
+
+fn result_count(queued: &Queued) -> usize {
+    queued.statements.iter().filter(|it| !it.sql.is_empty()).count()
 }
 
 /// How many requests at the front of a batch are written together, and in whose name. They have at
