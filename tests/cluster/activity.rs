@@ -148,6 +148,36 @@ fn a_long_write_is_seen_with_its_user_and_cancelled_from_any_node() {
 }
 
 #[test]
+fn a_write_that_waits_for_the_lock_is_cancelled_unless_it_repeats_an_applied_one() {
+    let dir = TempDir::new("activity-users");
+    let group = cluster("activity-lock", &dir);
+    let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
+    let insert = |node, user, key, x: i64| {
+        start(node, user, key, "POST /db/execute", json!([["INSERT INTO t VALUES(?)", x]]))
+    };
+    end(insert(leader, "bob", "applied", 0));
+    for (node, key) in
+        [(leader, ""), (leader, "a"), (follower, ""), (follower, "b"), (follower, "applied")]
+    {
+        let held = call(leader, "ann", "POST /db/transactions", json!(["INSERT INTO t VALUES(1)"]));
+        let (other, write) = (insert(node, "ann", "", 1), insert(node, "bob", key, 0));
+        let [_, row] = ["ann", "bob"].map(|user| find(node, user, "waiting"));
+        let status = if key.is_empty() {
+            cancel(follower, "admin", &row)
+        } else {
+            cancel_own(node, "bob", key)
+        };
+        let expected = if key == "applied" { (404, false) } else { (200, true) };
+        assert_eq!((status, end(write).text().contains("was cancelled")), expected, "{key}");
+        let id = held.json()["transaction"].as_str().expect("an id").to_owned();
+        call(leader, "ann", &format!("POST /db/transactions/{id}/commit"), Value::Null);
+        end(other);
+    }
+    let counts = query(leader, "", "SELECT count(*) FROM t GROUP BY x");
+    assert_eq!(counts["results"][0]["values"], json!([[1], [10]]));
+}
+
+#[test]
 fn the_leader_runs_the_reads_of_a_follower_that_is_still_applying() {
     let mut group = Group::start("activity-behind", 3, &PATIENT);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);

@@ -162,10 +162,14 @@ fn behind_head(bytes: &[u8]) -> Option<Input<'_>> {
     Some(input)
 }
 
+/// The request id of an encoded command.
+pub fn request_id(bytes: &[u8]) -> Option<RequestId> {
+    RequestId::decode(&mut Input::new(bytes.get(SEED_RANGE.end..)?)).ok()?
+}
+
 /// Whether the bytes are a command whose key a client has chosen, and that names no user for it.
 pub fn lacks_owner(bytes: &[u8]) -> bool {
-    let id = RequestId::decode(&mut Input::new(bytes.get(SEED_RANGE.end..).unwrap_or_default()));
-    matches!(id, Ok(Some(id)) if id.is_from_client() && id.sender.owner.is_none())
+    request_id(bytes).is_some_and(|id| id.is_from_client() && id.sender.owner.is_none())
 }
 
 /// Whether the bytes are an [`Action::Configure`]. Only the tag is checked.

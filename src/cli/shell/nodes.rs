@@ -72,8 +72,7 @@ impl<'a> Call<'a> {
     }
 
     pub fn upload(path: impl Into<String>, file: &'a Path, content_type: &'static str) -> Call<'a> {
-        let call = Call::new("POST", path, Body::File(file));
-        Call { content_type, ..call.bulk() }
+        Call { body: Body::File(file), content_type, ..Call::once(path, String::new()).bulk() }
     }
 
     /// A transfer of the whole database, which may take long to make and to send.
@@ -219,7 +218,7 @@ impl Nodes {
 
     /// Sends a request and demands the status 200.
     pub fn send(&mut self, call: &Call) -> Result<Answer> {
-        let response = self.ask(call)?;
+        let response = self.ask(call).map_err(|error| self.withdraw(call, error))?;
         match response.status() {
             200 => Ok(response),
             401 => bail!(Unauthorized),
@@ -227,6 +226,15 @@ impl Nodes {
                 bail!("server responded with {status}: {}", reason(response, ERROR_BYTES_MAX))
             }
         }
+    }
+
+    /// After Ctrl-C, a load or a batch of an import may still wait for the write lock.
+    fn withdraw(&mut self, call: &Call, error: anyhow::Error) -> anyhow::Error {
+        let is_write = ["db/execute", "db/load"].iter().any(|path| call.path.starts_with(path));
+        if is_write && self.settings.cancel.is_cancelled() && self.cancel_last(false).is_err() {
+            return anyhow::anyhow!("interrupted, but the write may take effect");
+        }
+        error
     }
 
     /// Sends a request and takes any status.
@@ -286,13 +294,16 @@ impl Nodes {
     /// After Ctrl-C: has the statements of the last request cancelled. Their random key names them,
     /// so no other client's can be hit.
     pub fn cancel_last(&mut self, is_brief: bool) -> Result<()> {
-        let Some((at, key)) = self.last_sent.take() else { return Ok(()) };
+        let Some((at, key)) = self.last_sent.clone() else { return Ok(()) };
         let call = Call { key: Some(key), ..Call::new("DELETE", "db/activity", Body::None) };
         let (call, nodes) = (if is_brief { call.brief() } else { call }, self.after_interrupt()?);
         let response = nodes.follow(&self.urls[at], &call)?;
         let (status, text) = (response.status(), response.text().unwrap_or_default());
         match (status, text.trim()) {
-            (200, _) => Ok(()),
+            (200, _) => {
+                self.last_sent = None;
+                Ok(())
+            }
             (_, "") => bail!("the node refused to cancel (status {status})"),
             (_, text) => bail!("{text}"),
         }

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+pub(crate) const TEXT_WITHDRAWN: &str = "the statement was cancelled while it waited";
+
 /// Longer SQL is cut.
 const SQL_BYTES_MAX: usize = 1024;
 /// Free slots beyond this number are dropped when nothing runs.
@@ -111,6 +113,13 @@ struct State {
     serial_last: u64,
 }
 
+impl State {
+    fn labelled(&mut self, label: u64) -> Option<&mut Slot> {
+        let slot = self.slots.get_mut((label as u32 as usize).wrapping_sub(1));
+        slot.filter(|slot| slot.serial as u32 == (label >> 32) as u32)
+    }
+}
+
 #[derive(Default)]
 struct Slot {
     serial: u64,
@@ -125,6 +134,8 @@ struct Slot {
     /// A hash of the user's name and the key of the current request.
     owner: Option<u64>,
     is_cancelled: Arc<AtomicBool>,
+    /// Somebody has tried to cancel this write.
+    is_unwanted: bool,
     write: Option<WriteRef>,
     lock: Option<u64>,
     /// They free the write lock, and the locks of hot statements.
@@ -165,7 +176,7 @@ impl Registry {
         state.serial_last += 1;
         let slot = &mut state.slots[at];
         (slot.serial, slot.since, slot.kind) = (state.serial_last, Some(since), kind);
-        (slot.owner, slot.write, slot.lock) = (owner, None, None);
+        (slot.owner, slot.write, slot.lock, slot.is_unwanted) = (owner, None, None, false);
         slot.is_cancelled.store(false, Ordering::Relaxed);
         slot.user.clear();
         for caller in client.callers.as_slice() {
@@ -204,11 +215,14 @@ impl Registry {
 
     /// The write with this [`Activity::label`] has become `entry`.
     pub fn logged(&self, label: u64, entry: LogId) {
-        let mut state = self.state.lock();
-        let slot = state.slots.get_mut((label as u32 as usize).wrapping_sub(1));
-        if let Some(slot) = slot.filter(|slot| slot.serial as u32 == (label >> 32) as u32) {
+        if let Some(slot) = self.state.lock().labelled(label) {
             slot.write = Some(WriteRef::Entry(entry));
         }
+    }
+
+    /// Whether somebody has tried to cancel the write with this label.
+    pub(crate) fn is_unwanted(&self, label: u64) -> bool {
+        self.state.lock().labelled(label).is_some_and(|slot| slot.is_unwanted)
     }
 
     /// The user of the write that has this entry or this request id.
@@ -275,6 +289,7 @@ impl Registry {
         let mut state = self.state.lock();
         let Some(slot) = state.slots.iter_mut().find(is_meant) else { return Found::Nothing };
         if slot.kind == Kind::Write {
+            slot.is_unwanted = true;
             return Found::Write(slot.write.clone());
         }
         slot.is_cancelled.store(true, Ordering::Relaxed);
@@ -334,6 +349,10 @@ impl Activity {
 
     pub fn is_cancelled(&self) -> bool {
         self.is_cancelled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_unwanted(&self) -> bool {
+        self.update(|slot| slot.is_unwanted)
     }
 
     /// Until the result is dropped, cancelling this activity ends the SQL of this thread.

@@ -183,6 +183,42 @@ fn ctrl_c_cancels_a_write_also_in_a_script_and_cancel_does_it_for_another() {
 }
 
 #[test]
+fn ctrl_c_cancels_whatever_waits_for_the_write_lock() {
+    let place = Place::with_flags(&["-write-lock-idle=20s"]);
+    place.write("a.csv", "x\n100\n");
+    place.write("a.sql", "DELETE FROM t;");
+    place.print(&["CREATE TABLE t(x)", ".backup a.db"], "");
+    let post = |path: &str, body| place.node.client().post(path, body).expect("an answer");
+    let lines = [
+        "DELETE FROM t",
+        "BEGIN; DELETE FROM t; COMMIT;",
+        ".import a.csv t",
+        ".restore a.sql",
+        ".restore a.db",
+    ];
+    for (line, sum) in lines.into_iter().zip(1..) {
+        let held = post("/db/transactions", r#"["INSERT INTO t VALUES(1)"]"#).json();
+        let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
+        let mut script = Terminal::start(command.args(["shell", &place.url(), line]), 120);
+        poll("the write to wait", Duration::from_secs(60), || {
+            // The parts of a load pass the lock, and are listed only briefly.
+            let waits = |row: &serde_json::Value| {
+                row["state"] == "waiting" && row["seconds"].as_f64() > Some(1.0)
+            };
+            let list = place.node.client().get("/db/activity").ok()?.json();
+            list["activity"].as_array()?.iter().any(waits).then_some(())
+        });
+        script.keys(CTRL_C);
+        script.see("interrupted");
+        script.end();
+        let id = held["transaction"].as_str().expect("an id");
+        post(&format!("/db/transactions/{id}/commit"), "");
+        place.node.execute(r#"["INSERT INTO t VALUES(0)"]"#);
+        assert_eq!(place.node.number("SELECT sum(x) FROM t"), sum, "{line}");
+    }
+}
+
+#[test]
 fn tables_follow_the_width_and_long_ones_are_cut() {
     let place = Place::new();
     place.print(

@@ -14,7 +14,8 @@ use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::{Coordinator, Error};
 use crate::node::NodeHandle;
-use crossbeam_channel::bounded;
+use crate::node::threads::raft_thread::RaftInput;
+use crossbeam_channel::{RecvTimeoutError, bounded};
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{FeatureLevel, StatementId};
 use ferrolite_base::sys::{clock, oneshot};
@@ -97,6 +98,27 @@ impl Verdict {
             Some("impossible") => Verdict::Impossible(text),
             _ => Verdict::Unavailable(text),
         }
+    }
+}
+
+/// On the leader: cancels a write that is being applied, or that waits for the write lock.
+pub(super) fn cancel_write(node: &NodeHandle, name: &str) -> Verdict {
+    let (verdict, lock) = (cancel_applying(node, name), &node.shared().write_lock);
+    // Below level 6, the barrier that replaces the write would be stored as its success.
+    if verdict != Verdict::NotRunning
+        || lock.holder.load(Ordering::Relaxed) == 0
+        || node.level() < FeatureLevel::SIXTH
+    {
+        return verdict;
+    }
+    let (tx, cancelled) = bounded(1);
+    lock.withdrawals.lock().push((name.to_owned(), tx));
+    // This only wakes the raft thread.
+    let _ = node.raft_tx.try_send(RaftInput::Applied);
+    match cancelled.recv_timeout(COMMIT_WAIT_MAX) {
+        Ok(()) => Verdict::Cancelled,
+        Err(RecvTimeoutError::Disconnected) => Verdict::NotRunning,
+        Err(RecvTimeoutError::Timeout) => Verdict::Unavailable(TEXT_UNDECIDED.to_owned()),
     }
 }
 
@@ -297,7 +319,7 @@ impl Attempt<'_> {
     fn on_leader(&self, name: &str) -> Verdict {
         let Attempt { coordinator, callers, .. } = *self;
         let address = match coordinator.route() {
-            Ok(Route::Here(node)) => return cancel_applying(node, name),
+            Ok(Route::Here(node)) => return cancel_write(node, name),
             Ok(Route::Leader(leader)) => leader.address,
             Err(error) => return Verdict::Unavailable(error.to_string()),
         };

@@ -35,7 +35,7 @@ const APPLYING: char = 'w';
 enum ActivityRequest {
     List,
     Cancel(CancelTarget),
-    /// For the leader: cancel the statement that is being applied, if it has this name.
+    /// For the leader: cancel the write that has this name.
     CancelWrite(String),
 }
 
@@ -216,7 +216,7 @@ pub(super) fn serve(
             reply.send(response(attempt.here(is_vouched).encode()));
         }
         ActivityRequest::CancelWrite(name) => coordinator.cancellers.run(
-            move |node| cancel::cancel_applying(node, &name),
+            move |node| cancel::cancel_write(node, &name),
             move |verdict| reply.send(response(verdict.encode())),
         ),
     }

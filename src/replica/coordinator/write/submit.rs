@@ -2,7 +2,7 @@
 //! or sets the timer for its next attempt.
 
 use super::WriteDone;
-use crate::activity::{Activity, Client};
+use crate::activity::{Activity, Client, TEXT_WITHDRAWN};
 use crate::coordinator::machine::write::{Step, Write};
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::{Coordinator, Error, activity};
@@ -83,10 +83,19 @@ impl Submission {
         }
     }
 
+    /// The leader may have confirmed a cancellation, and its response to the write may be lost.
+    fn retry(mut self: Box<Self>) {
+        if !self.activity.as_ref().is_some_and(Activity::is_unwanted) {
+            return self.attempt();
+        }
+        let step = self.write.attempt(clock::now(), Err(Error::Request(TEXT_WITHDRAWN.to_owned())));
+        self.carry_out(step);
+    }
+
     fn carry_out(mut self: Box<Self>, step: Step) {
         match step {
             Step::Propose { .. } | Step::Forward { .. } => unreachable!("only an attempt sends"),
-            Step::RetryAt(at) => drop(self.coordinator.timer().clone().at(at, || self.attempt())),
+            Step::RetryAt(at) => drop(self.coordinator.timer().clone().at(at, || self.retry())),
             Step::DrawId { after } => {
                 let step = self.write.renew_id(clock::now(), random_id(), after);
                 if let Some(activity) = &self.activity {

@@ -182,6 +182,7 @@ impl Consensus {
             true => self.replica.tick(self.now_ms()),
         }
         self.detect_pause();
+        self.withdraw_writes();
         inputs.for_each(|input| self.take(input, links));
         self.tick();
         self.report_applied();

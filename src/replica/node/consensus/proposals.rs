@@ -12,8 +12,9 @@
 //! proposed as would fit at their largest, and the others wait until the disk is measured again.
 
 use super::{Consensus, Effects};
+use crate::activity::{TEXT_WITHDRAWN, WriteRef};
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
-use ferrolite_base::command::{Action, Command, Tag, codec};
+use ferrolite_base::command::{Action, Command, Outcome, Repeat, Tag, codec};
 use ferrolite_base::telemetry::metrics;
 use ferrolite_sql::changes::Delivery;
 use ferrolite_sql::may_grow;
@@ -190,6 +191,41 @@ impl Consensus {
         }
         if let Some(id) = lock_id {
             self.release_write_lock(id);
+        }
+    }
+
+    /// Cancels writes that wait for the write lock. An earlier attempt may be in the log already,
+    /// so a barrier with the request id takes the place of each, and finds that out.
+    pub(super) fn withdraw_writes(&mut self) {
+        let withdrawals = std::mem::take(&mut *self.state.write_lock.withdrawals.lock());
+        for (name, cancelled) in withdrawals {
+            let wait_max = self.state.write_lock.times.lock().wait;
+            for held in std::mem::take(&mut self.proposals.behind_lock).writes {
+                let request = codec::request_id(&held.payload);
+                let is_meant = match &request {
+                    Some(id) => WriteRef::Request(id.clone()).name() == name,
+                    None => {
+                        name.is_empty()
+                            && self.state.activity.is_unwanted(codec::label(&held.payload))
+                    }
+                };
+                if !is_meant {
+                    self.proposals.behind_lock.push(held, wait_max);
+                    continue;
+                }
+                let (Held { done, since, .. }, cancelled) = (held, cancelled.clone());
+                let done: ApplyDone = Box::new(move |mut applied| {
+                    if let Ok(entry) = &mut applied
+                        && entry.outcome.repeat == Repeat::First
+                    {
+                        entry.outcome = Outcome::error(TEXT_WITHDRAWN, Repeat::First);
+                        let _ = cancelled.try_send(());
+                    }
+                    done(applied);
+                });
+                let payload = Command::encode_unstamped(&Action::Barrier, request.as_ref());
+                self.proposals.held.push_back(Held { payload, done, since });
+            }
         }
     }
 

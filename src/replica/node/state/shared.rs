@@ -95,7 +95,7 @@ impl Deref for SharedState {
     }
 }
 
-/// The raft thread writes it, except for the times.
+/// The raft thread writes it, except for the times and the withdrawals.
 #[derive(Default)]
 pub struct WriteLockState {
     /// From the flags, at the start.
@@ -106,6 +106,9 @@ pub struct WriteLockState {
     pub writes_wait_until: Mutex<Option<Instant>>,
     /// Other transactions wait for the lock.
     pub has_queue: AtomicBool,
+    /// The names of waiting writes that are to be cancelled. Each sender gets a message when its
+    /// write is, and is dropped otherwise.
+    pub(crate) withdrawals: Mutex<Vec<(String, crossbeam_channel::Sender<()>)>>,
 }
 
 /// Whether this node's replica is sound, and who reads it. Every part of it may be
