@@ -117,6 +117,43 @@ def stop_cancels_a_write_and_says_what_stays(page: Page, node: Node) -> None:
 
 
 @story
+def an_error_in_a_transaction_keeps_nothing_of_it(page: Page, node: Node) -> None:
+    a, b, c = (f"INSERT INTO pets VALUES ('{name}')" for name in "abc")
+    bad, results = "INTO customers (id) VALUES (1)", page.locator(".results:not([aria-busy])")
+    for sql, left, shown in (
+        (f"BEGIN; {a}; INSERT {bad}; {b}; COMMIT;", "", "UNIQUE"),
+        (f"{a}; begin; {b}; SELEC; {b}; end; BEGIN; {c} -- last\n; COMMIT", "ac", "syntax error"),
+        (f"BEGIN; {a}; INSERT OR ROLLBACK {bad}; {b}; COMMIT; {c}", "c", "UNIQUE"),
+        (f"SAVEPOINT s; SAVEPOINT t; {a}; RELEASE t; SELECT nope; RELEASE s; {b}", "b", "no such column"),
+        (f"BEGIN; PRAGMA defer_foreign_keys = 1; {a}; INSERT INTO reviews VALUES (9); COMMIT; {b}", "b", "FOREIGN KEY"),
+        (f"BEGIN; {a}; SAVEPOINT s; {b} RETURNING 6 * 700; ROLLBACK TO s; CREATE TABLE x (y); COMMIT", "a", "4200"),
+        (f"PRAGMA foreign_keys = 0; BEGIN; {a}; SELECT 6 * 800; PRAGMA foreign_keys = 1; COMMIT", "a", "4800"),
+        (f"{a}; CREATE INDEX i ON x (y); ALTER TABLE x ADD z", "a", "Done"),
+    ):
+        node.execute(["DELETE FROM pets"])
+        run(page, sql)
+        expect(results).to_contain_text(shown)
+        assert pets(node) == left, (sql, results.inner_text())
+        expect(results.get_by_text("1 row changed")).to_have_count(len(left))
+        expect(results.get_by_text("ferrolite undo")).to_have_count(int(left != ""))
+        expect(results).not_to_contain_text(re.compile("COMMIT is missing|no such savepoint|no transaction"))
+
+
+@story
+def stop_cancels_a_write_that_waits_for_the_lock(page: Page, node: Node) -> None:
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        pool.submit(node.call, "POST", "/db/transactions", ["DELETE FROM reviews", f"SELECT {ENDLESS}"])
+        holder = wait("the lock is taken", lambda: running(node, "holding"))[0]
+        try:
+            start(page, node, "DELETE FROM pets WHERE name != 'RECURSIVE'", "waiting")
+            press(page, "Stop")
+            expect(page.get_by_text("Cancelled. Nothing was changed.")).to_be_visible()
+        finally:
+            node.call("DELETE", "/db/activity/" + holder["id"])
+    assert pets(node) == "abc"
+
+
+@story
 def stop_outlasts_a_wait_and_a_visit_to_another_page(page: Page, node: Node) -> None:
     with concurrent.futures.ThreadPoolExecutor() as pool:
         pool.submit(node.call, "POST", "/db/execute", [f"DELETE FROM reviews WHERE {ENDLESS}"])

@@ -42,6 +42,7 @@ const MODULES: &[(&str, &str)] = modules![
     "api",
     "app",
     "backups",
+    "blocks",
     "builds",
     "cell",
     "chart",

@@ -3,6 +3,7 @@
 
 import { queryAddress } from "./address.js";
 import { ApiError, query, request, split } from "./api.js";
+import { guarded } from "./blocks.js";
 import { chartPanel, isChartable } from "./chart.js";
 import { failure, h, menu, say, select } from "./dom.js";
 import { editor } from "./editor.js";
@@ -13,7 +14,7 @@ import { parameterFields } from "./parameters.js";
 import { planTree } from "./plan.js";
 import { schemaChanged } from "./schema.js";
 import { isOpenSelect, isRead, lifetimeNote, limited } from "./sql.js";
-import { committedOf, isChange, targetsOf } from "./statements.js";
+import { committedOf, countsRows, isChange, targetsOf } from "./statements.js";
 import { UNKNOWN, cancellable, isCancelled, isUnknown, outcomeOf } from "./stop.js";
 import { count, duration, rows as rowsText } from "./values.js";
 import { confirmLoss, sayWritten, undoHint } from "./warning.js";
@@ -120,14 +121,15 @@ export async function showQuery(container, _, parameters) {
 
     [own.isWrite, writing] = [true, page];
     const hasRows = statements.some((one) => isRead(one) || /returning/i.test(one));
+    const { texts, restore } = guarded(sent, isTransaction);
     // The request stays open after Stop, because only its answer says what was committed.
-    const answer = request(sent.map(bind), { ...options, headers, hasRows, signal: null }).finally(
+    const answer = request(texts.map(bind), { ...options, headers, hasRows, signal: null }).finally(
       end,
     );
     const given = new Promise((_, reject) =>
       signal.addEventListener("abort", () => reject(signal.reason)),
     );
-    const answers = await Promise.race([answer, given]);
+    const answers = restore(await Promise.race([answer, given]));
     const committed = committedOf(statements, answers, isTransaction);
     const wasCancelled = answers.some(isCancelled);
     const outcome = own.isStopped || wasCancelled ? outcomeOf(answers, committed.length) : "";
@@ -136,7 +138,8 @@ export async function showQuery(container, _, parameters) {
       sayWritten(outcome || (answers.find((one) => one.error)?.error ?? "Your SQL has run."), {
         index,
       });
-    const isUndone = (at) => wasCancelled && !committed.includes(at) && isChange(statements[at]);
+    const hasFailed = wasCancelled || (isTransaction && answers.some((one) => one.error));
+    const isUndone = (at) => hasFailed && !committed.includes(at) && isChange(statements[at]);
     return [
       outcome && remark(outcome),
       ...answers.map((one, at) =>
@@ -237,7 +240,8 @@ function result(statement, answer, isOpen, bind) {
     return h("section", { class: "result" }, heading(""), failure(new ApiError(answer.error)));
   if (answer.isUndone) return h("section", { class: "result" }, heading("rolled back"));
   if (!answer.columns) {
-    const changed = answer.rows_affected ? `${rowsText(answer.rows_affected)} changed` : "Done";
+    const isCounted = answer.rows_affected && countsRows(statement);
+    const changed = isCounted ? `${rowsText(answer.rows_affected)} changed` : "Done";
     return h("section", { class: "result" }, heading(changed));
   }
   const rows = answer.values ?? [];

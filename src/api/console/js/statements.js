@@ -8,7 +8,7 @@ import { isRead, tokens, verbOf } from "./sql.js";
  * The words of a statement, without comments. Keywords are in upper case, and `name` is unquoted.
  * @param {string} statement
  */
-function wordsOf(statement) {
+export function wordsOf(statement) {
   let depth = 0;
   return [...tokens(statement)]
     .filter(({ kind, text }) => kind !== "comment" && text.trim() !== "")
@@ -77,10 +77,15 @@ export function targetsOf(statements, isTransaction) {
 export const isChange = (/** @type {string} */ statement) =>
   !isRead(statement) && !/^(BEGIN|COMMIT|END|SAVEPOINT|RELEASE|ROLLBACK)$/.test(verbOf(statement));
 
+/** Whether its answer is a number of changed rows. Other statements repeat an earlier number. */
+export const countsRows = (/** @type {string} */ statement) =>
+  /^(INSERT|REPLACE|UPDATE|DELETE)$/.test(verbOf(statement)) &&
+  !wordsOf(statement).some(({ word }) => word === "RETURNING");
+
 /**
  * The positions of the writes that were committed.
  * @param {string[]} statements
- * @param {{ error?: string }[]} answers
+ * @param {{ error?: string, isUndone?: boolean }[]} answers
  * @param {boolean} isTransaction
  */
 export function committedOf(statements, answers, isTransaction) {
@@ -90,7 +95,7 @@ export function committedOf(statements, answers, isTransaction) {
   /** @type {{ name: string, start: number }[]} */
   const open = [];
   for (const [at, statement] of statements.entries()) {
-    if (!answers[at] || answers[at].error || isRead(statement)) continue;
+    if (!answers[at] || answers[at].error || answers[at].isUndone || isRead(statement)) continue;
     const verb = verbOf(statement);
     const names = /^(SAVEPOINT|RELEASE|ROLLBACK)$/.test(verb) ? wordsOf(statement) : [];
     const name = names.at(-1)?.name.toLowerCase() ?? "";
