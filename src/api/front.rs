@@ -17,7 +17,7 @@ use crate::https::Https;
 use crate::params::{self, Flag, Params};
 use crate::program::{self, Program};
 use crate::reply::{self, ApiReply};
-use crate::revocation::{Admission, Needs};
+use crate::revocation::{Admission, Needs, streams_rows};
 use crate::router::{self, OnEdge, Route};
 use crate::sites;
 use crate::streams::{self, Streams};
@@ -340,7 +340,13 @@ impl Handler for Front {
             && let Ok(Admitted { route, params, caller }) = &admitted
             && let Some(needs) = Needs::of(route, params)
         {
-            responder.guard(Admission::new(access, version, caller, needs));
+            responder.guard(Admission::new(
+                access,
+                version,
+                caller,
+                needs,
+                streams_rows(route, params),
+            ));
         }
         let mut reply = ApiReply::new(responder, self.common.clone(), endpoint, started);
         match admitted {

@@ -8,12 +8,14 @@
 //! - A change stream gets `event: end`, an upload gets 401, and any other response is cut off.
 //! - A load that is being replicated in parts stops, unless its client is anonymous.
 //!
-//! A user who keeps a grant on some table counts as one who may read and write.
+//! A user who keeps a grant on some table counts as one who may read and write. But a cursor or a
+//! streamed result does not know its tables, so it ends when its user loses any readable table.
 
 use crate::engine::{Authorization, Executor};
-use crate::params::Params;
+use crate::params::{Flag, Params};
 use crate::router::Route;
-use ferrolite_base::auth::{AccessControl, Credentials, Permission, Verdict};
+use ferrolite_base::auth::{AccessControl, Credentials, Operation, Permission, Verdict};
+use ferrolite_base::command::Grants;
 use ferrolite_base::telemetry::audit;
 use ferrolite_replica::coordinator::Coordinator;
 use std::io;
@@ -74,11 +76,30 @@ impl Needs {
     }
 }
 
+/// The tables that a caller may read now.
+pub(crate) fn readable(access: &AccessControl, caller: &Credentials) -> Arc<Grants> {
+    let callers = caller.clone().into();
+    let grants = access.grants(&callers, Operation::Query);
+    let reads_all = grants.is_ok() && access.permits_all(&callers, Operation::Query);
+    grants
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| Arc::new(Grants::new(Default::default(), reads_all, false)))
+}
+
+/// Whether the client decides how long the rows of its response keep coming.
+pub(crate) fn streams_rows(route: &Route, params: &Params) -> bool {
+    route.path == "/v3/cursor"
+        || params.has(Flag::Exact) && ["/db/query", "/db/request"].contains(&route.path)
+}
+
 /// What a client was let in for.
 pub(crate) struct Admission {
     access: Arc<AccessControl>,
     caller: Credentials,
     needs: Needs,
+    /// What it could read at first, if its response streams rows.
+    tables: Option<Arc<Grants>>,
     /// Of the users that last permitted it.
     version: AtomicU64,
     is_revoked: AtomicBool,
@@ -91,10 +112,12 @@ impl Admission {
         version: u64,
         caller: &Credentials,
         needs: Needs,
+        streams_rows: bool,
     ) -> Arc<Admission> {
+        let tables = streams_rows.then(|| readable(access, caller));
         let (access, caller) = (Arc::clone(access), caller.clone());
         let (version, is_revoked) = (version.into(), false.into());
-        Arc::new(Admission { access, caller, needs, version, is_revoked })
+        Arc::new(Admission { access, caller, needs, tables, version, is_revoked })
     }
 
     /// What [`Authorization::is_valid`] has found. It never blocks.
@@ -116,6 +139,8 @@ impl Authorization for Admission {
                     self.access.check_replicate(&self.caller, None) == Verdict::Permitted
                 }
             };
+            let is_kept = |tables| readable(&self.access, &self.caller).allow_reads_of(tables);
+            let is_permitted = is_permitted && self.tables.as_deref().is_none_or(is_kept);
             self.is_revoked.store(!is_permitted, Ordering::Release);
         }
         !self.is_revoked()

@@ -25,7 +25,8 @@ fn ann(password: &str, perms: &[&str]) -> Value {
 
 fn write_users(dir: &TempDir, third: &Value) {
     let bob = json!({"username": "bob", "password": "p", "perms": ["all"]});
-    let users = json!([{"username": "*", "perms": ["ready", "status", "join"]}, bob, third]);
+    let [t, u] = ["t", "u"].map(|table| json!({"role": table, "tables": {table: ["read"]}}));
+    let users = json!([{"username": "*", "perms": ["ready", "status", "join"]}, t, u, bob, third]);
     std::fs::write(dir.path().join("new"), users.to_string()).expect("writable");
     std::fs::rename(dir.path().join("new"), dir.path().join("users")).expect("writable");
 }
@@ -263,4 +264,42 @@ fn the_backup_and_the_upload_of_a_removed_user_are_cut_off() {
     let [of_ann, of_bob] = backups.map(rest);
     assert!(of_ann.len() < 2 * BYTES && !of_ann.ends_with(b"\r\n0\r\n\r\n"));
     assert!(of_bob.len() > 2 * BYTES && of_bob.ends_with(b"\r\n0\r\n\r\n"));
+}
+
+#[test]
+fn cursors_and_streamed_rows_end_with_a_grant_and_outlast_a_new_one() {
+    let cluster = Cluster::start(1, &[]);
+    let grant = |roles: &[&str]| {
+        cluster.replace_ann(&json!({"username": "ann", "password": "p", "roles": roles}));
+    };
+    cluster.write("INSERT INTO t VALUES(1), (2), (3), (4)");
+    grant(&["t"]);
+    let batch = |sql| json!({"steps": [{"stmt": {"sql": sql}}]});
+    let mut socket = cluster.socket("ann");
+    socket
+        .ask(0, json!({"type": "open_cursor", "cursor_id": 1, "batch": batch("SELECT a FROM t")}));
+    let large = "SELECT hex(zeroblob(100000)) FROM t, t, t, t";
+    let requests = [
+        ("POST /v3/cursor", json!({"batch": batch(large)})),
+        ("POST /db/query?exact", json!([large])),
+    ];
+    let responses = requests.map(|(target, body)| {
+        let body = body.to_string();
+        let mut response = cluster.send_part("ann", target, &body, body.len());
+        response.read_exact(&mut [0; 4096]).expect("the first rows");
+        response
+    });
+    let fetch = json!({"type": "fetch_cursor", "cursor_id": 1, "max_count": 2});
+    grant(&["t", "u"]);
+    assert_eq!(socket.ask(0, fetch.clone())["entries"][1]["type"], "row");
+
+    grant(&["u"]);
+    socket.request(1, 0, fetch);
+    assert!(socket.next()["error"].to_string().contains("revoked"));
+    assert_eq!(integer(&socket.ask(0, execute("SELECT 1"))), 1);
+    for mut response in responses {
+        // Reading would let the response end by itself.
+        poll("the cut", LIMIT, || response.write_all(b"\n").err());
+        assert!(rest(response).len() < 256 * 200_000 - 4096);
+    }
 }

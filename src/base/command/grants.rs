@@ -100,6 +100,13 @@ impl Grants {
         self.writes_freely || rights.any(|rights| rights & !Right::Read.bit() != 0)
     }
 
+    /// Whether these allow reading every table that `other` does.
+    pub fn allow_reads_of(&self, other: &Grants) -> bool {
+        let mut tables =
+            other.tables.named.keys().map(String::as_str).chain([TableRights::ALL_TABLES]);
+        tables.all(|table| self.allow(table, Right::Read) || !other.allow(table, Right::Read))
+    }
+
     pub fn reads_freely(&self) -> bool {
         self.reads_freely
     }

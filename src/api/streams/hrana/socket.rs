@@ -11,10 +11,11 @@ use crate::engine::{
 };
 use crate::front::ApiCall;
 use crate::reply::{self, ApiReply};
-use crate::revocation::{Admission, Needs};
+use crate::revocation::{Admission, Needs, readable};
 use crate::streams::{Streams, admission};
 use crate::{basic, sites};
 use ferrolite_base::auth::{Credentials, Origin, Verdict};
+use ferrolite_base::command::{Code, Grants};
 use ferrolite_base::sys::budget::is_common_scarce;
 use ferrolite_replica::coordinator::{Answer, Progress, RequestOptions, Session};
 use ferrolite_sql::json::write_i64;
@@ -86,8 +87,8 @@ struct Connection {
     admission: Option<Arc<Admission>>,
     texts: SqlStore,
     lanes: HashMap<i32, Arc<Mutex<Lane>>>,
-    /// The stream of each cursor.
-    cursors: HashMap<i32, i32>,
+    /// The stream of each cursor, and what its user could read when it was opened.
+    cursors: HashMap<i32, (i32, Arc<Grants>)>,
 }
 
 /// What the connection and its runners share.
@@ -237,8 +238,13 @@ impl Connection {
                 HranaError::new("AUTH_JWT_INVALID", "a connection cannot change its user")
             }
             Verdict::Permitted => {
-                let admission =
-                    Admission::new(&self.shared.streams.access, version, &caller, Needs::Session);
+                let admission = Admission::new(
+                    &self.shared.streams.access,
+                    version,
+                    &caller,
+                    Needs::Session,
+                    false,
+                );
                 handle.guard(Arc::clone(self.admission.insert(admission)) as _);
                 self.options.callers = caller.clone().into();
                 (self.caller, self.is_greeted) = (caller, true);
@@ -278,7 +284,7 @@ impl Connection {
             Request::OpenStream => self.open_stream(stream()?)?,
             Request::CloseStream => {
                 let stream = stream()?;
-                self.cursors.retain(|_, of| *of != stream);
+                self.cursors.retain(|_, (of, _)| *of != stream);
                 let closed = Next::Settled("close_stream");
                 Ok(self
                     .lanes
@@ -300,20 +306,29 @@ impl Connection {
             Request::OpenCursor(cursor, batch) => {
                 let stream = stream()?;
                 if self.cursors.contains_key(&cursor)
-                    || self.cursors.values().any(|of| *of == stream)
+                    || self.cursors.values().any(|(of, _)| *of == stream)
                 {
                     return Err(broken("the cursor_id is in use, or the stream has a cursor"));
                 }
                 let next = self.task(stream, SqlRequest::Run(Shape::Cursor, batch), bytes);
-                self.cursors.extend(next.is_ok().then_some((cursor, stream)));
+                let tables = readable(&self.shared.streams.access, &self.caller);
+                self.cursors.extend(next.is_ok().then_some((cursor, (stream, tables))));
                 next
             }
             Request::FetchCursor { cursor, count_max } => match self.cursors.get(&cursor) {
-                Some(stream) => self.on(*stream, Job::FetchCursor(count_max)),
+                Some((_, tables))
+                    if !readable(&self.shared.streams.access, &self.caller)
+                        .allow_reads_of(tables) =>
+                {
+                    let text =
+                        "not authorized: a right to read was revoked while the cursor was open";
+                    Err(HranaError::new(Code::UNAUTHORIZED.name(), text))
+                }
+                Some((stream, _)) => self.on(*stream, Job::FetchCursor(count_max)),
                 None => Err(no_cursor()),
             },
             Request::CloseCursor(cursor) => match self.cursors.remove(&cursor) {
-                Some(stream) => self.on(stream, Job::CloseCursor),
+                Some((stream, _)) => self.on(stream, Job::CloseCursor),
                 None => Ok(Next::Settled("close_cursor")),
             },
             Request::Close => return Err(broken("a WebSocket has close_stream instead of close")),
@@ -533,7 +548,7 @@ impl Cursor {
         if !charge.set(lines.len() as u64) {
             let text = "the batch has run, but this node has no capacity for the rows of another \
                  cursor (-memory-budget)";
-            return Err(HranaError::new(ferrolite_base::command::Code::TOO_LARGE.name(), text));
+            return Err(HranaError::new(Code::TOO_LARGE.name(), text));
         }
         Ok(Cursor { lines, fetched: 0, _charge: charge })
     }
