@@ -72,7 +72,7 @@ fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Respon
 /// Takes the body. If it is large, this waits until the memory for it is free.
 pub(crate) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
     let bytes = call.request.body.len();
-    if bytes > admission::LARGE_BODY_BYTES {
+    if bytes > admission::LARGE_BODY_BYTES && call.turn.is_none() {
         let bytes_max = budget::get().body_bytes_max;
         if bytes > bytes_max {
             let text = format_args!(

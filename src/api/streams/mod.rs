@@ -15,6 +15,8 @@ mod transactions;
 
 pub use hrana::fuzz_hrana;
 
+pub(crate) use hrana::pipeline::may_write as hrana_may_write;
+
 use crate::engine::{ByteBudget, Executor, Response, is_upgrade};
 use crate::front::ApiCall;
 use crate::params::{self, Params};

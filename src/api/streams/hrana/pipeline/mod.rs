@@ -4,7 +4,7 @@
 mod cursor;
 mod recovery;
 
-use super::decode::{self, Request};
+use super::decode::{self, Request, Sql, SqlRequest};
 use super::encode::{Encoder, JSON, write_optional};
 use super::{HranaError, Shape, SqlStore, Task, first_state};
 use crate::engine::Response;
@@ -18,6 +18,8 @@ use ferrolite_base::command::request_id::commit_key;
 use ferrolite_base::command::{Code, FeatureLevel, StepRows};
 use ferrolite_base::sys::random;
 use ferrolite_replica::coordinator::{Answer, Progress, RequestOptions, Session};
+use ferrolite_sql::language::split;
+use ferrolite_sql::session::kind;
 use ferrolite_transport::net::CallError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,16 +88,34 @@ struct Pipeline {
     cursor: Option<Cursor>,
 }
 
-pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {
-    let (form, single) = match asked.path.as_str() {
+fn read<'a>(path: &str, body: &'a [u8]) -> decode::Read<(Form, decode::Body<'a>)> {
+    let (form, single) = match path {
         "/" => (Form::Single(Shape::Statements), Some(Shape::Statements)),
         "/v1/execute" => (Form::Single(Shape::Execute), Some(Shape::Execute)),
         "/v1/batch" => (Form::Single(Shape::Batch), Some(Shape::Batch)),
         "/v3/cursor" => (Form::Cursor, Some(Shape::Cursor)),
         _ => (Form::Pipeline, None),
     };
-    let text = std::str::from_utf8(&asked.body).map_err(|_| decode::Unreadable::Json);
-    let decode::Body { baton, requests } = match text.and_then(|text| decode::body(text, single)) {
+    let text = std::str::from_utf8(body).map_err(|_| decode::Unreadable::Json)?;
+    Ok((form, decode::body(text, single)?))
+}
+
+/// SQL that an earlier request has stored may be a write too.
+pub(crate) fn may_write(path: &str, body: &[u8]) -> bool {
+    let writes = |sql: &str| split::each(sql).any(|sql| kind::Kind::of(sql).writes());
+    let is_write = |request: &Request| match request {
+        Request::SqlRequest(SqlRequest::Run(_, batch)) => {
+            !batch.stored.is_empty() || batch.steps.iter().any(|it| writes(&it.statement.sql))
+        }
+        Request::SqlRequest(SqlRequest::Sequence(Sql::Text(sql))) => writes(sql),
+        Request::SqlRequest(SqlRequest::Sequence(Sql::Stored(_))) => true,
+        _ => false,
+    };
+    read(path, body).map_or(!body.is_empty(), |(_, body)| body.requests.iter().any(is_write))
+}
+
+pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {
+    let (form, decode::Body { baton, requests }) = match read(&asked.path, &asked.body) {
         Ok(body) => body,
         Err(error) => return reply_to.send(HranaError::protocol(error.to_string()).response(400)),
     };
