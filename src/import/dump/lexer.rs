@@ -35,7 +35,7 @@ pub struct Lexer<'a> {
     at: usize,
     engine: Engine,
     /// Inside of `/*!50003 ... */`, whose content MySQL runs.
-    is_in_conditional: bool,
+    pub is_in_conditional: bool,
     /// A CR ends a comment. In MySQL it does not, unless an editor has ended all lines so.
     ends_at_cr: bool,
     pub line: u64,

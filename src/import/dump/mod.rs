@@ -173,6 +173,9 @@ impl Dump {
         if reader.lacks_trailer() {
             let text = "the dump lacks the comment that ends a complete one, so it may be cut off";
             notes.push(Message::at(reader.line(), text).changing());
+        } else if reader.lacks_semicolon {
+            let text = "the last statement has no semicolon: check that the file is complete";
+            notes.push(Message::at(reader.line(), text).changing());
         }
         if reader.encoding() != UTF_8 {
             notes.push(Message::new(format!("it is read as {}", reader.encoding().name())));

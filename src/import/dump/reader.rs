@@ -158,6 +158,9 @@ pub struct Reader<'a> {
     pub on_conflict: OnConflict,
     /// Why the rows of the last `INSERT` or `COPY` cannot be imported, once all are read.
     pub fault: Option<Message>,
+    has_definitions: bool,
+    /// The end of the file has ended the last statement.
+    pub lacks_semicolon: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -189,6 +192,8 @@ impl<'a> Reader<'a> {
             outer_schema: None,
             on_conflict: OnConflict::Fail,
             fault: None,
+            has_definitions: false,
+            lacks_semicolon: false,
         })
     }
 
@@ -334,10 +339,13 @@ impl<'a> Reader<'a> {
         // The rules and functions of PostgreSQL have semicolons inside of parentheses and blocks.
         let (mut parentheses, mut blocks, mut is_after_begin) = (0usize, 0usize, false);
         loop {
-            let token = self.token()?;
+            let (line, token) = (self.lexer.line, self.token()?);
             let is_nested = self.engine == Engine::Postgres && parentheses + blocks > 0;
             match token.kind {
                 Kind::EndOfFile if statement.bytes == 0 && stops_at_rows => return Ok(None),
+                Kind::EndOfFile if parentheses + blocks == 0 && may_be_whole(&statement.tokens) => {
+                    return self.end_without_semicolon(line).map(|()| Some(statement));
+                }
                 Kind::EndOfFile => return Err(self.lexer.cut_off()),
                 Kind::End if !is_nested => return Ok(Some(statement)),
                 Kind::Symbol(b'(') => parentheses += 1,
@@ -347,6 +355,7 @@ impl<'a> Reader<'a> {
                 _ if blocks > 0 && token.is("end") => blocks -= 1,
                 _ => {}
             }
+            self.has_definitions |= token.is("create");
             is_after_begin = token.is("begin");
             let first = statement.tokens.first();
             let is_name = |last: &Token| last.is("into") || last.kind == Kind::Symbol(b'.');
@@ -364,6 +373,24 @@ impl<'a> Reader<'a> {
                 return Ok(Some(statement));
             }
         }
+    }
+
+    /// mysql and psql run a last statement without its semicolon, but a cut between two rows looks
+    /// the same. A cut leaves no line end there, though, and a script by hand has definitions and
+    /// no header. `line` is that of the last token.
+    fn end_without_semicolon(&mut self, line: u64) -> Result<(), Message> {
+        let (lexer, has_line_end) = (&self.lexer, self.lexer.line > line);
+        let is_whole = match lexer.lacks_trailer {
+            // pg_dump breaks its statements into lines anywhere.
+            true => has_line_end && self.engine == Engine::Mysql,
+            false => has_line_end || self.has_definitions,
+        };
+        if !is_whole || lexer.is_in_conditional || lexer.delimiter != b";" {
+            let text = lexer.cut_off().text + ". If it is complete, end it with a semicolon";
+            return Err(Message::at(line, text));
+        }
+        self.lacks_semicolon = true;
+        Ok(())
     }
 
     fn token(&mut self) -> Result<Token, Message> {
@@ -522,10 +549,11 @@ impl<'a> Reader<'a> {
                 self.row.end_field(Literal::Expression)?;
             }
         }
-        let after = self.token()?;
+        let (line, after) = (self.lexer.line, self.token()?);
         match after.kind {
             Kind::Symbol(b',') => return Ok(true),
             Kind::End => {}
+            Kind::EndOfFile => self.end_without_semicolon(line)?,
             _ => {
                 let fault = not_plain(self.engine, self.lexer.line);
                 let tokens = self.statement(false)?.map(|it| it.tokens).unwrap_or_default();
@@ -682,6 +710,18 @@ impl<'a> Reader<'a> {
             return self.lexer.cut_off();
         }
         not_plain(self.engine, line)
+    }
+}
+
+/// False for what can only be the beginning of a statement.
+fn may_be_whole(tokens: &[Token]) -> bool {
+    match tokens {
+        [] => false,
+        [only] => only.is("commit"),
+        [first, .., last] => {
+            !["insert", "replace", "copy"].iter().any(|verb| first.is(verb))
+                && !matches!(last.kind, Kind::Symbol(symbol) if symbol != b')')
+        }
     }
 }
 

@@ -70,6 +70,25 @@ fn a_dump_that_ends_within_its_rows_is_refused() {
 }
 
 #[test]
+fn the_last_semicolon_may_be_missing() {
+    let script = "CREATE TABLE t (a int);\nINSERT INTO t VALUES (1),(2)";
+    let read =
+        |header: &str, end: &str| rows(Engine::Mysql, [header, script, end].concat().as_bytes());
+    for end in ["", "\r\n", " -- all", ";\nUNLOCK TABLES", ";COMMIT", ";/*!40101 SET a=1 */\n"] {
+        assert_eq!(read("", end), Ok(2), "{end}");
+    }
+    let header = "-- MySQL dump 10.13\n";
+    assert_eq!(read(header, "\n-- Dump completed"), Ok(2));
+    let cuts =
+        [",\n", ",(3\n", ";INS", ";INSERT INTO t\n", ";CREATE TABLE u (a int\n", ";/*!40101 SET a"];
+    for (header, end) in
+        cuts.map(|end| ("", end)).into_iter().chain([(header, ""), (header, ";UNLOCK TAB")])
+    {
+        assert!(read(header, end).is_err_and(|text| text.contains("cut off")), "{end}");
+    }
+}
+
+#[test]
 fn values_that_only_the_server_could_complete_are_counted_for_a_note() {
     for (engine, declared, values, expected) in [
         (Engine::Mysql, "year", "(1999), ('2024'), (0000)", 0),
