@@ -38,6 +38,10 @@ pub struct NumberStats {
     pub has_round_cents: bool,
     /// A zero that lists of integers seldom have: `0,5`, `3,05`.
     pub has_padding_zero: bool,
+    /// Numbers whose parts are unlike two items of a list: `21,5`, `-3,5`, `7,2816`.
+    pub lopsided: u64,
+    /// A list seldom repeats an item, as `5,5` would.
+    pub has_equal_parts: bool,
     /// Bit n: a number has n decimals.
     pub decimals: u32,
     pub is_decorated: bool,
@@ -234,6 +238,11 @@ impl NumberStats {
                 self.reals += 1;
                 self.decimals |= 1 << number.decimals.min(31);
                 self.has_padding_zero |= text.starts_with("0,") || text.contains(",0");
+                if let Some((whole, part)) = text.split_once(',') {
+                    let lengths = whole.len()..whole.len() + 2;
+                    self.lopsided += u64::from(!lengths.contains(&part.len()));
+                    self.has_equal_parts |= whole == part;
+                }
                 if number.decimals > 1 && text.ends_with('0') {
                     self.last_zero.add(line, text);
                     self.has_round_cents |=

@@ -32,6 +32,8 @@ pub struct Inference<'a> {
     mark: Option<Mark>,
     /// That of the best evidence for the mark.
     weight: u8,
+    /// A column has many numbers with a decimal comma, and some of them are unlike lists.
+    has_series: bool,
     order: Option<Order>,
     /// Amounts such as `(3.50)` show that `(1)` and `10-` are negative too.
     has_rare_minus: bool,
@@ -76,6 +78,9 @@ fn witness(seen: &ColumnStats) -> Option<(Mark, u8)> {
         Mark::Comma if is_fixed && reading.decimals > 0b10 && (has_cents || reading.reals > 4) => {
             CONVINCING
         }
+        Mark::Comma if reading.lopsided > 1 && reading.lopsided == reading.reals => CONVINCING,
+        // Among so many long items of lists, one would have come second.
+        Mark::Comma if reading.lopsided > 4 && reading.decimals == 0b10 => CONVINCING,
         Mark::Comma => 1,
     };
     Some((mark, weight))
@@ -134,7 +139,12 @@ impl<'a> Inference<'a> {
         let has_rare_minus = columns.iter().any(|seen| {
             [Mark::Point, Mark::Comma].iter().any(|mark| seen.reading(*mark).has_rare_minus)
         });
+        let has_series = columns
+            .iter()
+            .map(|seen| seen.reading(Mark::Comma))
+            .any(|it| it.proof.count >= 10 && (it.has_equal_parts || 2 * it.lopsided > it.reals));
         Inference {
+            has_series,
             options,
             separator,
             mark,
@@ -341,7 +351,8 @@ impl<'a> Inference<'a> {
         let is_usual =
             if has_comma { self.separator == Some(b',') } else { self.separator != Some(b';') };
         // Plain integers beside `1.200` speak for thousands too.
-        let is_convincing = self.weight + u8::from(seen.small_integers > 0) >= CONVINCING;
+        let is_backed = seen.small_integers > 0 || has_comma && self.has_series;
+        let is_convincing = self.weight + u8::from(is_backed) >= CONVINCING;
         let is_open = match self.mark {
             None => !is_usual,
             Some(Mark::Point) => !is_usual && has_comma && !is_convincing,

@@ -163,6 +163,24 @@ fn a_list_or_a_version_does_not_decide_the_decimal_mark_of_another_column() {
 }
 
 #[test]
+fn measurements_decide_the_decimal_mark_of_another_column() {
+    for (values, decides) in [
+        ("21,5 22 19,8", true),
+        ("-3,5 -1,2", true),
+        ("52,5231 13,41953", true),
+        ("9,5 10,1 11 11,2 12,3 10,8 13,4", true),
+        ("1,2 2,5 3 3,3 4,1 5,8 6,4 7,5 8,1 9,9 2,7", true),
+        ("1,2 2,5 3 3,4 4,1 5,8 6,4 7,5 8,1 9,3 2,7", false),
+        ("12,3 4,17 11,2 5,6", false),
+    ] {
+        let rows = String::from_iter(values.split(' ').map(|it| format!("{it}\t3,301\n")));
+        let (table, notes) = import(format!("a\tb\n{rows}").as_bytes(), "");
+        let found = (table.contains(",3.301)"), notes.contains("is ambiguous"));
+        assert_eq!(found, (decides, !decides), "{values}: {table} {notes}");
+    }
+}
+
+#[test]
 fn the_notes_on_changed_values_come_first() {
     let notes = import(b"a,b,c\n x,$1,31.01.2024\ny,$2,NA\n", "").1;
     let places = ["is stored as 2024", "means no value", "keeps the spaces", "has a unit"];
