@@ -7,18 +7,20 @@
 //! | `editor` | the prompt, with completion and history |
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
-//! | `transaction` | a transaction that is begun at the prompt |
-//! | `rebuild` | recognises a script's transaction that rebuilds a table |
+//! | `transaction` | an interactive transaction |
+//! | `held` | a script's transaction; `rebuild` tells what it does to tables, `batch` commits a large rebuild |
 //! | `spelling` | `BEGIN WORK` and the like |
 //! | `nodes` | the node that is asked, and others if it goes away |
-//! | `results`, `format`, `sanitize` | results: how they arrive, and how they are printed |
+//! | `results`, `printer`, `format`, `sanitize` | results: how they arrive, and how they are printed |
 //! | `interrupt` | Ctrl-C |
 //! | `suggest` | what a misspelled word may mean |
 
+mod batch;
 mod commands;
 mod editor;
 mod flags;
 mod format;
+mod held;
 mod import;
 mod interrupt;
 mod lost_state;
@@ -26,6 +28,7 @@ mod nodes;
 mod ordered_object;
 mod output;
 mod pragmas;
+mod printer;
 mod rebuild;
 mod results;
 mod sanitize;
@@ -144,7 +147,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
         inputs.extend(script.end());
         session.run(inputs);
         if session.has_failed {
-            return;
+            break;
         }
     }
     session.end_script();
@@ -168,6 +171,7 @@ fn run_interactive(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
         session.nodes.begin();
         let mut script = Script::new(session.flavor == Flavor::Rqlite);
         session.run(script.lines(&text));
+        session.has_abandoned_script = false;
     }
     session.end_conversation();
     Ok(())

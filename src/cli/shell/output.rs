@@ -67,6 +67,15 @@ impl Output {
         }
     }
 
+    pub fn is_redirected(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Whether the current command is the one that `.once` was for.
+    pub fn ends_with_command(&self) -> bool {
+        self.file.as_ref().is_some_and(|target| target.commands_left == Some(1))
+    }
+
     /// Ends the output of a command.
     pub fn end_command(&mut self) -> io::Result<()> {
         self.flush()?;

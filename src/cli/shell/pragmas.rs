@@ -34,7 +34,7 @@ pub fn outlasts_transaction(setting: PragmaSetting) -> bool {
 }
 
 /// The values that may differ from a node's defaults, by name.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Pragmas(BTreeMap<&'static str, i64>);
 
 impl Pragmas {
@@ -51,8 +51,8 @@ impl Pragmas {
         };
     }
 
-    pub fn has(&self, setting: PragmaSetting) -> bool {
-        self.0.contains_key(setting.name())
+    pub fn get(&self, setting: PragmaSetting) -> Option<i64> {
+        self.0.get(setting.name()).copied()
     }
 
     pub fn affect_read(&self, sql: &str) -> bool {

@@ -1,81 +1,201 @@
-//! Recognises the statements that rebuild a table. Pure functions.
+//! Tells what a script does to tables, and whether it rebuilds one. Pure functions; all names are
+//! in lower case.
 
+use super::session::has_word;
+use ferrolite_sql::language::quote::identifier;
 use ferrolite_sql::language::tokens::{Token, Tokens};
+use std::collections::BTreeMap;
 
-/// What a statement does to a table.
+/// What a statement does to its table.
 #[derive(PartialEq, Eq)]
-enum Step {
-    Drop(String),
-    Create(String),
-    /// An INSERT or a CREATE TABLE takes rows from a query.
-    Fill(String),
-    RenameTo(String),
+enum Action {
+    Drop,
+    Create,
+    CreateTemporary,
+    CreateTrigger(String),
+    Insert,
+    /// It deletes or updates rows.
+    Change,
+    RenameFrom(String),
+    Other,
 }
 
-/// The tables that are dropped in favour of a copy of their rows, in lower case. A dump, which
-/// drops a table and inserts values into a new one, is no rebuild.
-pub fn tables<'a>(statements: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let steps = Vec::from_iter(statements.flat_map(steps_of));
-    let is_refilled = |steps: &[Step], name: &String| {
-        steps.contains(&Step::Create(name.clone())) && steps.contains(&Step::Fill(name.clone()))
+struct Step<'a> {
+    sql: &'a str,
+    action: Action,
+    table: String,
+}
+
+impl Step<'_> {
+    /// Whether an INSERT or a CREATE TABLE takes rows from a query.
+    fn copies(&self) -> bool {
+        matches!(self.action, Action::Insert | Action::Create | Action::CreateTemporary)
+            && has_word(self.sql, "select")
+    }
+
+    fn renames_to(&self, table: &str) -> bool {
+        matches!(self.action, Action::RenameFrom(_)) && self.table == table
+    }
+}
+
+fn has(steps: &[Step], action: &Action, table: &str) -> bool {
+    steps.iter().any(|it| it.action == *action && it.table == table)
+}
+
+/// The tables that are dropped in favour of a copy of their rows. A dump, which drops a table and
+/// inserts values into a new one, is no rebuild.
+pub fn tables(statements: &[&str]) -> Vec<String> {
+    let steps = Vec::from_iter(statements.iter().copied().map(step));
+    let drops = (0..steps.len()).filter(|at| steps[*at].action == Action::Drop);
+    drops.flat_map(|at| rebuilt_by(&steps, at)).collect()
+}
+
+/// The tables to whose rebuild the DROP TABLE at this position belongs.
+fn rebuilt_by(steps: &[Step], at: usize) -> Vec<String> {
+    let is_refilled = |steps: &[Step], name: &str| {
+        has(steps, &Action::Create, name) && steps.iter().any(|it| it.table == name && it.copies())
     };
+    let ((earlier, later), table) = (steps.split_at(at), &steps[at].table);
+    let returns = later.iter().any(|it| it.renames_to(table)) || is_refilled(later, table);
+    // The original may have got another name first.
+    let since = &earlier[earlier.iter().position(|it| it.renames_to(table)).unwrap_or(at)..];
+    let new =
+        since.iter().filter(|it| it.action == Action::Create && is_refilled(since, &it.table));
+    new.map(|it| &it.table).chain(returns.then_some(table)).cloned().collect()
+}
+
+/// The statements that run the ON DELETE actions of parents which are dropped for good, each with
+/// the position of its DROP TABLE. `schema` is that before the position `from`. Unless `is_last`,
+/// more statements may follow.
+pub fn cascades(
+    schema: &[String],
+    statements: &[&str],
+    from: usize,
+    is_last: bool,
+) -> Vec<(usize, String)> {
+    let steps = Vec::from_iter(statements.iter().copied().map(step));
+    let has_rebuild = !tables(statements).is_empty();
+    let mut catalogue = Catalogue::default();
+    schema.iter().for_each(|sql| catalogue.note(&step(sql)));
     let mut found = Vec::new();
-    for (at, step) in steps.iter().enumerate() {
-        let Step::Drop(table) = step else { continue };
+    for (at, step @ Step { action, table, .. }) in steps.iter().enumerate().skip(from) {
         let (earlier, later) = steps.split_at(at);
-        if later.contains(&Step::RenameTo(table.clone())) || is_refilled(later, table) {
-            found.push(table.clone());
+        let is_copy = |it: &Step| {
+            it.table != *table && it.copies() && Tokens::new(it.sql).any(|it| lower(it) == *table)
+        };
+        let may_return = || {
+            !rebuilt_by(&steps, at).is_empty()
+                || has_rebuild && has(later, &Action::Insert, table)
+                || !is_last && earlier.iter().any(is_copy)
+        };
+        if *action == Action::Drop
+            && catalogue.is_parent(table)
+            && !has(earlier, &Action::CreateTemporary, table)
+            && !may_return()
+        {
+            // The DELETE that SQLite's DROP TABLE implies fires no triggers.
+            for (name, _) in catalogue.triggers.iter().filter(|(_, on)| *on == table) {
+                found.push((at, format!("DROP TRIGGER IF EXISTS {}", identifier(name))));
+            }
+            found.push((at, format!("DELETE FROM {}", identifier(table))));
         }
-        // The original may have got another name first.
-        let renamed = earlier.iter().position(|it| *it == Step::RenameTo(table.clone()));
-        let since = renamed.map_or(&[][..], |at| &earlier[at..]);
-        found.extend(since.iter().filter_map(|it| match it {
-            Step::Create(name) if is_refilled(since, name) => Some(name.clone()),
-            _ => None,
-        }));
+        catalogue.note(step);
     }
     found
 }
 
-/// Whether a definition has a foreign key to one of the tables.
-pub fn refers_to(sql: &str, tables: &[String]) -> bool {
-    let mut pairs = Tokens::new(sql).zip(Tokens::new(sql).skip(1));
-    pairs.any(|(word, name)| {
-        word.is("references") && tables.contains(&name.name().to_ascii_lowercase())
+#[derive(Default)]
+struct Catalogue {
+    /// Each with its parents.
+    tables: Vec<(String, Vec<String>)>,
+    /// Each with its table.
+    triggers: BTreeMap<String, String>,
+}
+
+impl Catalogue {
+    fn note(&mut self, Step { sql, action, table }: &Step) {
+        match action {
+            Action::Create => self.tables.push((table.clone(), parents(sql).collect())),
+            Action::Drop => self.tables.retain(|(name, _)| name != table),
+            Action::CreateTrigger(name) => _ = self.triggers.insert(name.clone(), table.clone()),
+            Action::RenameFrom(old) => {
+                let names = self.tables.iter_mut().flat_map(|(it, all)| all.iter_mut().chain([it]));
+                let names = names.chain(self.triggers.values_mut());
+                names.filter(|it| *it == old).for_each(|it| it.clone_from(table));
+            }
+            _ => {}
+        }
+    }
+
+    fn is_parent(&self, table: &String) -> bool {
+        self.tables.iter().any(|(name, _)| name == table)
+            && self.tables.iter().any(|(name, parents)| name != table && parents.contains(table))
+    }
+}
+
+/// The tables to which a definition has foreign keys.
+pub fn parents(sql: &str) -> impl Iterator<Item = String> {
+    let pairs = Tokens::new(sql).zip(Tokens::new(sql).skip(1));
+    pairs.filter(|(word, _)| word.is("references")).map(|(_, name)| lower(name))
+}
+
+/// The tables into which rows must not be loaded ahead of this statement.
+pub fn changed(sql: &str) -> Vec<String> {
+    let Step { action, table, .. } = step(sql);
+    match action {
+        Action::Create if has_word(sql, "if") => Vec::new(),
+        Action::Drop | Action::Change | Action::Create | Action::CreateTemporary => vec![table],
+        Action::RenameFrom(old) => vec![old, table],
+        _ => Vec::new(),
+    }
+}
+
+fn step(sql: &str) -> Step<'_> {
+    let (action, table) = parse(sql).unwrap_or((Action::Other, String::new()));
+    Step { sql, action, table }
+}
+
+fn parse(sql: &str) -> Option<(Action, String)> {
+    let after = |word| Tokens::new(sql).skip_while(move |it| !it.is(word)).skip(1);
+    let starts = |word| Tokens::new(sql).take(3).any(|it| it.is(word));
+    let mut verb = Tokens::new(sql).next()?;
+    if verb.is("with") {
+        verb = Tokens::new(sql).find(|it| it.is("into") || it.is("update") || it.is("delete"))?;
+    }
+    Some(match &*lower(verb) {
+        "drop" if starts("table") => (Action::Drop, name(after("table"))?),
+        "create" if starts("trigger") => {
+            (Action::CreateTrigger(name(after("trigger"))?), name(after("on"))?)
+        }
+        "create" if starts("table") => {
+            let table = name(after("table"))?;
+            let mut head = Tokens::new(sql).map(lower).take_while(|it| *it != table);
+            let is_temporary = head.any(|it| it.starts_with("temp"));
+            (if is_temporary { Action::CreateTemporary } else { Action::Create }, table)
+        }
+        "alter" if after("rename").next()?.is("to") => {
+            (Action::RenameFrom(name(after("table"))?), name(after("to"))?)
+        }
+        "insert" | "replace" | "into" => (Action::Insert, name(after("into"))?),
+        "delete" => (Action::Change, name(after("delete").skip(1))?),
+        "update" => {
+            let clause = if after("update").next()?.is("or") { 2 } else { 0 };
+            (Action::Change, name(after("update").skip(clause))?)
+        }
+        _ => return None,
     })
 }
 
-fn steps_of(sql: &str) -> Vec<Step> {
-    let mut tokens = Tokens::new(sql);
-    let Some(verb) = tokens.next() else { return Vec::new() };
-    let has_query = || Tokens::new(sql).any(|it| it.is("select"));
-    let name_after = |keyword| name(Tokens::new(sql).skip_while(move |it| !it.is(keyword)).skip(1));
-    let is_of_table = tokens.next().is_some_and(|it| it.is("table"));
-    let steps = match verb.name().to_ascii_lowercase().as_str() {
-        "drop" if is_of_table => [name(tokens).map(Step::Drop), None],
-        "create" if is_of_table => {
-            let name = name(tokens);
-            [name.clone().map(Step::Create), name.filter(|_| has_query()).map(Step::Fill)]
-        }
-        "alter" => {
-            let mut rest = tokens.skip_while(|it| !it.is("rename")).skip(1);
-            [
-                rest.next().filter(|it| it.is("to")).and_then(|_| name(rest)).map(Step::RenameTo),
-                None,
-            ]
-        }
-        "insert" | "replace" | "with" if has_query() => [name_after("into").map(Step::Fill), None],
-        _ => [None, None],
-    };
-    steps.into_iter().flatten().collect()
+fn lower(token: Token) -> String {
+    token.name().to_ascii_lowercase()
 }
 
-/// The table that the tokens begin with, in lower case.
+/// The table that the tokens begin with.
 fn name<'a>(tokens: impl Iterator<Item = Token<'a>>) -> Option<String> {
     let mut tokens = tokens.skip_while(|it| ["if", "not", "exists"].iter().any(|word| it.is(word)));
     let first = tokens.next()?;
     let is_schema = tokens.next() == Some(Token::Symbol('.'));
-    Some(if is_schema { tokens.next()? } else { first }.name().to_ascii_lowercase())
+    Some(lower(if is_schema { tokens.next()? } else { first }))
 }
 
 #[cfg(test)]
@@ -84,7 +204,7 @@ mod tests {
 
     #[test]
     fn only_a_table_that_comes_back_with_copied_rows_is_rebuilt() {
-        let is_rebuild = |script: &str| tables(script.split(';')) == ["t"];
+        let is_rebuild = |script: &str| tables(&Vec::from_iter(script.split(';'))) == ["t"];
         for script in [
             "CREATE TABLE n(a); INSERT INTO n SELECT * FROM t; DROP TABLE T; ALTER TABLE n RENAME TO \"t\"",
             "CREATE TEMP TABLE b AS SELECT * FROM t; DROP TABLE IF EXISTS main.t; CREATE TABLE t(a); INSERT OR IGNORE INTO t(a) SELECT a FROM b",

@@ -99,6 +99,22 @@ impl SqlError<'_> {
         let word = || text.strip_prefix("near \"")?.strip_suffix("\": syntax error");
         name.map(SqlError::UnknownName).or_else(|| word().map(SqlError::Syntax))
     }
+
+    /// Whether an interactive transaction, or a result of it, is too large.
+    pub fn is_limit(text: &str) -> bool {
+        [
+            "rolled back: it is over the limit of",
+            "the result is larger than",
+            "(-db-max-result-size)",
+        ]
+        .iter()
+        .any(|part| text.contains(part))
+    }
+
+    /// Whether feature level 6 has refused a double-quoted name in `INSERT ... SELECT`.
+    pub fn is_refused_copy(text: &str) -> bool {
+        text.contains("would fill that column with its own name")
+    }
 }
 
 /// Reads one response. With `is_exact`, its values are SQL literals. What has arrived before a

@@ -6,12 +6,13 @@
 use super::commands;
 use super::editor::KEYWORDS;
 use super::flags::Flags;
-use super::format::{Format, Mode, Style};
+use super::format::{Mode, Style};
+use super::held::{Held, Need, RefusedRows, TEXT_NOTHING_KEPT};
 use super::lost_state::{self, LostState};
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
 use super::pragmas::{self, Pragmas};
-use super::rebuild;
+use super::printer::{Look, Printer, Showing, Statement, print_count, texts};
 use super::results::{self, Done, Failure, Results, SqlError, Value};
 use super::sanitize::for_terminal;
 use super::script::Input;
@@ -19,7 +20,6 @@ use super::spelling;
 use super::suggest::closest;
 use super::transaction::{self, Transaction};
 use anyhow::{Result, anyhow, bail};
-use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
 use ferrolite_sql::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
@@ -29,12 +29,9 @@ use ferrolite_sql::session::nesting::{Nesting, leaves_transaction_open};
 use ferrolite_transport::client::Answer;
 use std::fmt;
 use std::io::{self, Write};
+use std::rc::Rc;
 
 const TEXT_NOT_BEGUN: &str = "not run, because the transaction failed to begin";
-const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
-
-/// A node takes no more statements in a request.
-const STATEMENTS_MAX: usize = 250_000;
 
 /// Which program the shell replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,9 +45,11 @@ pub enum Flavor {
 /// An error of SQL. Unlike other errors, it begins with `Error` in rqlite's shell too.
 #[derive(Debug, thiserror::Error)]
 #[error("Error{location}: {text}")]
-struct StatementError {
+pub struct StatementError {
     location: String,
-    text: String,
+    pub text: String,
+    /// So many statements of its request came before it.
+    pub at: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -91,11 +90,12 @@ pub struct Session {
     pub names: Vec<String>,
     /// What stands before the number of a line in errors, if a script runs: `line ` or `FILE:`.
     pub script: Option<String>,
-    /// The statements of a script since `BEGIN`, with their lines. They run together at `COMMIT`:
-    /// that is one request, and it cannot conflict.
-    transaction: Option<Vec<(String, u64)>>,
-    /// The transaction that was begun at the prompt. Each of its statements runs at once.
-    open: Option<Transaction>,
+    /// The rest of the running scripts must not run. The prompt goes on.
+    pub has_abandoned_script: bool,
+    /// The transaction of a script.
+    pub held: Option<Held>,
+    /// The one in which that catches up, or else that of the prompt, whose statements run at once.
+    pub open: Option<Transaction>,
     /// The BEGIN of the current transaction has failed, so none of its statements may run.
     has_failed_begin: bool,
     nesting: Nesting,
@@ -139,7 +139,8 @@ impl Session {
             schema_is_old: true,
             names: Vec::new(),
             script: None,
-            transaction: None,
+            has_abandoned_script: false,
+            held: None,
             open: None,
             has_failed_begin: false,
             nesting: Nesting::default(),
@@ -153,22 +154,45 @@ impl Session {
     /// Runs one thing after the other.
     pub fn run(&mut self, inputs: impl IntoIterator<Item = Input>) {
         for input in inputs {
-            if self.has_ended || self.is_interrupted() {
+            if self.must_stop() {
                 return;
             }
             let done = match &input {
                 Input::Command(line) => commands::run(self, line),
                 Input::Sql(sql, line) => self.sql(sql, *line),
             };
-            match done.map_err(anyhow::Error::downcast::<StatementError>) {
-                Ok(()) => {}
-                Err(Ok(error)) => self.report(&error.to_string()),
-                Err(Err(error)) => self.report_error(&format!("{error:#}")),
+            self.note(done);
+            if self.out.ends_with_command() {
+                let done = self.catch_up(Need::Redirect);
+                self.note(done);
             }
             if let Err(error) = self.out.end_command() {
                 self.stop_writing(&error);
             }
         }
+    }
+
+    /// Reports the error of a statement or command.
+    pub fn note(&mut self, done: Result<()>) {
+        let Err(error) = done else { return };
+        // At the prompt, a mistyped command does not cost the transaction.
+        if !error.is::<RefusedRows>() && (!self.is_at_prompt() || self.open.is_some()) {
+            let earlier = self.catch_up(Need::Error);
+            self.note(earlier);
+            self.abort();
+        }
+        match error.downcast::<StatementError>() {
+            Ok(error) => self.report(&error.to_string()),
+            Err(error) => self.report_error(&format!("{error:#}")),
+        }
+    }
+
+    pub fn must_stop(&self) -> bool {
+        self.has_ended || self.has_abandoned_script || self.is_interrupted()
+    }
+
+    fn is_at_prompt(&self) -> bool {
+        self.is_interactive && self.script.is_none()
     }
 
     /// Ctrl-C ends everything that one input has started, such as a script.
@@ -208,8 +232,14 @@ impl Session {
         }
         let _ = self.out.redirect(None, false);
         if !is_enough {
-            self.report_error(&format!("{name}: {error}"));
+            self.note(Err(anyhow!("{name}: {error}")));
         }
+    }
+
+    /// The error of a script's transaction whose results cannot be written.
+    pub fn lose_output(&mut self, error: io::Error) -> anyhow::Error {
+        self.stop_writing(&error);
+        anyhow!("the results were not written completely{TEXT_NOTHING_KEPT}")
     }
 
     /// A line for people, which is not part of the results.
@@ -223,28 +253,30 @@ impl Session {
     }
 
     pub fn is_in_transaction(&self) -> bool {
-        self.transaction.is_some() || self.open.is_some() || self.has_failed_begin
+        self.held.is_some() || self.open.is_some() || self.has_failed_begin
     }
 
-    fn warn(&mut self, text: &str) {
+    pub fn warn(&mut self, text: &str) {
         let _ = self.out.flush();
         let _ = writeln!(io::stderr(), "Warning: {}", for_terminal(text));
     }
 
-    /// Checks a command that loads data. It runs at once, and is no part of a transaction.
-    pub fn allow_load(&mut self, command: &str) -> Result<()> {
+    /// Checks a command that loads data.
+    pub fn allow_load(&self) -> Result<()> {
         if self.has_failed_begin {
             bail!("{TEXT_NOT_BEGUN}. Leave it with ROLLBACK");
         }
-        if self.transaction.as_ref().is_some_and(|statements| !statements.is_empty()) {
-            // Scripts for rqlite's shell rely on the order of their lines.
-            if self.flavor == Flavor::Rqlite {
-                (self.transaction, self.has_failed_begin) = (None, true);
-                bail!("{command} cannot be part of a transaction, so neither of them is run");
-            }
-            self.warn(&format!("{command} runs before the statements of the open transaction"));
-        }
         Ok(())
+    }
+
+    /// A statement with the present settings.
+    fn prepare(&self, sql: &str, line: u64) -> Statement {
+        let Settings { changes, timer, .. } = self.settings;
+        let look = Look { style: self.style(), changes, timer, script: self.script.clone() };
+        let last = self.held.as_ref().and_then(|held| held.statements.last());
+        let same = last.filter(|last| *last.look == look).map(|last| Rc::clone(&last.look));
+        let look = same.unwrap_or_else(|| Rc::new(look));
+        Statement { sql: sql.into(), line, look, showing: Showing::All }
     }
 
     /// Runs a statement, unless the BEGIN of its transaction has failed.
@@ -275,7 +307,7 @@ impl Session {
                     let advice =
                         if self.has_failed_begin { ". Leave it with ROLLBACK" } else { "" };
                     let text = format!("{TEXT_NOT_BEGUN}{advice}");
-                    bail!(self.explain(&text, Some(&(sql.to_owned(), line))))
+                    bail!(self.explain(&text, Some(&self.prepare(sql, line))))
                 }
             }
         }
@@ -294,12 +326,12 @@ impl Session {
     fn statement(&mut self, sql: &str, line: u64) -> Result<()> {
         match pragmas::assignment(sql) {
             Some((setting, value)) if !self.is_in_transaction() => {
-                return self.set_pragma(setting, value, (sql.to_owned(), line));
+                return self.set_pragma(setting, value, self.prepare(sql, line));
             }
             Some(set) if pragmas::outlasts_transaction(set.0) => self.later_pragmas.push(set),
             // At the start of a script's transaction, the node would let it override the shell's.
             Some((it @ PragmaSetting::ForeignKeys, _))
-                if self.open.is_some() || self.pragmas.has(it) =>
+                if self.open.is_some() && self.held.is_none() || self.pragmas.get(it).is_some() =>
             {
                 self.warn("PRAGMA foreign_keys has no effect within a transaction");
                 return self.acknowledge();
@@ -323,15 +355,16 @@ impl Session {
         &mut self,
         setting: PragmaSetting,
         value: i64,
-        statement: (String, u64),
+        statement: Statement,
     ) -> Result<()> {
         self.pragmas.set(setting, value);
         let read = format!("PRAGMA {}", setting.name());
-        let response = self.ask_in_transaction(&[&read, "ROLLBACK"], "level=none")?;
+        let response =
+            transaction::rehearse(&mut self.nodes, &[&read], "level=none", &self.pragmas)?;
         if response.status() == 404 && !self.nodes.is_ferrolite() {
             // rqlite sets it on a connection of its own.
             self.pragmas = Pragmas::default();
-            return self.send(&[statement], false);
+            return self.send(&[statement], "");
         }
         let rows =
             transaction::accepted(response).and_then(|response| results::rows(response, false));
@@ -348,7 +381,7 @@ impl Session {
     fn acknowledge(&mut self) -> Result<()> {
         if self.flavor == Flavor::Rqlite {
             let done = Done { time: self.settings.timer.then_some(0.0), ..Done::default() };
-            print_count(&mut self.out, self.flavor, &self.settings, &done)?;
+            print_count(&mut self.out, self.flavor, self.settings.changes, &done)?;
         }
         Ok(())
     }
@@ -359,7 +392,7 @@ impl Session {
         for part in split::each(sql) {
             match self.lost.lost_counter(part).filter(|_| self.nodes.is_ferrolite()) {
                 Some(text) if may_refuse => {
-                    bail!(self.explain(&text, Some(&(sql.to_owned(), line))))
+                    bail!(self.explain(&text, Some(&self.prepare(sql, line))))
                 }
                 Some(text) => self.warn(&text),
                 None => {}
@@ -373,13 +406,13 @@ impl Session {
     }
 
     fn dispatch(&mut self, sql: &str, line: u64) -> Result<()> {
-        let statement = (sql.to_owned(), line);
+        let statement = self.prepare(sql, line);
         self.schema_is_old |=
             begins_with(sql, &["create", "drop", "alter", "commit", "end", "rollback"]);
         // A node of rqlite accepts a BEGIN that has no COMMIT in its request.
         if self.flavor == Flavor::Rqlite && !self.nodes.is_ferrolite() && !self.is_in_transaction()
         {
-            return self.send(&[statement], false);
+            return self.send(&[statement], "");
         }
         // The shell acts only on valid statements. The node reports the errors of the others.
         let control = if let Kind::Control(control) = Kind::of(sql) { Some(control) } else { None };
@@ -394,48 +427,44 @@ impl Session {
             Some(first @ Control::Savepoint(_)) => self.begin("BEGIN", first)?,
             _ => {}
         }
-        if let Some(open) = self.open.take_if(|_| is_commit || is_rollback) {
-            if is_commit {
-                return open.commit(&mut self.nodes).map_err(|error| match self.is_interrupted() {
-                    true => self.cancel(&[sql]),
-                    false => error,
-                });
-            }
-            open.roll_back(&mut self.nodes);
+        if is_commit || is_rollback {
+            let done = match (self.held.take(), self.open.is_some()) {
+                (Some(held), _) if is_commit => held.commit(self, &statement),
+                (Some(held), _) => held.rehearse(self),
+                (None, true) if is_commit => self.commit(),
+                (None, true) => Ok(()),
+                (None, false) => self.send(&[statement], ""),
+            };
+            self.roll_back();
+            return done;
+        }
+        if let Some(held) = &mut self.held {
+            held.statements.push(statement);
             return Ok(());
         }
-        if let Some(open) = &self.open {
-            let options = self.options();
-            let response = open.send(&mut self.nodes, &options, json(&[sql]));
-            return self.show(response, &[statement], false, "");
-        }
-        match self.transaction.take() {
-            Some(statements) if is_commit => match statements.len() {
-                0 => Ok(()),
-                1..=STATEMENTS_MAX if self.would_cascade(&statements) => self.rebuild(&statements),
-                1..=STATEMENTS_MAX => self.send(&statements, true),
-                count => bail!(self.explain(
-                    &format!(
-                        "a transaction of {count} statements is too long for one request. \
-                             Write it into a file, and load that: .restore FILE"
-                    ),
-                    statements.first(),
-                )),
-            },
-            Some(statements) if is_rollback => self.run_and_roll_back(&statements),
-            Some(mut statements) => {
-                statements.push(statement);
-                self.transaction = Some(statements);
-                Ok(())
-            }
-            None => self.send(&[statement], false),
+        let statements = [statement];
+        let Some(open) = &self.open else { return self.send(&statements, "") };
+        let options = self.options(&statements);
+        let response = open.send(&mut self.nodes, &options, json(&[sql]));
+        self.show(response, &statements, false, "")
+    }
+
+    /// Commits the interactive transaction.
+    pub fn commit(&mut self) -> Result<()> {
+        let Some(open) = self.open.take() else { return Ok(()) };
+        open.commit(&mut self.nodes).map_err(|error| self.or_cancel(error, &["COMMIT"]))
+    }
+
+    pub fn roll_back(&mut self) {
+        if let Some(open) = self.open.take() {
+            open.roll_back(&mut self.nodes);
         }
     }
 
     fn begin(&mut self, sql: &str, first: &Control) -> Result<()> {
         self.nesting = Nesting::default();
         self.nesting.note(first);
-        if self.is_interactive && self.script.is_none() {
+        if self.is_at_prompt() {
             match Transaction::begin(&mut self.nodes, sql, &self.pragmas) {
                 Ok(Some(open)) => {
                     self.open = Some(open);
@@ -449,81 +478,8 @@ impl Session {
             }
             self.print_message("The statements up to COMMIT run together, at COMMIT.");
         }
-        self.transaction = Some(Vec::new());
+        self.held = Some(Held::new(sql));
         Ok(())
-    }
-
-    /// Whether these statements rebuild a parent table with foreign keys on. In one request, its
-    /// DROP TABLE would run the actions of the rows that refer to it.
-    fn would_cascade(&mut self, statements: &[(String, u64)]) -> bool {
-        let texts = || statements.iter().map(|(sql, _)| sql.as_str());
-        let switches_off = |sql| pragmas::assignment(sql) == Some((PragmaSetting::ForeignKeys, 0));
-        let tables = rebuild::tables(texts());
-        if tables.is_empty() || texts().any(switches_off) {
-            return false;
-        }
-        let questions = [
-            "PRAGMA foreign_keys",
-            "SELECT sql FROM sqlite_schema WHERE type = 'table'",
-            "ROLLBACK",
-        ];
-        let response = self.ask_in_transaction(&questions, "").and_then(transaction::accepted);
-        let Ok(rows) = response.and_then(|it| results::rows(it, false)) else {
-            return self.nodes.is_ferrolite();
-        };
-        let definitions = rows.iter().flatten().filter_map(|it| match it {
-            Value::Text(sql) => Some(sql.as_str()),
-            _ => None,
-        });
-        let has_children = definitions.chain(texts()).any(|sql| rebuild::refers_to(sql, &tables));
-        has_children && rows.first().is_some_and(|row| *row != [Value::Number("0".to_owned())])
-    }
-
-    /// Runs a script's transaction as one of the prompt, but keeps nothing after an error.
-    fn rebuild(&mut self, statements: &[(String, u64)]) -> Result<()> {
-        let Some(open) = Transaction::begin(&mut self.nodes, "BEGIN EXCLUSIVE", &self.pragmas)?
-        else {
-            return self.send(statements, true);
-        };
-        let (options, texts) = (self.options(), Vec::from_iter(statements.iter().map(|it| &*it.0)));
-        let response = open.send(&mut self.nodes, &options, json(&texts));
-        let had_failed = std::mem::take(&mut self.has_failed);
-        self.open = Some(open);
-        let shown = self.show(response, statements, false, TEXT_NOTHING_KEPT);
-        // If results could not be printed, an error may be among those that were not read.
-        let is_complete = shown.is_ok() && !self.has_failed && !self.has_ended;
-        self.has_failed |= had_failed;
-        match self.open.take() {
-            Some(open) if is_complete => open.commit(&mut self.nodes),
-            open => {
-                if let Some(open) = open {
-                    open.roll_back(&mut self.nodes);
-                }
-                shown
-            }
-        }
-    }
-
-    /// Runs a script's transaction that ends with ROLLBACK, if it has something to show.
-    fn run_and_roll_back(&mut self, statements: &[(String, u64)]) -> Result<()> {
-        let mut texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
-        let shows_all = self.flavor == Flavor::Rqlite;
-        if !texts.iter().any(|sql| shows_all || is_read(sql) || has_word(sql, "returning")) {
-            return Ok(());
-        }
-        texts.push("ROLLBACK");
-        match self.ask_in_transaction(&texts, &self.options()) {
-            // An older node cannot.
-            Ok(response) if response.status() == 404 => Ok(()),
-            response => self.show(response.and_then(transaction::accepted), statements, false, ""),
-        }
-    }
-
-    /// Sends a whole transaction, whose last statement is ROLLBACK.
-    fn ask_in_transaction(&mut self, texts: &[&str], options: &str) -> Result<Answer> {
-        let path =
-            format!("{}?mode=deferred&{options}{}", transaction::PATH, self.pragmas.parameters());
-        self.nodes.ask(&Call::once(path, json(texts)))
     }
 
     /// Rolls back what the person has left open.
@@ -536,22 +492,24 @@ impl Session {
 
     /// Reports a transaction that a script has begun and not ended.
     pub fn end_script(&mut self) {
-        if self.transaction.take().is_some() {
+        self.roll_back();
+        if self.held.take().is_some_and(|held| !held.has_failed) {
             self.report_error("the last transaction has no COMMIT, and was not run");
         }
     }
 
-    /// Sends statements in one request, and prints the results.
-    fn send(&mut self, statements: &[(String, u64)], is_transaction: bool) -> Result<()> {
-        let mut texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
+    /// Sends statements in one request, and prints the results. Unless `end` is empty, they are a
+    /// transaction, and it follows the text of their error.
+    pub fn send(&mut self, statements: &[Statement], end: &str) -> Result<()> {
+        let mut texts = texts(statements);
+        let options = self.options(statements);
         let only_reads =
             texts.iter().flat_map(|sql| split::each(sql)).all(|sql| Kind::of(sql).reads());
         let needs_pragmas =
             !self.later_pragmas.is_empty() || texts.iter().any(|sql| self.pragmas.affect_read(sql));
         if only_reads && needs_pragmas {
             // Other reads share their connections, which therefore take no PRAGMAs.
-            texts.push("ROLLBACK");
-            let response = self.ask_in_transaction(&texts, &self.options());
+            let response = transaction::rehearse(&mut self.nodes, &texts, &options, &self.pragmas);
             return self.show(response.and_then(transaction::accepted), statements, false, "");
         }
         let prelude = self.pragmas.prelude().filter(|_| !only_reads).map(|prelude| {
@@ -560,7 +518,7 @@ impl Session {
         });
         texts.splice(..0, prelude.as_deref());
         let endpoint = if self.settings.force_writes { "execute" } else { "request" };
-        let options = self.options() + if is_transaction { "&transaction" } else { "" };
+        let options = options + if end.is_empty() { "" } else { "&transaction" };
         let mut send = |endpoint| {
             let path = format!("db/{endpoint}?{options}");
             self.nodes.send(&Call::statements(path, json(&texts)))
@@ -572,16 +530,15 @@ impl Session {
             }
             response => response,
         };
-        let end = if is_transaction { TEXT_NOTHING_KEPT } else { "" };
         self.show(response, statements, prelude.is_some(), end)
     }
 
     /// The query string for statements.
-    fn options(&self) -> String {
+    pub fn options(&self, statements: &[Statement]) -> String {
         let flags = [
             ("exact&blob_array", self.flavor == Flavor::Ferrolite),
-            ("blob_array", self.settings.blob_array),
-            ("timings", self.settings.timer),
+            ("blob_array", statements.iter().any(|it| it.look.style.blob_array)),
+            ("timings", statements.iter().any(|it| it.look.timer)),
         ];
         self.with_level(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| *flag).collect())
     }
@@ -594,56 +551,78 @@ impl Session {
     }
 
     /// Prints the results of statements. `end` follows the text of a statement's error.
-    fn show(
+    pub fn show(
         &mut self,
         response: Result<Answer>,
-        statements: &[(String, u64)],
+        statements: &[Statement],
         has_prelude: bool,
         end: &str,
     ) -> Result<()> {
-        let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
-        let response = match response {
-            Ok(response) => response,
-            Err(_) if self.is_interrupted() => return Err(self.cancel(&texts)),
-            Err(error) => return Err(error),
-        };
-        // A node of rqlite does not know `exact`. It gives a BLOB as a list.
-        let is_exact = self.flavor == Flavor::Ferrolite && self.nodes.is_ferrolite();
-        let style = self.style();
+        let response = response.map_err(|error| self.or_cancel(error, &texts(statements)))?;
+        let is_exact = self.is_exact();
+        self.print_results(statements, has_prelude, end, |to| results::read(response, is_exact, to))
+    }
+
+    /// A node of rqlite does not know `exact`. It gives a BLOB as a list.
+    fn is_exact(&self) -> bool {
+        self.flavor == Flavor::Ferrolite && self.nodes.is_ferrolite()
+    }
+
+    pub fn print_results(
+        &mut self,
+        statements: &[Statement],
+        has_prelude: bool,
+        end: &str,
+        read: impl FnOnce(&mut dyn Results) -> Result<(), Failure>,
+    ) -> Result<()> {
         let mut printer = Printer {
-            style: &style,
-            settings: &self.settings,
             flavor: self.flavor,
             // A script may have a million of them.
             is_watched: self.out.is_screen() && self.script.is_none(),
             cancel: self.nodes.cancel(),
             out: &mut self.out,
-            statements: &texts,
+            statements,
             is_at_prelude: has_prelude,
             at: 0,
             format: None,
             error: None,
         };
-        let read = results::read(response, is_exact, &mut printer);
+        let read = read(&mut printer);
         let error = printer.error;
         match read {
             Ok(()) => error.map_or(Ok(()), |(at, text)| {
                 let is_alone = statements.len() == 1 && end.is_empty() && self.open.is_none();
-                let text = if is_alone && is_exact { lost_state::reword(&text) } else { &text };
+                let text =
+                    if is_alone && self.is_exact() { lost_state::reword(&text) } else { &text };
                 let mut error = self.explain(text, statements.get(at).or(statements.last()));
                 error.text += end;
+                error.at = at;
+                // The next statement would drop the table whose rows were not copied.
+                if SqlError::is_refused_copy(text) && !self.is_at_prompt() {
+                    self.has_abandoned_script = true;
+                    error.text += ". The script ends here";
+                }
                 bail!(error)
             }),
             Err(Failure::Request(text)) => bail!(self.explain(&text, statements.first())),
             // In a transaction, rows arrive only when the statement has ended.
             Err(_) if self.is_interrupted() && self.open.is_some() => bail!("interrupted"),
-            Err(_) if self.is_interrupted() => Err(self.cancel(&texts)),
+            Err(_) if self.is_interrupted() => Err(self.cancel(&texts(statements))),
             Err(Failure::Response(error)) => bail!("incomplete response: {error}"),
+            // An error may be among the results that were not read.
+            Err(Failure::Receiver(error)) if self.open.is_some() && !end.is_empty() => {
+                Err(self.lose_output(error))
+            }
             Err(Failure::Receiver(error)) => {
                 self.stop_writing(&error);
                 Ok(())
             }
         }
+    }
+
+    /// The error of a request with these statements, which Ctrl-C may have caused.
+    pub fn or_cancel(&mut self, error: anyhow::Error, statements: &[&str]) -> anyhow::Error {
+        if self.is_interrupted() { self.cancel(statements) } else { error }
     }
 
     /// After Ctrl-C: cancels these statements on the node, and says what has become of them.
@@ -664,9 +643,10 @@ impl Session {
     }
 
     /// An error of SQL with its line in the script, and with what was perhaps meant.
-    fn explain(&self, text: &str, statement: Option<&(String, u64)>) -> StatementError {
-        let script = self.script.as_ref().filter(|_| self.flavor == Flavor::Ferrolite);
-        let location = script.zip(statement).map(|(script, (sql, line))| {
+    pub fn explain(&self, text: &str, statement: Option<&Statement>) -> StatementError {
+        let script = statement.and_then(|it| it.look.script.as_ref());
+        let script = script.filter(|_| self.flavor == Flavor::Ferrolite);
+        let location = script.zip(statement).map(|(script, Statement { sql, line, .. })| {
             let comments = tokens::pieces(sql).next().filter(|(token, _)| token.is_none());
             let comments = comments.map_or("", |(_, text)| text);
             format!(" near {script}{}", line + comments.matches('\n').count() as u64)
@@ -684,12 +664,12 @@ impl Session {
                 let text = format!(
                     "{text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
                 );
-                return StatementError { location, text };
+                return StatementError { location, at: 0, text };
             }
             _ => None,
         };
         let advice = meant.map(|meant| format!(". Do you mean {meant}?")).unwrap_or_default();
-        StatementError { location, text: format!("{text}{advice}") }
+        StatementError { location, at: 0, text: format!("{text}{advice}") }
     }
 
     fn style(&self) -> Style {
@@ -725,7 +705,12 @@ impl Session {
     /// Reads the rows of a question that the shell itself has.
     pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<Value>>> {
         let statement: Vec<&str> = [sql].iter().chain(parameters).copied().collect();
-        let options = self.with_level(vec!["exact", "blob_array"]);
+        self.ask(&statement, &self.with_level(Vec::new()))
+    }
+
+    /// The same with a query string in place of the user's consistency.
+    pub fn ask(&mut self, statement: &[&str], options: &str) -> Result<Vec<Vec<Value>>> {
+        let options = format!("exact&blob_array&{options}");
         let body = json(&[statement]);
         let response = match &self.open {
             Some(open) => open.send(&mut self.nodes, &options, body)?,
@@ -736,7 +721,7 @@ impl Session {
 }
 
 /// JSON of texts, and of lists of texts.
-fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
+pub fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
     serde_json::Value::from(items.to_vec()).to_string()
 }
 
@@ -750,91 +735,4 @@ fn may_write(sql: &str) -> bool {
 
 pub fn has_word(sql: &str, wanted: &str) -> bool {
     Tokens::new(sql).any(|token| token.is(wanted))
-}
-
-fn print_count(
-    out: &mut Output,
-    flavor: Flavor,
-    settings: &Settings,
-    done: &Done,
-) -> io::Result<()> {
-    let count = done.rows_affected;
-    let is_one = count == 1 || (count == 0 && flavor == Flavor::Rqlite);
-    let s = if is_one { "" } else { "s" };
-    let time = done.time.map(|time| format!(" ({time:.6} sec)")).unwrap_or_default();
-    writeln!(out, "{count} row{s} affected{time}")?;
-    if settings.changes {
-        writeln!(out, "last insert ID: {}", done.last_insert_id)?;
-    }
-    Ok(())
-}
-
-/// Prints results while they arrive.
-struct Printer<'a> {
-    style: &'a Style,
-    settings: &'a Settings,
-    flavor: Flavor,
-    /// A person waits for the result of each statement.
-    is_watched: bool,
-    cancel: Cancel,
-    out: &'a mut Output,
-    statements: &'a [&'a str],
-    /// The next result is that of the PRAGMAs which the shell has put first.
-    is_at_prelude: bool,
-    /// The number of the statement.
-    at: usize,
-    format: Option<Box<dyn Format>>,
-    /// The first error, and the number of its statement.
-    error: Option<(usize, String)>,
-}
-
-impl Printer<'_> {
-    /// Whether the number of changed rows interests somebody.
-    fn counts(&self) -> bool {
-        let changes = ["insert", "update", "delete", "replace", "with"];
-        self.flavor == Flavor::Rqlite
-            || (self.is_watched
-                && self.statements.get(self.at).is_some_and(|sql| begins_with(sql, &changes)))
-    }
-}
-
-impl Results for Printer<'_> {
-    fn columns(&mut self, names: Vec<String>) -> io::Result<()> {
-        if self.is_at_prelude {
-            return Ok(());
-        }
-        self.format.insert(self.style.format()).begin(self.out, names)
-    }
-
-    fn row(&mut self, values: Vec<Value>) -> io::Result<()> {
-        if self.cancel.is_cancelled() {
-            return Err(io::Error::other("interrupted"));
-        }
-        match &mut self.format {
-            Some(format) => format.row(self.out, values),
-            None => Ok(()),
-        }
-    }
-
-    fn end(&mut self, done: Done) -> io::Result<()> {
-        // Of the statements that the shell has added, only errors are shown.
-        if std::mem::take(&mut self.is_at_prelude) || self.at == self.statements.len() {
-            self.error = self.error.take().or(done.error.map(|error| (self.at, error)));
-            return Ok(());
-        }
-        if let Some(mut format) = self.format.take() {
-            format.end(self.out)?;
-        }
-        if let Some(error) = done.error {
-            self.error.get_or_insert((self.at, error));
-        } else if done.is_read {
-            if let Some(time) = done.time {
-                writeln!(self.out, "Run Time: {time:.6} seconds")?;
-            }
-        } else if self.counts() {
-            print_count(self.out, self.flavor, self.settings, &done)?;
-        }
-        self.at += 1;
-        Ok(())
-    }
 }

@@ -1,9 +1,9 @@
-//! A transaction that a person has begun at the prompt. A node rolls a silent one back after a
-//! while, so a thread sends keep-alives while the person thinks.
+//! An interactive transaction. A node rolls a silent one back after a while, so a thread sends
+//! keep-alives while the person thinks or a file is read.
 
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::pragmas::Pragmas;
-use super::session::has_word;
+use super::session::{has_word, json};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use ferrolite_transport::client::Answer;
@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub const PATH: &str = "db/transactions";
+const PATH: &str = "db/transactions";
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Transaction {
@@ -51,9 +51,14 @@ impl Transaction {
 
     /// Sends statements, as JSON.
     pub fn send(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer> {
-        let _in_use = self.in_use.lock();
-        let response = nodes.ask(&Call::once(format!("{}?{options}", self.path), json))?;
+        let response = self.ask(nodes, options, json)?;
         accepted(response).map_err(|error| anyhow!("{error:#}. Leave it with ROLLBACK"))
+    }
+
+    /// The same, but takes any status.
+    pub fn ask(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer> {
+        let _in_use = self.in_use.lock();
+        nodes.ask(&Call::once(format!("{}?{options}", self.path), json))
     }
 
     pub fn commit(self, nodes: &mut Nodes) -> Result<()> {
@@ -79,6 +84,17 @@ impl Transaction {
     }
 }
 
+/// Runs statements and rolls them back, in one request.
+pub fn rehearse(
+    nodes: &mut Nodes,
+    texts: &[&str],
+    options: &str,
+    pragmas: &Pragmas,
+) -> Result<Answer> {
+    let path = format!("{PATH}?mode=deferred&{options}{}", pragmas.parameters());
+    nodes.ask(&Call::once(path, json(&[texts, &["ROLLBACK"]].concat())))
+}
+
 /// The parameters with which a transaction begins as it would with this BEGIN through a driver.
 fn query_of(begin: &str) -> &'static str {
     let queries = [
@@ -98,11 +114,16 @@ pub fn accepted(response: Answer) -> Result<Answer> {
         return Ok(response);
     }
     ensure!(status != 401, Unauthorized);
+    bail!(reason(response))
+}
+
+pub fn reason(response: Answer) -> String {
+    let status = response.status();
     let text = response.text().unwrap_or_default();
     let refusal: Value = serde_json::from_str(&text).unwrap_or_default();
     match refusal["error"].as_str() {
-        Some(error) => bail!("{error}"),
-        None => bail!("server responded with {status}: {}", text.trim()),
+        Some(error) => error.to_owned(),
+        None => format!("server responded with {status}: {}", text.trim()),
     }
 }
 

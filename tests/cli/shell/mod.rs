@@ -6,6 +6,7 @@ mod dumps;
 mod foreign_scripts;
 mod import;
 mod inputs;
+mod order;
 mod rqlite;
 mod script;
 mod terminal;

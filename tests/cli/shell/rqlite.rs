@@ -149,6 +149,7 @@ fn a_transaction_over_several_lines_runs_whole_or_not_at_all() {
     let place = Place::new();
     place.print(&["CREATE TABLE t AS SELECT 0 AS a"], "");
     place.write("five.sql", "UPDATE t SET a = 5;");
+    place.write("seven.csv", "7\n");
     for (script, results, errors, value) in [
         ("BEGIN\nDELETE FROM t\nROLLBACK", 3, 0, 0),
         ("BEGIN WORK;\nDELETE FROM t;\nROLLBACK WORK;", 3, 0, 0),
@@ -163,6 +164,7 @@ fn a_transaction_over_several_lines_runs_whole_or_not_at_all() {
         ("BEGIN\nDELETE FROM t\n.restore five.sql\nCOMMIT", 1, 1, 4),
         ("BEGIN IMMEDIAT\n.restore five.sql\nROLLBACK", 1, 1, 4),
         ("CREATE TABLE c(\nbegin_at TEXT,\nstart TEXT)\nUPDATE t SET a = 6", 1, 3, 6),
+        ("BEGIN\nDELETE FROM t\n.import seven.csv t\nUPDATE t SET a = a + 1\nCOMMIT", 4, 0, 8),
     ] {
         let out = place.answer(script);
         let found = ["affected", "Error"].map(|word| out.matches(word).count());

@@ -1,5 +1,6 @@
 //! The commands that back up and restore the database, and `.read`.
 
+use crate::cli::shell::held::{Held, Need};
 use crate::cli::shell::nodes::Call;
 use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::{Script, is_command};
@@ -11,6 +12,7 @@ use ferrolite_base::text::script::{decode, has_cr_lines};
 use ferrolite_import::{dump_refusal, script_refusal};
 use ferrolite_replica::coordinator::{is_dump, is_packed};
 use ferrolite_services::backup::journals::{self, Merged};
+use ferrolite_sql::language::tokens::Tokens;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -25,6 +27,7 @@ pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
     if let Some(journal) = journals::beside(Path::new(name)) {
         bail!("SQLite would apply {} to the backup: choose another name", journal.display());
     }
+    check_committed(session, ".backup", &[])?;
     download(session, "db/backup", name)?;
     session.print_message("backup file written successfully");
     Ok(())
@@ -49,6 +52,7 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
             false => find_table(session, name)?.context(format!("no such table: {name}"))?,
         });
     }
+    check_committed(session, ".dump", &names)?;
     let path = match names.as_slice() {
         [] => "db/backup?fmt=sql".to_owned(),
         names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
@@ -60,6 +64,45 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
     download(session, &path, name)?;
     session.print_message("SQL text file written successfully");
     Ok(())
+}
+
+/// Fails if a copy of these tables, or of all, would lack earlier writes of a script's transaction.
+fn check_committed(session: &mut Session, command: &str, tables: &[String]) -> Result<()> {
+    let Some(held) = session.held.as_ref().filter(|held| held.has_writes()) else { return Ok(()) };
+    let text = format!("{command} copies only committed data");
+    if tables.is_empty() || tables.iter().any(|table| held.may_write(table)) {
+        bail!("{text}: put it before the writes of the transaction, or after COMMIT");
+    }
+    session.warn(&text);
+    Ok(())
+}
+
+/// A node loads a file in a transaction of its own, so the command waits for a script's COMMIT.
+fn postpone(
+    session: &mut Session,
+    name: &str,
+    replaces_all: bool,
+    command: fn(&mut Session, &[String]) -> Result<()>,
+) -> Result<()> {
+    let obstacle = format!("{name} cannot be loaded within a transaction");
+    let has_writes = session.held.as_ref().is_some_and(Held::has_writes);
+    ensure!(!(replaces_all && has_writes), "{obstacle} that has written");
+    if !has_writes {
+        session.catch_up(Need::Command)?;
+    }
+    session.fall_back(obstacle)?;
+    let (changed, mut named) = (session.changed_tables(), None);
+    let mut lines = BufReader::new(File::open(name)?).split(b'\n');
+    while !changed.is_empty()
+        && named.is_none()
+        && let Some(line) = lines.next().transpose()?
+    {
+        // That also finds the names in UTF-16.
+        let line = String::from_utf8_lossy(&line).to_ascii_lowercase().replace('\0', "");
+        named = Tokens::new(&line).map(|it| it.name()).find(|it| changed.contains(it));
+    }
+    let arguments = [name.to_owned()];
+    session.admit(Vec::from_iter(named), Box::new(move |it| command(it, &arguments))).map(drop)
 }
 
 /// Never cuts a character in two.
@@ -140,6 +183,9 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.last().context("please specify an input file to restore from")?;
     let start = start(name)?;
     let is_binary = start == SQLITE_MAGIC || is_packed(&start);
+    if session.held.is_some() {
+        return postpone(session, name, is_binary, restore);
+    }
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
     let merged = merged(session, name, &start)?;
@@ -168,6 +214,9 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let is_sql = is_dump(&start) && session.flavor != Flavor::Rqlite;
     if start != SQLITE_MAGIC && !is_packed(&start) && !is_sql {
         bail!("{name} is not a valid SQLite file");
+    }
+    if session.held.is_some() {
+        return postpone(session, name, true, boot);
     }
     session.schema_is_old = true;
     let merged = merged(session, name, &start)?;
@@ -224,7 +273,7 @@ pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<(
         if session.flavor != Flavor::Rqlite || session.depth == 0 || !is_comment {
             session.run(script.lines(text));
         }
-        if session.has_ended || session.is_interrupted() {
+        if session.must_stop() {
             return Ok(());
         }
         line.clear();

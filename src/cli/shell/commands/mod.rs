@@ -7,6 +7,7 @@ mod settings;
 
 pub use files::{encode, run_lines};
 
+use super::held::Need;
 use super::session::Session;
 use super::suggest::closest;
 use anyhow::{Context, Result, ensure};
@@ -114,8 +115,24 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
         Some(meant) => format!("unknown command: {name}. Do you mean {meant}?"),
         None => format!("unknown command: {name}. \".help\" lists all commands"),
     })?;
-    if [".boot", ".import", ".restore"].contains(&command.name) {
-        session.allow_load(command.name)?;
+    let caught_up = match command.name {
+        // Held statements remember these settings, and a file may end the transaction.
+        ".bail" | ".blobarray" | ".changes" | ".consistency" | ".exit" | ".forcewrites"
+        | ".headers" | ".maxrows" | ".mode" | ".nullvalue" | ".quit" | ".read" | ".timer" => {
+            return (command.run)(session, arguments);
+        }
+        ".boot" | ".import" | ".restore" => {
+            session.allow_load()?;
+            Ok(())
+        }
+        ".once" | ".output" => session.catch_up(Need::Redirect),
+        _ => session.catch_up(Need::Command),
+    };
+    session.note(caught_up);
+    // `.output` also holds for what follows a failed transaction.
+    let is_skipped = session.held.as_ref().is_some_and(|held| held.has_failed);
+    if session.must_stop() || is_skipped && command.name != ".output" {
+        return Ok(());
     }
     (command.run)(session, arguments)
 }

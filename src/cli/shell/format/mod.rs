@@ -72,7 +72,7 @@ impl Mode {
 }
 
 /// Everything that decides how a result looks.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Style {
     pub mode: Mode,
     /// For CSV, tables and Markdown.

@@ -1,6 +1,9 @@
 //! `.import` of a dump of PostgreSQL or MySQL.
 
+use super::target::Destination;
 use super::{finish, finish_dry_run, located, progress};
+use crate::cli::shell::held::Load;
+use crate::cli::shell::results::Value;
 use crate::cli::shell::session::Session;
 use anyhow::{Result, anyhow};
 use ferrolite_import::{Dump, DumpPlan};
@@ -13,12 +16,17 @@ pub fn run(
     file: &str,
     only: Option<&str>,
     is_dry: bool,
+    again: Load,
 ) -> Result<()> {
     let began = Instant::now();
     let mut bar = progress(session, "reading");
-    let plan = dump.plan(only, &mut session.nodes, &mut bar);
+    let plan = dump.plan(only, &mut Destination { session, prelude: None }, &mut bar);
     drop(bar);
     let mut plan = plan.map_err(|error| anyhow!(located(file, error)))?;
+    let tables = plan.tables().map(|(_, table)| table.name.clone()).collect();
+    if !is_dry && !session.admit(tables, again)? {
+        return Ok(());
+    }
     plan.notes.drain(..).for_each(|note| session.print_message(located(file, note)));
     let format = dump.format();
     if is_dry {
@@ -33,9 +41,19 @@ pub fn run(
         return finish_dry_run(file, plan.obstacle, plan.refused);
     }
     session.schema_is_old = true;
+    // Children may precede their parents, and a transaction cannot switch foreign keys off.
+    let defers = session.held.is_some()
+        && session.query("PRAGMA foreign_keys", &[])? == [[Value::Number("1".into())]]
+        && session.query("PRAGMA defer_foreign_keys", &[])? == [[Value::Number("0".into())]];
+    if defers {
+        session.query("PRAGMA defer_foreign_keys = ON", &[])?;
+    }
     let mut bar = progress(session, "writing");
-    let outcome = dump.load(&plan, &mut session.nodes, &mut bar);
+    let outcome = dump.load(&plan, &mut Destination { session, prelude: None }, &mut bar);
     drop(bar);
+    if defers && outcome.error.is_none() {
+        session.query("PRAGMA defer_foreign_keys = OFF", &[])?;
+    }
     let tables = listed(&plan, |number, _| outcome.stored_in.get(&number).copied().unwrap_or(0));
     let details = format!("({:.1} s): format {format}; {tables}", began.elapsed().as_secs_f64());
     finish(session, outcome, file, None, &details)

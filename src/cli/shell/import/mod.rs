@@ -4,7 +4,8 @@
 mod dump;
 mod target;
 
-use super::results::Value as Cell;
+use super::held::{Load, Need, RefusedRows, TEXT_NOTHING_KEPT};
+use super::results::{SqlError, Value as Cell};
 use super::session::Session;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ferrolite_base::command::Value;
@@ -143,16 +144,30 @@ fn located(file: &str, message: Message) -> String {
 }
 
 pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let Arguments { file, is_dry, .. } = parse(arguments)?;
+    let open = || open(file).map_err(|error| anyhow!(located(file, error.into())));
+    // A slow pipe must not hold the write lock, but a held query may still write to a file.
+    let input = open()?;
+    session.catch_up(if is_dry { Need::Command } else { Need::Import(input.progress().1) })?;
+    let input = if Path::new(file).is_file() { open()? } else { input };
+    import(session, arguments, input)
+}
+
+fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<()> {
     let began = Instant::now();
     let Arguments { file, table, options, is_dry } = parse(arguments)?;
     let locate = |message| anyhow!(located(file, message));
-    let input = open(file).map_err(|error| locate(error.into()))?;
+    let copies = (arguments.to_vec(), input.clone());
+    let again: Load = Box::new(move |session| import(session, &copies.0, copies.1));
     if let Some(dump) = Dump::open(&input, file, &options).map_err(locate)? {
-        return dump::run(session, dump, file, table, is_dry);
+        return dump::run(session, dump, file, table, is_dry, again);
     }
     let stem = || Path::new(file).file_name()?.to_str()?.split('.').next();
     let table = table.or_else(stem).unwrap_or("data");
     let mut reader = TableReader::open(input, file, &options).map_err(locate)?;
+    if !is_dry && !session.admit(vec![table.to_owned()], again)? {
+        return Ok(());
+    }
     let existing = columns_of(session, table)?;
     let plan =
         Plan::make(&mut reader, options, table, &existing, &mut progress(session, "reading"));
@@ -175,7 +190,7 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
 
     session.schema_is_old |= plan.is_new;
     let mut bar = progress(session, "writing");
-    let mut target = target::WithPragmas(&mut session.nodes, &session.pragmas);
+    let mut target = target::Destination { prelude: session.pragmas.prelude(), session };
     let outcome = ferrolite_import::load(&mut reader, &plan, &mut target, &mut bar);
     drop(bar);
     let summary = summary(&plan, &USUAL);
@@ -203,6 +218,11 @@ fn finish(
     table: Option<&str>,
     details: &str,
 ) -> Result<()> {
+    if let Some(error) = outcome.error.as_ref().filter(|_| session.held.is_some()) {
+        let text = located(file, error.clone());
+        ensure!(SqlError::is_limit(&text), "{text}{TEXT_NOTHING_KEPT}");
+        return session.fall_back(text);
+    }
     let state = outcome.state(table);
     let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;
     refusals
@@ -219,7 +239,7 @@ fn finish(
         ));
     }
     session.print_message(format_args!("{stored} rows into {table} {details}"));
-    ensure!(refused == 0, "{refused} rows were refused");
+    ensure!(refused == 0, RefusedRows(refused));
     Ok(())
 }
 

@@ -1,0 +1,422 @@
+//! A script's transaction: its statements and commands take effect in their order, and an error
+//! keeps nothing.
+//!
+//! The statements are held, and sent as one request at COMMIT, which cannot conflict and has the
+//! highest limits. If a command needs them earlier, they *catch up* in an interactive transaction.
+//! If the node cannot provide one of that size, the shell *falls back*: it runs the loads first,
+//! and then the one request, unless it sees that this would change the result.
+
+use super::pragmas::{self, Pragmas};
+use super::printer::{Showing, Statement, texts};
+use super::results::{SqlError, Value};
+use super::session::{Session, StatementError, has_word, json};
+use super::transaction::{self, Transaction};
+use super::{batch, rebuild};
+use anyhow::{Context, Result, bail, ensure};
+use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
+use ferrolite_sql::policy::settings::PragmaSetting;
+use ferrolite_sql::session::kind::Kind;
+use std::io::Write;
+
+pub const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
+/// A node takes no more statements in a request.
+const STATEMENTS_MAX: usize = 250_000;
+/// The limits of an interactive transaction. Within them, it is worth a try.
+const INTERACTIVE_STATEMENTS_MAX: usize = 100_000;
+const INTERACTIVE_MIB_MAX: usize = 12;
+/// The rows of a larger file hardly fit, and other writes would wait while it is examined.
+const IMPORT_BYTES_MAX: u64 = 128 << 20;
+
+/// A command that loads data, and can do so later or again.
+pub type Load = Box<dyn FnOnce(&mut Session) -> Result<()>>;
+
+/// The one error that does not abort a transaction.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} rows were refused")]
+pub struct RefusedRows(pub u64);
+
+/// Why the held statements must run now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// A command looks at the database, or has an effect outside of it.
+    Command,
+    /// Later results go elsewhere.
+    Redirect,
+    /// Of a file with so many bytes.
+    Import(u64),
+    /// The results before an error are shown.
+    Error,
+}
+
+#[derive(Default)]
+pub struct Held {
+    begin: String,
+    pub statements: Vec<Statement>,
+    /// So many of them have run and shown their results.
+    shown: usize,
+    /// Those that are not committed, and the tables that they fill.
+    loads: Vec<Load>,
+    loaded_tables: Vec<String>,
+    /// A table that a statement changes before a load fills it.
+    overtaken: Option<String>,
+    has_exported: bool,
+    has_committed_loads: bool,
+    /// Why it has fallen back.
+    obstacle: Option<String>,
+    /// It is rolled back, and the rest of it is skipped.
+    pub has_failed: bool,
+}
+
+impl Held {
+    pub fn new(begin: &str) -> Held {
+        Held { begin: begin.to_owned(), ..Held::default() }
+    }
+
+    fn pending(&self) -> &[Statement] {
+        &self.statements[self.shown..]
+    }
+
+    fn writes(&self) -> impl Iterator<Item = &str> {
+        self.statements.iter().map(|it| &*it.sql).filter(|sql| Kind::of(sql).writes())
+    }
+
+    pub fn has_writes(&self) -> bool {
+        self.writes().next().is_some() || !self.loads.is_empty()
+    }
+
+    /// Whether a write or a load names the table.
+    pub fn may_write(&self, table: &str) -> bool {
+        let names = self.writes().flat_map(Tokens::new).map(|token| token.name());
+        names.chain(self.loaded_tables.clone()).any(|name| name.eq_ignore_ascii_case(table))
+    }
+
+    /// The position and value of a `PRAGMA foreign_keys` at the start. A request obeys it, but an
+    /// interactive transaction must be begun with it.
+    fn foreign_keys(&self) -> Option<(usize, i64)> {
+        let leading = self.statements.iter().take_while(|it| !tokens::has_effect(&it.sql));
+        let values =
+            leading.enumerate().filter_map(|(at, it)| match pragmas::assignment(&it.sql) {
+                Some((PragmaSetting::ForeignKeys, value)) => Some((at, value)),
+                _ => None,
+            });
+        values.last()
+    }
+
+    fn pragmas(&self, session: &Session) -> Pragmas {
+        let mut pragmas = session.pragmas.clone();
+        if let Some((_, value)) = self.foreign_keys() {
+            pragmas.set(PragmaSetting::ForeignKeys, value);
+        }
+        pragmas
+    }
+
+    /// Fails if it has fallen back, and that would change the result.
+    fn check_order(&self) -> Result<()> {
+        let Some(obstacle) = &self.obstacle else { return Ok(()) };
+        if let Some(table) = &self.overtaken {
+            bail!(
+                "{obstacle}. The load cannot run first, because an earlier statement changes \
+                 {table}. Load the file before BEGIN, into another table{}",
+                self.what_is_kept()
+            );
+        }
+        ensure!(
+            !(self.has_exported && self.has_writes()),
+            "{obstacle}. So the export cannot be in one transaction with the writes{}",
+            self.what_is_kept()
+        );
+        Ok(())
+    }
+
+    fn what_is_kept(&self) -> &'static str {
+        match self.has_committed_loads {
+            true => " (of the transaction, only the loads were kept)",
+            false => TEXT_NOTHING_KEPT,
+        }
+    }
+
+    fn fall_back(&mut self, session: &mut Session, obstacle: String) -> Result<()> {
+        session.roll_back();
+        self.obstacle.get_or_insert(obstacle.replace(TEXT_NOTHING_KEPT, ""));
+        self.check_order()
+    }
+
+    fn begin(&self, session: &mut Session, will_write: bool) -> Result<()> {
+        let bytes: usize = self.statements.iter().map(|it| it.sql.len()).sum();
+        ensure!(
+            self.statements.len() < INTERACTIVE_STATEMENTS_MAX && bytes >> 20 < INTERACTIVE_MIB_MAX,
+            over_limit()
+        );
+        if session.open.is_some() {
+            let is_late = self.foreign_keys().is_some_and(|(at, _)| at >= self.shown);
+            ensure!(!is_late, "PRAGMA foreign_keys follows a command of its transaction");
+            return Ok(());
+        }
+        // Nobody retries a script, so it must not conflict.
+        let sql = if will_write || self.has_writes() { "BEGIN EXCLUSIVE" } else { &self.begin };
+        let pragmas = self.pragmas(session);
+        let open = Transaction::begin(&mut session.nodes, sql, &pragmas)?;
+        session.open = Some(open.context("the node has no interactive transactions")?);
+        Ok(())
+    }
+
+    /// Runs the pending statements in the interactive transaction, or falls back.
+    fn advance(&mut self, session: &mut Session, will_write: bool, is_last: bool) -> Result<()> {
+        if self.obstacle.is_some() {
+            return Ok(());
+        }
+        if let Err(why) = self.begin(session, will_write) {
+            ensure!(!session.is_interrupted(), "interrupted");
+            return self.fall_back(session, format!("{why:#}"));
+        }
+        if self.pending().is_empty() {
+            return Ok(());
+        }
+        let statements = self.with_cascades(session, self.shown, is_last);
+        let options = session.options(&statements);
+        let open = session.open.as_ref().expect("it was begun");
+        let response = open.ask(&mut session.nodes, &options, json(&texts(&statements)));
+        let response = response.and_then(transaction::accepted);
+        let done = session.show(response, &statements, false, TEXT_NOTHING_KEPT);
+        let count = done.as_ref().map_or_else(
+            |error| error.downcast_ref::<StatementError>().map_or(0, |it| it.at),
+            |()| statements.len(),
+        );
+        self.note_shown(session, &statements[..count]);
+        match done.map_err(anyhow::Error::downcast::<StatementError>) {
+            Ok(()) => session.out.flush().map_err(|error| session.lose_output(error)),
+            Err(Ok(error)) if SqlError::is_limit(&error.text) => {
+                self.fall_back(session, error.text)
+            }
+            Err(error) => Err(error.map_or_else(|other| other, Into::into)),
+        }
+    }
+
+    fn note_shown(&mut self, session: &Session, sent: &[Statement]) {
+        let count = sent.iter().filter(|it| it.showing == Showing::All).count();
+        for statement in &mut self.statements[self.shown..][..count] {
+            self.has_exported |= session.out.is_redirected() && has_rows(statement);
+            statement.showing = Showing::Errors;
+        }
+        self.shown += count;
+    }
+
+    fn catch_up(&mut self, session: &mut Session, need: Need) -> Result<()> {
+        match need {
+            Need::Import(..IMPORT_BYTES_MAX) => return self.advance(session, true, false),
+            Need::Import(_) => return self.fall_back(session, over_limit()),
+            Need::Error if !self.pending().iter().any(has_rows) => return Ok(()),
+            Need::Error => return self.advance(session, false, false),
+            _ if self.pending().is_empty() => {}
+            _ => self.advance(session, false, false)?,
+        }
+        let Some(obstacle) = self.obstacle.clone() else { return Ok(()) };
+        let (has_query, writes) = (self.pending().iter().any(has_rows), self.writes().count() > 0);
+        if need == Need::Redirect && (writes || !has_query) {
+            self.has_exported |= has_query;
+            return self.check_order();
+        }
+        self.run_loads(session)?;
+        if writes {
+            session.warn(&format!("{obstacle}. So the command runs before the held statements"));
+        } else if has_query {
+            session.warn(&format!("{obstacle}. So its queries do not share one snapshot"));
+            let statements = unanswered(self.statements.clone());
+            session.send(&statements, self.what_is_kept())?;
+            self.note_shown(session, &statements);
+        }
+        Ok(())
+    }
+
+    fn run_loads(&mut self, session: &mut Session) -> Result<()> {
+        self.check_order()?;
+        if let Some(obstacle) = self.obstacle.as_ref().filter(|_| !self.loads.is_empty()) {
+            session.warn(&format!(
+                "{obstacle}. So the loads run first and stay, and then the statements run as one \
+                 transaction"
+            ));
+        }
+        self.loaded_tables.clear();
+        for load in std::mem::take(&mut self.loads) {
+            self.has_committed_loads = true;
+            match load(session) {
+                Err(error) if error.is::<RefusedRows>() && !session.settings.stops_at_error => {
+                    session.report_error(&error.to_string());
+                }
+                done => done?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The definitions of tables and triggers, if foreign keys are on.
+    fn enforced_schema(&self, session: &mut Session) -> Result<Option<Vec<String>>> {
+        let is_on = match self.pragmas(session).get(PragmaSetting::ForeignKeys) {
+            Some(value) => value != 0,
+            None => session.ask(&["PRAGMA foreign_keys"], "")? != [[Value::Number("0".into())]],
+        };
+        let sql = "SELECT sql FROM sqlite_schema WHERE type IN ('table', 'trigger')";
+        let rows = is_on.then(|| session.ask(&[sql], "")).transpose()?;
+        Ok(rows.map(|rows| rows.into_iter().flatten().filter_map(Value::into_text).collect()))
+    }
+
+    /// Whether it rebuilds a parent table with foreign keys on. In a plain request, its DROP TABLE
+    /// would run the actions of the rows that refer to it.
+    fn would_cascade(&self, session: &mut Session) -> bool {
+        let texts = texts(&self.statements);
+        let tables = rebuild::tables(&texts);
+        let has_children = |schema: Vec<String>| {
+            let all = schema.iter().map(String::as_str).chain(texts.iter().copied());
+            all.flat_map(rebuild::parents).any(|parent| tables.contains(&parent))
+        };
+        !tables.is_empty()
+            && self.enforced_schema(session).map_or(true, |it| it.is_some_and(has_children))
+            && session.nodes.is_ferrolite()
+    }
+
+    /// The statements from this position on, for a route on which DROP TABLE runs no actions.
+    fn with_cascades(&self, session: &mut Session, from: usize, is_last: bool) -> Vec<Statement> {
+        let mut statements = self.statements[from..].to_vec();
+        if statements.iter().any(|it| begins_with(&it.sql, &["drop"]))
+            && let Ok(Some(schema)) = self.enforced_schema(session)
+        {
+            let texts = texts(&self.statements);
+            // A rebuild leaves the check of foreign keys to its COMMIT.
+            let is_lax = self.obstacle.is_none() && !rebuild::tables(&texts).is_empty();
+            let showing = if is_lax { Showing::Nothing } else { Showing::Errors };
+            for (at, sql) in rebuild::cascades(&schema, &texts, from, is_last).into_iter().rev() {
+                let added = Statement { sql: sql.into(), showing, ..self.statements[at].clone() };
+                statements.insert(at - from, added);
+            }
+        }
+        statements
+    }
+
+    pub fn commit(mut self, session: &mut Session, commit: &Statement) -> Result<()> {
+        if self.has_failed {
+            let text = format!("not committed, because of an earlier error{}", self.what_is_kept());
+            bail!(session.explain(&text, Some(commit)));
+        }
+        // What is deleted after an export must stay if the export fails.
+        let exports = session.out.is_redirected() && self.pending().iter().any(has_rows);
+        if session.open.is_some() || exports && self.has_writes() || self.would_cascade(session) {
+            self.advance(session, false, true)?;
+        }
+        if session.open.is_some() {
+            return session.commit();
+        }
+        let count = self.statements.len();
+        if count > STATEMENTS_MAX {
+            let text = format!(
+                "a transaction of {count} statements is too long for one request. Write it into a \
+                 file, and load that: .restore FILE"
+            );
+            bail!(session.explain(&text, self.statements.first()));
+        }
+        self.run_loads(session)?;
+        let end = self.what_is_kept();
+        if self.obstacle.is_some() && self.would_cascade(session) {
+            let statements = unanswered(self.with_cascades(session, 0, true));
+            return batch::commit(session, &self.pragmas(session), &statements, end);
+        }
+        let statements = unanswered(self.statements);
+        if statements.is_empty() { Ok(()) } else { session.send(&statements, end) }
+    }
+
+    /// At ROLLBACK: shows the results and errors.
+    pub fn rehearse(mut self, session: &mut Session) -> Result<()> {
+        if session.open.is_some() {
+            self.advance(session, false, true)?;
+        }
+        let why = match &self.obstacle {
+            _ if self.has_failed => return Ok(()),
+            Some(obstacle) if !self.loads.is_empty() => obstacle.clone(),
+            _ if self.pending().is_empty() => return Ok(()),
+            _ => {
+                let statements = unanswered(self.with_cascades(session, 0, true));
+                let (options, pragmas) = (session.options(&statements), self.pragmas(session));
+                let nodes = &mut session.nodes;
+                match transaction::rehearse(nodes, &texts(&statements), &options, &pragmas) {
+                    // Without a query, a script misses nothing if the node cannot rehearse it.
+                    Ok(refusal)
+                        if refusal.status() == 404
+                            || refusal.status() != 200 && !statements.iter().any(has_rows) =>
+                    {
+                        transaction::reason(refusal)
+                    }
+                    response => {
+                        let response = response.and_then(transaction::accepted);
+                        return session.show(response, &statements, false, "");
+                    }
+                }
+            }
+        };
+        session.warn(&format!("the transaction was not rehearsed: {why}"));
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Meanwhile the session holds nothing, so a load runs at once.
+    fn with_held(&mut self, work: impl FnOnce(&mut Held, &mut Self) -> Result<()>) -> Result<()> {
+        let Some(mut held) = self.held.take_if(|it| !it.has_failed) else { return Ok(()) };
+        let done = work(&mut held, self);
+        self.held = Some(held);
+        done.inspect_err(|_| self.abort())
+    }
+
+    /// Runs the statements that are held.
+    pub fn catch_up(&mut self, need: Need) -> Result<()> {
+        self.with_held(|held, session| held.catch_up(session, need))
+    }
+
+    pub fn fall_back(&mut self, obstacle: String) -> Result<()> {
+        self.with_held(|held, session| held.fall_back(session, obstacle))
+    }
+
+    /// Rolls a script's transaction back, and skips the rest of it.
+    pub fn abort(&mut self) {
+        if let Some(held) = &mut self.held {
+            held.has_failed = true;
+            self.roll_back();
+        }
+    }
+
+    /// The tables, in lower case, for which it matters that the held statements precede a load.
+    pub fn changed_tables(&self) -> Vec<String> {
+        let writes = self.held.iter().flat_map(Held::writes);
+        let tables = std::collections::BTreeSet::from_iter(writes.flat_map(rebuild::changed));
+        tables.into_iter().collect()
+    }
+
+    /// Notes a load into these tables. `false`: it must wait, and `again` will do it.
+    pub fn admit(&mut self, tables: Vec<String>, again: Load) -> Result<bool> {
+        let is_loaded = |name: &String| tables.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let overtaken = self.changed_tables().into_iter().find(is_loaded);
+        let Some(held) = &mut self.held else { return Ok(true) };
+        held.overtaken = held.overtaken.take().or(overtaken);
+        held.loaded_tables.extend(tables);
+        held.loads.push(again);
+        held.check_order().map(|()| held.obstacle.is_none())
+    }
+}
+
+fn over_limit() -> String {
+    format!(
+        "the transaction is over the limit of {INTERACTIVE_STATEMENTS_MAX} statements, or \
+         {INTERACTIVE_MIB_MAX} MiB of them"
+    )
+}
+
+fn has_rows(Statement { sql, .. }: &Statement) -> bool {
+    match begins_with(sql, &["pragma"]) {
+        true => !sql.contains('='),
+        false => Kind::of(sql).reads() || has_word(sql, "returning"),
+    }
+}
+
+/// Leaves out the queries whose results were shown.
+fn unanswered(mut statements: Vec<Statement>) -> Vec<Statement> {
+    statements.retain(|it| it.showing == Showing::All || Kind::of(&it.sql) != Kind::Read);
+    statements
+}

@@ -1,0 +1,193 @@
+//! A script's transaction where sqlite3 is no guide: without `-bail`, and at a node's limits.
+
+use super::Place;
+
+const IMPORT: &str = ".import --csv rows.csv t";
+/// Requests may take a third of it.
+const BUDGET: [&str; 2] = ["-memory-budget", "512MiB"];
+
+impl Place {
+    /// Runs each script on a table `t` with the row 1, and checks the status, a part of the
+    /// messages, and the rows.
+    fn check_scripts(&self, flags: &[&str], cases: &[(&str, i32, &str, &str)]) {
+        self.write("rows.csv", "2,x\n3,y\n");
+        for (script, status, message, rows) in cases {
+            self.list("DROP TABLE IF EXISTS t; CREATE TABLE t(n INTEGER UNIQUE, s TEXT)");
+            self.list("INSERT INTO t VALUES(1, '')");
+            let outcome = self.shell(flags, &script.replace("IMPORT", &format!("\n{IMPORT}\n")));
+            let text = outcome.out + &outcome.errors;
+            let found = self.list("SELECT group_concat(n) FROM t NOT INDEXED WHERE n < 100");
+            assert_eq!((outcome.status, found.trim()), (*status, *rows), "{script:.300}: {text}");
+            assert!(text.contains(message), "{script:.300}: {text}");
+        }
+    }
+}
+
+#[test]
+fn an_error_keeps_nothing_and_the_script_goes_on_after_the_transaction() {
+    let place = Place::new();
+    for error in ["SELECT x;", ".import no.csv t", ".read no.sql", ".once /dev/full\nSELECT 1;"] {
+        for before in ["", "IMPORT"] {
+            let script = format!(
+                "SAVEPOINT a; DELETE FROM t; {before}\n{error}\nIMPORT SAVEPOINT a; RELEASE a;
+                 DELETE FROM t; RELEASE a; INSERT INTO t VALUES(9, '');"
+            );
+            place.check_scripts(&[], &[(&script, 1, "nothing of the transaction", "1,9")]);
+        }
+    }
+    place.check_scripts(
+        &[],
+        &[
+            (
+                ".output /dev/full\nBEGIN; SELECT * FROM t; DELETE FROM t; COMMIT;",
+                1,
+                "No space",
+                "1",
+            ),
+            ("BEGIN; DELETE FROM t; IMPORT", 1, "no COMMIT", "1"),
+            ("BEGIN; UPDATE t SET n = 3; IMPORT COMMIT;", 1, "1 rows were refused", "3,2"),
+            ("BEGIN; DELETE FROM nope; ROLLBACK;", 1, "no such table", "1"),
+        ],
+    );
+}
+
+#[test]
+fn commands_see_the_statements_before_them_or_fail() {
+    let place = Place::with_flags(&["-fk"]);
+    place.list("CREATE TABLE u(a)");
+    place.write("five.sql", "INSERT INTO t VALUES(5, '');");
+    place.write(
+        "pg.sql",
+        "CREATE TABLE public.p (id int PRIMARY KEY); CREATE TABLE public.c (p int REFERENCES p);
+         INSERT INTO c VALUES (7); INSERT INTO p VALUES (7);",
+    );
+    let off = "PRAGMA foreign_keys = OFF;";
+    place.check_scripts(
+        &["-list"],
+        &[
+            (
+                "BEGIN; CREATE TABLE v(a);\n.tables\n.schema v\nROLLBACK;",
+                0,
+                "v\nCREATE TABLE v",
+                "1",
+            ),
+            ("BEGIN; SELECT 1, 2;\n.mode csv\nSELECT 3, 4; COMMIT;", 0, "1|2\n3,4", "1"),
+            ("BEGIN; DELETE FROM u;\n.dump t\nDELETE FROM t; COMMIT;", 0, "VALUES(1,'')", ""),
+            ("BEGIN; DELETE FROM t;\n.dump t\nCOMMIT;", 1, "only committed", "1"),
+            ("BEGIN; IMPORT.backup b.db\nCOMMIT;", 1, "only committed", "1"),
+            ("BEGIN; DELETE FROM u;\n.restore five.sql\nCOMMIT;", 0, "Warning", "1,5"),
+            ("BEGIN; DELETE FROM t;\n.restore five.sql\nCOMMIT;", 1, "earlier statement", "1"),
+            ("BEGIN;\n.restore five.sql\nROLLBACK;", 0, "Warning", "1"),
+            ("BEGIN;\n.import pg.sql\nSELECT p FROM c; ROLLBACK;\n.tables", 0, "7\nt\nu\n", "1"),
+            ("BEGIN;\n.import pg.sql\nCOMMIT; SELECT p FROM c;", 0, "7\n", "1"),
+            (&format!("BEGIN; {off} IMPORT INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
+            (&format!("BEGIN; IMPORT {off} INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
+            (&format!("BEGIN; {off} INSERT INTO c VALUES(8); ROLLBACK;"), 0, "", "1"),
+        ],
+    );
+}
+
+#[test]
+fn an_oversized_import_runs_first_unless_that_changes_the_result() {
+    let place = Place::with_flags(&BUDGET);
+    let row = |n| format!("{n},{}\n", "x".repeat(100_000));
+    place.write("big.csv", String::from_iter((99..230).map(row)));
+    let big = "\n.import --csv big.csv t\n";
+    place.check_scripts(
+        &[],
+        &[
+            (
+                &format!("BEGIN; INSERT INTO t VALUES(4, ''); IMPORT{big}COMMIT;"),
+                0,
+                "Warning",
+                "1,2,3,99,4",
+            ),
+            (&format!("BEGIN; DELETE FROM t;{big}COMMIT;"), 1, "12 MiB", "1"),
+        ],
+    );
+}
+
+#[test]
+fn scripts_run_on_a_cluster_without_interactive_transactions() {
+    let rebuild =
+        "CREATE TABLE u AS SELECT 2 AS n FROM t; DROP TABLE t; ALTER TABLE u RENAME TO t;";
+    let export = "BEGIN;\n.once |cat\nSELECT n + 41 FROM t;";
+    Place::with_flags(&["-feature-level-max", "2"]).check_scripts(
+        &[],
+        &[
+            ("BEGIN; IMPORT DELETE FROM t WHERE n = 2;\n.tables\nCOMMIT;", 0, "Warning", "1,3"),
+            (
+                "BEGIN; WITH w AS (SELECT 1) UPDATE OR FAIL main.T SET n = 0; IMPORT END;",
+                1,
+                "level 3",
+                "1",
+            ),
+            ("BEGIN; IMPORT DELETE FROM t; ROLLBACK;", 0, "not rehearsed", "1"),
+            (&format!("{export} COMMIT;"), 0, "42", "1"),
+            (&format!("{export} DELETE FROM t; COMMIT;"), 1, "export", "1"),
+            (&format!("BEGIN; {rebuild} COMMIT;"), 0, "", "2"),
+        ],
+    );
+}
+
+#[test]
+fn scripts_need_no_further_permissions() {
+    let place = Place::with_auth(
+        r#"[{"username": "*", "perms": ["ready"]}, {"role": "loader", "tables": {"t": ["read", "insert"]}},
+            {"username": "r", "password": "x", "perms": ["query"]},
+            {"username": "w", "password": "x", "perms": ["execute"]},
+            {"username": "l", "password": "x", "roles": ["loader"]}]"#,
+    );
+    place.write("rows.csv", "2,x\n3,y\n");
+    let script = ".forcewrites on\nBEGIN; CREATE TABLE t(n, s);\n.output w.txt\nCOMMIT;
+                  BEGIN; DROP TABLE t; ROLLBACK;";
+    place.print(&["-u", "w:x"], script);
+    place.print(&["-u", "l:x"], &format!("BEGIN; INSERT INTO t VALUES(1, '');\n{IMPORT}\nCOMMIT;"));
+    let script = "BEGIN IMMEDIATE;\n.once r.txt\nSELECT n FROM t;\n.tables\nCOMMIT;";
+    place.print(&["-u", "r:x", "-list"], script);
+    assert_eq!(place.read("r.txt"), "1\n2\n3\n");
+}
+
+#[test]
+fn a_rebuild_may_be_large_and_may_drop_another_parent() {
+    let place = Place::with_flags(&["-fk", BUDGET[0], BUDGET[1]]);
+    let large = format!("UPDATE t SET s = length('{}');\n", "x".repeat(1 << 20)).repeat(13);
+    let script = |more: &str| {
+        format!(
+            "CREATE TABLE old(id PRIMARY KEY); INSERT INTO old VALUES(1);
+             CREATE TABLE c(n REFERENCES t(n) ON DELETE CASCADE, o REFERENCES old ON DELETE SET NULL);
+             INSERT INTO c VALUES(1, 1);
+             BEGIN; CREATE TABLE u(n UNIQUE, s); INSERT INTO u SELECT * FROM t; DROP TABLE t;
+             .tables none
+             ALTER TABLE u RENAME TO t; DROP TABLE old; INSERT INTO t VALUES(2, ''); {more}
+             SELECT 1.0, x'00', 'a'; COMMIT; SELECT * FROM c; DROP TABLE c;"
+        )
+    };
+    let shown = "1.0|x'00'|a\n1|\n";
+    place.check_scripts(
+        &["-list"],
+        &[
+            (&script("").replace(".tables none", ""), 0, shown, "1,2"),
+            (&script(""), 0, shown, "1,2"),
+            (&script(&large), 0, shown, "1,2"),
+            (&script(&(large + "DELETE FROM nope;")), 1, "line 19: no such table: nope", "1"),
+        ],
+    );
+}
+
+#[test]
+fn a_refused_copy_ends_the_script() {
+    let place = Place::with_flags(&["-feature-level-max", "6"]);
+    let script = "CREATE TABLE IF NOT EXISTS u(n, slug);
+                  INSERT INTO u(n, slug) SELECT n, \"slug\" FROM t; DELETE FROM t;";
+    place.write("copy.sql", script);
+    for script in [script, ".read copy.sql\nDELETE FROM t;"] {
+        place.check_scripts(&[], &[(script, 1, "The script ends here", "1")]);
+    }
+    let mut terminal = place.talk(300);
+    terminal.keys(".read copy.sql\r");
+    terminal.see("The script ends here");
+    terminal.see("leader> ");
+    terminal.keys("SELECT 7000 + count(*) FROM t;\r");
+    terminal.see("7001");
+}
