@@ -16,7 +16,7 @@ const REQUIRE_ALL: &str = "FERROLITE_REQUIRE_ALL";
 static LEFT_OUT: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
 /// The programs, and the Debian packages that have them.
-const PACKAGES: [(&str, &str); 10] = [
+const PACKAGES: [(&str, &str); 11] = [
     ("age", "age"),
     ("age-keygen", "age"),
     ("curl", "curl"),
@@ -27,6 +27,7 @@ const PACKAGES: [(&str, &str); 10] = [
     ("prometheus", "prometheus"),
     ("promtool", "prometheus"),
     ("python3", "python3"),
+    ("sqlite3", "sqlite3"),
 ];
 
 /// Stands among the programs for the right to make network and mount namespaces.

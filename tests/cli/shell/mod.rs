@@ -6,6 +6,7 @@ mod dumps;
 mod foreign_scripts;
 mod import;
 mod inputs;
+mod oracle;
 mod order;
 mod rqlite;
 mod script;
