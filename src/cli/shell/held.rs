@@ -137,7 +137,9 @@ impl Held {
 
     fn fall_back(&mut self, session: &mut Session, obstacle: String) -> Result<()> {
         session.roll_back();
-        self.obstacle.get_or_insert(obstacle.replace(TEXT_NOTHING_KEPT, ""));
+        // For the user, the transaction goes on.
+        let obstacle = obstacle.replace(TEXT_NOTHING_KEPT, "").replace("is rolled back: it ", "");
+        self.obstacle.get_or_insert(obstacle);
         self.check_order()
     }
 

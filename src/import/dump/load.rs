@@ -10,6 +10,7 @@ use crate::message::{Message, TEXT_CHANGED, counted};
 use crate::target::Database;
 use ferrolite_base::command::Value;
 use ferrolite_sql::language::quote::literal;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How rows of one shape are written.
@@ -107,7 +108,7 @@ pub fn check_foreign_keys(plan: &DumpPlan, database: &mut impl Database) -> Vec<
         let sql = format!(
             "SELECT parent, CAST(count(*) AS TEXT) FROM pragma_foreign_key_check({quoted}) GROUP BY 1"
         );
-        match database.query(&sql) {
+        match database.query(&sql).or_else(|_| count_orphans(&quoted, database)) {
             Ok(rows) => notes.extend(rows.iter().filter_map(|row| {
                 let (parent, rows) = (row.first()?, counted(row.get(1)?.parse().ok()?, "row"));
                 Some(Message::new(format!(
@@ -120,4 +121,13 @@ pub fn check_foreign_keys(plan: &DumpPlan, database: &mut impl Database) -> Vec<
         }
     }
     notes
+}
+
+/// Within a transaction, the PRAGMA cannot be read as a table.
+fn count_orphans(table: &str, database: &mut impl Database) -> Result<Vec<Vec<String>>, Message> {
+    let mut counts = BTreeMap::<String, u64>::new();
+    for mut texts in database.query(&format!("PRAGMA foreign_key_check({table})"))? {
+        *counts.entry(texts.pop().unwrap_or_default()).or_default() += 1;
+    }
+    Ok(counts.into_iter().map(|(parent, count)| vec![parent, count.to_string()]).collect())
 }

@@ -54,12 +54,12 @@ fn an_error_keeps_nothing_and_the_script_goes_on_after_the_transaction() {
 #[test]
 fn commands_see_the_statements_before_them_or_fail() {
     let place = Place::with_flags(&["-fk"]);
-    place.list("CREATE TABLE u(a)");
+    place.list("CREATE TABLE u(a REFERENCES t(n) DEFERRABLE INITIALLY DEFERRED)");
     place.write("five.sql", "INSERT INTO t VALUES(5, '');");
     place.write(
         "pg.sql",
         "CREATE TABLE public.p (id int PRIMARY KEY); CREATE TABLE public.c (p int REFERENCES p);
-         INSERT INTO c VALUES (7); INSERT INTO p VALUES (7);",
+         INSERT INTO c VALUES (6), (7); INSERT INTO p VALUES (7);",
     );
     let off = "PRAGMA foreign_keys = OFF;";
     place.check_scripts(
@@ -79,7 +79,8 @@ fn commands_see_the_statements_before_them_or_fail() {
             ("BEGIN; DELETE FROM t;\n.restore five.sql\nCOMMIT;", 1, "earlier statement", "1"),
             ("BEGIN;\n.restore five.sql\nROLLBACK;", 0, "Warning", "1"),
             ("BEGIN;\n.import pg.sql\nSELECT p FROM c; ROLLBACK;\n.tables", 0, "7\nt\nu\n", "1"),
-            ("BEGIN;\n.import pg.sql\nCOMMIT; SELECT p FROM c;", 0, "7\n", "1"),
+            ("BEGIN;\n.import pg.sql\nCOMMIT;", 0, "c has 1 row without a parent in p", "1"),
+            ("BEGIN; INSERT INTO u VALUES(9);\n.import pg.sql p\nCOMMIT;", 1, "FOREIGN KEY", "1"),
             (&format!("BEGIN; {off} IMPORT INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
             (&format!("BEGIN; IMPORT {off} INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
             (&format!("BEGIN; {off} INSERT INTO c VALUES(8); ROLLBACK;"), 0, "", "1"),

@@ -2,7 +2,7 @@
 
 use super::target::Destination;
 use super::{finish, finish_dry_run, located, progress};
-use crate::cli::shell::held::Load;
+use crate::cli::shell::held::{Held, Load};
 use crate::cli::shell::results::Value;
 use crate::cli::shell::session::Session;
 use anyhow::{Result, anyhow};
@@ -24,6 +24,7 @@ pub fn run(
     drop(bar);
     let mut plan = plan.map_err(|error| anyhow!(located(file, error)))?;
     let tables = plan.tables().map(|(_, table)| table.name.clone()).collect();
+    let follows_writes = session.held.as_ref().is_some_and(Held::has_writes);
     if !is_dry && !session.admit(tables, again)? {
         return Ok(());
     }
@@ -51,7 +52,8 @@ pub fn run(
     let mut bar = progress(session, "writing");
     let outcome = dump.load(&plan, &mut Destination { session, prelude: None }, &mut bar);
     drop(bar);
-    if defers && outcome.error.is_none() {
+    // This forgets all deferred violations, so also those of earlier writes.
+    if defers && !follows_writes && outcome.error.is_none() {
         session.query("PRAGMA defer_foreign_keys = OFF", &[])?;
     }
     let tables = listed(&plan, |number, _| outcome.stored_in.get(&number).copied().unwrap_or(0));
