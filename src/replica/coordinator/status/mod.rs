@@ -9,6 +9,8 @@ pub mod upgrade;
 
 use super::routing::leaderless;
 use super::{Coordinator, Error, space};
+use crate::node::NodeHandle;
+use crate::node::history::epoch::Epoch;
 use crate::node::space::DiskState;
 pub use crate::node::{PeerContact, RaftStatus};
 use ferrolite_base::command::Extensions;
@@ -16,12 +18,19 @@ use ferrolite_base::telemetry::alarms::ActiveAlarm;
 use ferrolite_base::tls::NodeTls;
 use ferrolite_sql::DbStatus;
 use raft::{Index, Member};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 const TEXT_SEEKING: &str = "this node has not found its cluster yet: its log says why";
+
+/// The id of the cluster, and of those from which it was restored or recovered.
+fn lineage(node: &NodeHandle, dir: &Path) -> Value {
+    let facts = &node.shared().facts;
+    let ancestors = Epoch::read(dir, facts.cluster).map(|it| it.ancestors).unwrap_or_default();
+    json!({"cluster": facts.cluster.to_string(), "ancestors": Vec::from_iter(ancestors.keys())})
+}
 
 /// The `store` part of `/status`, without the configuration. Times are microseconds since the Unix
 /// epoch; 0 = never.
@@ -186,7 +195,9 @@ impl ReportStatus for Coordinator {
             self.contention.conflicts.list_without_values(ferrolite_base::sys::clock::now(), names);
         let conflicts = Some(conflicts).filter(|list| !list.is_empty());
         let others = [alarms].into_iter().chain(conflicts.map(|list| ("conflicts", list.into())));
-        self.services.statuses().into_iter().chain(others).collect()
+        let lineage =
+            self.replica.opened().map(|node| ("lineage", lineage(node, &self.settings.data_dir)));
+        self.services.statuses().into_iter().chain(others).chain(lineage).collect()
     }
 
     fn alarms(&self) -> Vec<String> {
