@@ -5,7 +5,7 @@ use super::restore::{CLUSTER, HISTORY, IDENTITY, SOURCE, moment_us, options};
 use ferrolite_base::command::{Parameter, Statement, Value};
 use ferrolite_base::config::command_line::print;
 use ferrolite_base::telemetry::logging::complain;
-use ferrolite_base::text::{escape_controls, time};
+use ferrolite_base::text::{escape_controls, is_control, time};
 use ferrolite_services::backup::continuous::{LoggedWrite, read_log};
 use ferrolite_sql::language::quote::literal;
 use serde_json::json;
@@ -55,7 +55,7 @@ fn main(args: &ParsedArgs) -> i32 {
             let separator = if count == 0 { "{\"entries\": [\n" } else { ",\n" };
             count += 1;
             status = print(&match is_json {
-                true => format!("{separator}{}", as_json(&logged)),
+                true => format!("{separator}{}", escape_json(&as_json(&logged).to_string())),
                 false => as_text(&logged, &wanted) + "\n",
             });
             if status == 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -124,6 +124,14 @@ fn as_literal(value: &Value) -> String {
             format!("X'{digits}'")
         }
     }
+}
+
+/// JSON allows some characters that command a terminal.
+fn escape_json(json: &str) -> String {
+    json.chars().fold(String::new(), |mut out, c| {
+        let _ = if is_control(c) { write!(out, "\\u{:04x}", c as u32) } else { out.write_char(c) };
+        out
+    })
 }
 
 /// Parameters have the form of a request.
