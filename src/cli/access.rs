@@ -105,6 +105,11 @@ pub(super) fn advice(status: u16, has_credentials: bool) -> &'static str {
     }
 }
 
+/// The status of a response, and the text for the user.
+#[derive(Debug, thiserror::Error)]
+#[error("{1}")]
+pub(super) struct Unsuccessful(pub u16, pub String);
+
 impl Access {
     /// The node at a URL with the credentials for it, and the path before each of its routes, which
     /// is empty unless a proxy serves them below one. As in curl, the default scheme is `http`.
@@ -118,9 +123,10 @@ impl Access {
         Ok((target, prefix))
     }
 
-    /// Posts a body of this length to a route, once. Gives the text of a response with status 200.
-    pub(super) fn post(
+    /// Sends a request once, with a body of this length. Gives the text of a 200 response.
+    pub(super) fn send(
         &self,
+        method: &str,
         (url, route): (&str, &str),
         body: Option<(&mut dyn Read, u64)>,
         silence_max: Duration,
@@ -128,7 +134,8 @@ impl Access {
         let (Target { endpoint, credentials, .. }, prefix) = self.target(url)?;
         let (base, tls) = (format!("{endpoint}{prefix}"), self.tls.clone());
         let client = Client::new(ClientSettings { tls, silence_max, ..ClientSettings::default() })?;
-        let mut request = client.post(&format!("{base}{route}")).attempts(1).timeout(silence_max);
+        let mut request =
+            client.request(method, &format!("{base}{route}")).attempts(1).timeout(silence_max);
         if let Some((name, password)) = &credentials {
             request = request.basic(name, password);
         }
@@ -138,7 +145,13 @@ impl Access {
         let input = request.send()?;
         let (status, text) = (input.status(), input.text()?);
         let advice = advice(status, credentials.is_some());
-        ensure!(status == 200, "{base} answered with status {status}: {}{advice}", text.trim());
+        ensure!(
+            status == 200,
+            Unsuccessful(
+                status,
+                format!("{base} answered with status {status}: {}{advice}", text.trim())
+            )
+        );
         Ok(text)
     }
 

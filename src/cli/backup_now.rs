@@ -40,9 +40,9 @@ fn main(args: &ParsedArgs) -> i32 {
     })
 }
 
-fn ask(url: &str, access: &Access, timeout: Duration) -> Result<u64> {
+pub(super) fn ask(url: &str, access: &Access, timeout: Duration) -> Result<u64> {
     let route = format!("/backups?timeout={}ms", timeout.as_millis());
-    let text = access.post((url, &route), None, timeout + RESPONSE_TIME)?;
+    let text = access.send("POST", (url, &route), None, timeout + RESPONSE_TIME)?;
     let index = serde_json::from_str::<Value>(&text).ok().and_then(|it| it["index"].as_u64());
     index.context("the server does not answer as a node does")
 }

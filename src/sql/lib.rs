@@ -115,7 +115,6 @@ mod writer;
 
 #[doc(hidden)]
 pub use crate::released::*;
-pub use apply::assigned_rowids::AssignedRowids;
 pub use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
 pub use apply::large::TEXT_NO_SPACE;

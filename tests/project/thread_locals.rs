@@ -25,7 +25,8 @@ const VARIABLES: &[&str] = &[
     "policy/shadow NAMES",
     "sqlite/page_cache ENTERED",
     // A caller lends these for one call, to follow the work or to receive its output.
-    "apply/assigned_rowids IN_ORDER RECORD",
+    "apply/assigned_rowids IN_ORDER",
+    "apply/row_journal RECORD",
     "apply/sequences LARGEST",
     "apply/supervision APPLYING",
     "session/spool TAKER",

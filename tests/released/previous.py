@@ -48,6 +48,7 @@ VARYING = {
     r'(ferrolite\.|version="|  )\d\.\d+\.\d\b': r"\1VERSION",
     r'(commit[ =]"?)([0-9a-f]{7,}(-dirty)?|unknown)': r"\1ID",
     rf"\b{YEAR}(-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?|\d{{10}})|\b{EPOCH}\d{{7}}(\d{{3}})*\b": "TIME",
+    r"(?<=\d  TIMEZ) {3,}": "  ",
     r"\b(\d+\.\d+ ?([nµm]?s|seconds)|\d+ m?s|\d+ns)\b": "DURATION",
     r'((\btime|_ms|_seconds|_days_left)"?: ?)[\d.e-]+': r"\1DURATION",
     r"\b(?!\d+\b)[0-9a-f]{16,}\b": "ID",

@@ -49,6 +49,12 @@ pub struct Exit {
     pub log: String,
 }
 
+/// The program under test.
+pub fn program() -> OsString {
+    std::env::var_os("FERROLITE_TEST_SERVER")
+        .unwrap_or_else(|| env!("CARGO_BIN_EXE_ferrolite").into())
+}
+
 impl Launch {
     pub fn new(dir: &Path, flags: &[&str]) -> Launch {
         let flags = flags.iter().map(|s| (*s).to_owned()).collect();
@@ -105,8 +111,7 @@ impl Launch {
             .output
             .as_ref()
             .map_or(OwnedFd::from(out), |fd| fd.try_clone().expect("a descriptor is free"));
-        let server = std::env::var_os("FERROLITE_TEST_SERVER")
-            .unwrap_or_else(|| env!("CARGO_BIN_EXE_ferrolite").into());
+        let server = program();
         let mut words = self.starter.iter().chain([&server]);
         let mut command = Command::new(words.next().expect("the server is among them"));
         command

@@ -57,7 +57,7 @@ pub fn end_process() {
     let _ = emulate_default_handler(SIGINT);
 }
 
-fn is_ignored() -> bool {
+pub fn is_ignored() -> bool {
     // SAFETY: all zeros are a valid `sigaction`. Without a new action, the call only fills it.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();

@@ -22,7 +22,7 @@ mod flags;
 mod format;
 mod held;
 mod import;
-mod interrupt;
+pub(super) mod interrupt;
 mod lost_state;
 mod nodes;
 mod ordered_object;

@@ -14,6 +14,7 @@ use crate::apply::observers::Observers;
 use crate::apply::partial_results::PartialResults;
 use crate::apply::request_ids::RequestIds;
 use crate::apply::restored_tables::RestoredTables;
+use crate::apply::row_journal::Journaling;
 use crate::apply::rowids::{self, FullTables};
 use crate::apply::rules::Rules;
 use crate::apply::schema::SchemaMemory;
@@ -304,6 +305,7 @@ impl Applier {
                 schema: SchemaMemory::open(&connection, rules)?,
                 changes,
                 written: WrittenTables::default(),
+                journaling: Journaling::open(&connection, record.applied.index.0),
                 checkpoints: Checkpoints::open(&connection)?,
             },
             record,

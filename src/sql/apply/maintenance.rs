@@ -66,6 +66,7 @@ pub(super) fn apply_vacuum(db: &mut Applier) -> Result<Outcome, Fatal> {
         db.record.vacuum_us = db.record.time_us;
     }
     db.observers.changes.add_schema("VACUUM");
+    db.observers.journaling.note_vacuum();
     db.begin()?;
     catalogue::write(&db.connection, catalogue::move_to_front)?;
     Ok(Outcome { request_error, ..Outcome::default() })

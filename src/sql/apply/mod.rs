@@ -41,6 +41,7 @@
 //! | `schema` | prepared statements, names of virtual tables, planner statistics |
 //! | `changes` | what entries change, for clients that follow the changes |
 //! | `written_tables` | which tables were written, for queries that are watched |
+//! | `row_journal` | the rows that a replay writes, for `undo` |
 //! | `checkpoints` | the size of the WAL |
 //!
 //! Between transactions, `wal_squashing` keeps most of the WAL away from the disk.
@@ -70,6 +71,7 @@ pub mod request_ids;
 pub(crate) mod reserved_rowids;
 mod restored_tables;
 mod result;
+pub(crate) mod row_journal;
 pub mod rowids;
 pub(crate) mod rules;
 mod schema;

@@ -8,6 +8,7 @@ use crate::apply::observer::{EntryEnd, EntryStart, Observer};
 use crate::apply::partial_results::PartialResults;
 use crate::apply::request_ids::RequestIds;
 use crate::apply::restored_tables::RestoredTables;
+use crate::apply::row_journal::Journaling;
 use crate::apply::rowids::FullTables;
 use crate::apply::schema::SchemaMemory;
 use crate::apply::sequences::Sequences;
@@ -31,12 +32,13 @@ pub struct Observers {
     pub schema: SchemaMemory,
     pub changes: Changes,
     pub written: WrittenTables,
+    pub(crate) journaling: Journaling,
     pub checkpoints: Checkpoints,
 }
 
 impl Observers {
     /// All observers, in the order in which they get each event.
-    fn all(&mut self) -> [&mut dyn Observer; 13] {
+    fn all(&mut self) -> [&mut dyn Observer; 14] {
         [
             &mut self.counters,
             &mut self.full_tables,
@@ -50,6 +52,7 @@ impl Observers {
             &mut self.schema,
             &mut self.changes,
             &mut self.written,
+            &mut self.journaling,
             &mut self.checkpoints,
         ]
     }

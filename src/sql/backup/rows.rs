@@ -43,7 +43,8 @@ impl<'a, 'o> Rows<'a, 'o> {
         out: &'o mut (dyn Write + 'o),
     ) -> Result<Rows<'a, 'o>, SqliteError> {
         // A NUL would end the string, and sqlite3 omits a CR at the end of a line.
-        let literals = Literals::new(connection, b"\0\r")?;
+        let literals =
+            Literals::new(connection, |text| memchr::memchr2(0, b'\r', text.as_bytes()).is_some())?;
         Ok(Rows {
             out: BufWriter::with_capacity(BUFFER_BYTES, out),
             connection,

@@ -18,17 +18,16 @@ pub fn identifier(name: &str) -> String {
 pub(crate) struct Literals {
     /// Gives SQLite's own text for a floating-point number.
     real: PreparedStatement,
-    /// A text with one of these bytes is written in hexadecimal digits.
-    encoded: &'static [u8],
+    /// Whether a text is written in hexadecimal digits.
+    is_encoded: fn(&str) -> bool,
 }
 
 impl Literals {
-    pub fn new(connection: &Connection, encoded: &'static [u8]) -> Result<Literals, SqliteError> {
-        Ok(Literals { real: connection.prepare_internal("SELECT quote(?1)")?, encoded })
-    }
-
-    fn is_encoded(&self, text: &[u8]) -> bool {
-        self.encoded.iter().any(|byte| memchr::memchr(*byte, text).is_some())
+    pub fn new(
+        connection: &Connection,
+        is_encoded: fn(&str) -> bool,
+    ) -> Result<Literals, SqliteError> {
+        Ok(Literals { real: connection.prepare_internal("SELECT quote(?1)")?, is_encoded })
     }
 
     /// Writes a value as `quote()` does, except for text that a SQL string cannot contain.
@@ -46,9 +45,7 @@ impl Literals {
                 Ok(())
             }
             // The body of a request must be UTF-8.
-            ValueRef::Text(bytes)
-                if self.is_encoded(bytes) || std::str::from_utf8(bytes).is_err() =>
-            {
+            ValueRef::Text(bytes) if str::from_utf8(bytes).ok().is_none_or(self.is_encoded) => {
                 out.write_all(b"CAST(")?;
                 blob(out, bytes)?;
                 out.write_all(b" AS TEXT)")

@@ -3,6 +3,7 @@
 
 #include "written.c"
 #include "resets.c"
+#include "row_watch.c"
 #include "seeks.c"
 
 // The next five functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.

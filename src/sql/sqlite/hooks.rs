@@ -50,7 +50,7 @@ pub enum Volatility {
 
 /// A row that is about to change.
 pub struct RowAccess<'a> {
-    db: *mut ffi::sqlite3,
+    pub(super) db: *mut ffi::sqlite3,
     pub table: &'a str,
     /// `None`: the row is inserted.
     pub old_rowid: Option<i64>,
@@ -357,7 +357,7 @@ unsafe extern "C" fn update_hook<const TAKES_TEXT: bool>(
     }
 }
 
-unsafe extern "C" fn preupdate(
+pub(super) unsafe extern "C" fn preupdate(
     data: *mut c_void,
     db: *mut ffi::sqlite3,
     operation: c_int,

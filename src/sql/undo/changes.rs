@@ -1,39 +1,44 @@
 //! The part of the script that changes the database, and the guards before it.
 
 use super::conflicts::{UNSETTLED, to_set_aside};
+use super::difference::Difference;
+use super::history::History;
 use super::plan::Plan;
 use super::schema::{Object, Reference, Schema, Storage};
 use super::script::Script;
-use super::staging::{DELETED, INSERTED, Staged, UPDATED};
-use super::{Aside, NAMED_MAX, Options, UndoError, list};
-use crate::language::quote::{Literals, identifier, literal};
-use crate::language::tokens::{self, Tokens};
+use super::staging::{DELETED, INSERTED, Staged, UPDATED, sequence};
+use super::{Aside, NAMED_MAX, Options, UndoError, full_text, list, renumber};
+use crate::language::quote::{identifier, literal};
+use crate::language::tokens;
+use crate::limits::COLUMNS_MAX;
 use crate::sqlite::Connection;
 use ferrolite_base::command::ValueRef;
 use std::collections::BTreeSet;
 
 pub(super) fn aside_name(table: &str, options: &Options) -> String {
-    format!("{table}_undo_{}", options.index)
+    format!("{table}_undo_{}", options.entries.first())
 }
 
 /// The script holds for the definitions of the tables that it changes, and of their children.
 pub(super) fn guard_schema(
     script: &mut Script<'_>,
     plan: &Plan,
+    tables: &[Difference],
     options: &Options,
 ) -> Result<(), UndoError> {
-    let tables = || plan.tables.iter().map(|it| it.table.name.clone());
+    let tables = || tables.iter().map(|it| it.table.name.clone());
     let live = Schema::read(&script.live)?;
-    if let Some(name) =
-        tables().map(|it| aside_name(&it, options)).find(|it| live.table(it).is_some())
-    {
+    let created =
+        || tables().map(|it| aside_name(&it, options)).chain([renumber::mapping_name(options)]);
+    if let Some(name) = created().find(|it| live.table(it).is_some()) {
         return Err(UndoError::Refused(format!(
             "it was taken back already: the table {name} exists"
         )));
     }
-    let names = tables().flat_map(|it| [aside_name(&it, options), it]);
-    let names =
-        names.chain(plan.dropped.iter().map(|it| it.table.clone())).chain(plan.indexes.clone());
+    let names = tables().chain(created());
+    let names = names
+        .chain(plan.dropped.iter().map(|it| it.table.clone()))
+        .chain(plan.indexes.iter().map(|it| it.0.clone()));
     let names = list(names, ", ", |it| literal(&it));
     let is_parent =
         list(tables(), "", |it| format!(" OR instr(lower(sql), lower({}))", literal(&it)));
@@ -42,7 +47,7 @@ pub(super) fn guard_schema(
          IN ({names}) OR type = 'table' AND sql LIKE '%references%' AND (0{is_parent})"
     );
     let (now, mut expected) = (script.live.query_texts(&definitions)?.concat(), Vec::new());
-    Literals::new(&script.live, b"\0\r\n")?.write(&mut expected, ValueRef::Text(now.as_bytes()))?;
+    script.literals.write(&mut expected, ValueRef::Text(now.as_bytes()))?;
     let differs =
         format!("coalesce(({definitions}), '') <> {}", String::from_utf8_lossy(&expected));
     script.fail_if(
@@ -54,12 +59,11 @@ pub(super) fn guard_schema(
 /// SQLite scans a table for each staged row if its statistics say that it has hardly any.
 pub(super) fn refresh_statistics(
     script: &mut Script<'_>,
-    plan: &Plan,
+    tables: &[Difference],
     references: &[Reference],
 ) -> Result<(), UndoError> {
     let tiny = "SELECT DISTINCT tbl FROM main.sqlite_stat1 WHERE CAST(stat AS INTEGER) < 3";
-    let is_changed =
-        |name: &str| plan.tables.iter().any(|it| it.table.name.eq_ignore_ascii_case(name));
+    let is_changed = |name: &str| tables.iter().any(|it| it.table.name.eq_ignore_ascii_case(name));
     let is_used = |name: &String| {
         is_changed(name)
             || references
@@ -102,21 +106,30 @@ pub(super) fn guard_conflicts(
         _ if has_aside => format!("why = '{UNSETTLED}'"),
         _ => format!("why = '{UNSETTLED}' OR {}", to_set_aside()),
     };
-    let named = staged.name_rows(&is_fatal, NAMED_MAX);
+    let named = format!("{} LIMIT {NAMED_MAX}", staged.name_rows(&is_fatal));
     script.guard(&format!("SELECT group_concat(text, '; ') FROM ({named}) HAVING count(*) > 0"))?;
     if !has_aside {
         return Ok(());
     }
     let name = format!("main.{}", identifier(&aside_name(&staged.table.name, options)));
-    let first = usize::from(staged.table.has_rowid && staged.key != [0]);
+    let first =
+        usize::from(staged.table.has_rowid && staged.key != [0]).max(first_insertable(staged));
     let columns = || (first..staged.table.columns.len()).map(|at| (at, staged.column(at)));
     let definition =
         list(columns(), ", ", |(_, it)| format!("{} {}", identifier(&it.name), it.affinity));
     script.add(&format!("CREATE TABLE {name}({definition})"))?;
-    let (values, condition) = (list(columns(), ", ", |(at, _)| format!("o{at}")), to_set_aside());
-    let insert =
-        format!("INSERT INTO {name} SELECT {values} FROM {} WHERE {condition}", staged.staging);
+    let (values, condition) =
+        (list(columns(), ", ", |(at, _)| staged.value('o', at)), to_set_aside());
+    let insert = format!(
+        "INSERT INTO {name} SELECT {values} FROM {} AS s WHERE {condition}",
+        staged.staging
+    );
     change(script, staged, &insert, &condition)
+}
+
+/// The widest table leaves no room for the rowid in a result.
+fn first_insertable(staged: &Staged<'_>) -> usize {
+    usize::from(staged.table.columns.len() > COLUMNS_MAX as usize)
 }
 
 /// Restores the rows without a conflict, and the other objects. Gives a line for each of those.
@@ -124,7 +137,7 @@ pub(super) fn restore(
     script: &mut Script<'_>,
     tables: &[Staged<'_>],
     plan: &Plan,
-    past: &Connection,
+    (past, history): (&Connection, &History<'_>),
     options: &Options,
 ) -> Result<Vec<String>, UndoError> {
     if options.aside == Aside::All {
@@ -141,6 +154,10 @@ pub(super) fn restore(
         .comment("No trigger may fire, because the rows above include the effects of triggers.")?;
     script
         .add_all(triggers.iter().map(|it| format!("DROP TRIGGER main.{}", identifier(&it.name))))?;
+    let mut indexes = Vec::new();
+    for index in live.0.iter().filter(|it| it.is_table() && !options.excepts(&it.name)) {
+        indexes.extend(full_text::begin(script, index, &tables, (plan, &live), (past, history))?);
+    }
     tables.iter().try_for_each(|staged| restore_rows(script, staged))?;
     script.add_all(triggers.iter().map(|it| it.sql.clone()))?;
 
@@ -163,21 +180,19 @@ pub(super) fn restore(
             summary.extend(create(script, object, &now)?);
         }
     }
-    for index in live.0.iter().filter(|it| it.is_table()) {
-        let Storage::IndexOf(content) = index.storage() else { continue };
-        // An index that is younger than the difference would miss what its triggers write.
-        let is_fed = |trigger: &&Object| {
-            Tokens::new(&trigger.sql).any(|it| it.name().eq_ignore_ascii_case(&index.name))
-        };
-        let is_spared = options.excepted.iter().any(|it| it.eq_ignore_ascii_case(&index.name));
-        if plan.indexes.contains(&index.name)
-            || !is_spared && is_restored(&content) && triggers.iter().any(is_fed)
-        {
-            script.add(&format!(
-                "INSERT INTO main.{0}({0}) VALUES('rebuild')",
-                identifier(&index.name)
-            ))?;
-            summary.push(format!("{}: rebuild the full-text index", index.name));
+    for (rest, line) in indexes {
+        script.add_all(rest)?;
+        summary.push(line);
+    }
+    for (name, old, new) in &plan.versions {
+        let now = script.live.query_integer(&format!("PRAGMA {name}"))?;
+        if now == Some(*new) && !history.has_defined(false, &[name]) {
+            script.fail_if(
+                &format!("(SELECT * FROM pragma_{name}) <> {new}"),
+                &format!("{name} has changed again"),
+            )?;
+            script.add(&format!("PRAGMA {name} = {old}"))?;
+            summary.push(format!("{name}: change back to {old}"));
         }
     }
     Ok(summary)
@@ -186,7 +201,7 @@ pub(super) fn restore(
 /// `OR ABORT` overrides a table's `ON CONFLICT REPLACE`, which would destroy later rows.
 fn restore_rows(script: &mut Script<'_>, staged: &Staged<'_>) -> Result<(), UndoError> {
     let Staged { target, staging, difference, .. } = staged;
-    let reinserts = staged.reinserts && difference.updated > 0;
+    let reinserts = staged.reinserts && difference.has_updates();
     let of_kind = |kind| match reinserts {
         true => format!("kind IN ({kind}, {UPDATED}) AND why = ''"),
         false => format!("kind = {kind} AND why = ''"),
@@ -197,10 +212,11 @@ fn restore_rows(script: &mut Script<'_>, staged: &Staged<'_>) -> Result<(), Undo
             format!("DELETE FROM {target} AS t WHERE {}", staged.is_among("t", &condition));
         change(script, staged, &delete, &condition)?;
     }
-    if difference.updated > 0 && !reinserts {
+    if difference.has_updates() && !reinserts {
         let changed = staged.columns.iter().filter(|at| difference.changed[**at]);
-        let values =
-            list(changed, ", ", |at| format!("{} = s.o{at}", identifier(&staged.column(*at).name)));
+        let values = list(changed, ", ", |at| {
+            format!("{} = {}", identifier(&staged.column(*at).name), staged.value('o', *at))
+        });
         let rows = format!("s.kind = {UPDATED} AND s.why = '' AND {}", staged.finds('n'));
         let update =
             format!("UPDATE OR ABORT {target} AS t SET {values} FROM {staging} AS s WHERE {rows}");
@@ -218,10 +234,11 @@ fn restore_rows(script: &mut Script<'_>, staged: &Staged<'_>) -> Result<(), Undo
         conditions =
             ["NOT NULL", "NULL"].map(|it| format!("{} AND o0 IS {it}", conditions[0])).into();
     }
-    let names = list(&staged.table.columns, ", ", |it| identifier(&it.name));
-    let values = list(&staged.columns, ", ", |at| format!("o{at}"));
+    let columns = &staged.columns[first_insertable(staged)..];
+    let names = list(columns, ", ", |at| identifier(&staged.column(*at).name));
+    let values = list(columns, ", ", |at| staged.value('o', *at));
     conditions.iter().try_for_each(|condition| {
-        let insert = format!("INSERT OR ABORT INTO {target}({names}) SELECT {values} FROM {staging} WHERE {condition}");
+        let insert = format!("INSERT OR ABORT INTO {target}({names}) SELECT {values} FROM {staging} AS s WHERE {condition}");
         change(script, staged, &insert, condition)
     })
 }
@@ -258,7 +275,7 @@ fn restore_sequence(
     }
     let name = literal(&table.name);
     let own = format!("main.sqlite_sequence WHERE name = {name}");
-    let Ok(Some(last)) = past.query_integer(&format!("SELECT seq FROM {own}")) else {
+    let Some(last) = sequence(past, &table.name) else {
         return Ok(());
     };
     script.add(&format!("DELETE FROM {own} AND seq < {last}"))?;

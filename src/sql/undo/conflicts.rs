@@ -3,38 +3,30 @@
 //! They run inside the script, so no write after the rehearsal can defeat them. A marked row stays
 //! as it is in its table, which may keep further rows from being restored.
 //!
-//! A row has a conflict if a column that the entry changed has changed again, if its key or a
+//! A row has a conflict if a column that the entry changed was written again, if its key or a
 //! unique value belongs to another row now, or if it would lose the row that it refers to. In a
 //! table without a primary key the rowid is the key, so any change counts, and so may a `VACUUM`.
 //!
-//! A key that was deleted and reused is seen only in archived writes, and not if the application
-//! chooses its keys. Foreign keys on generated columns are not checked.
+//! Values cannot show a reused key, or a write of an equal value. Those come from the marks, and so
+//! only from archived writes. Foreign keys on generated columns are not checked.
 
 use super::schema::{Column, Reference, Unique};
-use super::staging::{DELETED, INSERTED, Staged, UPDATED};
-use super::{list, same};
-use crate::AssignedRowids;
+use super::staging::{
+    DELETED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SURVIVOR, Staged, UPDATED, has,
+    quote_start,
+};
+use super::{Options, list, same};
 use crate::language::quote::{identifier, literal};
 
+/// The reason that `-overwrite` overrides.
+pub(super) const EQUAL: &str = "was written again, with an equal value";
 /// The reason of a row that somebody has restored. It keeps no other row from being restored.
 pub(super) const DONE: &str = "is already as it was";
 /// The reason that the last round gives.
 pub(super) const UNSETTLED: &str = "has a new conflict: run undo again";
 
-/// What is known of the time after the difference.
-pub(super) struct Later<'a> {
-    pub references: &'a [Reference],
-    pub assigned: &'a AssignedRowids,
-}
-
-impl Later<'_> {
-    /// Whether a later insert into the table was given this rowid.
-    fn has_assigned(&self, table: &str, value: &str) -> String {
-        let is_within = |(first, last): &(i64, i64)| {
-            format!(" OR CAST({value} AS INTEGER) BETWEEN {first} AND {last}")
-        };
-        format!("(0{})", list(self.assigned.of(table), "", is_within))
-    }
+pub(super) fn taken(terms: &str) -> String {
+    format!("has a value of {terms} that another row has taken")
 }
 
 /// The condition for old rows that would be lost.
@@ -42,69 +34,108 @@ pub(super) fn to_set_aside() -> String {
     format!("kind <> {INSERTED} AND why NOT IN ('', '{DONE}')")
 }
 
-/// Compares the staged rows with those in the table. Afterwards an updated row has the present
-/// values in the columns that it has not changed.
-pub(super) fn compare(staged: &Staged<'_>, later: &Later<'_>) -> Vec<String> {
-    let Staged { target, staging, table, .. } = staged;
-    if staged.obstacle.is_some() {
-        return Vec::new();
-    }
-    // A rowid beside the primary key is not worth a conflict.
-    let is_keyless = table.has_rowid && staged.key == [0];
-    let values =
-        || staged.columns.iter().copied().filter(|at| !table.has_rowid || is_keyless || *at > 0);
-    let is_kept = |at| same(&format!("s.o{at}"), &format!("s.n{at}"));
-    let has = |side: char, at| same(&staged.column(at).of("t"), &format!("s.{side}{at}"));
-    // VACUUM may renumber rows without a key, so only all their values identify them.
-    let is_as = |side| {
-        list(values(), " AND ", |at| match is_keyless {
-            true => has(side, at),
-            false => format!("({} OR s.kind = {UPDATED} AND {})", has(side, at), is_kept(at)),
-        })
-    };
-    let present = format!("FROM {target} AS t WHERE {}", staged.finds('n'));
-    let mut all = Vec::new();
-    if staged.difference.deleted < staged.difference.rows() {
-        let is_reused = match table.is_keyed_by_rowid {
-            true => later.has_assigned(&table.name, &format!("s.n{}", staged.key[0])),
-            false => "0".to_owned(),
+fn is_keyless(staged: &Staged<'_>) -> bool {
+    staged.table.has_rowid && staged.key == [0]
+}
+
+/// A rowid beside the primary key is not worth a conflict.
+fn compared<'a>(staged: &'a Staged<'_>) -> impl Iterator<Item = usize> + 'a {
+    let first = usize::from(staged.table.has_rowid && !is_keyless(staged));
+    staged.columns.iter().copied().filter(move |at| *at >= first)
+}
+
+fn is_kept(staged: &Staged<'_>, at: usize) -> String {
+    same(&staged.value('o', at), &staged.value('n', at))
+}
+
+/// Whether the row `t` of the table has the values of this side.
+fn is_as(staged: &Staged<'_>, side: char) -> String {
+    list(compared(staged), " AND ", |at| {
+        let has = same(&staged.column(at).of("t"), &staged.value(side, at));
+        // VACUUM may renumber rows without a key, so only all their values identify them.
+        match is_keyless(staged) || !staged.difference.has_updates() {
+            true => has,
+            false => format!("({has} OR s.kind = {UPDATED} AND {})", is_kept(staged, at)),
+        }
+    })
+}
+
+/// Whether somebody has put a deleted row back.
+pub(super) fn is_back(staged: &Staged<'_>) -> String {
+    format!(
+        "NOT {} AND EXISTS (SELECT 1 FROM {} AS t WHERE {} AND ({} OR {}) AND {})",
+        has(REUSED),
+        staged.target,
+        staged.finds('o'),
+        has(RESTORED),
+        is_as(staged, 'o'),
+        stays(Some(staged), "t")
+    )
+}
+
+/// Compares the staged rows with those in the table.
+pub(super) fn compare(staged: &Staged<'_>, options: &Options) -> Vec<String> {
+    let (Staged { target, staging, difference, .. }, mut all) = (staged, Vec::new());
+    if difference.has_new() {
+        let if_equal = match options.overwrites {
+            true => "''".to_owned(),
+            false => format!("iif({}, '{EQUAL}', '')", has(REWRITTEN)),
         };
         all.push(format!(
-            "UPDATE {staging} AS s SET why = coalesce((SELECT CASE \
-             WHEN {is_reused} THEN 'was deleted, and its key was reused' WHEN {} THEN '' \
-             WHEN s.kind = {UPDATED} AND {} THEN '{DONE}' ELSE 'has changed again' END {present}), \
+            "UPDATE {staging} AS s SET why = coalesce((SELECT CASE WHEN {} THEN '' \
+             WHEN {} THEN 'was deleted, and its key was reused' WHEN {} THEN {if_equal} \
+             WHEN s.kind = {UPDATED} AND {} THEN '{DONE}' ELSE 'has changed again' END FROM {target} AS t WHERE {}), \
              iif(kind = {INSERTED}, '{DONE}', 'no longer exists')) WHERE kind <> {DELETED}",
-            is_as('n'),
-            is_as('o')
+            has(SURVIVOR), has(REUSED), is_as(staged, 'n'), is_as(staged, 'o'), staged.finds('n')
         ));
     }
-    if staged.difference.updated > 0 {
-        let names = list(values(), ", ", |at| format!("o{at}, n{at}"));
-        let merged = list(values(), ", ", |at| {
-            format!("iif({}, {1}, s.o{at}), {1}", is_kept(at), staged.column(at).of("t"))
-        });
+    if difference.deleted > 0 {
         all.push(format!(
-            "UPDATE {staging} AS s SET ({names}) = (SELECT {merged} {present}) WHERE kind = {UPDATED} AND why = ''"
-        ));
-    }
-    if staged.difference.deleted > 0 {
-        all.push(format!(
-            "UPDATE {staging} AS s SET why = '{DONE}' WHERE kind = {DELETED} AND EXISTS (SELECT 1 FROM {target} AS t \
-             WHERE {} AND {} AND {})",
-            staged.finds('o'),
-            is_as('o'),
-            stays(Some(staged), "t")
+            "UPDATE {staging} AS s SET why = '{DONE}' WHERE kind = {DELETED} AND {}",
+            is_back(staged)
         ));
     }
     all
 }
 
+/// Gives an updated row the present values in the columns that it has not changed.
+pub(super) fn merge(staged: &Staged<'_>) -> Vec<String> {
+    let columns = staged
+        .columns
+        .iter()
+        .filter(|at| staged.difference.has_updates() && !staged.key.contains(at));
+    let values = Vec::from_iter(columns.flat_map(|&at| {
+        let now = staged.column(at).of("t");
+        let old = format!("iif({}, {now}, {})", is_kept(staged, at), staged.value('o', at));
+        [('o', at, old), ('n', at, now)]
+    }));
+    let present = format!("FROM {} AS t WHERE {}", staged.target, staged.finds('n'));
+    staged.assign(&values, &present, &format!("kind = {UPDATED} AND why = ''"))
+}
+
+fn find<'a>(tables: &'a [Staged<'a>], name: &str) -> Option<&'a Staged<'a>> {
+    tables.iter().find(|it| it.is_whole() && it.is(name))
+}
+
+/// Whether the script has treated a row wrongly, because it did not know a later write.
+pub(super) fn is_overtaken(
+    staged: &Staged<'_>,
+    tables: &[Staged<'_>],
+    references: &[Reference],
+) -> String {
+    let own = references.iter().filter(|it| staged.is_whole() && staged.is(&it.child));
+    let strangers = own.filter_map(|it| has_stranger(staged, it, find(tables, &it.parent), 'l'));
+    let strangers = list(strangers, "", |it| format!(" OR why = '' AND {it}"));
+    format!("{} AND why = iif(kind = {DELETED}, '{DONE}', ''){strangers}", has(LATE))
+}
+
 /// Marks the rows that would violate a unique index or a foreign key, with `reason` if given.
-pub(super) fn round(tables: &[Staged<'_>], later: &Later<'_>, reason: Option<&str>) -> Vec<String> {
-    let find = |name: &str| {
-        tables.iter().find(|it| it.is_whole() && it.table.name.eq_ignore_ascii_case(name))
-    };
-    let (references, mut all) = (later.references, Vec::new());
+pub(super) fn round(
+    tables: &[Staged<'_>],
+    references: &[Reference],
+    reason: Option<&str>,
+) -> Vec<String> {
+    let (find, mut all) = (|name: &str| find(tables, name), Vec::new());
     for staged in tables.iter().filter(|it| it.obstacle.is_none() && it.is_whole()) {
         let mut mark = |why: String, condition: String| {
             let why = literal(reason.unwrap_or(&why));
@@ -114,19 +145,19 @@ pub(super) fn round(tables: &[Staged<'_>], later: &Later<'_>, reason: Option<&st
             ));
         };
         let (difference, name) = (staged.difference, &staged.table.name);
-        let has_old = difference.inserted < difference.rows();
+        let has_old = difference.deleted > 0 || difference.has_updates();
         if let Some(condition) = stays_under_another_key(staged) {
             mark("has got another key, under which it has a conflict".to_owned(), condition);
         }
         for unique in staged.uniques.iter().filter(|_| has_old) {
             let terms = list(&unique.terms, ", ", |(term, _)| term.trim_matches('"').to_owned());
-            mark(
-                format!("has a value of {terms} that another row has taken"),
-                is_taken(staged, unique),
-            );
+            mark(taken(&terms), is_taken(staged, unique));
         }
         for it in references.iter().filter(|it| has_old && it.child.eq_ignore_ascii_case(name)) {
-            if let Some(condition) = loses_parent(staged, it, find(&it.parent), later) {
+            if let Some(condition) = loses_parent(staged, it, find(&it.parent)) {
+                // What looks like a deleted row may be the child of another parent.
+                let condition =
+                    format!("{condition} OR why = '{DONE}' AND kind = {DELETED} AND {condition}");
                 mark(
                     format!("refers to a row of {} that is gone or cannot be restored", it.parent),
                     condition,
@@ -144,8 +175,7 @@ pub(super) fn round(tables: &[Staged<'_>], later: &Later<'_>, reason: Option<&st
 
 /// Whether this row of the table is neither removed nor replaced by a staged one.
 fn stays(staged: Option<&Staged<'_>>, row: &str) -> String {
-    match staged.filter(|it| it.obstacle.is_none() && it.difference.deleted < it.difference.rows())
-    {
+    match staged.filter(|it| it.obstacle.is_none() && it.difference.has_new()) {
         Some(it) => format!(
             "({}) IS NOT TRUE",
             it.is_among(row, &format!("kind <> {DELETED} AND why = ''"))
@@ -159,14 +189,17 @@ fn stays(staged: Option<&Staged<'_>>, row: &str) -> String {
 fn stays_under_another_key(staged: &Staged<'_>) -> Option<String> {
     let is_value = |at: &&usize| !staged.key.contains(at) && (**at > 0 || !staged.table.has_rowid);
     let values = |side| {
-        list(staged.columns.iter().filter(is_value), ", ", |at| format!("quote({side}{at})"))
+        list(staged.columns.iter().filter(is_value), ", ", |at| match staged.is_split {
+            true => quote_start(&staged.value(side, *at), 1000),
+            false => format!("quote({})", staged.value(side, *at)),
+        })
     };
     let (old, new) = (values('o'), values('n'));
     if staged.difference.deleted == 0 || staged.difference.inserted == 0 || old.is_empty() {
         return None;
     }
     let kept =
-        format!("SELECT {new} FROM {} WHERE kind = {INSERTED} AND why <> ''", staged.staging);
+        format!("SELECT {new} FROM {} AS s WHERE kind = {INSERTED} AND why <> ''", staged.staging);
     Some(format!("kind = {DELETED} AND ({old}) IN ({kept})"))
 }
 
@@ -176,8 +209,9 @@ fn is_taken(staged: &Staged<'_>, unique: &Unique) -> String {
     let (name, filter) = (identifier(&staged.table.name), &unique.filter);
     let name = if staged.table.name.eq_ignore_ascii_case("s") { "t" } else { &name };
     let named = staged.columns.iter().filter(|at| unique.mentions(&staged.column(**at).name));
-    let row =
-        list(named, "", |at| format!(", s.o{at} AS {}", identifier(&staged.column(*at).name)));
+    let row = list(named, "", |at| {
+        format!(", {} AS {}", staged.value('o', *at), identifier(&staged.column(*at).name))
+    });
     let equal = list(&unique.terms, " AND ", |(term, collation)| {
         let old = format!("SELECT {term} FROM (SELECT 1{row}) AS {name} WHERE {filter}");
         format!("({term}) COLLATE {} = ({old})", identifier(collation))
@@ -189,13 +223,6 @@ fn is_taken(staged: &Staged<'_>, unique: &Unique) -> String {
     )
 }
 
-fn positions<'a>(
-    staged: &Staged<'_>,
-    names: impl Iterator<Item = &'a String>,
-) -> Option<Vec<usize>> {
-    names.map(|name| staged.table.position(name)).collect()
-}
-
 /// Whether an old row of the parent that meets the condition has these values.
 fn is_old_key(
     values: &[String],
@@ -203,15 +230,36 @@ fn is_old_key(
     parent: &Staged<'_>,
     condition: &str,
 ) -> Option<String> {
-    let key = positions(parent, reference.targets.iter().map(|it| &it.name))
+    let key = parent
+        .table
+        .positions(reference.targets.iter().map(|it| &it.name))
         .filter(|it| !it.is_empty())?;
     let collated = |(column, value): (&Column, _)| column.collated(&format!("+{value}"));
     let values = list(reference.targets.iter().zip(values), ", ", collated);
-    let key = list(key, ", ", |at| format!("o{at}"));
+    let key = list(key, ", ", |at| parent.value('o', at));
     Some(format!(
-        "(({values}) IN (SELECT {key} FROM {} WHERE kind <> {INSERTED} AND {condition})) IS TRUE",
+        "(({values}) IN (SELECT {key} FROM {} AS s WHERE kind <> {INSERTED} AND {condition})) IS TRUE",
         parent.staging
     ))
+}
+
+fn old_values(child: &Staged<'_>, reference: &Reference) -> Option<Vec<String>> {
+    Some(
+        child.table.positions(&reference.columns)?.iter().map(|at| child.value('o', *at)).collect(),
+    )
+}
+
+/// By this mark another row has had the key of an old row's parent, which is not restored either.
+fn has_stranger(
+    child: &Staged<'_>,
+    reference: &Reference,
+    parent: Option<&Staged<'_>>,
+    side: char,
+) -> Option<String> {
+    let values = old_values(child, reference)?;
+    let is_staged =
+        parent.and_then(|it| is_old_key(&values, reference, it, &format!("kind = {DELETED}")));
+    Some(format!("{} AND NOT {}", has(&reference.mark(side)), is_staged.as_deref().unwrap_or("0")))
 }
 
 /// An old row would have no parent, or one that has only reused the key of its own.
@@ -219,32 +267,21 @@ fn loses_parent(
     child: &Staged<'_>,
     reference: &Reference,
     parent: Option<&Staged<'_>>,
-    later: &Later<'_>,
 ) -> Option<String> {
-    let columns = positions(child, reference.columns.iter())?;
-    let values = Vec::from_iter(columns.iter().map(|at| format!("s.o{at}")));
+    let values = old_values(child, reference)?;
     let is_old = |condition: &str| {
         parent
             .and_then(|it| is_old_key(&values, reference, it, condition))
             .unwrap_or_else(|| "0".to_owned())
     };
-    let key = parent
-        .and_then(|it| positions(it, reference.targets.iter().map(|it| &it.name)))
-        .unwrap_or_default();
-    let has_key =
-        list(key, "", |at| format!(" AND {}", same(&format!("o{at}"), &format!("n{at}"))));
-    let mark = reference.mark('o');
-    let is_reused = match reference.is_to_rowid {
-        true => format!(
-            "{} AND NOT {} AND NOT {}",
-            later.has_assigned(&reference.parent, &values[0]),
-            same(&values[0], &format!("s.n{}", columns[0])),
-            is_old(&format!("kind = {DELETED}"))
-        ),
-        false => "0".to_owned(),
-    };
+    let has_key = parent.and_then(|it| {
+        let key = it.table.positions(reference.targets.iter().map(|it| &it.name))?;
+        Some(list(key, "", |at| format!(" AND {}", is_kept(it, at))))
+    });
+    let (has_key, is_loose) = (has_key.unwrap_or_default(), has(&reference.mark('o')));
+    let is_reused = has_stranger(child, reference, parent, 'r')?;
     Some(format!(
-        "kind <> {INSERTED} AND NOT instr(loose, {mark}) AND {} AND ({is_reused} OR {} OR NOT {} AND NOT {})",
+        "kind <> {INSERTED} AND NOT {is_loose} AND {} AND ({is_reused} OR {} OR NOT {} AND NOT {})",
         list(&values, " AND ", |it| format!("{it} IS NOT NULL")),
         is_old(&format!("why NOT IN ('', '{DONE}') AND NOT (kind = {UPDATED}{has_key})")),
         is_old("why = ''"),
@@ -258,14 +295,14 @@ fn leaves_orphans(
     reference: &Reference,
     child: Option<&Staged<'_>>,
 ) -> Option<String> {
-    let key = positions(parent, reference.targets.iter().map(|it| &it.name))?;
+    let key = parent.table.positions(reference.targets.iter().map(|it| &it.name))?;
     if parent.difference.inserted == 0 && !key.iter().any(|at| parent.difference.changed[*at]) {
         return None;
     }
-    let (values, mark) =
-        (Vec::from_iter(key.iter().map(|at| format!("s.n{at}"))), reference.mark('n'));
+    let (values, is_loose) =
+        (Vec::from_iter(key.iter().map(|at| parent.value('n', *at))), has(&reference.mark('n')));
     Some(format!(
-        "kind <> {DELETED} AND NOT instr(loose, {mark}) AND ({}) IN (SELECT {} FROM main.{} AS c WHERE {}) AND NOT {}",
+        "kind <> {DELETED} AND NOT {is_loose} AND ({}) IN (SELECT {} FROM main.{} AS c WHERE {}) AND NOT {}",
         list(reference.targets.iter().zip(&values), ", ", |(column, value)| column.collated(value)),
         list(&reference.columns, ", ", |it| format!("+c.{}", identifier(it))),
         identifier(&reference.child),

@@ -7,27 +7,41 @@
 //! |---|---|
 //! | `schema` | what the script must know of tables, unique indexes and foreign keys |
 //! | `plan` | which tables and other objects differ |
-//! | `staging` | puts the old and new values of the rows into temporary tables |
+//! | `difference` | which rows of a table differ |
+//! | `history` | what other entries have done to a row |
+//! | `staging`, `fill` | the temporary tables for the old and new values, and how they get there |
+//! | `renumber` | gives new ids to rows whose own are taken |
 //! | `conflicts` | marks the rows that later writes keep from being restored |
-//! | `changes` | restores the others |
+//! | `changes`, `full_text` | restore the others, and their indexes |
 //! | `script` | rehearses and writes statements, and has the guard that aborts |
 
 mod changes;
 mod conflicts;
+mod difference;
+mod entries;
+mod fill;
+mod full_text;
+mod history;
 mod plan;
+mod renumber;
 mod schema;
 mod script;
 mod staging;
 
+pub use crate::apply::row_journal::Journal;
+pub use entries::Entries;
+
 use crate::language::quote::{identifier, literal};
 use crate::sqlite::{Access, Connection, SqliteError};
-use crate::{AssignedRowids, extensions, limits};
-use conflicts::Later;
+use crate::{extensions, limits};
 use ferrolite_base::command::Extensions;
+use fill::Filler;
+use history::History;
 use plan::Plan;
-use schema::Schema;
+use renumber::Renumbering;
+use schema::{Reference, Schema, Storage};
 use script::Script;
-use staging::{DELETED, INSERTED, Staged, UPDATED};
+use staging::{DELETED, INSERTED, SAVED, SURVIVOR, Staged, UPDATED, has};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -55,13 +69,33 @@ pub enum Aside {
     All,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Options {
+    pub entries: Entries,
     pub aside: Aside,
     /// Tables and other objects that stay as they are.
     pub excepted: Vec<String>,
-    /// The log index in the names of the tables for rows that are set aside.
-    pub index: u64,
+    /// A later write of an equal value is no conflict.
+    pub overwrites: bool,
+    /// A deleted row whose id is taken gets a new one.
+    pub renumbers: bool,
+}
+
+impl Options {
+    fn excepts(&self, name: &str) -> bool {
+        self.excepted.iter().any(|it| it.eq_ignore_ascii_case(name))
+    }
+}
+
+/// What a script does. The texts may have control characters.
+#[derive(Default)]
+pub struct Report {
+    pub summary: Vec<String>,
+    pub warnings: Vec<String>,
+    /// The rows that it changes although they were saved as a whole since.
+    pub saved: Vec<String>,
+    /// The rows that it would have spared if it had known all writes.
+    pub overtaken: Vec<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -74,60 +108,139 @@ pub enum UndoError {
     Script(#[from] io::Error),
 }
 
-/// Writes the script, and gives a line for each thing that it does. `newest` is changed.
-/// `assigned`: by the writes between the last two states.
-///
-/// # Errors
-/// What was written to `out` is of no use then.
-pub fn write_script(
-    [before, after, newest]: [&State; 3],
-    assigned: &AssignedRowids,
-    options: &Options,
-    out: &mut dyn Write,
-    progress: &mut dyn FnMut(&str),
-) -> Result<Vec<String>, UndoError> {
-    let past = open(&before.path, &before.extensions)?;
-    past.execute(&format!("ATTACH {} AS later", literal(&after.path.to_string_lossy())))?;
-    for schema in ["main", "later"] {
-        // Without statistics, SQLite always finds a row by its key. Most databases have none.
-        let _ = past.execute(&format!("DELETE FROM {schema}.sqlite_stat1"));
-    }
-    past.forget_schema()?;
-    let plan = Plan::of(&past, options, progress)?;
-    let mut script = Script::begin(open(&newest.path, &newest.extensions)?, out)?;
-    let (mut summary, mut tables) = (Vec::new(), Vec::new());
-    let live = Schema::read(&script.live)?;
-    changes::guard_schema(&mut script, &plan, options)?;
-    let in_place = options.aside != Aside::All;
-    for table in plan.dropped.iter().filter(|it| in_place && it.is_table()) {
-        summary.extend(changes::create(&mut script, table, &live)?);
-    }
-    let references = Schema::read(&script.live)?.references(&script.live)?;
-    changes::refresh_statistics(&mut script, &plan, &references)?;
-    for (number, difference) in plan.tables.iter().enumerate() {
-        let staged = Staged::new(number + 1, difference, &script.live, &references, options)?;
-        staged.fill(&past, &plan.references, &mut script, progress)?;
-        tables.push(staged);
+/// The difference that is to be taken back.
+pub struct Comparison {
+    past: Connection,
+    plan: Plan,
+    options: Options,
+}
+
+impl Comparison {
+    /// If the entries have gaps, the journal must hold all that lies between the two states.
+    pub fn of(
+        [before, after]: [&State; 2],
+        journal: &Journal,
+        wanted: &Options,
+        progress: &mut dyn FnMut(&str),
+    ) -> Result<Comparison, UndoError> {
+        let past = open(&before.path, &before.extensions)?;
+        past.execute(&format!("ATTACH {} AS later", literal(&after.path.to_string_lossy())))?;
+        for schema in ["main", "later"] {
+            // Without statistics, SQLite always finds a row by its key. Most databases have none.
+            let _ = past.execute(&format!("DELETE FROM {schema}.sqlite_stat1"));
+        }
+        past.forget_schema()?;
+        let (history, mut options) = (History::read(journal, &wanted.entries, 0)?, wanted.clone());
+        let plan = Plan::of(&past, &history, &mut options, progress)?;
+        journal.ignore(plan.unrelated(&past, &options)?);
+        Ok(Comparison { past, plan, options })
     }
 
-    progress("looking for conflicts");
-    mark(&mut script, &tables, &Later { references: &references, assigned }, options)?;
-    let mut is_effective = !summary.is_empty();
-    for table in &tables {
-        let restored = table.count(&script.live, "why = ''")?;
-        let aside = table.count(&script.live, &conflicts::to_set_aside())?;
-        is_effective |= restored + aside > 0;
-        summary.push(describe(table, &script.live, aside, options)?);
-        changes::guard_conflicts(&mut script, table, aside > 0, options)?;
-    }
+    /// Writes the script that knows the journal up to the entry `known_until`, and rehearses it on
+    /// `newest`, which is changed.
+    ///
+    /// # Errors
+    /// What was written to `out` is of no use then.
+    pub fn write_script(
+        &self,
+        newest: &State,
+        (journal, known_until): (&Journal, u64),
+        out: &mut dyn Write,
+        progress: &mut dyn FnMut(&str),
+    ) -> Result<Report, UndoError> {
+        let Comparison { past, plan, options } = self;
+        let history = History::read(journal, &options.entries, known_until)?;
+        let live = open(&newest.path, &newest.extensions)?;
+        let (schema, mut differences) = (Schema::read(&live)?, plan.tables.clone());
+        let in_place = options.aside != Aside::All;
+        if in_place && options.renumbers {
+            let now = schema.references(&live)?;
+            let dropped = plan.references.iter().filter(|it| schema.table(&it.child).is_none());
+            renumber::find_ids(&mut differences, &live, now.iter().chain(dropped), options)?;
+        }
+        let (mut script, mut report) =
+            (Script::begin(live, &options.entries, out)?, Report::default());
+        changes::guard_schema(&mut script, plan, &differences, options)?;
+        for table in plan.dropped.iter().filter(|it| in_place && it.is_table()) {
+            report.summary.extend(changes::create(&mut script, table, &schema)?);
+        }
+        let references = Schema::read(&script.live)?.references(&script.live)?;
+        changes::refresh_statistics(&mut script, &differences, &references)?;
+        let stage =
+            |(it, number)| Staged::new(number, it, (past, &script.live), &references, options);
+        let tables = differences.iter().zip(1..).map(stage).collect::<Result<Vec<_>, _>>()?;
+        let filler = |it| Filler::new(it, &tables, (past, &history), (&script.live, &references));
+        let fillers = tables.iter().map(filler).collect::<Result<Vec<_>, _>>()?;
+        fillers.iter().try_for_each(|it| it.fill(&plan.references, &mut script, progress))?;
+        fillers.into_iter().try_for_each(|it| it.add_survivors(&mut script))?;
 
-    progress("rehearsing the changes");
-    let others = changes::restore(&mut script, &tables, &plan, &past, options)?;
-    if !is_effective && others.is_empty() {
-        return Err(UndoError::Refused("nothing is left that can be taken back".to_owned()));
+        progress("looking for conflicts");
+        let renumbering = Renumbering::new(&tables, options);
+        let comparable = || tables.iter().filter(|it| it.obstacle.is_none());
+        script
+            .comment("Rows that later writes keep from being restored get a reason in \"why\".")?;
+        script.add_all(comparable().flat_map(|it| conflicts::compare(it, options)))?;
+        renumbering.allocate(&mut script)?;
+        script.add_all(comparable().flat_map(conflicts::merge))?;
+        renumbering.apply(&mut script)?;
+        spread_conflicts(&mut script, &tables, &references, options)?;
+        renumbering.settle(&mut script)?;
+        let mut is_effective = !report.summary.is_empty();
+        for table in &tables {
+            let live = &script.live;
+            let aside = table.count(live, &conflicts::to_set_aside())?;
+            is_effective |= table.count(live, "why = ''")? + aside > 0;
+            report.summary.extend(describe(
+                table,
+                live,
+                (renumbering.count(live, table)?, aside),
+                options,
+            )?);
+            let name = |condition: String| live.query_texts(&table.name_rows(&condition));
+            report.saved.extend(name(format!("why = '' AND {}", has(SAVED)))?);
+            report.overtaken.extend(name(conflicts::is_overtaken(table, &tables, &references))?);
+            changes::guard_conflicts(&mut script, table, aside > 0, options)?;
+        }
+        report.warnings.extend(comparable().filter_map(|it| blind_spot(it, &history)));
+        let versions = plan.versions.iter().filter(|it| history.has_defined(false, &[it.0]));
+        report.warnings.extend(
+            versions.map(|it| format!("{} stays as it is, because it was set again", it.0)),
+        );
+
+        progress("rehearsing the changes");
+        let others = changes::restore(&mut script, &tables, plan, (past, &history), options)?;
+        // An index follows the rows of its table.
+        if !is_effective
+            && (others.is_empty()
+                || !tables.is_empty() && plan.dropped.is_empty() && plan.versions.is_empty())
+        {
+            return Err(UndoError::Refused("nothing is left that can be taken back".to_owned()));
+        }
+        script.commit(newest.foreign_keys)?;
+        report.summary.extend(others);
+        Ok(report)
     }
-    script.commit(tables.iter().map(|it| &it.staging), newest.foreign_keys)?;
-    Ok([summary, others].concat())
+}
+
+/// A warning if the history cannot follow the rows of this table.
+fn blind_spot(staged: &Staged<'_>, history: &History<'_>) -> Option<String> {
+    let (table, name) = (staged.table, &staged.table.name);
+    let cause = if history.has_gap {
+        "a part of the later log is missing, or a load has replaced the database"
+    } else if history.is_rebuilt(name) {
+        "a table was rebuilt since"
+    } else if table.has_rowid && staged.key == [0] && history.has_defined(false, &["vacuum"]) {
+        "a VACUUM may have changed rowids"
+    } else if table.storage == Storage::RTree
+        && history.has_written(false, &format!("{name}_rowid"))
+    {
+        "an R-tree was written since"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{cause}. So a reused key or a write of an equal value in {name} may go unnoticed"
+    ))
 }
 
 fn open(path: &Path, extensions: &Extensions) -> Result<Connection, SqliteError> {
@@ -142,22 +255,20 @@ fn open(path: &Path, extensions: &Extensions) -> Result<Connection, SqliteError>
 }
 
 /// Marks conflicts until no further one follows from them.
-fn mark(
+fn spread_conflicts(
     script: &mut Script<'_>,
     tables: &[Staged<'_>],
-    later: &Later<'_>,
+    references: &[Reference],
     options: &Options,
 ) -> Result<(), UndoError> {
-    script.comment("Rows that later writes keep from being restored get a reason in \"why\".")?;
-    script.add_all(tables.iter().flat_map(|it| conflicts::compare(it, later)))?;
     for _ in 0..ROUNDS_MAX {
-        let marked = script.add_all(conflicts::round(tables, later, None))?;
+        let marked = script.add_all(conflicts::round(tables, references, None))?;
         if options.aside == Aside::Nothing {
-            return refuse_conflicts(&script.live, tables);
+            return refuse_conflicts(&script.live, tables, options);
         }
         if marked == 0 {
             // Writes since the rehearsal may need a round more than it did.
-            let last = conflicts::round(tables, later, Some(conflicts::UNSETTLED));
+            let last = conflicts::round(tables, references, Some(conflicts::UNSETTLED));
             return script.add_all(last).map(drop);
         }
     }
@@ -167,10 +278,23 @@ fn mark(
     )))
 }
 
-fn refuse_conflicts(live: &Connection, tables: &[Staged<'_>]) -> Result<(), UndoError> {
+fn refuse_conflicts(
+    live: &Connection,
+    tables: &[Staged<'_>],
+    options: &Options,
+) -> Result<(), UndoError> {
     let (mut named, mut count, mut open) = (Vec::new(), 0, 0);
+    let (mut taken, mut equal) = (0, 0);
     for table in tables {
-        named.extend(live.query_texts(&table.name_rows("why <> ''", NAMED_MAX))?);
+        named.extend(live.query_texts(&table.name_rows(&format!("why <> '' LIMIT {NAMED_MAX}")))?);
+        equal += table.count(live, &format!("why = '{}'", conflicts::EQUAL))?;
+        if table.table.is_rowid(&table.key)
+            && table.table.storage == Storage::Ordinary
+            && !options.renumbers
+        {
+            let why = conflicts::taken(&table.column(table.key[0]).name);
+            taken += table.count(live, &format!("why = {}", literal(&why)))?;
+        }
         count += table.count(live, "why <> ''")?;
         open += table.count(live, &format!("why <> '{}'", conflicts::DONE))?;
     }
@@ -182,10 +306,18 @@ fn refuse_conflicts(live: &Connection, tables: &[Staged<'_>]) -> Result<(), Undo
     if more > 0 {
         named.push(format!("and {more} more"));
     }
+    let remedies = [
+        (
+            taken,
+            "-renumber restores rows whose ids are taken under new ids, with their children.\n",
+        ),
+        (equal, "-overwrite also changes back the rows that were written with an equal value.\n"),
+    ];
+    let remedies = list(remedies.iter().filter(|it| it.0 > 0), "", |it| it.1.to_owned());
     Err(UndoError::Refused(match open {
         0 => "it was taken back already: every row is as it was before".to_owned(),
         _ => format!(
-            "later writes conflict with {}:\n  {}\n-aside restores the other rows, and puts these \
+            "later writes conflict with {}:\n  {}\n{remedies}-aside restores the other rows, and puts these \
              into tables of their own. -except leaves a table out",
             rows(count),
             named.join("\n  ")
@@ -196,15 +328,23 @@ fn refuse_conflicts(live: &Connection, tables: &[Staged<'_>]) -> Result<(), Undo
 fn describe(
     table: &Staged<'_>,
     live: &Connection,
-    aside: u64,
+    (renumbered, aside): (u64, u64),
     options: &Options,
-) -> Result<String, SqliteError> {
-    let mut parts = Vec::new();
-    for (kind, verb) in [(DELETED, "restore"), (UPDATED, "change back"), (INSERTED, "remove")] {
-        let count = table.count(live, &format!("kind = {kind} AND why = ''"))?;
+) -> Result<Option<String>, SqliteError> {
+    let (mut parts, survives) = (Vec::new(), has(SURVIVOR));
+    for (condition, verb) in [
+        (format!("kind = {DELETED}"), "restore"),
+        (format!("kind = {UPDATED} AND NOT {survives}"), "change back"),
+        (format!("kind = {INSERTED}"), "remove"),
+        (survives, "renumber the references of"),
+    ] {
+        let count = table.count(live, &format!("{condition} AND why = ''"))?;
         if count > 0 {
             parts.push(format!("{verb} {}", rows(count)));
         }
+    }
+    if renumbered > 0 {
+        parts[0] += &format!(" ({renumbered} renumbered, see {})", renumber::mapping_name(options));
     }
     let name = identifier(&changes::aside_name(&table.table.name, options));
     if aside > 0 {
@@ -214,7 +354,7 @@ fn describe(
     if left > 0 {
         parts.push(format!("leave {} unchanged", rows(left)));
     }
-    Ok(format!("{}: {}", table.table.name, parts.join(", ")))
+    Ok((!parts.is_empty()).then(|| format!("{}: {}", table.table.name, parts.join(", "))))
 }
 
 fn rows(count: u64) -> String {
@@ -230,7 +370,7 @@ fn list<T>(
     const GROUP_MAX: usize = 50;
     let parts = Vec::from_iter(items.into_iter().map(sql));
     // A long chain of operators would exceed SQLite's limit for the depth of an expression.
-    match parts.len() > GROUP_MAX && [" AND ", " OR "].contains(&separator) {
+    match parts.len() > GROUP_MAX && [" AND ", " OR ", " + "].contains(&separator) {
         true => {
             Vec::from_iter(parts.chunks(GROUP_MAX).map(|it| format!("({})", it.join(separator))))
                 .join(separator)

@@ -4,52 +4,45 @@
 //! It compares states and does not watch statements, so it sees the effects of cascades and
 //! triggers, dropped tables and virtual tables alike.
 
-use super::schema::{Column, Object, Reference, Schema, Storage, Table};
-use super::{Aside, Options, UndoError, list, same};
-use crate::language::quote::identifier;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError};
+use super::difference::{DefinitionChange, Difference, entangled};
+use super::history::History;
+use super::schema::{Object, Reference, Schema, Storage};
+use super::{Aside, Options, UndoError};
+use crate::sqlite::Connection;
+use std::collections::BTreeSet;
+
+/// The numbers in the header of a database with which applications record their migrations.
+const VERSIONS: [&str; 2] = ["user_version", "application_id"];
 
 pub(super) struct Plan {
     pub tables: Vec<Difference>,
     /// Tables, indexes, views and triggers, in the order of their creation.
     pub dropped: Vec<Object>,
-    /// Full-text tables with external content whose index differs.
-    pub indexes: Vec<String>,
+    /// Full-text tables with external content whose index differs, and how their members do.
+    pub indexes: Vec<(String, Option<Difference>)>,
+    /// Those of [`VERSIONS`] that differ, with the old and the new value.
+    pub versions: Vec<(&'static str, i64, i64)>,
     /// The foreign keys of the earlier state.
     pub references: Vec<Reference>,
 }
 
-/// How the rows of a table differ.
-pub(super) struct Difference {
-    /// As it was.
-    pub table: Table,
-    pub definition_change: DefinitionChange,
-    pub deleted: u64,
-    pub inserted: u64,
-    pub updated: u64,
-    /// For each column, whether an update has changed it.
-    pub changed: Vec<bool>,
-    /// The columns that identify a row: the primary key, or else the rowid.
-    pub key: Vec<usize>,
-}
-
-/// What has become of the definition of a table. Unless it is kept, all rows count as deleted.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum DefinitionChange {
-    Kept,
-    Dropped,
-    Altered,
-}
-
 impl Plan {
+    /// If a table was altered, it turns `-aside` into `-aside-all`: the records of a migration must
+    /// not go back without its schema.
     pub fn of(
         past: &Connection,
-        options: &Options,
+        history: &History<'_>,
+        options: &mut Options,
         progress: &mut dyn FnMut(&str),
     ) -> Result<Plan, UndoError> {
+        if history.has_gap {
+            return Err(entangled("the database"));
+        }
         let (before, after) = (Schema::read(past)?, Schema::read_in(past, "later")?);
         let all = || before.0.iter().chain(&after.0);
-        let is_known = |name: &&String| all().any(|it| it.name.eq_ignore_ascii_case(name));
+        let is_known = |name: &&String| {
+            VERSIONS.contains(&name.as_str()) || all().any(|it| it.name.eq_ignore_ascii_case(name))
+        };
         if let Some(name) = options.excepted.iter().find(|name| !is_known(name)) {
             return Err(UndoError::Refused(format!(
                 "-except names {name}, but there is no such table"
@@ -65,13 +58,46 @@ impl Plan {
                 }
             }
         }
-        let counts = |object: &&Object| {
-            let is_named = |name: &String| {
-                [&object.name, &object.table].iter().any(|it| it.eq_ignore_ascii_case(name))
-            };
-            !options.excepted.iter().any(is_named)
-                && !shadows.iter().any(|(_, it)| it.name == object.table)
+        let has_written = |is_listed, object: &Object| {
+            let own = shadows.iter().filter(|it| it.0 == object).map(|it| it.1);
+            own.chain([object]).any(|it| history.has_written(is_listed, &it.name))
         };
+        // What only the entries between the listed ones have changed stays too.
+        let mut spared = Vec::from_iter(shadows.iter().map(|it| it.1));
+        for it in all() {
+            let is_changed =
+                before.counterpart(it) != after.counterpart(it) || history.is_rebuilt(&it.name);
+            let has_defined = |is_listed| {
+                is_changed
+                    && [&it.name, &it.table]
+                        .iter()
+                        .any(|name| history.has_defined(is_listed, &[name]))
+            };
+            let has_touched = |is_listed| has_defined(is_listed) || has_written(is_listed, it);
+            if options.excepts(&it.name)
+                || options.excepts(&it.table)
+                || has_touched(false) && !has_touched(true)
+            {
+                spared.push(it);
+            } else if has_defined(false) {
+                return Err(entangled(&it.name));
+            }
+        }
+        let counts = |it: &&Object| {
+            !spared.contains(it) && !shadows.iter().any(|own| own.1.name == it.table)
+        };
+        let is_altered =
+            |old: &&Object| old.is_table() && after.counterpart(old).is_some_and(|new| new != *old);
+        match (before.0.iter().filter(counts).find(is_altered), options.aside) {
+            (None, _) => {}
+            (Some(Object { name, .. }), Aside::Nothing) => {
+                return Err(UndoError::Refused(format!(
+                    "{name} is a table whose definition has changed, which cannot be taken back. \
+                     -aside-all puts all old rows into tables of their own. -except {name} leaves it out"
+                )));
+            }
+            _ => options.aside = Aside::All,
+        }
         let refuse = |what: String, name: &str| match options.aside {
             Aside::All => Ok(()),
             _ => Err(UndoError::Refused(format!(
@@ -91,8 +117,23 @@ impl Plan {
         }
 
         let references = before.references(past)?;
-        let mut plan =
-            Plan { tables: Vec::new(), dropped: Vec::new(), indexes: Vec::new(), references };
+        let mut plan = Plan {
+            tables: Vec::new(),
+            dropped: Vec::new(),
+            indexes: Vec::new(),
+            versions: Vec::new(),
+            references,
+        };
+        for name in VERSIONS
+            .into_iter()
+            .filter(|it| !options.excepts(it) && !history.has_defined(false, &[it]))
+        {
+            let [old, new] =
+                ["main", "later"].map(|it| past.query_integer(&format!("PRAGMA {it}.{name}")));
+            plan.versions.extend(
+                old?.zip(new?).filter(|it| it.0 != it.1).map(|(old, new)| (name, old, new)),
+            );
+        }
         for old in before.0.iter().filter(counts) {
             let definition_change = match after.counterpart(old) {
                 None => DefinitionChange::Dropped,
@@ -106,126 +147,69 @@ impl Plan {
                 continue;
             }
             progress(&format!("comparing {}", old.name));
-            let storage = old.storage();
+            let (storage, shared) = (old.storage(), has_written(false, old).then_some(history));
             if !matches!(storage, Storage::IndexOf(_) | Storage::Opaque) {
-                let difference = Difference::of(past, old, definition_change)?;
+                let difference = Difference::of(past, old, definition_change, shared)?;
                 plan.tables.extend(Some(difference).filter(|it| it.rows() > 0));
                 continue;
             }
-            let mut differs = false;
+            let (mut differs, mut members) = (false, None);
             for (_, shadow) in
                 shadows.iter().filter(|(owner, it)| *owner == old && before.0.contains(it))
             {
+                if storage != Storage::Opaque
+                    && members.is_none()
+                    && shadow.name.ends_with("_docsize")
+                {
+                    members = Some(Difference::of(past, shadow, definition_change, shared)?);
+                }
                 differs = differs
                     || definition_change != DefinitionChange::Kept
-                    || Difference::of(past, shadow, definition_change)?.rows() > 0;
+                    || Difference::of(past, shadow, definition_change, None)?.rows() > 0;
             }
             match storage {
                 Storage::Opaque if differs => {
                     refuse(format!("the virtual table {} has changed", old.name), &old.name)?
                 }
-                _ if differs => plan.indexes.push(old.name.clone()),
+                _ if differs => plan.indexes.push((old.name.clone(), members)),
                 _ => {}
             }
         }
-        if plan.tables.is_empty() && plan.dropped.is_empty() && plan.indexes.is_empty() {
+        if plan.tables.is_empty()
+            && plan.dropped.is_empty()
+            && plan.indexes.is_empty()
+            && plan.versions.is_empty()
+        {
             return Err(UndoError::Refused(
                 "no row was changed, so there is nothing to take back".into(),
             ));
         }
         Ok(plan)
     }
-}
 
-impl Difference {
-    fn of(
+    /// The tables whose later writes do not matter, in lower case.
+    pub fn unrelated(
+        &self,
         past: &Connection,
-        object: &Object,
-        definition_change: DefinitionChange,
-    ) -> Result<Difference, UndoError> {
-        let table = Table::read(past, object)?;
-        let name = identifier(&table.name);
-        if table.primary.is_empty() && !table.has_rowid {
-            let name = &table.name;
-            return Err(UndoError::Refused(format!(
-                "the rows of {name} have no key. -except {name} leaves it out"
-            )));
-        }
-        let number =
-            |sql: String| Ok::<_, SqliteError>(past.query_integer(&sql)?.unwrap_or(0) as u64);
-        let count = |schema: &str| number(format!("SELECT count(*) FROM {schema}.{name}"));
-        let mut key = if table.primary.is_empty() { vec![0] } else { table.primary.clone() };
-        let is_null = list(&key, " OR ", |at| table.columns[*at].of("o") + " IS NULL");
-        for schema in ["main"]
-            .into_iter()
-            .chain((definition_change == DefinitionChange::Kept).then_some("later"))
-        {
-            // SQLite allows that in the primary key of a table with rowids.
-            let has_null = format!("SELECT 1 FROM {schema}.{name} AS o WHERE {is_null}");
-            if table.has_rowid && key != [0] && number(has_null)? > 0 {
-                key = vec![0];
+        options: &Options,
+    ) -> Result<BTreeSet<String>, UndoError> {
+        let mut all = BTreeSet::from_iter(
+            Schema::read(past)?.0.iter().map(|it| it.name.to_ascii_lowercase()),
+        );
+        let mut open = Vec::from_iter(self.tables.iter().map(|it| &it.table.name));
+        let mut parents = Vec::new();
+        while let Some(name) = open.pop().map(|it| it.to_ascii_lowercase()) {
+            all.remove(&format!("{name}_content"));
+            let is_new = all.remove(&name);
+            for Reference { child, parent, .. } in self.references.iter().filter(|_| is_new) {
+                open.extend(
+                    (options.renumbers && parent.eq_ignore_ascii_case(&name)).then_some(child),
+                );
+                parents
+                    .extend(child.eq_ignore_ascii_case(&name).then(|| parent.to_ascii_lowercase()));
             }
         }
-        let (mut kept, mut updated, mut inserted, mut changed) =
-            (0, 0, 0, vec![false; table.columns.len()]);
-        if definition_change == DefinitionChange::Kept {
-            let pairs = pairs(&table, &key);
-            kept = number(format!("SELECT count(*) FROM {pairs}"))?;
-            inserted = count("later")? - kept;
-            let updates = format!("{pairs} WHERE {}", is_updated(&table));
-            updated = number(format!("SELECT count(*) FROM {updates}"))?;
-            if updated > 0 {
-                let differs = |it: &Column| format!("max(NOT {})", same(&it.of("o"), &it.of("n")));
-                let sql = format!("SELECT {} FROM {updates}", list(&table.columns, ", ", differs));
-                let read = |row: &PreparedStatement| {
-                    Vec::from_iter(
-                        (0..row.column_count()).map(|at| row.column_integer(at) == Some(1)),
-                    )
-                };
-                changed = past.query_rows(&sql, read)?.concat();
-            }
-        }
-        let deleted = count("main")? - kept;
-        Ok(Difference { table, definition_change, deleted, inserted, updated, changed, key })
+        all.retain(|it| !parents.contains(it));
+        Ok(all)
     }
-
-    pub fn rows(&self) -> u64 {
-        self.deleted + self.inserted + self.updated
-    }
-
-    /// The FROM and WHERE clauses for the deleted rows `o`, the inserted rows `n`, and the updated
-    /// rows with both.
-    pub fn sources(&self) -> [String; 3] {
-        let (name, is_pair) = (identifier(&self.table.name), is_pair(&self.table, &self.key));
-        let (old, new) = (format!("main.{name} AS o"), format!("later.{name} AS n"));
-        let only =
-            |one, other| format!("{one} WHERE NOT EXISTS (SELECT 1 FROM {other} WHERE {is_pair})");
-        [
-            if self.definition_change == DefinitionChange::Kept {
-                only(&old, &new)
-            } else {
-                old.clone()
-            },
-            only(&new, &old),
-            format!("{} WHERE {}", pairs(&self.table, &self.key), is_updated(&self.table)),
-        ]
-    }
-}
-
-/// A row with another key counts as deleted and inserted.
-fn is_pair(table: &Table, key: &[usize]) -> String {
-    list(key, " AND ", |at| {
-        let column = &table.columns[*at];
-        let (old, new) = (column.of("o"), column.of("n"));
-        format!("{new} = {} AND {}", column.collated(&old), same(&old, &new))
-    })
-}
-
-fn pairs(table: &Table, key: &[usize]) -> String {
-    let name = identifier(&table.name);
-    format!("main.{name} AS o CROSS JOIN later.{name} AS n ON {}", is_pair(table, key))
-}
-
-fn is_updated(table: &Table) -> String {
-    format!("NOT ({})", list(&table.columns, " AND ", |it| same(&it.of("o"), &it.of("n"))))
 }

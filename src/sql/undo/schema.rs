@@ -33,23 +33,26 @@ impl Object {
         self.kind == "table"
     }
 
+    fn definition(&self) -> Vec<Token<'_>> {
+        Tokens::new(&self.sql).skip_while(|it| !it.is("using")).skip(1).collect()
+    }
+
+    /// The value of an option of a virtual table.
+    pub fn option(&self, name: &str) -> Option<String> {
+        let definition = self.definition();
+        let found = definition.windows(3).find(|it| it[0].is(name) && it[1] == Token::Symbol('='));
+        found.map(|it| if matches!(it[2], Token::Symbol(_)) { String::new() } else { it[2].name() })
+    }
+
     pub fn storage(&self) -> Storage {
         if !Tokens::new(&self.sql).nth(1).is_some_and(|it| it.is("virtual")) {
             return Storage::Ordinary;
         }
-        let definition = Tokens::new(&self.sql).skip_while(|it| !it.is("using"));
-        let definition = Vec::from_iter(definition.skip(1));
-        let option = |name| {
-            let found =
-                definition.windows(3).find(|it| it[0].is(name) && it[1] == Token::Symbol('='));
-            found.map(
-                |it| if matches!(it[2], Token::Symbol(_)) { String::new() } else { it[2].name() },
-            )
-        };
+        let option = |name| self.option(name);
         // These two add a value that no column shows.
         let hides_values =
             option("languageid").is_some() || option("locale").is_some_and(|it| it != "0");
-        let module = definition.first().map(|it| it.name().to_ascii_lowercase());
+        let module = self.definition().first().map(|it| it.name().to_ascii_lowercase());
         match (module.as_deref(), option("content")) {
             (Some("rtree" | "rtree_i32"), _) => Storage::RTree,
             (Some("fts4" | "fts5"), Some(table)) if !table.is_empty() => Storage::IndexOf(table),
@@ -130,9 +133,10 @@ pub(super) struct Reference {
 }
 
 impl Reference {
-    /// A literal that stands for it in `loose`, for the old or the new row.
+    /// Its mark. `o`: the old row had no parent. `n`: the new row had children before
+    /// it existed. `r`: the parent's key was reused. `l`: that happened while the script was made.
     pub fn mark(&self, side: char) -> String {
-        literal(&format!("<{side} {} {} {}>", self.child, self.columns.join(" "), self.parent))
+        format!("<{side} {} {} {}>", self.child, self.columns.join(" "), self.parent)
     }
 
     /// Whether a row `p` of the parent has these values, and meets the condition.
@@ -167,6 +171,7 @@ impl Column {
 }
 
 /// A unique index, or the rowid.
+#[derive(Clone)]
 pub(super) struct Unique {
     /// Columns or expressions, each with its collation.
     pub terms: Vec<(String, String)>,
@@ -181,6 +186,7 @@ impl Unique {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Table {
     pub name: String,
     pub storage: Storage,
@@ -251,6 +257,14 @@ impl Table {
 
     pub fn position(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|it| it.name.eq_ignore_ascii_case(column))
+    }
+
+    pub fn positions<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Option<Vec<usize>> {
+        names.into_iter().map(|name| self.position(name)).collect()
+    }
+
+    pub fn is_rowid(&self, key: &[usize]) -> bool {
+        self.is_keyed_by_rowid || self.has_rowid && key == [0]
     }
 
     /// The columns that a foreign key names. Without names, that is the primary key.

@@ -3,34 +3,84 @@
 //! A load stops at the first error, but a shell may go on. So each failed guard leaves a row in a
 //! table, and the last guard rolls back if there is one.
 
-use super::UndoError;
-use crate::language::quote::literal;
+use super::{Entries, UndoError};
+use crate::language::quote::{Literals, literal};
 use crate::sqlite::Connection;
+use ferrolite_base::command::ValueRef;
+use ferrolite_base::text::is_control;
 use std::io::Write;
 
+/// By this statement a later undo recognises the script in the log. The entries follow in quotes.
+pub(super) const SIGNATURE: &str = "CREATE TEMP TABLE \"undo errors\"(text";
 const ERRORS: &str = "temp.\"undo errors\"";
-
-const BEGINNING: [&str; 4] = [
-    // The effects of cascades are in the difference already.
-    "PRAGMA foreign_keys = OFF",
-    "BEGIN",
-    "CREATE TEMP TABLE \"undo errors\"(text)",
-    "CREATE TEMP TRIGGER \"undo aborts\" AFTER INSERT ON \"undo errors\" BEGIN \
+const ABORTS: &str = "CREATE TEMP TRIGGER \"undo aborts\" AFTER INSERT ON \"undo errors\" BEGIN \
      SELECT RAISE(ROLLBACK, 'undo is rolled back') WHERE NEW.text IS NULL; \
-     SELECT RAISE(FAIL, 'undo changes nothing: ' || NEW.text); END",
-];
+     SELECT RAISE(FAIL, 'undo changes nothing: ' || NEW.text); END";
+
+/// An INSERT ends after so many bytes.
+const STATEMENT_BYTES: usize = 64 * 1024;
 
 pub(super) struct Script<'a> {
+    pub literals: Literals,
     /// The newest state, with all statements so far.
     pub live: Connection,
     out: &'a mut dyn Write,
+    temporary: Vec<String>,
+}
+
+/// Gathers rows into INSERTs.
+pub(super) struct Inserts {
+    sql: Vec<u8>,
+    head_bytes: usize,
+}
+
+impl Inserts {
+    pub fn new(table_and_columns: &str) -> Inserts {
+        let sql = format!("INSERT INTO {table_and_columns} VALUES").into_bytes();
+        Inserts { head_bytes: sql.len(), sql }
+    }
+
+    pub fn add<'v>(
+        &mut self,
+        script: &mut Script<'_>,
+        row: impl Iterator<Item = ValueRef<'v>>,
+    ) -> Result<(), UndoError> {
+        for (at, value) in row.enumerate() {
+            self.sql.push(if at == 0 { b'(' } else { b',' });
+            script.literals.write(&mut self.sql, value)?;
+        }
+        self.sql.extend_from_slice(b"),");
+        if self.sql.len() < STATEMENT_BYTES { Ok(()) } else { self.flush(script) }
+    }
+
+    pub fn flush(&mut self, script: &mut Script<'_>) -> Result<(), UndoError> {
+        if let Some(sql) = self.sql.strip_suffix(b",") {
+            script.add(&String::from_utf8_lossy(sql))?;
+        }
+        self.sql.truncate(self.head_bytes);
+        Ok(())
+    }
 }
 
 impl<'a> Script<'a> {
-    pub fn begin(live: Connection, out: &'a mut dyn Write) -> Result<Script<'a>, UndoError> {
-        let mut script = Script { live, out };
-        script.add_all(BEGINNING.map(str::to_owned))?;
+    pub fn begin(
+        live: Connection,
+        entries: &Entries,
+        out: &'a mut dyn Write,
+    ) -> Result<Script<'a>, UndoError> {
+        let literals = Literals::new(&live, |text| text.contains(is_control))?;
+        let mut script = Script { literals, live, out, temporary: vec![ERRORS.to_owned()] };
+        let errors = format!("{SIGNATURE} DEFAULT '{entries}')");
+        // The effects of cascades are in the difference already.
+        script
+            .add_all(["PRAGMA foreign_keys = OFF", "BEGIN", &errors, ABORTS].map(str::to_owned))?;
         Ok(script)
+    }
+
+    /// Creates a table that is dropped at the end.
+    pub fn create(&mut self, name: &str, columns: &str) -> Result<(), UndoError> {
+        self.temporary.push(name.to_owned());
+        self.add(&format!("CREATE TABLE {name}({columns})"))
     }
 
     pub fn comment(&mut self, text: &str) -> Result<(), UndoError> {
@@ -61,14 +111,10 @@ impl<'a> Script<'a> {
         self.guard(&format!("SELECT {} WHERE {condition}", literal(text)))
     }
 
-    pub fn commit<'t>(
-        mut self,
-        temporary: impl Iterator<Item = &'t String>,
-        foreign_keys: bool,
-    ) -> Result<(), UndoError> {
+    pub fn commit(mut self, foreign_keys: bool) -> Result<(), UndoError> {
         self.guard(&format!("SELECT NULL FROM {ERRORS} LIMIT 1"))?;
         self.add("DROP TRIGGER temp.\"undo aborts\"")?;
-        let tables = temporary.map(String::as_str).chain([ERRORS]);
+        let tables = std::mem::take(&mut self.temporary).into_iter().rev();
         self.add_all(tables.map(|table| format!("DROP TABLE {table}")))?;
         self.add("COMMIT")?;
         // A shell would keep them off for the rest of its session.

@@ -1,22 +1,43 @@
 //! The temporary table that holds the changed rows of one table.
 //!
 //! It has the old value of column N in `oN`, and the new one in `nN`. `why` is empty unless the row
-//! cannot be restored. `loose` marks foreign keys that were violated before, which is no conflict.
+//! cannot be restored. `marks` has what was known of the row beforehand, and `idN` the old id in a
+//! column that may be renumbered.
+//!
+//! If that would make a row too wide or too large, the old and new values are in further tables,
+//! under the same rowids. That is slower.
 
-use super::plan::{DefinitionChange, Difference};
+use super::difference::{DefinitionChange, Difference};
 use super::schema::{Column, Reference, Schema, Storage, Table, Unique};
 use super::script::Script;
 use super::{Aside, Options, UndoError, list, same};
-use crate::language::quote::{Literals, identifier, literal};
-use crate::sqlite::{Connection, SqliteError, Step};
+use crate::language::quote::{identifier, literal};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::sqlite::{Connection, SqliteError};
 
 /// The values of `kind`.
 pub(super) const DELETED: u8 = 1;
 pub(super) const INSERTED: u8 = 2;
 pub(super) const UPDATED: u8 = 3;
 
-/// An INSERT ends after so many bytes.
-const STATEMENT_BYTES: usize = 64 * 1024;
+/// The parts of `marks`, beside those of foreign keys. The first four are a `history::Fate`.
+pub(super) const RESTORED: &str = "<restored>";
+pub(super) const SAVED: &str = "<saved>";
+pub(super) const REWRITTEN: &str = "<rewritten>";
+pub(super) const REUSED: &str = "<reused>";
+/// It was rewritten or reused while the script was made.
+pub(super) const LATE: &str = "<late>";
+/// The entries have only deleted its parent.
+pub(super) const SURVIVOR: &str = "<survivor>";
+
+/// The old and new values of so many columns, or of so many bytes, easily fit into one row.
+pub(super) const PART_COLUMNS: usize = 900;
+const PART_BYTES: usize = VALUE_BYTES_MAX as usize / 4;
+
+/// Whether the staged row `s` has this mark.
+pub(super) fn has(mark: &str) -> String {
+    format!("instr(s.marks, {})", literal(mark))
+}
 
 pub(super) struct Staged<'a> {
     pub difference: &'a Difference,
@@ -34,13 +55,17 @@ pub(super) struct Staged<'a> {
     pub reinserts: bool,
     /// Why no row can be restored in place.
     pub obstacle: Option<&'static str>,
+    /// What `sqlite_sequence` had for it before the entries.
+    pub sequence: Option<i64>,
+    /// The values are in further tables.
+    pub is_split: bool,
 }
 
 impl<'a> Staged<'a> {
     pub fn new(
         number: usize,
         difference: &'a Difference,
-        live: &Connection,
+        (past, live): (&Connection, &Connection),
         references: &[Reference],
         options: &Options,
     ) -> Result<Staged<'a>, SqliteError> {
@@ -80,10 +105,29 @@ impl<'a> Staged<'a> {
         let needs_all = difference.updated < difference.rows()
             || options.aside != Aside::Nothing
             || !has_key
+            || !difference.ids.is_empty()
             || reinserts
             || references.iter().any(is_related);
-        let columns =
-            (0..changed.len()).filter(|at| needs_all || changed[*at] || key.contains(at)).collect();
+        let columns = Vec::from_iter(
+            (0..changed.len()).filter(|at| needs_all || changed[*at] || key.contains(at)),
+        );
+        let bytes = list(&columns, " + ", |at| {
+            format!("coalesce(octet_length({}), 0)", table.columns[*at].of("t"))
+        });
+        // A state may lack the table.
+        let is_large = |(state, schema): (&Connection, &str)| {
+            let sql = format!(
+                "SELECT 1 FROM {schema}.{} AS t WHERE {bytes} > {PART_BYTES}",
+                identifier(&table.name)
+            );
+            state.query_integer(&sql).is_ok_and(|it| it.is_some())
+        };
+        let is_split = columns.len() > PART_COLUMNS
+            || difference.journal_bytes > Some(PART_BYTES)
+            || [(past, "main"), (past, "later"), (live, "main")].into_iter().any(is_large);
+        // UPDATE ... FROM would put the key and the values into one row.
+        let (columns, reinserts) =
+            if is_split { ((0..changed.len()).collect(), true) } else { (columns, reinserts) };
         let (target, staging) =
             (format!("main.{}", identifier(&table.name)), format!("temp.\"undo {number}\""));
         Ok(Staged {
@@ -96,6 +140,8 @@ impl<'a> Staged<'a> {
             uniques,
             reinserts,
             obstacle,
+            sequence: sequence(past, &table.name),
+            is_split,
         })
     }
 
@@ -109,10 +155,71 @@ impl<'a> Staged<'a> {
         &self.table.columns[at]
     }
 
+    pub fn is(&self, name: &str) -> bool {
+        self.table.name.eq_ignore_ascii_case(name)
+    }
+
+    /// The further table that has this value. A rowid is in none, as it adds to no row's size.
+    fn part(&self, side: char, at: usize) -> Option<String> {
+        let is_rowid =
+            self.table.has_rowid && at == 0 || self.table.is_keyed_by_rowid && self.key == [at];
+        let name =
+            || format!("{} {side}{}\"", self.staging.trim_end_matches('"'), at / PART_COLUMNS);
+        (self.is_split && !is_rowid).then(name)
+    }
+
+    /// The temporary tables and their values. `staging` is first, then the old, then the new.
+    pub fn parts(&self) -> Vec<(String, Vec<(char, usize)>)> {
+        let mut parts = vec![(self.staging.clone(), Vec::new())];
+        for (side, at) in
+            "on".chars().flat_map(|side| self.columns.iter().map(move |at| (side, *at)))
+        {
+            let name = self.part(side, at).unwrap_or_else(|| self.staging.clone());
+            match parts.iter_mut().find(|it| it.0 == name) {
+                Some(part) => part.1.push((side, at)),
+                None => parts.push((name, vec![(side, at)])),
+            }
+        }
+        parts
+    }
+
+    /// The old or new value of a column in the staged row `s`.
+    pub fn value(&self, side: char, at: usize) -> String {
+        match self.part(side, at) {
+            Some(part) => format!("(SELECT {side}{at} FROM {part} WHERE rowid = s.rowid)"),
+            None => format!("s.{side}{at}"),
+        }
+    }
+
+    /// Sets values of the staged rows `s` that meet the condition. `source` has the FROM and WHERE
+    /// clauses for the values, if they need any.
+    pub fn assign(
+        &self,
+        values: &[(char, usize, String)],
+        source: &str,
+        condition: &str,
+    ) -> Vec<String> {
+        let staging = &self.staging;
+        let update = |(part, columns): (String, Vec<(char, usize)>)| {
+            let own = Vec::from_iter(values.iter().filter(|it| columns.contains(&(it.0, it.1))));
+            let names = list(&own, ", ", |(side, at, _)| format!("{side}{at}"));
+            let values = list(&own, ", ", |it| it.2.clone());
+            (!own.is_empty()).then(|| match (part == *staging, source.strip_prefix("FROM")) {
+                (true, _) => format!("UPDATE {part} AS s SET ({names}) = (SELECT {values} {source}) WHERE {condition}"),
+                (false, source) => format!(
+                    "UPDATE {part} AS x SET ({names}) = (SELECT {values} FROM {staging} AS s {} s.rowid = x.rowid) \
+                     WHERE rowid IN (SELECT rowid FROM {staging} AS s WHERE {condition})",
+                    source.map_or("WHERE".to_owned(), |it| format!("CROSS JOIN{it} AND"))
+                ),
+            })
+        };
+        self.parts().into_iter().filter_map(update).collect()
+    }
+
     /// Whether the row `t` of the table is the one whose key the row `s` has on this side.
     pub fn finds(&self, side: char) -> String {
         list(&self.key, " AND ", |at| {
-            let (column, value) = (self.column(*at), format!("s.{side}{at}"));
+            let (column, value) = (self.column(*at), self.value(side, *at));
             format!(
                 "{} = {} AND {}",
                 column.of("t"),
@@ -125,8 +232,8 @@ impl<'a> Staged<'a> {
     /// Whether this row of the table is among the staged ones that meet the condition.
     pub fn is_among(&self, row: &str, condition: &str) -> String {
         let key = list(&self.key, ", ", |at| self.column(*at).collated(&self.column(*at).of(row)));
-        let staged = list(&self.key, ", ", |at| format!("n{at}"));
-        format!("({key}) IN (SELECT {staged} FROM {} WHERE {condition})", self.staging)
+        let staged = list(&self.key, ", ", |at| self.value('n', *at));
+        format!("({key}) IN (SELECT {staged} FROM {} AS s WHERE {condition})", self.staging)
     }
 
     pub fn count(&self, live: &Connection, condition: &str) -> Result<u64, SqliteError> {
@@ -134,111 +241,60 @@ impl<'a> Staged<'a> {
     }
 
     pub fn counts(&self, condition: &str) -> String {
-        format!("SELECT count(*) FROM {} WHERE {condition}", self.staging)
+        format!("SELECT count(*) FROM {} AS s WHERE {condition}", self.staging)
     }
 
     /// A query whose column `text` names rows and their conflicts.
-    pub fn name_rows(&self, condition: &str, limit: usize) -> String {
+    pub fn name_rows(&self, condition: &str) -> String {
         let key = list(&self.key, " || ',' || ", |at| {
             let name = literal(&format!(" {} = ", self.column(*at).name));
-            format!("{name} || substr(quote(iif(kind = {INSERTED}, n{at}, o{at})), 1, 100)")
+            let value = format!(
+                "iif(kind = {INSERTED}, {}, {})",
+                self.value('n', *at),
+                self.value('o', *at)
+            );
+            let is_id = self.difference.ids.iter().any(|it| it.0 == *at);
+            let value = if is_id { format!("coalesce(s.id{at}, {value})") } else { value };
+            format!("{name} || {}", quote_start(&value, 100))
         });
         let table = literal(&format!("{}: the row with", self.table.name));
         format!(
-            "SELECT {table} || {key} || ' ' || why AS text FROM {} WHERE {condition} LIMIT {limit}",
+            "SELECT {table} || {key} || rtrim(' ' || why) AS text FROM {} AS s WHERE {condition}",
             self.staging
         )
     }
 
-    /// Creates the temporary table, and copies the rows of the difference into it.
-    pub fn fill(
-        &self,
-        past: &Connection,
-        references: &[Reference],
-        script: &mut Script<'_>,
-        progress: &mut dyn FnMut(&str),
-    ) -> Result<(), UndoError> {
-        let Difference { deleted, inserted, updated, .. } = *self.difference;
+    pub fn create(&self, script: &mut Script<'_>) -> Result<(), UndoError> {
         let names = list(&self.columns, ", ", |at| format!("{at} {:?}", self.column(*at).name));
         let kinds = format!("{DELETED} deleted, {INSERTED} inserted, {UPDATED} updated");
         script.comment(&format!(
             "Old and new rows of {:?}. Kinds: {kinds}. Columns: {names}.",
             self.table.name
         ))?;
-        let columns = list(&self.columns, ", ", |at| {
-            format!("o{at} {0}, n{at} {0}", self.column(*at).affinity)
-        });
-        let why = literal(self.obstacle.unwrap_or_default());
-        script.add(&format!(
-            "CREATE TABLE {}(kind, loose, why DEFAULT {why}, {columns})",
-            self.staging
-        ))?;
-
-        let (mut literals, mut done) = (Literals::new(past, b"\0\r\n")?, 0);
-        let kinds = [(DELETED, deleted, "o"), (INSERTED, inserted, "n"), (UPDATED, updated, "on")];
-        for ((kind, _, sides), source) in
-            kinds.into_iter().zip(self.difference.sources()).filter(|(it, _)| it.1 > 0)
-        {
-            let all =
-                || sides.chars().flat_map(|side| self.columns.iter().map(move |at| (side, *at)));
-            let values = list(all(), ", ", |(side, at)| self.column(at).of(&side.to_string()));
-            let loose = self.loose(references, sides);
-            let mut rows =
-                past.prepare_internal(&format!("SELECT {kind}, {loose}, {values} FROM {source}"))?;
-            let names = list(all(), ", ", |(side, at)| format!("{side}{at}"));
-            let head = format!("INSERT INTO {}(kind, loose, {names}) VALUES", self.staging);
-            let mut step = rows.step()?;
-            while step == Step::Row {
-                let mut sql = head.clone().into_bytes();
-                while step == Step::Row && (sql.len() == head.len() || sql.len() < STATEMENT_BYTES)
-                {
-                    for at in 0..rows.column_count() {
-                        sql.push(if at == 0 { b'(' } else { b',' });
-                        literals.write(&mut sql, rows.column(at))?;
-                    }
-                    sql.extend_from_slice(b"),");
-                    (step, done) = (rows.step()?, done + 1);
-                }
-                sql.pop();
-                script.add(&String::from_utf8_lossy(&sql))?;
-                progress(&format!(
-                    "{}: {done} of {} rows",
-                    self.table.name,
-                    self.difference.rows()
-                ));
-            }
+        let mut columns = vec![format!(
+            "kind, marks, why DEFAULT {}",
+            literal(self.obstacle.unwrap_or_default())
+        )];
+        columns.extend(self.difference.ids.iter().map(|it| format!("id{} INTEGER", it.0)));
+        for (name, values) in self.parts() {
+            columns.extend(
+                values.iter().map(|(side, at)| format!("{side}{at} {}", self.column(*at).affinity)),
+            );
+            script.create(&name, &std::mem::take(&mut columns).join(", "))?;
         }
-        script.fail_if(
-            &format!("({}) <> {done}", self.counts("1")),
-            "a part of the script has failed",
-        )
+        Ok(())
     }
+}
 
-    /// The value of `loose`: the foreign keys by which the row `o` had no parent, and those by
-    /// which rows referred to the row `n` before it existed.
-    fn loose(&self, references: &[Reference], sides: &str) -> String {
-        let mut marks = vec!["''".to_owned()];
-        for reference in references.iter().filter(|_| self.is_whole()) {
-            let of = |row: &str| {
-                Vec::from_iter(
-                    reference.columns.iter().map(|it| format!("{row}.{}", identifier(it))),
-                )
-            };
-            if sides.contains('o') && reference.child.eq_ignore_ascii_case(&self.table.name) {
-                let is_set = list(of("o"), " AND ", |it| it + " IS NOT NULL");
-                let (has_parent, mark) = (reference.has_parent(&of("o"), "1"), reference.mark('o'));
-                marks.push(format!("iif({is_set} AND NOT {has_parent}, {mark}, '')"));
-            }
-            if sides.contains('n') && reference.parent.eq_ignore_ascii_case(&self.table.name) {
-                let key = Vec::from_iter(reference.targets.iter().map(|it| it.of("n")));
-                let (children, child) =
-                    (list(of("c"), ", ", |it| format!("+{it}")), identifier(&reference.child));
-                let is_named =
-                    format!("({}) IN (SELECT {children} FROM main.{child} AS c)", key.join(", "));
-                let (has_parent, mark) = (reference.has_parent(&key, "1"), reference.mark('n'));
-                marks.push(format!("iif(NOT {has_parent} AND {is_named}, {mark}, '')"));
-            }
-        }
-        marks.join(" || ")
-    }
+/// `quote()` of a whole value may be too large.
+pub(super) fn quote_start(value: &str, length: usize) -> String {
+    format!("quote(iif(octet_length({value}) > {length}, substr({value}, 1, {length}), {value}))")
+}
+
+pub(super) fn sequence(past: &Connection, table: &str) -> Option<i64> {
+    past.query_integer(&format!(
+        "SELECT seq FROM main.sqlite_sequence WHERE name = {}",
+        literal(table)
+    ))
+    .ok()?
 }

@@ -1,6 +1,9 @@
 //! `ferrolite log` and `ferrolite undo`, on a real node with continuous backups. Prevents: a later
 //! write that an undo loses; a script that is applied in part.
 
+mod applying;
+mod history;
+mod oracle;
 mod seeded;
 
 use crate::support::group::LIMIT;
@@ -8,7 +11,7 @@ use crate::support::{Node, TempDir};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 struct Shop {
     node: Node,
@@ -21,6 +24,34 @@ struct Outcome {
     status: i32,
     out: String,
     errors: String,
+}
+
+impl Outcome {
+    fn of(child: Child) -> Outcome {
+        let output = child.wait_with_output().expect("it ends");
+        let [out, errors] =
+            [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
+        Outcome { status: output.status.code().unwrap_or(-1), out, errors }
+    }
+}
+
+fn command(dir: &TempDir, words: &[&str]) -> Command {
+    let mut command = Command::new(crate::support::node::program());
+    command.env_clear().env("TMPDIR", dir.path()).args(words);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+fn run(dir: &TempDir, words: &[&str], input: &str) -> Outcome {
+    let mut child = command(dir, words).spawn().expect("the program starts");
+    child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("it reads");
+    Outcome::of(child)
+}
+
+fn post(node: &Node, path: &str, body: &str) -> Value {
+    let reply = node.client().with_timeout(LIMIT).post(path, body).expect("an answer");
+    assert_eq!(reply.status, 200, "{path} {body}: {}", reply.text());
+    reply.json()
 }
 
 /// The rows of each table as SQL literals, beginning with the rowid or else the first column.
@@ -37,9 +68,7 @@ impl Shop {
     }
 
     fn post(&self, path: &str, body: &str) -> Value {
-        let reply = self.node.client().with_timeout(LIMIT).post(path, body).expect("an answer");
-        assert_eq!(reply.status, 200, "{body}: {}", reply.text());
-        reply.json()
+        post(&self.node, path, body)
     }
 
     fn back_up(&self) {
@@ -63,15 +92,7 @@ impl Shop {
     }
 
     fn run(&self, words: &[&str], input: &str) -> Outcome {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
-        command.env_clear().env("TMPDIR", self.dir.path()).args(words);
-        let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = piped.spawn().expect("the program starts");
-        child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("it reads");
-        let output = child.wait_with_output().expect("it ends");
-        let [out, errors] =
-            [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
-        Outcome { status: output.status.code().expect("no signal"), out, errors }
+        run(&self.dir, words, input)
     }
 
     fn script(&self, index: &str, flags: &[&str]) -> Outcome {

@@ -71,7 +71,7 @@ pub use progress::Meter;
 pub use restore::{RestoreOptions, restore};
 pub(crate) use segment::{OBJECT_BYTES_MAX as SEGMENT_BYTES_MAX, Segment};
 pub(crate) use settings::Settings;
-pub use undo::{Undo, undo};
+pub use undo::Undo;
 pub use verify::verify;
 
 #[doc(hidden)]

@@ -1,5 +1,5 @@
-//! Restores the three states that `sql::undo` needs, for `ferrolite undo`. No node runs in this
-//! process.
+//! Restores the states that `sql::undo` needs, and records the later writes, for `ferrolite undo`.
+//! No node runs in this process.
 
 use super::catalog::{BadObjects, Moment};
 use super::log_listing::{Archived, LoggedWrite};
@@ -7,153 +7,233 @@ use super::progress::Meter;
 use super::recovery::recover;
 use super::replay::Replay;
 use super::restore::{RestoreOptions, load_extensions, temporary_work_dir};
+use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::work_dir::WorkDir;
 use ferrolite_base::sys::machine::disk::unnamed_file;
 use ferrolite_base::text::time;
-use ferrolite_sql::AssignedRowids;
 use ferrolite_sql::sqlite::keep_temporary_files_in;
-use ferrolite_sql::undo::{self, Options, State};
+use ferrolite_sql::undo::{Comparison, Journal, Options, Report, State};
 use raft::Index;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{BufWriter, Seek};
+use std::io::{self, BufWriter, Seek, Write};
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::Path;
 
-pub struct Undo {
-    /// It has no name, and is ready to be read.
-    pub script: File,
-    /// What it did in the rehearsal.
-    pub summary: Vec<String>,
-}
-
-/// Makes the script that takes back these entries. `show` gets each of them, and `report` takes
-/// lines for the operator.
-pub fn undo(
-    source: &RestoreOptions,
-    entries: &RangeInclusive<u64>,
-    options: &Options,
-    report: &dyn Fn(&str),
-    show: &mut dyn FnMut(LoggedWrite),
-) -> Result<Undo, BackupError> {
-    let archived = Archived::find(source, report)?;
-    let (first, last, end) = (*entries.start(), *entries.end(), archived.end());
-    if last > end.index {
-        return Err(Failed(format!(
-            "entry {last} is not in the archive, which ends with entry {} of {}. If it is newer, wait \
-             some seconds or run ferrolite backup-now",
-            end.index,
-            time::utc_us(end.time_us)
-        )));
-    }
-    let mut visit = |logged| {
-        show(logged);
-        ControlFlow::Continue(())
-    };
-    archived.read(entries, i64::MIN, report, &mut visit)?;
-
-    let work = temporary_work_dir()?;
-    keep_temporary_files_in(&work.path);
-    load_extensions(source, &work.path)?;
-    let mut states = States { archived: &archived, dir: &work.path, replay: None };
-    report(&format!("Restoring the state before entry {first} ..."));
-    let before = states.copy(Moment::Index(Index(first - 1)), "before")?;
-    report(&format!("Restoring the state after entry {last} ..."));
-    let after = states.copy(Moment::Index(Index(last)), "after")?;
-    report("Restoring the newest state ...");
-    let (newest, assigned) = states.replay_the_rest(report)?;
-
-    report("Comparing them, and rehearsing the script ...");
-    let (mut script, mut meter) = (unnamed_file(&work.path)?, Meter::new(0));
-    let (states, mut out) = ([&before, &after, &newest], BufWriter::new(&script));
-    let summary =
-        undo::write_script(states, &assigned, options, &mut out, &mut |step| meter.show(step));
-    drop(out);
-    script.rewind()?;
-    Ok(Undo { script, summary: summary.map_err(BackupError::other)? })
-}
-
-/// Restores states in log order. Each continues the one before, unless a base backup is nearer.
-struct States<'a> {
-    archived: &'a Archived,
-    dir: &'a Path,
+/// Its steps are [`Undo::compare`], [`Undo::script`], and [`Undo::review`] if that was applied.
+pub struct Undo<'a> {
+    source: RestoreOptions,
+    archived: Archived,
+    /// Takes lines for the operator.
+    report: &'a dyn Fn(&str),
+    reported: BTreeSet<String>,
+    /// States are restored in log order. Each continues the one before, if it can.
     replay: Option<Replay>,
+    journal: Journal,
+    /// The last entry that the script knows.
+    known_until: u64,
+    work: WorkDir,
 }
 
-impl States<'_> {
-    /// The file is that of the replay, so it holds the state until the next call.
-    fn reach(&mut self, moment: Moment) -> Result<State, BackupError> {
-        let Archived { inventory, cluster, backups } = self.archived;
-        let replay = match self
-            .replay
-            .take()
-            .and_then(|it| self.advance(it, moment, &BadObjects::new()))
-        {
-            Some(replay) => replay,
-            None => {
-                let dir = self.dir.join("replay");
-                let _ = fs::remove_dir_all(&dir);
-                fs::create_dir(&dir).context(dir.display())?;
-                // Otherwise `recover` can list objects again, which a node may have replaced.
-                let is_forked = inventory.fork_lists().any(|it| it.cluster == cluster.to_string());
-                recover(inventory, *cluster, is_forked.then_some(backups), moment, &dir, &|_| {})?
-            }
-        };
-        self.keep(replay)
+impl<'a> Undo<'a> {
+    pub fn open(
+        mut source: RestoreOptions,
+        report: &'a dyn Fn(&str),
+    ) -> Result<Undo<'a>, BackupError> {
+        let (archived, work) = (Archived::find(&source, report)?, temporary_work_dir()?);
+        source.wanted.cluster = Some(archived.cluster);
+        keep_temporary_files_in(&work.path);
+        load_extensions(&source, &work.path)?;
+        let (journal, reported) = (Journal::new(unnamed_file(&work.path)?), BTreeSet::new());
+        Ok(Undo { source, archived, report, reported, replay: None, journal, known_until: 0, work })
     }
 
-    fn keep(&mut self, replay: Replay) -> Result<State, BackupError> {
-        let Replay { checks, database, .. } = self.replay.insert(replay);
+    pub fn cluster(&self) -> String {
+        self.archived.cluster.to_string()
+    }
+
+    pub fn work_dir(&self) -> &Path {
+        &self.work.path
+    }
+
+    fn list_again(&mut self) -> bool {
+        Archived::find(&self.source, &|_| {}).map(|it| self.archived = it).is_ok()
+    }
+
+    /// Whether the archive reaches this entry by now.
+    pub fn reaches(&mut self, index: u64) -> bool {
+        index <= self.archived.end().index
+            || self.list_again() && index <= self.archived.end().index
+    }
+
+    pub fn read(
+        &self,
+        indexes: RangeInclusive<u64>,
+        mut visit: impl FnMut(LoggedWrite),
+    ) -> Result<(), BackupError> {
+        let mut visit = |logged| {
+            visit(logged);
+            ControlFlow::Continue(())
+        };
+        Ok(self.archived.read(&indexes, i64::MIN, self.report, &mut visit)?)
+    }
+
+    /// Finds what the entries have changed, and replays the log after them.
+    pub fn compare(&mut self, options: &Options) -> Result<Comparison, BackupError> {
+        let (first, last, end) =
+            (options.entries.first(), options.entries.last(), self.archived.end());
+        if last > end.index {
+            return Err(Failed(format!(
+                "entry {last} is not in the archive, which ends with entry {} of {}. If it is newer, wait \
+                 some seconds or run ferrolite backup-now",
+                end.index,
+                time::utc_us(end.time_us)
+            )));
+        }
+        (self.report)(&format!("Restoring the state before entry {first} ..."));
+        self.reach(first - 1)?;
+        let before = self.state(Some("before"))?;
+        (self.report)(&format!("Restoring the state after entry {last} ..."));
+        if options.entries.has_gaps() {
+            self.journal.begin(first - 1, last);
+            self.follow_log(last)?;
+        } else {
+            self.reach(last)?;
+            self.journal.begin(last, last);
+        }
+        let (after, mut meter) = (self.state(Some("after"))?, Meter::new(0));
+        let comparison =
+            Comparison::of([&before, &after], &self.journal, options, &mut |step| meter.show(step));
+        drop(meter);
+        let comparison = comparison.map_err(BackupError::other)?;
+        (self.report)("Restoring the newest state ...");
+        self.follow_log(end.index).map(|()| comparison)
+    }
+
+    /// Gives the script, ready to be read, and what it did in the rehearsal. To be reviewed later,
+    /// it needs another copy of the database.
+    pub fn script(
+        &mut self,
+        comparison: &Comparison,
+        is_reviewed: bool,
+    ) -> Result<(File, Report), BackupError> {
+        self.known_until = self.archived.end().index;
+        self.follow_log(self.known_until)?;
+        (self.report)("Comparing them, and rehearsing the script ...");
+        let mut script = unnamed_file(&self.work.path)?;
+        let report = self.rehearse(
+            comparison,
+            is_reviewed.then_some("newest"),
+            &mut BufWriter::new(&script),
+        )?;
+        script.rewind()?;
+        Ok((script, report))
+    }
+
+    /// What the script has done as this entry. The archive must reach the one before.
+    /// `None`: nothing was written in between, so it has done the same as in the rehearsal.
+    pub fn review(
+        &mut self,
+        comparison: &Comparison,
+        entry: u64,
+    ) -> Result<Option<Report>, BackupError> {
+        let known = self.journal.flush()?;
+        self.follow_log(entry - 1)?;
+        (self.journal.flush()? > known)
+            .then(|| self.rehearse(comparison, None, &mut io::sink()))
+            .transpose()
+    }
+
+    fn rehearse(
+        &mut self,
+        comparison: &Comparison,
+        copy: Option<&str>,
+        out: &mut dyn Write,
+    ) -> Result<Report, BackupError> {
+        let (newest, mut meter) = (self.state(copy)?, Meter::new(0));
+        self.replay.take_if(|_| copy.is_none());
+        let known = (&self.journal, self.known_until);
+        comparison
+            .write_script(&newest, known, out, &mut |step| meter.show(step))
+            .map_err(BackupError::other)
+    }
+
+    /// The state of the replay: a copy with this name, or else its own file.
+    fn state(&mut self, copy: Option<&str>) -> Result<State, BackupError> {
+        let Replay { checks, database, .. } = self.replay.as_mut().expect("a state was reached");
+        let new = checks.summary().into_iter().filter(|line| self.reported.insert(line.clone()));
+        new.for_each(|line| (self.report)(&line));
         checks.difference().map(Failed).map_or(Ok(()), Err)?;
         database.checkpoint_for_stop()?;
+        let path = copy.map_or(database.path().to_owned(), |name| self.work.path.join(name));
+        copy.map(|_| fs::copy(database.path(), &path)).transpose().context(path.display())?;
         let extensions = database.extensions().extensions.clone();
-        let foreign_keys = database.settings().foreign_keys;
-        Ok(State { path: database.path().to_owned(), extensions, foreign_keys })
+        Ok(State { path, extensions, foreign_keys: database.settings().foreign_keys })
     }
 
-    /// `None`: a new restore is faster, or must find a way around a damaged object.
-    fn advance(&self, mut replay: Replay, moment: Moment, bad: &BadObjects) -> Option<Replay> {
-        let (Archived { inventory, backups, .. }, applied) =
-            (self.archived, replay.applied().index);
-        let plan = backups.plan(moment, &backups.fingerprints(), bad).ok();
-        let mut segments = plan.filter(|it| it.base.name.applied.index <= applied)?.segments;
-        segments.retain(|it| it.name.last.index >= applied);
-        let mut meter = Meter::new(segments.iter().map(|it| it.bytes).sum());
-        let progress = &mut |bytes| meter.add(bytes);
-        replay
-            .advance(&inventory.destination, &segments, moment, &BTreeMap::new(), progress)
-            .ok()?;
-        Some(replay)
+    /// By the fastest way, which may be a base backup.
+    fn reach(&mut self, index: u64) -> Result<(), BackupError> {
+        if self.advance(index, &BadObjects::new()) {
+            return Ok(());
+        }
+        self.replay = None;
+        let (Archived { inventory, cluster, backups }, dir) =
+            (&self.archived, self.work.path.join("replay"));
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir(&dir).context(dir.display())?;
+        // Otherwise `recover` can list objects again, which a node may have replaced.
+        let is_forked = inventory.fork_lists().any(|it| it.cluster == cluster.to_string());
+        let moment = Moment::Index(Index(index));
+        self.replay = Some(recover(
+            inventory,
+            *cluster,
+            is_forked.then_some(backups),
+            moment,
+            &dir,
+            &|_| {},
+        )?);
+        Ok(())
     }
 
-    /// Reaches the newest state through the log alone, which shows the keys that were reused.
-    fn replay_the_rest(
-        mut self,
-        report: &dyn Fn(&str),
-    ) -> Result<(State, AssignedRowids), BackupError> {
-        let (replay, assigned) = AssignedRowids::during(|| {
-            let replay = self.replay.take()?;
-            let bases = self.archived.backups.bases.iter().map(|it| &it.name);
-            let newer = bases.filter(|it| it.applied.index > replay.applied().index);
-            let passed = newer.map(|it| it.text()).collect();
-            self.advance(replay, Moment::Newest, &passed)
-        });
-        let state = match replay.filter(|it| it.applied().index.0 >= self.archived.end().index) {
-            Some(replay) => self.keep(replay)?,
-            None => {
-                report(
-                    "Warning: a part of the later log is missing, so a key that was deleted and reused may go unnoticed.",
-                );
-                self.reach(Moment::Newest)?
-            }
+    /// Through the log as far as possible, because only that shows what was written.
+    fn follow_log(&mut self, index: u64) -> Result<(), BackupError> {
+        let follow = |undo: &mut Undo<'_>| {
+            let applied = undo.replay.as_ref().map(|it| it.applied().index);
+            let bases = undo.archived.backups.bases.iter().map(|it| &it.name);
+            let newer =
+                bases.filter(|it| Some(it.applied.index) > applied).map(|it| it.text()).collect();
+            undo.advance(index, &newer)
         };
-        Ok((state, assigned))
+        if follow(self) || self.list_again() && follow(self) { Ok(()) } else { self.reach(index) }
     }
 
-    fn copy(&mut self, moment: Moment, name: &str) -> Result<State, BackupError> {
-        let (state, path) = (self.reach(moment)?, self.dir.join(name));
-        fs::copy(&state.path, &path).context(path.display())?;
-        Ok(State { path, ..state })
+    /// False: a new restore is faster, or must find a way around a gap or a damaged object.
+    fn advance(&mut self, index: u64, bad: &BadObjects) -> bool {
+        let Some(replay) = &mut self.replay else { return false };
+        let (Archived { inventory, backups, .. }, applied) =
+            (&self.archived, replay.applied().index);
+        let plan = |index| backups.plan(Moment::Index(index), &backups.fingerprints(), bad);
+        let plan = plan(Index(index)).map_or_else(|gap| plan(gap.before?.index).ok(), Some);
+        if let Some(mut plan) =
+            plan.filter(|it| it.base.name.applied.index <= applied && applied.0 < index)
+        {
+            plan.segments.retain(|it| it.name.last.index >= applied);
+            let mut meter = Meter::new(plan.segments.iter().map(|it| it.bytes).sum());
+            let (moment, progress) = (Moment::Index(Index(index)), &mut |bytes| meter.add(bytes));
+            match replay.advance(
+                &inventory.destination,
+                &plan.segments,
+                moment,
+                &BTreeMap::new(),
+                progress,
+            ) {
+                // The entries before a bad object are sound.
+                Ok(()) | Err(RestoreError::Bad { .. }) => {}
+                Err(_) => self.replay = None,
+            }
+        }
+        self.replay.as_ref().is_some_and(|it| it.applied().index.0 == index)
     }
 }

@@ -138,6 +138,7 @@ impl Core<'_> {
         let hides_rootpage =
             scope.policy.is_session() || db.rules.is_reproducible && !meta.is_local;
         let page_writes = connection.page_writes();
+        let watch = db.observers.journaling.statement_begins(connection, meta, statement);
         let stepped = {
             let authority = match meta.leading {
                 Leading::Vacuum => Authority::Vacuum,
@@ -150,6 +151,9 @@ impl Core<'_> {
             db.observers.sequences.choosing_rowids(connection, step)
         };
         let aftermath = stepped.is_err().then(|| statement.aftermath());
+        if let Some(watch) = watch {
+            watch.end(aftermath == Some(Aftermath::Undone));
+        }
         statement.reset();
         if db.rules.knows_effects && !meta.readonly {
             scope.changes = connection.changes();

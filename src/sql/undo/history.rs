@@ -1,0 +1,336 @@
+//! What other entries have done to a row, from the journal of the replay.
+//!
+//! The rows stay in the file. Memory holds only the position of each write, and a hash of its key.
+
+use super::schema::{Storage, Table};
+use super::{Entries, UndoError, script};
+use crate::apply::row_journal::{Event, Journal, Row, first_words};
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::ops::RangeInclusive;
+
+/// What later entries have done to the damaged columns of a row, from harmless to final.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fate {
+    Untouched,
+    /// An earlier undo has put the deleted row back.
+    Restored,
+    /// They were written back unchanged along with all others, as ORMs do.
+    Saved,
+    Rewritten,
+    /// The key belongs to another row.
+    Reused,
+}
+
+/// A row before and after the entries.
+pub(super) type Change = (Option<Row>, Option<Row>);
+
+pub(super) struct History<'a> {
+    journal: &'a Journal,
+    entries: &'a Entries,
+    /// The script knows the entries up to this one. Later ones have arrived while it was made.
+    pub known_until: u64,
+    /// The position and the entry of each write, by table.
+    writes: BTreeMap<String, Vec<(u64, u64)>>,
+    /// The entry and the first words of each change of the schema.
+    definitions: Vec<(u64, Vec<String>)>,
+    /// The entries that are undos, and what they have taken back, if they say it.
+    undos: BTreeMap<u64, Option<Entries>>,
+    /// A part of the log is missing, or a load has replaced the database.
+    pub has_gap: bool,
+}
+
+impl<'a> History<'a> {
+    pub fn read(
+        journal: &'a Journal,
+        entries: &'a Entries,
+        known_until: u64,
+    ) -> io::Result<History<'a>> {
+        let (writes, definitions, undos, has_gap) = Default::default();
+        let mut history =
+            History { journal, entries, known_until, writes, definitions, undos, has_gap };
+        let (mut position, end) = (0, journal.flush()?);
+        while position < end {
+            let (Event { index, subject, old, new, .. }, next) =
+                Event::read(&journal.file, position)?;
+            if old.or(new).is_some() {
+                history.writes.entry(subject).or_default().push((position, index));
+            } else if let Some((_, rest)) = subject.split_once(script::SIGNATURE) {
+                history.undos.insert(index, rest.split('\'').nth(1).and_then(Entries::parse));
+            } else {
+                history.has_gap |= subject.is_empty();
+                history.definitions.push((index, first_words(&subject)));
+            }
+            position = next;
+        }
+        Ok(history)
+    }
+
+    /// Whether the listed entries, or else the others, have written a row of the table.
+    pub fn has_written(&self, is_listed: bool, table: &str) -> bool {
+        let mut writes = self.writes.get(&table.to_ascii_lowercase()).into_iter().flatten();
+        writes.any(|(_, index)| self.entries.contains(*index) == is_listed)
+    }
+
+    /// The same for a change of the schema that begins with all of these words, in any order.
+    pub fn has_defined(&self, is_listed: bool, words: &[&str]) -> bool {
+        self.definitions.iter().any(|(index, all)| {
+            self.entries.contains(*index) == is_listed
+                && words.iter().all(|word| all.iter().any(|it| it.eq_ignore_ascii_case(word)))
+        })
+    }
+
+    pub fn is_rebuilt(&self, table: &str) -> bool {
+        ["drop", "rename"].iter().any(|verb| self.has_defined(false, &[verb, "table", table]))
+    }
+
+    /// The writes to a table, by these columns. Without `updates`, only inserts and deletions.
+    pub fn of(&'a self, table: &Table, key: &[usize], updates: bool) -> io::Result<Writes<'a>> {
+        let is_full_text = table.storage == Storage::FullText;
+        let name = table.name.to_ascii_lowercase() + if is_full_text { "_content" } else { "" };
+        let mut writes = Writes {
+            history: self,
+            key: key.to_vec(),
+            skipped: usize::from(is_full_text || !table.has_rowid),
+            width: table.columns.len(),
+            values: (usize::from(table.has_rowid)..table.columns.len())
+                .filter(|at| !key.contains(at))
+                .collect(),
+            is_by_rowid: table.is_rowid(key),
+            knows_deletions: updates && !self.has_gap && !self.is_rebuilt(&table.name),
+            index: Vec::new(),
+        };
+        for &(position, index) in self.writes.get(&name).into_iter().flatten() {
+            let event = writes.read(position)?;
+            let [old, new] = [event.old, event.new].map(|row| Some(hash(&writes.key_of(&row?))));
+            let keys = if old == new { [old.filter(|_| updates), None] } else { [old, new] };
+            writes.index.extend(keys.into_iter().flatten().map(|key| (key, position, index)));
+        }
+        writes.index.sort_unstable();
+        Ok(writes)
+    }
+}
+
+fn hash(key: &Row) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    key.hash(&mut hasher);
+    hasher.finish()
+}
+
+pub(super) struct Writes<'a> {
+    history: &'a History<'a>,
+    key: Vec<usize>,
+    /// Which cells of an event are the columns of the [`Table`].
+    skipped: usize,
+    width: usize,
+    /// The columns beside the key and the rowid.
+    values: Vec<usize>,
+    is_by_rowid: bool,
+    /// Otherwise an insert without a deletion before it may have put the same row back.
+    knows_deletions: bool,
+    /// The hash of the key, the position and the entry of each write, sorted.
+    index: Vec<(u64, u64, u64)>,
+}
+
+impl Writes<'_> {
+    fn read(&self, position: u64) -> io::Result<Event> {
+        let (mut event, _) = Event::read(&self.history.journal.file, position)?;
+        for row in event.old.iter_mut().chain(&mut event.new) {
+            row.drain(..self.skipped);
+            row.resize_with(self.width, Default::default);
+        }
+        event.set.drain(..self.skipped);
+        event.set.resize(self.width, 0);
+        event.is_assigned &= self.is_by_rowid;
+        Ok(event)
+    }
+
+    pub fn key_of(&self, row: &Row) -> Row {
+        self.key.iter().map(|at| row[*at].clone().shortened()).collect()
+    }
+
+    fn find(&self, key: &Row) -> &[(u64, u64, u64)] {
+        let hash = hash(key);
+        let rest = &self.index[self.index.partition_point(|it| it.0 < hash)..];
+        &rest[..rest.partition_point(|it| it.0 == hash)]
+    }
+
+    /// Visits the writes under a key in their order. A change of the key shows as a deletion or an
+    /// insert, and a REPLACE as an update of all columns.
+    fn visit(&self, key: &Row, mut visit: impl FnMut(Event)) -> io::Result<()> {
+        let mut held: Option<Event> = None;
+        for (_, position, _) in self.find(key) {
+            let mut event = self.read(*position)?;
+            event.old.take_if(|row| self.key_of(row) != *key);
+            event.new.take_if(|row| self.key_of(row) != *key);
+            let is_plain = |it: &Event| !it.is_assigned && !it.set.contains(&1);
+            match held.take() {
+                Some(last)
+                    if last.statement == event.statement
+                        && last.new.is_none()
+                        && is_plain(&last)
+                        && is_plain(&event) =>
+                {
+                    (event.old, event.set) = (last.old, vec![1; self.width]);
+                }
+                last => last.into_iter().for_each(&mut visit),
+            }
+            held = Some(event);
+        }
+        held.into_iter().for_each(visit);
+        Ok(())
+    }
+
+    /// The first of the listed entries that has written under this key. 0 unless they have gaps.
+    pub fn damaged_at(&self, key: &Row) -> u64 {
+        let mut indexes = self.find(key).iter().map(|it| it.2);
+        indexes.find(|it| self.history.entries.contains(*it)).unwrap_or(0)
+    }
+
+    /// What the last insert under the key of a deleted row was. One that was given its rowid has
+    /// made a new row, whatever the values.
+    pub fn fate_of_deleted(&self, key: &Row, span: &RangeInclusive<u64>) -> io::Result<Fate> {
+        let (History { entries, undos, .. }, mut fate) = (self.history, Fate::Untouched);
+        self.visit(key, |event| {
+            fate = match undos.get(&event.index) {
+                _ if event.old.is_some() || !span.contains(&event.index) => fate,
+                _ if event.is_assigned => Fate::Reused,
+                Some(Some(undone)) if undone.contains(entries.first().max(*span.start())) => {
+                    Fate::Restored
+                }
+                _ => Fate::Untouched,
+            };
+        })?;
+        Ok(fate)
+    }
+
+    /// What an update means for each column, if the `damaged` ones are to be restored.
+    fn fates(&self, set: &[u8], old: &Row, new: &Row, damaged: &[bool]) -> Vec<Fate> {
+        let is_save = self.values.iter().all(|at| set[*at] == 1)
+            && self.values.iter().any(|at| !damaged[*at]);
+        let fate = |at: usize| match set[at] {
+            0 => Fate::Untouched,
+            _ if is_save && old[at] == new[at] => Fate::Saved,
+            _ => Fate::Rewritten,
+        };
+        (0..self.width).map(fate).collect()
+    }
+
+    /// What the other entries in the `span` have done to the row with this key. Another undo does
+    /// not count, nor does what it has taken back.
+    pub fn fate(
+        &self,
+        key: &Row,
+        damaged: &[bool],
+        span: &RangeInclusive<u64>,
+    ) -> io::Result<Fate> {
+        let History { entries, undos, .. } = self.history;
+        let indexes = self.find(key).iter().map(|it| it.2).filter(|it| span.contains(it));
+        let undone = Vec::from_iter(indexes.filter_map(|it| undos.get(&it)?.as_ref()));
+        let (mut of_row, mut of_columns) = (Fate::Untouched, vec![Fate::Untouched; self.width]);
+        let (mut deleted, mut is_inserted) = (None, false);
+        self.visit(key, |Event { index, old, new, set, is_assigned, .. }| {
+            let (is_listed, is_undo) = (entries.contains(index), undos.contains_key(&index));
+            match (old, new) {
+                _ if !span.contains(&index) || undone.iter().any(|it| it.contains(index)) => {}
+                // What was written before this is the old value.
+                (Some(old), Some(new)) if is_listed && !is_inserted => {
+                    let changed = (0..self.width).filter(|at| old[*at] != new[*at]);
+                    changed.for_each(|at| of_columns[at] = Fate::Untouched);
+                }
+                (old, _) if is_listed => is_inserted |= old.is_none(),
+                (None, Some(new)) => {
+                    let is_same = |old: Row| self.values.iter().all(|at| old[*at] == new[*at]);
+                    of_row = of_row.max(match deleted.take().map(is_same) {
+                        _ if is_assigned => Fate::Reused,
+                        None | Some(true) if is_undo => Fate::Untouched,
+                        None if !self.knows_deletions => Fate::Untouched,
+                        Some(true) => Fate::Rewritten,
+                        _ => Fate::Reused,
+                    });
+                }
+                _ if is_undo => {}
+                (old, None) => deleted = old,
+                (Some(old), Some(new)) => {
+                    let fates = self.fates(&set, &old, &new, damaged);
+                    self.values
+                        .iter()
+                        .for_each(|at| of_columns[*at] = fates[*at].max(of_columns[*at]));
+                    // A row may have nothing but its key.
+                    if self.values.is_empty() && !damaged.contains(&false) {
+                        of_row = of_row.max(Fate::Rewritten);
+                    }
+                }
+            }
+        })?;
+        Ok(of_columns
+            .into_iter()
+            .zip(damaged)
+            .filter(|it| *it.1)
+            .fold(of_row, |all, it| all.max(it.0)))
+    }
+
+    /// Visits what the listed entries have done to each row, without what the entries between them
+    /// have done. False: they have changed two rows under one key.
+    pub fn changes(
+        &self,
+        visit: &mut dyn FnMut(Change) -> Result<(), UndoError>,
+    ) -> Result<bool, UndoError> {
+        let is_listed = |it: &&(u64, u64, u64)| self.history.entries.contains(it.2);
+        let groups = self.index.chunk_by(|one, other| one.0 == other.0);
+        let mut firsts = Vec::from_iter(groups.filter_map(|it| it.iter().find(is_listed)));
+        firsts.sort_unstable_by_key(|it| it.1);
+        for (wanted, position, _) in firsts {
+            let Event { old, new, .. } = self.read(*position)?;
+            let key =
+                old.iter().chain(&new).map(|it| self.key_of(it)).find(|it| hash(it) == *wanted);
+            let Some(change) = self.change(&key.unwrap_or_default())? else { return Ok(false) };
+            if change.0 != change.1 {
+                visit(change)?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn change(&self, key: &Row) -> io::Result<Option<Change>> {
+        let (mut old, mut new): Change = (None, None);
+        let (mut rewritten, mut is_replaced, mut is_clear) = (vec![false; self.width], false, true);
+        self.visit(key, |event| {
+            let damaged = differing(old.as_ref(), new.as_ref(), self.width);
+            if !self.history.entries.contains(event.index) {
+                let Some((from, to)) = event.old.zip(event.new) else { return is_replaced = true };
+                let fates = self.fates(&event.set, &from, &to, &damaged);
+                return rewritten
+                    .iter_mut()
+                    .zip(fates)
+                    .for_each(|(it, fate)| *it |= fate > Fate::Saved);
+            }
+            let changed = differing(event.old.as_ref(), event.new.as_ref(), self.width);
+            let is_other_row = std::mem::take(&mut is_replaced);
+            let Event { old: from, new: mut to, .. } = event;
+            match (&mut old, &new, from) {
+                (Some(_), None, from) => is_clear &= from.is_none(),
+                (old, new, from) if is_other_row || new.is_none() => *old = from,
+                (Some(old), Some(new), Some(from)) => {
+                    for (at, value) in from.into_iter().enumerate() {
+                        if !damaged[at] || changed[at] && rewritten[at] {
+                            old[at] = value;
+                        } else if let Some(to) = to.as_mut().filter(|_| !changed[at]) {
+                            to[at] = new[at].clone();
+                        }
+                    }
+                }
+                _ => {}
+            }
+            rewritten.iter_mut().zip(changed).for_each(|(it, changed)| *it &= !changed);
+            new = to;
+        })?;
+        Ok(is_clear.then_some((old, new)))
+    }
+}
+
+/// For each column, whether it differs. All do if a row is missing.
+pub(super) fn differing(old: Option<&Row>, new: Option<&Row>, width: usize) -> Vec<bool> {
+    (0..width).map(|at| old.zip(new).is_none_or(|(old, new)| old[at] != new[at])).collect()
+}

@@ -1,0 +1,204 @@
+//! What later entries wrote, new ids, lists of entries, and the limits of rows.
+
+use super::{Shop, shop_with_orders};
+
+#[test]
+fn an_equal_value_needs_overwrite_and_a_reused_key_is_never_overwritten() {
+    let shop = Shop::start(&["-fk"]);
+    shop.write(&[
+        "CREATE TABLE team(name PRIMARY KEY); INSERT INTO team VALUES('a'), ('b'), ('c')",
+        "CREATE TABLE u(g AS (1), team REFERENCES team ON UPDATE CASCADE, name PRIMARY KEY, age) WITHOUT ROWID",
+        "INSERT INTO u VALUES('a', 'ann', 1), ('b', 'bob', 2)",
+    ]);
+    let before = shop.content();
+    let index = shop.write(&["UPDATE u SET team = 'c'"]);
+    shop.write(&[
+        "UPDATE team SET name = 'd' WHERE name = 'c'; UPDATE team SET name = 'c' WHERE name = 'd'",
+    ]);
+    shop.assert_refused(&index, &[], "'bob' was written again, with an equal value\n-overwrite");
+    shop.assert_undone(&index, &["-overwrite"]);
+    // An undo does not count, nor what it has taken back.
+    let indexes = ["UPDATE u SET age = 7", "UPDATE u SET age = 8", "DELETE FROM u"]
+        .map(|it| shop.write(&[it]));
+    indexes.iter().rev().for_each(|index| shop.assert_undone(index, &[]));
+    assert_eq!(shop.content(), before);
+    let index = shop.write(&["UPDATE u SET age = 0"]);
+    shop.write(&["DELETE FROM u WHERE name = 'bob'; INSERT INTO u VALUES('c', 'bob', 0)"]);
+    shop.assert_refused(&index, &["-overwrite"], "'bob' was deleted, and its key was reused");
+}
+
+/// An ordinary hook would give these statements other digests, for which undo would refuse.
+#[test]
+fn recording_the_later_writes_changes_none_of_their_results() {
+    for flags in [&[][..], &["-changes-size=32MB"]] {
+        let shop = Shop::start(flags);
+        shop.write(&["CREATE TABLE t(id INTEGER PRIMARY KEY, v); INSERT INTO t VALUES(1, 1)"]);
+        let index = shop.write(&["UPDATE t SET v = 2"]);
+        shop.write(&[
+            "CREATE TABLE a(x UNIQUE, g AS (1), y); CREATE TABLE b(x, g AS (1), y PRIMARY KEY) WITHOUT ROWID",
+            "INSERT INTO a VALUES(1, zeroblob(9000)); INSERT INTO b SELECT x, y FROM a; ANALYZE; ANALYZE",
+            "CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f VALUES('x'); INSERT INTO f(f) VALUES('rebuild')",
+            "DELETE FROM a; DELETE FROM b; VACUUM",
+            "ALTER TABLE t RENAME TO old; CREATE TABLE t(id INTEGER PRIMARY KEY, v NOT NULL); INSERT INTO t SELECT * FROM old",
+        ]);
+        let outcome = shop.undo(&index, &[]);
+        assert!(
+            outcome.status == 0 && outcome.errors.contains("Warning: a table was rebuilt"),
+            "{outcome:?}"
+        );
+        assert_eq!(shop.texts("SELECT v FROM t"), "[[1]]");
+    }
+}
+
+#[test]
+fn new_ids_reach_grandchildren_survivors_and_the_full_text_index() {
+    let shop = Shop::start(&[]);
+    shop.write(&[
+        "CREATE TABLE o(id INTEGER PRIMARY KEY, code UNIQUE, up REFERENCES o)",
+        "CREATE TABLE line(o REFERENCES o, n, PRIMARY KEY(o, n))",
+        "CREATE TABLE part(o TEXT, n, what, FOREIGN KEY(o, n) REFERENCES line)",
+        "CREATE VIRTUAL TABLE f USING fts5(code, content=o, content_rowid=id)",
+        "CREATE TRIGGER i AFTER INSERT ON o BEGIN INSERT INTO f(rowid, code) VALUES(new.id, new.code); END",
+        "CREATE TRIGGER d BEFORE DELETE ON o BEGIN DELETE FROM f WHERE rowid = old.id; END",
+        "INSERT INTO o VALUES(1, 'a', NULL), (2, 'b', NULL), (3, 'c', 1); INSERT INTO line VALUES(1, 1), (2, 1)",
+        "INSERT INTO part VALUES(1, 1, 'old'), (1, 1, 'rewritten'), (2, 1, 'of b')",
+    ]);
+    let index = shop.write(&["DELETE FROM o; DELETE FROM line"]);
+    shop.write(&[
+        "INSERT INTO o(code) VALUES('d'); INSERT INTO line VALUES(1, 1); INSERT INTO part VALUES(1, 1, 'new')",
+        "UPDATE part SET o = 1 WHERE what = 'rewritten'; INSERT INTO o(code) VALUES('b')",
+    ]);
+    shop.assert_refused(&index, &[], "\n-renumber restores");
+    shop.assert_refused(&index, &["-renumber"], "id = 2 has a value of code");
+    shop.assert_undone(&index, &["-renumber", "-aside"]);
+    for (sql, rows) in [
+        ("SELECT * FROM o", r#"[[1,"d",null],[2,"b",null],[3,"c",4],[4,"a",null]]"#),
+        ("SELECT o FROM line", "[[1],[4]]"),
+        ("SELECT o || what FROM part", r#"[["4old"],["1rewritten"],["2of b"],["1new"]]"#),
+        ("SELECT rowid FROM f('a OR d')", "[[1],[4]]"),
+        (
+            &format!("SELECT * FROM undo_{index}_ids, o_undo_{index}, line_undo_{index}"),
+            r#"[["o",1,4,2,"b",null,2,1]]"#,
+        ),
+    ] {
+        assert_eq!(shop.texts(sql), rows);
+    }
+    shop.write(&["INSERT INTO f(f, rank) VALUES('integrity-check', 1)"]);
+    shop.assert_refused(&index, &["-renumber"], "taken back already");
+}
+
+#[test]
+fn a_second_run_gives_no_new_id_to_a_restored_row_that_has_changed_since() {
+    let shop = shop_with_orders();
+    let index = shop.write(&["DELETE FROM items"]);
+    shop.assert_undone(&index, &[]);
+    shop.write(&["UPDATE items SET what = 'sold'"]);
+    shop.assert_refused(&index, &["-renumber"], "taken back already");
+}
+
+#[test]
+fn a_transaction_counts_and_the_checks_of_the_replay_are_reported_as_by_restore() {
+    let shop = shop_with_orders();
+    let index = shop.write(&["UPDATE orders SET state = 'paid'"]);
+    let begun = shop.post("/db/transactions", "");
+    let route = format!("/db/transactions/{}", begun["transaction"].as_str().unwrap());
+    shop.post(&route, r#"["UPDATE orders SET state = 'paid' WHERE id = 2"]"#);
+    shop.post(&format!("{route}/commit"), "");
+    shop.assert_refused(&index, &[], "id = 2 was written again");
+    // A single node has nobody to compare its hash with.
+    let join = format!("-join=127.0.0.1:{}", shop.node.launch().raft_port);
+    let flags = ["-node-id=reader", "-raft-non-voter", "-fk", &join];
+    let _reader = crate::support::Node::start(&shop.dir.path().join("reader"), &flags);
+    shop.post("/verify", "");
+    crate::support::poll("the verdict in the archive", super::LIMIT, || {
+        shop.write(&["INSERT INTO audit VALUES(1)"]);
+        shop.script(&index, &[]).errors.contains("Content hashes that match").then_some(())
+    });
+}
+
+#[test]
+fn a_list_spares_the_rows_and_tables_of_the_entries_between() {
+    let shop = shop_with_orders();
+    let first = shop.write(&["INSERT INTO orders(code) VALUES('x')"]);
+    shop.write(&[
+        "INSERT INTO orders(code) VALUES('good'); CREATE TABLE new(x); PRAGMA user_version = 3",
+    ]);
+    let last = shop.write(&["INSERT INTO orders(code) VALUES('y')"]);
+    assert_eq!(shop.undo(&format!("{first},,{last}"), &[]).status, 2);
+    shop.assert_undone(&format!("{last},{first}-{first}"), &[]);
+    assert_eq!(
+        shop.texts("SELECT code, user_version FROM orders, pragma_user_version WHERE id > 3"),
+        r#"[["good",3]]"#
+    );
+}
+
+#[test]
+fn a_migration_goes_back_whole_or_not_at_all() {
+    let shop = shop_with_orders();
+    shop.assert_undone(&shop.write(&["DROP TABLE items; PRAGMA user_version = 2"]), &[]);
+    assert_eq!(shop.node.number("PRAGMA user_version"), 0);
+    let index = shop
+        .write(&["ALTER TABLE audit ADD COLUMN who; DELETE FROM items; PRAGMA user_version = 2"]);
+    shop.assert_refused(&index, &[], "audit is a table whose definition has changed");
+    shop.assert_undone(&index, &["-aside"]);
+    assert_eq!(
+        shop.texts("SELECT *, (SELECT count(*) FROM items) FROM pragma_user_version"),
+        "[[2,0]]"
+    );
+}
+
+#[test]
+fn drafts_stay_out_of_a_full_text_index_and_control_characters_out_of_the_output() {
+    for (module, key) in [("fts5", "INTEGER"), ("fts4", "TEXT")] {
+        let (shop, add) = (
+            Shop::start(&[]),
+            "WHEN new.public BEGIN INSERT INTO f(rowid, body) VALUES(new.rowid, new.body); END",
+        );
+        let remove = "WHEN old.public BEGIN DELETE FROM f WHERE rowid = old.rowid; END";
+        shop.write(&[
+            &format!("CREATE TABLE p(id {key} PRIMARY KEY, body, public, likes); CREATE VIRTUAL TABLE f USING {module}(body, content=p)"),
+            &format!("CREATE TRIGGER a AFTER INSERT ON p {add}; CREATE TRIGGER b AFTER UPDATE ON p {add}"),
+            &format!("CREATE TRIGGER c BEFORE DELETE ON p {remove}; CREATE TRIGGER d BEFORE UPDATE ON p {remove}"),
+            "INSERT INTO p VALUES(1, 'tea \u{1b}[8m', 1, 5), (2, 'tea \u{202e}', 0, 5)",
+        ]);
+        for wrong in [
+            "UPDATE p SET likes = 0",
+            "UPDATE p SET body = 'x'",
+            "UPDATE p SET public = 1 - public",
+            "DELETE FROM p",
+            "DROP TABLE f",
+        ] {
+            shop.assert_undone(&shop.write(&[wrong]), &[]);
+            let found = ["tea", "x"]
+                .map(|it| shop.texts(&format!("SELECT rowid FROM f WHERE f MATCH '{it}'")));
+            assert_eq!(found, ["[[1]]", "[]"], "{module}: {wrong}");
+        }
+        for printed in [
+            shop.script(&shop.write(&["DELETE FROM p"]), &[]),
+            shop.run(&["log", "-json", &shop.source], ""),
+        ] {
+            assert!(
+                printed.status == 0 && !printed.out.contains(['\u{1b}', '\u{202e}']),
+                "{printed:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_widest_and_the_largest_rows_come_back() {
+    let shop = Shop::start(&[]);
+    let columns = Vec::from_iter((1..2000).map(|at| format!("c{at} DEFAULT {at}"))).join(", ");
+    shop.write(&[
+        &format!("CREATE TABLE wide(k TEXT PRIMARY KEY, {columns}); INSERT INTO wide(k) VALUES('a'), ('b')"),
+        "CREATE TABLE big(id INTEGER PRIMARY KEY, v); INSERT INTO big VALUES(1, zeroblob(16777210))",
+    ]);
+    let before = shop.exact("SELECT * FROM wide ORDER BY k");
+    let wrong = [
+        "DELETE FROM wide WHERE k = 'a'; UPDATE wide SET c1999 = 0",
+        "UPDATE big SET v = zeroblob(99)",
+    ];
+    shop.assert_undone(&shop.write(&wrong), &[]);
+    assert_eq!(shop.exact("SELECT * FROM wide ORDER BY k"), before);
+    assert_eq!(shop.node.number("SELECT length(v) FROM big"), 16_777_210);
+}
