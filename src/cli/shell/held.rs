@@ -4,19 +4,23 @@
 //! The statements are held, and sent as one request at COMMIT, which cannot conflict and has the
 //! highest limits. If a command needs them earlier, they *catch up* in an interactive transaction.
 //! If the node cannot provide one of that size, the shell *falls back*: it runs the loads first,
-//! and then the one request, unless it sees that this would change the result.
+//! and then the one request, unless it sees that this would change the result. Under the name
+//! `rqlite`, whose scripts rely on the order of their lines, it commits in parts around an import.
 
+use super::effects::Effects;
 use super::pragmas::{self, Pragmas};
 use super::printer::{Showing, Statement, texts};
 use super::results::{SqlError, Value};
-use super::session::{Session, StatementError, has_word, json};
+use super::session::{Flavor, Session, StatementError, has_word, json};
 use super::transaction::{self, Transaction};
 use super::{batch, rebuild};
 use anyhow::{Context, Result, bail, ensure};
-use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
+use ferrolite_sql::language::tokens::{self, begins_with};
 use ferrolite_sql::policy::settings::PragmaSetting;
-use ferrolite_sql::session::kind::Kind;
+use ferrolite_sql::session::kind::{Control, Kind};
+use ferrolite_sql::session::nesting::Nesting;
 use std::io::Write;
+use std::ops::Range;
 
 pub const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
 /// A node takes no more statements in a request.
@@ -54,13 +58,17 @@ pub struct Held {
     pub statements: Vec<Statement>,
     /// So many of them have run and shown their results.
     shown: usize,
-    /// Those that are not committed, and the tables that they fill.
-    loads: Vec<Load>,
+    /// Those that are not committed, each after so many statements, and the tables that they fill.
+    loads: Vec<(usize, Load)>,
     loaded_tables: Vec<String>,
     /// A table that a statement changes before a load fills it.
     overtaken: Option<String>,
     has_exported: bool,
     has_committed_loads: bool,
+    /// If it falls back, it keeps its order instead of committing the statements together.
+    is_divisible: bool,
+    /// Statements with a DROP that ran before the rest was known, and the schema before them.
+    early_drops: Vec<(Range<usize>, Vec<String>)>,
     /// Why it has fallen back.
     obstacle: Option<String>,
     /// It is rolled back, and the rest of it is skipped.
@@ -84,10 +92,11 @@ impl Held {
         self.writes().next().is_some() || !self.loads.is_empty()
     }
 
-    /// Whether a write or a load names the table.
-    pub fn may_write(&self, table: &str) -> bool {
-        let names = self.writes().flat_map(Tokens::new).map(|token| token.name());
-        names.chain(self.loaded_tables.clone()).any(|name| name.eq_ignore_ascii_case(table))
+    /// Asks `question` about the writes. A user who may not read has only their text to go by.
+    fn trace<T>(&self, session: &mut Session, question: impl FnOnce(Effects, &[&str]) -> T) -> T {
+        let (schema, writes) = (schema(session).unwrap_or_default(), Vec::from_iter(self.writes()));
+        let definitions = schema.iter().map(String::as_str).chain(writes.iter().copied());
+        question(Effects::new(definitions, self.has_foreign_keys(session).unwrap_or(true)), &writes)
     }
 
     /// The position and value of a `PRAGMA foreign_keys` at the start. A request obeys it, but an
@@ -112,7 +121,7 @@ impl Held {
 
     /// Fails if it has fallen back, and that would change the result.
     fn check_order(&self) -> Result<()> {
-        let Some(obstacle) = &self.obstacle else { return Ok(()) };
+        let (Some(obstacle), false) = (&self.obstacle, self.is_divisible) else { return Ok(()) };
         if let Some(table) = &self.overtaken {
             bail!(
                 "{obstacle}. The load cannot run first, because an earlier statement changes \
@@ -130,6 +139,7 @@ impl Held {
 
     fn what_is_kept(&self) -> &'static str {
         match self.has_committed_loads {
+            true if self.is_divisible => " (the earlier parts of the transaction were kept)",
             true => " (of the transaction, only the loads were kept)",
             false => TEXT_NOTHING_KEPT,
         }
@@ -204,6 +214,7 @@ impl Held {
     }
 
     fn catch_up(&mut self, session: &mut Session, need: Need) -> Result<()> {
+        self.is_divisible |= session.flavor == Flavor::Rqlite && matches!(need, Need::Import(_));
         match need {
             Need::Import(..IMPORT_BYTES_MAX) => return self.advance(session, true, false),
             Need::Import(_) => return self.fall_back(session, over_limit()),
@@ -214,6 +225,10 @@ impl Held {
         }
         let Some(obstacle) = self.obstacle.clone() else { return Ok(()) };
         let (has_query, writes) = (self.pending().iter().any(has_rows), self.writes().count() > 0);
+        if self.is_divisible && (has_query || need == Need::Command) {
+            self.run_loads(session)?;
+            return self.send(session);
+        }
         if need == Need::Redirect && (writes || !has_query) {
             self.has_exported |= has_query;
             return self.check_order();
@@ -233,13 +248,27 @@ impl Held {
     fn run_loads(&mut self, session: &mut Session) -> Result<()> {
         self.check_order()?;
         if let Some(obstacle) = self.obstacle.as_ref().filter(|_| !self.loads.is_empty()) {
-            session.warn(&format!(
-                "{obstacle}. So the loads run first and stay, and then the statements run as one \
-                 transaction"
-            ));
+            let plan = match self.is_divisible {
+                true => "it is committed in parts, in their order",
+                false => {
+                    "the loads run first and stay, and then the statements run as one transaction"
+                }
+            };
+            session.warn(&format!("{obstacle}. So {plan}"));
         }
         self.loaded_tables.clear();
-        for load in std::mem::take(&mut self.loads) {
+        let mut sent = 0;
+        for (at, load) in std::mem::take(&mut self.loads) {
+            if undoes_earlier(&self.statements[at - sent..]) {
+                continue;
+            }
+            if self.is_divisible {
+                // A PRAGMA at its start must hold for all parts.
+                session.pragmas = self.pragmas(session);
+                let later = self.statements.split_off(at - sent);
+                self.send(session)?;
+                (self.statements, sent) = (later, at);
+            }
             self.has_committed_loads = true;
             match load(session) {
                 Err(error) if error.is::<RefusedRows>() && !session.settings.stops_at_error => {
@@ -251,15 +280,15 @@ impl Held {
         Ok(())
     }
 
-    /// The definitions of tables and triggers, if foreign keys are on.
-    fn enforced_schema(&self, session: &mut Session) -> Result<Option<Vec<String>>> {
-        let is_on = match self.pragmas(session).get(PragmaSetting::ForeignKeys) {
+    fn has_foreign_keys(&self, session: &mut Session) -> Result<bool> {
+        Ok(match self.pragmas(session).get(PragmaSetting::ForeignKeys) {
             Some(value) => value != 0,
             None => session.ask(&["PRAGMA foreign_keys"], "")? != [[Value::Number("0".into())]],
-        };
-        let sql = "SELECT sql FROM sqlite_schema WHERE type IN ('table', 'trigger')";
-        let rows = is_on.then(|| session.ask(&[sql], "")).transpose()?;
-        Ok(rows.map(|rows| rows.into_iter().flatten().filter_map(Value::into_text).collect()))
+        })
+    }
+
+    fn enforced_schema(&self, session: &mut Session) -> Result<Option<Vec<String>>> {
+        self.has_foreign_keys(session)?.then(|| schema(session)).transpose()
     }
 
     /// Whether it rebuilds a parent table with foreign keys on. In a plain request, its DROP TABLE
@@ -277,7 +306,12 @@ impl Held {
     }
 
     /// The statements from this position on, for a route on which DROP TABLE runs no actions.
-    fn with_cascades(&self, session: &mut Session, from: usize, is_last: bool) -> Vec<Statement> {
+    fn with_cascades(
+        &mut self,
+        session: &mut Session,
+        from: usize,
+        is_last: bool,
+    ) -> Vec<Statement> {
         let mut statements = self.statements[from..].to_vec();
         if statements.iter().any(|it| begins_with(&it.sql, &["drop"]))
             && let Ok(Some(schema)) = self.enforced_schema(session)
@@ -290,8 +324,19 @@ impl Held {
                 let added = Statement { sql: sql.into(), showing, ..self.statements[at].clone() };
                 statements.insert(at - from, added);
             }
+            self.early_drops.extend((!is_last).then_some((from..texts.len(), schema)));
         }
         statements
+    }
+
+    /// Whether a parent was dropped for good and has come back, or the reverse.
+    fn has_misjudged_drop(&self) -> bool {
+        let texts = texts(&self.statements);
+        self.early_drops.iter().any(|(part, schema)| {
+            let mut right = rebuild::cascades(schema, &texts, part.start, true);
+            right.retain(|(at, _)| part.contains(at));
+            right != rebuild::cascades(schema, &texts[..part.end], part.start, false)
+        })
     }
 
     pub fn commit(mut self, session: &mut Session, commit: &Statement) -> Result<()> {
@@ -303,6 +348,10 @@ impl Held {
         let exports = session.out.is_redirected() && self.pending().iter().any(has_rows);
         if session.open.is_some() || exports && self.has_writes() || self.would_cascade(session) {
             self.advance(session, false, true)?;
+        }
+        if self.overtaken.is_none() && !self.has_exported && self.has_misjudged_drop() {
+            self.is_divisible = false;
+            self.fall_back(session, "a command follows the DROP TABLE of a parent".to_owned())?;
         }
         if session.open.is_some() {
             return session.commit();
@@ -316,13 +365,23 @@ impl Held {
             bail!(session.explain(&text, self.statements.first()));
         }
         self.run_loads(session)?;
-        let end = self.what_is_kept();
-        if self.obstacle.is_some() && self.would_cascade(session) {
-            let statements = unanswered(self.with_cascades(session, 0, true));
-            return batch::commit(session, &self.pragmas(session), &statements, end);
+        self.send(session)
+    }
+
+    /// Commits the statements with one request, and forgets them.
+    fn send(&mut self, session: &mut Session) -> Result<()> {
+        let (end, pragmas) = (self.what_is_kept(), self.pragmas(session));
+        let is_rebuild = self.obstacle.is_some() && self.would_cascade(session);
+        self.shown = self.shown.saturating_sub(self.statements.len());
+        self.early_drops.clear();
+        if is_rebuild {
+            self.statements = self.with_cascades(session, 0, true);
         }
-        let statements = unanswered(self.statements);
-        if statements.is_empty() { Ok(()) } else { session.send(&statements, end) }
+        match &unanswered(std::mem::take(&mut self.statements))[..] {
+            [] => Ok(()),
+            statements if is_rebuild => batch::commit(session, &pragmas, statements, end),
+            statements => session.send(statements, end),
+        }
     }
 
     /// At ROLLBACK: shows the results and errors.
@@ -330,6 +389,7 @@ impl Held {
         if session.open.is_some() {
             self.advance(session, false, true)?;
         }
+        ensure!(!self.has_committed_loads, "ROLLBACK comes too late{}", self.what_is_kept());
         let why = match &self.obstacle {
             _ if self.has_failed => return Ok(()),
             Some(obstacle) if !self.loads.is_empty() => obstacle.clone(),
@@ -384,23 +444,44 @@ impl Session {
         }
     }
 
-    /// The tables, in lower case, for which it matters that the held statements precede a load.
-    pub fn changed_tables(&self) -> Vec<String> {
-        let writes = self.held.iter().flat_map(Held::writes);
-        let tables = std::collections::BTreeSet::from_iter(writes.flat_map(rebuild::changed));
-        tables.into_iter().collect()
+    /// Whether a script's transaction may have written one of these tables.
+    pub fn has_written(&mut self, tables: &[String]) -> bool {
+        let Some(held) = self.held.take() else { return false };
+        let written = held.trace(self, |all, writes| all.written(writes, &held.loaded_tables));
+        self.held = Some(held);
+        tables.iter().any(|table| written.contains(&table.to_ascii_lowercase()))
     }
 
     /// Notes a load into these tables. `false`: it must wait, and `again` will do it.
     pub fn admit(&mut self, tables: Vec<String>, again: Load) -> Result<bool> {
-        let is_loaded = |name: &String| tables.iter().any(|it| it.eq_ignore_ascii_case(name));
-        let overtaken = self.changed_tables().into_iter().find(is_loaded);
-        let Some(held) = &mut self.held else { return Ok(true) };
-        held.overtaken = held.overtaken.take().or(overtaken);
-        held.loaded_tables.extend(tables);
-        held.loads.push(again);
-        held.check_order().map(|()| held.obstacle.is_none())
+        self.with_held(|held, session| {
+            if held.overtaken.is_none() && held.writes().next().is_some() {
+                held.overtaken = held.trace(session, |all, writes| {
+                    let filled = all.written(&[], &tables);
+                    all.changed(writes).into_iter().find(|table| filled.contains(table))
+                });
+            }
+            held.loaded_tables.extend(tables);
+            held.loads.push((held.statements.len(), again));
+            held.check_order()
+        })?;
+        Ok(self.held.as_ref().is_none_or(|held| held.obstacle.is_none()))
     }
+}
+
+/// The definitions of tables and triggers.
+fn schema(session: &mut Session) -> Result<Vec<String>> {
+    let sql = "SELECT sql FROM sqlite_schema WHERE type IN ('table', 'trigger')";
+    Ok(session.ask(&[sql], "")?.into_iter().flatten().filter_map(Value::into_text).collect())
+}
+
+/// Whether they roll back to a savepoint that was set before them.
+fn undoes_earlier(statements: &[Statement]) -> bool {
+    let mut own = Nesting::default();
+    statements.iter().any(|it| match Kind::of(&it.sql) {
+        Kind::Control(control) => !own.note(&control) && matches!(control, Control::RollbackTo(_)),
+        _ => false,
+    })
 }
 
 fn over_limit() -> String {

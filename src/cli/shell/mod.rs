@@ -8,7 +8,7 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | an interactive transaction |
-//! | `held` | a script's transaction; `rebuild` tells what it does to tables, `batch` commits a large rebuild |
+//! | `held` | a script's transaction; `rebuild` and `effects` tell what it does to tables, `batch` commits a large rebuild |
 //! | `spelling` | `BEGIN WORK` and the like |
 //! | `nodes` | the node that is asked, and others if it goes away |
 //! | `results`, `printer`, `format`, `sanitize` | results: how they arrive, and how they are printed |
@@ -18,6 +18,7 @@
 mod batch;
 mod commands;
 mod editor;
+mod effects;
 mod flags;
 mod format;
 mod held;

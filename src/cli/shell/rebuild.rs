@@ -8,22 +8,24 @@ use std::collections::BTreeMap;
 
 /// What a statement does to its table.
 #[derive(PartialEq, Eq)]
-enum Action {
+pub enum Action {
     Drop,
     Create,
     CreateTemporary,
     CreateTrigger(String),
     Insert,
-    /// It deletes or updates rows.
-    Change,
+    Update,
+    Delete,
+    /// It changes a column.
+    Alter,
     RenameFrom(String),
     Other,
 }
 
-struct Step<'a> {
-    sql: &'a str,
-    action: Action,
-    table: String,
+pub struct Step<'a> {
+    pub sql: &'a str,
+    pub action: Action,
+    pub table: String,
 }
 
 impl Step<'_> {
@@ -139,18 +141,7 @@ pub fn parents(sql: &str) -> impl Iterator<Item = String> {
     pairs.filter(|(word, _)| word.is("references")).map(|(_, name)| lower(name))
 }
 
-/// The tables into which rows must not be loaded ahead of this statement.
-pub fn changed(sql: &str) -> Vec<String> {
-    let Step { action, table, .. } = step(sql);
-    match action {
-        Action::Create if has_word(sql, "if") => Vec::new(),
-        Action::Drop | Action::Change | Action::Create | Action::CreateTemporary => vec![table],
-        Action::RenameFrom(old) => vec![old, table],
-        _ => Vec::new(),
-    }
-}
-
-fn step(sql: &str) -> Step<'_> {
+pub fn step(sql: &str) -> Step<'_> {
     let (action, table) = parse(sql).unwrap_or((Action::Other, String::new()));
     Step { sql, action, table }
 }
@@ -173,20 +164,21 @@ fn parse(sql: &str) -> Option<(Action, String)> {
             let is_temporary = head.any(|it| it.starts_with("temp"));
             (if is_temporary { Action::CreateTemporary } else { Action::Create }, table)
         }
-        "alter" if after("rename").next()?.is("to") => {
+        "alter" if after("rename").next().is_some_and(|it| it.is("to")) => {
             (Action::RenameFrom(name(after("table"))?), name(after("to"))?)
         }
+        "alter" => (Action::Alter, name(after("table"))?),
         "insert" | "replace" | "into" => (Action::Insert, name(after("into"))?),
-        "delete" => (Action::Change, name(after("delete").skip(1))?),
+        "delete" => (Action::Delete, name(after("delete").skip(1))?),
         "update" => {
             let clause = if after("update").next()?.is("or") { 2 } else { 0 };
-            (Action::Change, name(after("update").skip(clause))?)
+            (Action::Update, name(after("update").skip(clause))?)
         }
         _ => return None,
     })
 }
 
-fn lower(token: Token) -> String {
+pub fn lower(token: Token) -> String {
     token.name().to_ascii_lowercase()
 }
 

@@ -132,6 +132,50 @@ fn scripts_run_on_a_cluster_without_interactive_transactions() {
 }
 
 #[test]
+fn a_load_overtakes_no_statement_that_reaches_its_rows() {
+    // At this level, every import is treated as oversized.
+    let place = Place::with_flags(&["-fk", "-feature-level-max", "2"]);
+    place.list("CREATE TABLE p(id PRIMARY KEY); INSERT INTO p VALUES(''), ('x'), ('y')");
+    place.list("CREATE TABLE log(n); CREATE VIEW v AS SELECT 1");
+    place.write("five.sql", "INSERT INTO main.t SELECT 5 AS log, 'log';");
+    let child = "DROP TABLE t; CREATE TABLE t(n INTEGER, s TEXT REFERENCES p ON DELETE CASCADE);
+                 INSERT INTO t VALUES(1, ''); BEGIN;";
+    let view = "BEGIN; CREATE TRIGGER g INSTEAD OF DELETE ON v BEGIN SELECT 1; DELETE FROM t; END;";
+    let logged = "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log VALUES(1);
+                  UPDATE t SET s = '' WHERE n = new.n; END; BEGIN;";
+    place.check_scripts(
+        &[],
+        &[
+            (&format!("{child} DELETE FROM p; IMPORT END;"), 1, "changes t", "1"),
+            (&format!("{child} REPLACE INTO p VALUES('x'); IMPORT END;"), 1, "changes t", "1"),
+            (&format!("{child} UPDATE p SET id = id; IMPORT END;"), 0, "", "1,2,3"),
+            (&format!("{child} DELETE FROM p;\n.dump t\nEND;"), 1, "only committed", "1"),
+            (&format!("{view} DELETE FROM v; IMPORT END;"), 1, "changes t", "1"),
+            (&format!("{logged} DELETE FROM log; IMPORT END;"), 1, "changes log", "1"),
+            (&format!("{logged} INSERT INTO t VALUES(4, ''); IMPORT END;"), 0, "", "1,2,3,4"),
+            ("BEGIN; ALTER TABLE t DROP s; ALTER TABLE t ADD s; IMPORT END;", 1, "changes t", "1"),
+            ("BEGIN; SAVEPOINT s; IMPORT ROLLBACK TO s; END;", 0, "", "1"),
+            ("BEGIN; IMPORT SAVEPOINT s; ROLLBACK TO s; END;", 0, "", "1,2,3"),
+            ("BEGIN; IMPORT.tables\nROLLBACK;", 1, "too late", "1,2,3"),
+            ("BEGIN; INSERT INTO log SELECT n FROM t;\n.dump t\nEND;", 0, "VALUES(1,'')", "1"),
+            ("BEGIN; DELETE FROM log;\n.restore five.sql\nEND;", 0, "", "1,5"),
+            ("BEGIN; DELETE FROM t;\n.restore five.sql\nEND;", 1, "changes t", "1"),
+        ],
+    );
+}
+
+#[test]
+fn a_command_after_a_dropped_parent_does_not_decide_about_its_children() {
+    let start = "DROP TABLE t; CREATE TABLE t(n REFERENCES p ON DELETE CASCADE);
+                 CREATE TABLE p(id PRIMARY KEY); INSERT INTO p VALUES(1); INSERT INTO t VALUES(1);";
+    let archive = "CREATE TABLE a AS SELECT * FROM p; DROP TABLE p;\n.import rows.csv u\n";
+    let swap = "CREATE TABLE q(id PRIMARY KEY); INSERT INTO q VALUES(1); DROP TABLE p;
+                .tables\nALTER TABLE q RENAME TO p;";
+    let [archive, swap] = [archive, swap].map(|it| format!("{start} BEGIN; {it} COMMIT;"));
+    Place::with_flags(&["-fk"]).check_scripts(&[], &[(&archive, 0, "", ""), (&swap, 0, "", "1")]);
+}
+
+#[test]
 fn scripts_need_no_further_permissions() {
     let place = Place::with_auth(
         r#"[{"username": "*", "perms": ["ready"]}, {"role": "loader", "tables": {"t": ["read", "insert"]}},

@@ -172,3 +172,17 @@ fn a_transaction_over_several_lines_runs_whole_or_not_at_all() {
         assert_eq!(place.node.number("SELECT a FROM t"), value, "{script}");
     }
 }
+
+#[test]
+fn an_oversized_import_keeps_its_place_in_a_transaction() {
+    let place = Place::with_flags(&["-memory-budget", "512MiB"]);
+    place.list("CREATE TABLE t(n INTEGER, s TEXT); INSERT INTO t VALUES(1000, '')");
+    place.write("big.csv", format!("1,{}\n", "x".repeat(100_000)).repeat(130));
+    place.write("one.csv", "5,x\n");
+    let script = "BEGIN\nDELETE FROM t\n.import --csv one.csv t\nUPDATE t SET n = 2 * n
+.import --csv big.csv t\n.once sum.txt\nSELECT sum(n) FROM t\nDELETE FROM t WHERE n = 10\nCOMMIT";
+    let outcome = place.rqlite(&["-p", &place.node.port().to_string()], script);
+    assert!(outcome.errors.contains("in parts"), "{}{}", outcome.out, outcome.errors);
+    assert!(place.read("sum.txt").contains("140"));
+    assert_eq!(place.node.number("SELECT sum(n) FROM t"), 130);
+}

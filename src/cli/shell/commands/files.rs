@@ -14,6 +14,7 @@ use ferrolite_replica::coordinator::{is_dump, is_packed};
 use ferrolite_services::backup::journals::{self, Merged};
 use ferrolite_sql::language::tokens::Tokens;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -68,9 +69,11 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 /// Fails if a copy of these tables, or of all, would lack earlier writes of a script's transaction.
 fn check_committed(session: &mut Session, command: &str, tables: &[String]) -> Result<()> {
-    let Some(held) = session.held.as_ref().filter(|held| held.has_writes()) else { return Ok(()) };
+    if !session.held.as_ref().is_some_and(Held::has_writes) {
+        return Ok(());
+    }
     let text = format!("{command} copies only committed data");
-    if tables.is_empty() || tables.iter().any(|table| held.may_write(table)) {
+    if tables.is_empty() || session.has_written(tables) {
         bail!("{text}: put it before the writes of the transaction, or after COMMIT");
     }
     session.warn(&text);
@@ -91,15 +94,18 @@ fn postpone(
         session.catch_up(Need::Command)?;
     }
     session.fall_back(obstacle)?;
-    let (changed, mut named) = (session.changed_tables(), None);
-    let mut lines = BufReader::new(File::open(name)?).split(b'\n');
-    while !changed.is_empty()
-        && named.is_none()
-        && let Some(line) = lines.next().transpose()?
-    {
+    let (mut named, mut is_table) = (BTreeSet::new(), false);
+    for line in BufReader::new(File::open(name)?).split(b'\n').take_while(|_| has_writes) {
         // That also finds the names in UTF-16.
-        let line = String::from_utf8_lossy(&line).to_ascii_lowercase().replace('\0', "");
-        named = Tokens::new(&line).map(|it| it.name()).find(|it| changed.contains(it));
+        for token in Tokens::new(&String::from_utf8_lossy(&line?).replace('\0', "")) {
+            named.extend(is_table.then(|| token.name()));
+            // These may stand between the keyword and the name.
+            is_table = is_table
+                && ["if", "not", "exists", "or", "replace", "ignore", "main", "."]
+                    .iter()
+                    .any(|word| token.name().eq_ignore_ascii_case(word));
+            is_table |= ["into", "table", "update", "from", "join"].iter().any(|it| token.is(it));
+        }
     }
     let arguments = [name.to_owned()];
     session.admit(Vec::from_iter(named), Box::new(move |it| command(it, &arguments))).map(drop)
