@@ -159,6 +159,8 @@ pub struct Reader<'a> {
     /// Why the rows of the last `INSERT` or `COPY` cannot be imported, once all are read.
     pub fault: Option<Message>,
     has_definitions: bool,
+    /// A COMMIT or an UNLOCK TABLES is still to come.
+    is_in_block: bool,
     /// The end of the file has ended the last statement.
     pub lacks_semicolon: bool,
 }
@@ -193,6 +195,7 @@ impl<'a> Reader<'a> {
             on_conflict: OnConflict::Fail,
             fault: None,
             has_definitions: false,
+            is_in_block: false,
             lacks_semicolon: false,
         })
     }
@@ -356,6 +359,10 @@ impl<'a> Reader<'a> {
                 _ => {}
             }
             self.has_definitions |= token.is("create");
+            if statement.tokens.is_empty() {
+                self.is_in_block |= ["begin", "start", "lock"].iter().any(|it| token.is(it));
+                self.is_in_block &= !["commit", "end", "unlock"].iter().any(|it| token.is(it));
+            }
             is_after_begin = token.is("begin");
             let first = statement.tokens.first();
             let is_name = |last: &Token| last.is("into") || last.kind == Kind::Symbol(b'.');
@@ -383,7 +390,7 @@ impl<'a> Reader<'a> {
         let is_whole = match lexer.lacks_trailer {
             // pg_dump breaks its statements into lines anywhere.
             true => has_line_end && self.engine == Engine::Mysql,
-            false => has_line_end || self.has_definitions,
+            false => has_line_end || self.has_definitions && !self.is_in_block,
         };
         if !is_whole || lexer.is_in_conditional || lexer.delimiter != b";" {
             let text = lexer.cut_off().text + ". If it is complete, end it with a semicolon";

@@ -77,6 +77,11 @@ fn the_last_semicolon_may_be_missing() {
     for end in ["", "\r\n", " -- all", ";\nUNLOCK TABLES", ";COMMIT", ";/*!40101 SET a=1 */\n"] {
         assert_eq!(read("", end), Ok(2), "{end}");
     }
+    for (begin, end) in
+        [("START TRANSACTION;", ";COMMIT"), ("LOCK TABLES t WRITE;", ";UNLOCK TABLES")]
+    {
+        assert_eq!((read(begin, "").ok(), read(begin, end)), (None, Ok(2)), "{begin}");
+    }
     let header = "-- MySQL dump 10.13\n";
     assert_eq!(read(header, "\n-- Dump completed"), Ok(2));
     let cuts =
