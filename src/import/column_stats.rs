@@ -40,6 +40,8 @@ pub struct NumberStats {
     pub has_padding_zero: bool,
     /// Numbers whose parts are unlike two items of a list: `21,5`, `-3,5`, `7,2816`.
     pub lopsided: u64,
+    /// Numbers that end in `,25`, `,5` or `,75`.
+    pub quarters: u64,
     /// A list seldom repeats an item, as `5,5` would.
     pub has_equal_parts: bool,
     /// Bit n: a number has n decimals.
@@ -241,6 +243,7 @@ impl NumberStats {
                 if let Some((whole, part)) = text.split_once(',') {
                     let lengths = whole.len()..whole.len() + 2;
                     self.lopsided += u64::from(!lengths.contains(&part.len()));
+                    self.quarters += u64::from(["25", "5", "75"].contains(&part));
                     self.has_equal_parts |= whole == part;
                 }
                 if number.decimals > 1 && text.ends_with('0') {

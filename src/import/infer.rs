@@ -32,7 +32,7 @@ pub struct Inference<'a> {
     mark: Option<Mark>,
     /// That of the best evidence for the mark.
     weight: u8,
-    /// A column has many numbers with a decimal comma, and some of them are unlike lists.
+    /// A column has several numbers with a decimal comma, and some of them are unlike lists.
     has_series: bool,
     order: Option<Order>,
     /// Amounts such as `(3.50)` show that `(1)` and `10-` are negative too.
@@ -139,10 +139,11 @@ impl<'a> Inference<'a> {
         let has_rare_minus = columns.iter().any(|seen| {
             [Mark::Point, Mark::Comma].iter().any(|mark| seen.reading(*mark).has_rare_minus)
         });
-        let has_series = columns
-            .iter()
-            .map(|seen| seen.reading(Mark::Comma))
-            .any(|it| it.proof.count >= 10 && (it.has_equal_parts || 2 * it.lopsided > it.reals));
+        let has_series = columns.iter().map(|seen| seen.reading(Mark::Comma)).any(|it| {
+            let has_tenths = it.decimals == 0b10 && (it.lopsided > 0 || it.has_equal_parts);
+            it.proof.count >= 3 && (has_tenths || it.quarters == it.reals)
+                || it.proof.count >= 10 && (it.has_equal_parts || 2 * it.lopsided > it.reals)
+        });
         Inference {
             has_series,
             options,

@@ -167,6 +167,9 @@ fn measurements_decide_the_decimal_mark_of_another_column() {
     for (values, decides) in [
         ("21,5 22 19,8", true),
         ("-3,5 -1,2", true),
+        ("21,5 9,8 7,1", true),
+        ("5,5 6,1 7,3 8,4", true),
+        ("12,25 13,5 14,75", true),
         ("52,5231 13,41953", true),
         ("9,5 10,1 11 11,2 12,3 10,8 13,4", true),
         ("1,2 2,5 3 3,3 4,1 5,8 6,4 7,5 8,1 9,9 2,7", true),
