@@ -128,6 +128,7 @@ def an_error_in_a_transaction_keeps_nothing_of_it(page: Page, node: Node) -> Non
         (f"BEGIN; PRAGMA defer_foreign_keys = 1; {a}; INSERT INTO reviews VALUES (9); COMMIT; {b}", "b", "FOREIGN KEY"),
         (f"BEGIN; {a}; SAVEPOINT s; {b} RETURNING 6 * 700; ROLLBACK TO s; CREATE TABLE x (y); COMMIT", "a", "4200"),
         (f"PRAGMA foreign_keys = 0; BEGIN; {a}; SELECT 6 * 800; PRAGMA foreign_keys = 1; COMMIT", "a", "4800"),
+        ("BEGIN; PRAGMA user_version = 4; SELECT nope; COMMIT", "", "not run"),
         (f"{a}; CREATE INDEX i ON x (y); ALTER TABLE x ADD z", "a", "Done"),
     ):
         node.execute(["DELETE FROM pets"])

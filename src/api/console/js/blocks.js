@@ -12,6 +12,8 @@ import { countsRows, isChange, wordsOf } from "./statements.js";
 const MARK = "console_no_error";
 const SKIPPED = "not run: an earlier statement of its transaction has failed";
 
+const mayWrite = (/** @type {string} */ one) => isChange(one) || verbOf(one) === "PRAGMA";
+
 /**
  * The first and last positions of the transactions that would commit a change.
  * @param {string[]} statements
@@ -31,7 +33,7 @@ function blocksOf(statements) {
       if (open.includes(name)) open.length = open.lastIndexOf(name) + Number(keeps);
     } else if (/^(COMMIT|END|ROLLBACK)$/.test(verb)) open.length = 0;
     const commits = wasOpen && open.length === 0 && verb !== "ROLLBACK";
-    return commits && statements.slice(first, at).some(isChange) ? [[first, at]] : [];
+    return commits && statements.slice(first, at).some(mayWrite) ? [[first, at]] : [];
   });
 }
 
