@@ -44,6 +44,8 @@ pub struct RefusedRows(pub u64);
 pub enum Need {
     /// A command looks at the database, or has an effect outside of it.
     Command,
+    /// A dump reads in the transaction, even if nothing precedes it.
+    Dump,
     /// Later results go elsewhere.
     Redirect,
     /// Of a file with so many bytes.
@@ -219,7 +221,7 @@ impl Held {
             Need::Import(..IMPORT_BYTES_MAX) => return self.advance(session, true, false),
             Need::Import(_) => return self.fall_back(session, over_limit()),
             Need::Error if !self.pending().iter().any(has_rows) => return Ok(()),
-            Need::Error => return self.advance(session, false, false),
+            Need::Error | Need::Dump => return self.advance(session, false, false),
             _ if self.pending().is_empty() => {}
             _ => self.advance(session, false, false)?,
         }

@@ -11,6 +11,7 @@
 //! format leaves it out. For the binary formats, SQLite drops it in an overlay over the snapshot
 //! (`pages`), so the result is a database that only SQLite has written.
 
+mod mirror;
 mod options;
 mod pages;
 mod rows;
@@ -27,6 +28,7 @@ use crate::snapshot;
 use crate::sqlite::overlay::JOURNAL_DELETE;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+pub use mirror::dump_by_queries;
 pub use options::{BackupOptions, Format};
 use pages::StrippedSnapshot;
 pub(crate) use pages::drop_own_table;

@@ -143,8 +143,7 @@ impl Dump<'_, '_> {
     }
 
     fn is_chosen(&self, name: &str) -> bool {
-        let is_named = |name: &str| self.only.iter().any(|only| only == name);
-        self.only.is_empty() || is_named(name) || self.names.owner(name).is_some_and(is_named)
+        is_chosen(self.only, &self.names, name)
     }
 
     fn catalogue(&mut self, which: &str) -> io::Result<Vec<CatalogueRow>> {
@@ -266,6 +265,11 @@ impl Dump<'_, '_> {
         // This also makes SQLite read the catalogue again. An older SQLite treats it as OFF.
         self.rows.out.write_all(b"PRAGMA writable_schema=RESET;\n")
     }
+}
+
+pub(super) fn is_chosen(only: &[String], names: &Names, name: &str) -> bool {
+    let is_named = |name: &str| only.iter().any(|only| only == name);
+    only.is_empty() || is_named(name) || names.owner(name).is_some_and(is_named)
 }
 
 fn unreadable(error: SqliteError) -> io::Error {

@@ -4,7 +4,7 @@
 //! The scripts leave out these differences, which `order.rs` and `script.rs` test:
 //! - Rows that an import refuses: the status of sqlite3 depends on its version and on the last row.
 //! - A transaction beyond a node's limits, of which SQLite has none.
-//! - `.dump` after a write of the same transaction fails, as a node dumps only committed data.
+//! - `.dump`, which has the format of rqlite.
 //! - A missing COMMIT is an error, and not a silent rollback.
 //! - `PRAGMA foreign_keys` right after BEGIN has an effect, and a rebuild keeps child rows: SQLite
 //!   would delete rows that the author means to keep.

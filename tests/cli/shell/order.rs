@@ -73,7 +73,7 @@ fn commands_see_the_statements_before_them_or_fail() {
             ),
             ("BEGIN; SELECT 1, 2;\n.mode csv\nSELECT 3, 4; COMMIT;", 0, "1|2\n3,4", "1"),
             ("BEGIN; DELETE FROM u;\n.dump t\nDELETE FROM t; COMMIT;", 0, "VALUES(1,'')", ""),
-            ("BEGIN; DELETE FROM t;\n.dump t\nCOMMIT;", 1, "only committed", "1"),
+            ("BEGIN; UPDATE t SET n = 7;\n.dump t\nROLLBACK;", 0, "VALUES(7,'')", "1"),
             ("BEGIN; IMPORT.backup b.db\nCOMMIT;", 1, "only committed", "1"),
             ("BEGIN; DELETE FROM u;\n.restore five.sql\nCOMMIT;", 0, "Warning", "1,5"),
             ("BEGIN; DELETE FROM t;\n.restore five.sql\nCOMMIT;", 1, "earlier statement", "1"),
@@ -235,4 +235,24 @@ fn a_refused_copy_ends_the_script() {
     terminal.see("leader> ");
     terminal.keys("SELECT 7000 + count(*) FROM t;\r");
     terminal.see("7001");
+}
+
+#[test]
+fn a_dump_within_a_transaction_equals_one_after_its_commit() {
+    let place = Place::new();
+    let script = "BEGIN;
+CREATE TABLE a(id INTEGER PRIMARY KEY AUTOINCREMENT, v, twice AS (id * 2), CHECK(id REGEXP '.'));
+CREATE TABLE \"b c\"(v); CREATE TABLE w(k PRIMARY KEY) WITHOUT ROWID; CREATE INDEX i ON a(v);
+CREATE TRIGGER g AFTER INSERT ON a BEGIN INSERT INTO \"b c\" VALUES(new.v); END;
+CREATE VIEW s AS SELECT v FROM a; CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f VALUES('tea');
+INSERT INTO a(v) VALUES(1), (0.1 + 0.2), (NULL), (x'00'), (CAST(x'6100ff' AS TEXT)), ('it''s'), (7);
+INSERT INTO w WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 500) SELECT i FROM n;
+DELETE FROM a WHERE v = 7; DELETE FROM \"b c\" WHERE v = 1; ANALYZE a; PRAGMA user_version = 3;
+INSERT INTO f VALUES('milk');
+.dump all.sql
+.dump some.sql a,f
+COMMIT;";
+    place.print(&["-bail"], script);
+    assert_eq!(place.read("all.sql"), place.print(&[".dump"], ""));
+    assert_eq!(place.read("some.sql"), place.print(&[".dump a f"], ""));
 }

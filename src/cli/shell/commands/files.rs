@@ -6,17 +6,19 @@ use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
 use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::sys::machine::disk::unnamed_file;
 use ferrolite_base::text::file::{not_utf8, utf16};
 use ferrolite_base::text::quote;
 use ferrolite_base::text::script::{decode, has_cr_lines};
 use ferrolite_import::{dump_refusal, script_refusal};
 use ferrolite_replica::coordinator::{is_dump, is_packed};
 use ferrolite_services::backup::journals::{self, Merged};
+use ferrolite_sql::backup::dump_by_queries;
 use ferrolite_sql::language::tokens::Tokens;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::path::Path;
 
 const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
@@ -29,7 +31,7 @@ pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
         bail!("SQLite would apply {} to the backup: choose another name", journal.display());
     }
     check_committed(session, ".backup", &[])?;
-    download(session, "db/backup", name)?;
+    save(session.nodes.send(&Call::get("db/backup").bulk())?, name)?;
     session.print_message("backup file written successfully");
     Ok(())
 }
@@ -53,18 +55,37 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
             false => find_table(session, name)?.context(format!("no such table: {name}"))?,
         });
     }
-    check_committed(session, ".dump", &names)?;
-    let path = match names.as_slice() {
-        [] => "db/backup?fmt=sql".to_owned(),
-        names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
+    session.catch_up(Need::Dump)?;
+    let text: Box<dyn Read> = match dump_of_transaction(session, &names) {
+        Some(text) => Box::new(text),
+        None => {
+            check_committed(session, ".dump", &names)?;
+            let path = match names.as_slice() {
+                [] => "db/backup?fmt=sql".to_owned(),
+                names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
+            };
+            Box::new(session.nodes.send(&Call::get(path).bulk())?)
+        }
     };
-    let Some(name) = file else {
-        let response = session.nodes.send(&Call::get(path).bulk())?;
-        return copy_lines(BufReader::new(response), session.out.guarded());
-    };
-    download(session, &path, name)?;
+    let Some(name) = file else { return copy_lines(BufReader::new(text), session.out.guarded()) };
+    save(text, name)?;
     session.print_message("SQL text file written successfully");
     Ok(())
+}
+
+/// What a script's transaction sees, if it can be read. A node dumps only committed data.
+fn dump_of_transaction(session: &mut Session, tables: &[String]) -> Option<File> {
+    session.held.as_ref().and(session.open.as_ref())?;
+    let text = |cell| if let Cell::Number(digits) = cell { Some(digits) } else { cell.into_text() };
+    let mut query = |sql: &str| {
+        let rows = session.ask(&[sql], "").map_err(io::Error::other)?;
+        Ok(rows.into_iter().map(|row| row.into_iter().filter_map(text).collect()).collect())
+    };
+    let dumped = unnamed_file(&std::env::temp_dir()).and_then(|mut file| {
+        dump_by_queries(&mut query, tables, &mut file)?;
+        file.rewind().map(|()| file)
+    });
+    dumped.inspect_err(|why| session.warn(&format!("the transaction cannot be read: {why}"))).ok()
 }
 
 /// Fails if a copy of these tables, or of all, would lack earlier writes of a script's transaction.
@@ -141,12 +162,11 @@ pub fn encode(text: &str) -> String {
     ferrolite_base::text::percent::encode(text, ",")
 }
 
-/// Writes a response into a file. An older file stays until the new one is whole.
-fn download(session: &mut Session, path: &str, name: &str) -> Result<()> {
-    let mut response = session.nodes.send(&Call::get(path).bulk())?;
+/// An older file stays until the new one is whole.
+fn save(mut content: impl Read, name: &str) -> Result<()> {
     let partial = format!("{name}.partial");
     let copied = File::create(&partial)
-        .and_then(|mut file| io::copy(&mut response, &mut file).and_then(|_| file.sync_all()))
+        .and_then(|mut file| io::copy(&mut content, &mut file).and_then(|_| file.sync_all()))
         .and_then(|()| fs::rename(&partial, name));
     copied.inspect_err(|_| drop(fs::remove_file(&partial))).context(name.to_owned())
 }
