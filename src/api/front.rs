@@ -168,7 +168,13 @@ impl Front {
                 false => access.check_activity(&caller, Some(origin)),
             },
             false if route.is_for_edges() => access.check_replicate(&caller, Some(origin)),
-            false => access.check(&caller, Some(origin), route.permissions),
+            false => match access.check(&caller, Some(origin), route.permissions) {
+                // Whoever may load must be able to ask which cluster this is, as `undo` does.
+                Verdict::Refused if (head.path, head.query) == ("/status", "key=lineage") => {
+                    access.check(&caller, Some(origin), &[Permission::Load])
+                }
+                verdict => verdict,
+            },
         };
         let shows_user = || {
             route.permissions == [Permission::Changes]

@@ -23,7 +23,7 @@ const ATTEMPTS: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
-    /// The node is of release 0.5.0, or the user lacks the permission `status`.
+    /// The node is of release 0.5.0, which shows no lineage.
     Unknown,
     Same,
     /// It has the archive's data, and a log of its own.

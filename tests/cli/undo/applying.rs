@@ -130,6 +130,9 @@ fn without_the_permissions_backup_and_status_it_waits_for_the_archive() {
     shop.write(&super::ORDERS);
     let index = shop.write(&["UPDATE orders SET state = 'paid'"]);
     shop.write(&["UPDATE orders SET state = 'paid' WHERE id = 2"]);
+    // The archive cannot show that a cluster with a longer log is another one.
+    (0..30).for_each(|_| drop(super::post(&other, "/db/load", "SELECT 1")));
+    assert_eq!(other.client().get("/status?key=store").unwrap().status, 401);
     for (node, reason) in [(&shop.node, "id = 2 was written again"), (&other, "add -other-cluster")]
     {
         let outcome = shop.run(
