@@ -163,6 +163,8 @@ struct Recorder {
     after: u64,
     /// Entries up to this one are recorded with their long values.
     whole_until: u64,
+    /// Only inserts that are given their rowid are recorded.
+    is_sparse: bool,
     ignored: BTreeSet<String>,
     column_sets: Vec<Vec<u8>>,
     /// The rest describes the running statement.
@@ -198,6 +200,9 @@ impl Recorder {
     }
 
     fn add(&mut self, event: Event) {
+        if self.is_sparse && !event.is_assigned {
+            return;
+        }
         let event = Event { index: self.index, statement: self.statement, ..event };
         framed(&mut self.buffer, |out| event.write(out));
         if self.buffer.len() > BUFFER_BYTES {
@@ -208,6 +213,7 @@ impl Recorder {
     fn add_row(&mut self, row: &RowAccess<'_>) {
         let subject = row.table.to_ascii_lowercase();
         if belongs_to_sqlite(&subject)
+            || self.is_sparse && row.old_rowid.is_some()
             || row.is_overwritten()
             || self.ignored.contains(&subject)
             || self.dropped.contains(&subject)
@@ -243,9 +249,10 @@ impl Journal {
     }
 
     /// Records the entries after `after`. It can restore the rows of those up to `whole_until`.
-    pub fn begin(&self, after: u64, whole_until: u64) {
+    /// `is_sparse`: only the inserts that are given their rowid.
+    pub fn begin(&self, after: u64, whole_until: u64, is_sparse: bool) {
         with_recorder(|it| {
-            it.file = Some(Rc::clone(&self.file));
+            (it.file, it.is_sparse) = (Some(Rc::clone(&self.file)), is_sparse);
             (it.after, it.index, it.whole_until) = (after, after, whole_until);
         });
     }

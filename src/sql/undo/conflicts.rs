@@ -12,13 +12,14 @@
 
 use super::schema::{Column, Reference, Unique};
 use super::staging::{
-    DELETED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SURVIVOR, Staged, UPDATED, has,
-    quote_start,
+    DELETED, DISPLACED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SURVIVOR, Staged, UPDATED,
+    has, quote_start,
 };
 use super::{Options, list, same};
 use crate::language::quote::{identifier, literal};
 
-/// The reason that `-overwrite` overrides.
+/// The reasons that `-overwrite` overrides.
+pub(super) const DELETED_AGAIN: &str = "was inserted and deleted again";
 pub(super) const EQUAL: &str = "was written again, with an equal value";
 /// The reason of a row that somebody has restored. It keeps no other row from being restored.
 pub(super) const DONE: &str = "is already as it was";
@@ -83,10 +84,16 @@ pub(super) fn compare(staged: &Staged<'_>, options: &Options) -> Vec<String> {
         };
         all.push(format!(
             "UPDATE {staging} AS s SET why = coalesce((SELECT CASE WHEN {} THEN '' \
-             WHEN {} THEN 'was deleted, and its key was reused' WHEN {} THEN {if_equal} \
+             WHEN {} OR {} THEN 'was deleted, and its key was reused' WHEN {} THEN {if_equal} \
              WHEN s.kind = {UPDATED} AND {} THEN '{DONE}' ELSE 'has changed again' END FROM {target} AS t WHERE {}), \
              iif(kind = {INSERTED}, '{DONE}', 'no longer exists')) WHERE kind <> {DELETED}",
-            has(SURVIVOR), has(REUSED), is_as(staged, 'n'), is_as(staged, 'o'), staged.finds('n')
+            has(SURVIVOR), has(REUSED), has(DISPLACED), is_as(staged, 'n'), is_as(staged, 'o'), staged.finds('n')
+        ));
+    }
+    if difference.deleted > 0 && !options.overwrites && !staged.table.is_rowid(&staged.key) {
+        all.push(format!(
+            "UPDATE {staging} AS s SET why = '{DELETED_AGAIN}' WHERE kind = {DELETED} AND {}",
+            has(REWRITTEN)
         ));
     }
     if difference.deleted > 0 {
@@ -126,7 +133,8 @@ pub(super) fn is_overtaken(
     let own = references.iter().filter(|it| staged.is_whole() && staged.is(&it.child));
     let strangers = own.filter_map(|it| has_stranger(staged, it, find(tables, &it.parent), 'l'));
     let strangers = list(strangers, "", |it| format!(" OR why = '' AND {it}"));
-    format!("{} AND why = iif(kind = {DELETED}, '{DONE}', ''){strangers}", has(LATE))
+    let if_deleted = if staged.table.is_rowid(&staged.key) { DONE } else { "" };
+    format!("{} AND why = iif(kind = {DELETED}, '{if_deleted}', ''){strangers}", has(LATE))
 }
 
 /// Marks the rows that would violate a unique index or a foreign key, with `reason` if given.
@@ -276,7 +284,9 @@ fn loses_parent(
     };
     let has_key = parent.and_then(|it| {
         let key = it.table.positions(reference.targets.iter().map(|it| &it.name))?;
-        Some(list(key, "", |at| format!(" AND {}", is_kept(it, at))))
+        Some(
+            list(key, "", |at| format!(" AND {}", is_kept(it, at))) + " AND NOT " + &has(DISPLACED),
+        )
     });
     let (has_key, is_loose) = (has_key.unwrap_or_default(), has(&reference.mark('o')));
     let is_reused = has_stranger(child, reference, parent, 'r')?;

@@ -160,6 +160,13 @@ impl Difference {
         self.deleted + self.inserted + self.updated
     }
 
+    /// Whether an updated row may really be a new one, with the id of a deleted one.
+    pub fn may_reuse_ids(&self, history: &History<'_>) -> bool {
+        self.updated > 0
+            && self.table.is_keyed_by_rowid
+            && history.has_written(true, &self.table.name)
+    }
+
     /// Whether the script may update rows. A renumbering does that to children.
     pub fn has_updates(&self) -> bool {
         self.updated > 0 || self.changed.contains(&true)

@@ -5,7 +5,8 @@ use super::history::{Change, Fate, History, Writes, differing};
 use super::schema::{Reference, Schema, Table};
 use super::script::{Inserts, Script};
 use super::staging::{
-    DELETED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR, Staged, UPDATED,
+    DELETED, DISPLACED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR, Staged,
+    UPDATED,
 };
 use super::{UndoError, list};
 use crate::apply::row_journal::{Cell, Row};
@@ -20,8 +21,10 @@ pub(super) struct Filler<'a> {
     past: &'a Connection,
     history: &'a History<'a>,
     writes: Writes<'a>,
-    /// Each foreign key to a primary key, with its columns, and the writes to the parent.
+    /// Each foreign key, with its columns, and the writes to the parent.
     parents: Vec<(&'a Reference, Vec<usize>, Writes<'a>)>,
+    /// The writes to children, by their reference, if the entries may have reused an id.
+    children: Option<Vec<Writes<'a>>>,
     /// For each of `Difference::ids`: the column, the renumbered table, and the writes to that.
     ids: Vec<(usize, &'a Staged<'a>, Writes<'a>)>,
     /// The foreign keys of the newest state.
@@ -52,7 +55,6 @@ impl<'a> Filler<'a> {
             let Some(parent) = schema.table(&it.parent) else { continue };
             let parent = Table::read(live, parent)?;
             let key = parent.positions(it.targets.iter().map(|it| &it.name));
-            let key = key.filter(|key| key.iter().all(|at| parent.primary.contains(at)));
             if let Some((key, columns)) = key.zip(staged.table.positions(&it.columns)) {
                 parents.push((it, columns, history.of(&parent, &key, false)?));
             }
@@ -60,8 +62,19 @@ impl<'a> Filler<'a> {
         for (at, root) in staged.difference.ids.iter().map(|(at, root)| (*at, &all[*root])) {
             ids.push((at, root, history.of(root.table, &root.key, false)?));
         }
+        let of_child = |it: &Reference| {
+            let child = Table::read(live, schema.table(&it.child).expect("it has a reference"))?;
+            let key = child.positions(&it.columns).unwrap_or_default();
+            Ok::<_, UndoError>(history.of(&child, &key, false)?)
+        };
+        let children = references.iter().filter(|it| it.is_to_rowid && staged.is(&it.parent));
+        let children = staged
+            .difference
+            .may_reuse_ids(history)
+            .then(|| children.map(of_child).collect::<Result<_, _>>())
+            .transpose()?;
         let writes = history.of(staged.table, &staged.key, true)?;
-        Ok(Filler { staged, past, history, writes, parents, ids, references })
+        Ok(Filler { staged, past, history, writes, parents, children, ids, references })
     }
 
     /// Creates the temporary tables, and adds the rows. `earlier`: the old foreign keys.
@@ -179,6 +192,11 @@ impl<'a> Filler<'a> {
             None => self.writes.fate_of_deleted(&key, span),
         });
         let mut marks = mark(known?, false).to_owned() + mark(late?, true);
+        for (span, mark) in spans.iter().zip([DISPLACED, LATE]) {
+            if old.is_some() && new.is_some() && self.is_displaced(&key, span)? {
+                marks += mark;
+            }
+        }
         for (reference, columns, parent) in self.parents.iter().filter(|_| old.is_some()) {
             let value = |at: &usize| {
                 if reference.is_to_rowid { as_rowid(&row[*at]) } else { row[*at].clone() }
@@ -188,11 +206,32 @@ impl<'a> Filler<'a> {
                 if columns.iter().any(|at| damaged[*at])
                     && parent.fate(&key, &[], span)? == Fate::Reused
                 {
+                    // What was deleted under this key was the child of another row.
+                    if new.is_none()
+                        && !self.staged.table.is_keyed_by_rowid
+                        && columns.iter().all(|at| self.staged.key.contains(at))
+                    {
+                        marks = marks.replace(mark(Fate::Rewritten, side == 'l'), "");
+                    }
                     marks += &reference.mark(side);
                 }
             }
         }
         Ok(marks)
+    }
+
+    /// Whether what looks like an updated row is a new one, which entries in the `span` have used.
+    fn is_displaced(&self, key: &Row, span: &RangeInclusive<u64>) -> io::Result<bool> {
+        let (Some(children), ValueRef::Integer(id)) = (&self.children, key[0].value()) else {
+            return Ok(false);
+        };
+        let all = vec![true; self.staged.table.columns.len()];
+        let mut is_used = self.writes.fate(key, &all, span)? > Fate::Untouched;
+        let as_text = vec![Cell::of(ValueRef::Text(id.to_string().as_bytes()))];
+        for child in children {
+            is_used |= child.is_given(key, span)? || child.is_given(&as_text, span)?;
+        }
+        Ok(is_used && self.writes.is_renewed(key)?)
     }
 
     /// The values of `idN`. A reference counts if it predates the deletion of its parent, and has

@@ -6,15 +6,62 @@
 use super::difference::DefinitionChange;
 use super::history::History;
 use super::plan::Plan;
-use super::schema::{Object, Schema, Storage};
+use super::schema::{Object, Reference, Schema, Storage, Table};
 use super::script::{Inserts, Script};
 use super::staging::{DELETED, INSERTED, Staged, UPDATED};
 use super::{UndoError, list, same};
 use crate::language::quote::identifier;
-use crate::language::tokens::Tokens;
+use crate::language::tokens::{Token, Tokens};
 use crate::sqlite::Connection;
 use crate::table_info;
 use ferrolite_base::command::ValueRef;
+
+/// The columns that triggers copy into full-text tables with their own content, as foreign keys.
+pub(super) fn references(schema: &Schema, live: &Connection) -> Result<Vec<Reference>, UndoError> {
+    let mut found = Vec::new();
+    for index in schema.0.iter().filter(|it| it.storage() == Storage::FullText) {
+        let triggers = schema.0.iter().filter(|it| it.kind == "trigger");
+        let mut sources =
+            triggers.filter_map(|it| schema.table(&it.table).zip(copied(&it.sql, &index.name)));
+        // An index of several tables has ids of each.
+        let only = sources.next().filter(|first| sources.all(|it| it.0 == first.0));
+        let Some((parent, copied)) = only else { continue };
+        let parent = Table::read(live, parent)?;
+        for (column, source) in copied {
+            let id =
+                parent.primary.first().copied().filter(|_| source.eq_ignore_ascii_case("rowid"));
+            found.extend(parent.position(&source).or(id).map(|at| Reference {
+                child: index.name.clone(),
+                columns: vec![if column.eq_ignore_ascii_case("docid") {
+                    "rowid".into()
+                } else {
+                    column
+                }],
+                parent: parent.name.clone(),
+                targets: vec![parent.columns[at].clone()],
+                is_to_rowid: parent.is_rowid(&[at]),
+            }));
+        }
+    }
+    Ok(found)
+}
+
+/// The pairs `a`, `b` of `INTO table(a, ...) VALUES(new.b, ...)`, up to the first other expression.
+fn copied(trigger: &str, table: &str) -> Option<Vec<(String, String)>> {
+    let tokens = Vec::from_iter(Tokens::new(trigger));
+    let at = tokens
+        .windows(2)
+        .position(|it| it[0].is("into") && it[1].name().eq_ignore_ascii_case(table))?;
+    let mut lists =
+        tokens[at..].split(|it| matches!(it, Token::Symbol('(' | ')'))).skip(1).step_by(2);
+    let [columns, values] =
+        [(); 2].map(|()| lists.next().unwrap_or_default().split(|it| *it == Token::Symbol(',')));
+    let pairs = columns.zip(values).map_while(|pair| match pair {
+        ([column], [row, _, source]) if row.is("new") => Some((column.name(), source.name())),
+        _ => None,
+    });
+    Some(pairs.collect())
+}
 
 /// What is left to do when the rows are restored, and the line for the summary.
 pub(super) type Rest = (Vec<String>, String);

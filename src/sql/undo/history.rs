@@ -35,7 +35,7 @@ pub(super) struct History<'a> {
     writes: BTreeMap<String, Vec<(u64, u64)>>,
     /// The entry and the first words of each change of the schema.
     definitions: Vec<(u64, Vec<String>)>,
-    /// The entries that are undos, and what they have taken back, if they say it.
+    /// The undos that still stand, and what they have taken back, if they say it.
     undos: BTreeMap<u64, Option<Entries>>,
     /// A part of the log is missing, or a load has replaced the database.
     pub has_gap: bool,
@@ -57,7 +57,11 @@ impl<'a> History<'a> {
             if old.or(new).is_some() {
                 history.writes.entry(subject).or_default().push((position, index));
             } else if let Some((_, rest)) = subject.split_once(script::SIGNATURE) {
-                history.undos.insert(index, rest.split('\'').nth(1).and_then(Entries::parse));
+                let undone = rest.split('\'').nth(1).and_then(Entries::parse);
+                history
+                    .undos
+                    .retain(|undo, _| undone.as_ref().is_none_or(|it| !it.contains(*undo)));
+                history.undos.insert(index, undone);
             } else {
                 history.has_gap |= subject.is_empty();
                 history.definitions.push((index, first_words(&subject)));
@@ -97,7 +101,8 @@ impl<'a> History<'a> {
             values: (usize::from(table.has_rowid)..table.columns.len())
                 .filter(|at| !key.contains(at))
                 .collect(),
-            is_by_rowid: table.is_rowid(key),
+            // A rebuild gives new rowids to the same rows.
+            is_by_rowid: table.is_rowid(key) && !(table.has_rowid && self.is_rebuilt(&table.name)),
             knows_deletions: updates && !self.has_gap && !self.is_rebuilt(&table.name),
             index: Vec::new(),
         };
@@ -188,13 +193,32 @@ impl Writes<'_> {
         indexes.find(|it| self.history.entries.contains(*it)).unwrap_or(0)
     }
 
-    /// What the last insert under the key of a deleted row was. One that was given its rowid has
-    /// made a new row, whatever the values.
+    /// Whether a listed entry has made a new row with this rowid.
+    pub fn is_renewed(&self, key: &Row) -> io::Result<bool> {
+        let mut found = false;
+        self.visit(key, |it| found |= it.is_assigned && self.history.entries.contains(it.index))?;
+        Ok(found)
+    }
+
+    /// Whether another entry in the `span` has given a row this key.
+    pub fn is_given(&self, key: &Row, span: &RangeInclusive<u64>) -> io::Result<bool> {
+        let mut found = false;
+        self.visit(key, |Event { index, old, .. }| {
+            found |= old.is_none() && span.contains(&index) && !self.history.entries.contains(index)
+        })?;
+        Ok(found)
+    }
+
+    /// What was last done under the key of a deleted row. An insert that was given its rowid has
+    /// made a new row, whatever the values. Any other key names its row, which may be deleted again.
     pub fn fate_of_deleted(&self, key: &Row, span: &RangeInclusive<u64>) -> io::Result<Fate> {
         let (History { entries, undos, .. }, mut fate) = (self.history, Fate::Untouched);
         self.visit(key, |event| {
             fate = match undos.get(&event.index) {
-                _ if event.old.is_some() || !span.contains(&event.index) => fate,
+                _ if entries.contains(event.index) => Fate::Untouched,
+                _ if !span.contains(&event.index) => fate,
+                None if event.new.is_none() && !self.is_by_rowid => Fate::Rewritten,
+                _ if event.old.is_some() => fate,
                 _ if event.is_assigned => Fate::Reused,
                 Some(Some(undone)) if undone.contains(entries.first().max(*span.start())) => {
                     Fate::Restored
@@ -208,7 +232,7 @@ impl Writes<'_> {
     /// What an update means for each column, if the `damaged` ones are to be restored.
     fn fates(&self, set: &[u8], old: &Row, new: &Row, damaged: &[bool]) -> Vec<Fate> {
         let is_save = self.values.iter().all(|at| set[*at] == 1)
-            && self.values.iter().any(|at| !damaged[*at]);
+            && self.values.iter().any(|at| damaged.get(*at) == Some(&false));
         let fate = |at: usize| match set[at] {
             0 => Fate::Untouched,
             _ if is_save && old[at] == new[at] => Fate::Saved,
@@ -218,7 +242,7 @@ impl Writes<'_> {
     }
 
     /// What the other entries in the `span` have done to the row with this key. Another undo does
-    /// not count, nor does what it has taken back.
+    /// not count, nor does what it has taken back. `damaged` is empty for a mere parent.
     pub fn fate(
         &self,
         key: &Row,
@@ -241,7 +265,11 @@ impl Writes<'_> {
                 }
                 (old, _) if is_listed => is_inserted |= old.is_none(),
                 (None, Some(new)) => {
-                    let is_same = |old: Row| self.values.iter().all(|at| old[*at] == new[*at]);
+                    // To its children, a row that one entry deletes and inserts is only replaced.
+                    let is_same = |(old, entry): (Row, u64)| {
+                        damaged.is_empty() && entry == index
+                            || self.values.iter().all(|at| old[*at] == new[*at])
+                    };
                     of_row = of_row.max(match deleted.take().map(is_same) {
                         _ if is_assigned => Fate::Reused,
                         None | Some(true) if is_undo => Fate::Untouched,
@@ -251,7 +279,7 @@ impl Writes<'_> {
                     });
                 }
                 _ if is_undo => {}
-                (old, None) => deleted = old,
+                (old, None) => deleted = old.zip(Some(index)),
                 (Some(old), Some(new)) => {
                     let fates = self.fates(&set, &old, &new, damaged);
                     self.values

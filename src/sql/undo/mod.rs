@@ -132,7 +132,8 @@ impl Comparison {
         past.forget_schema()?;
         let (history, mut options) = (History::read(journal, &wanted.entries, 0)?, wanted.clone());
         let plan = Plan::of(&past, &history, &mut options, progress)?;
-        journal.ignore(plan.unrelated(&past, &options)?);
+        let may_reuse_ids = plan.tables.iter().any(|it| it.may_reuse_ids(&history));
+        journal.ignore(plan.unrelated(&past, options.renumbers || may_reuse_ids)?);
         Ok(Comparison { past, plan, options })
     }
 
@@ -154,7 +155,8 @@ impl Comparison {
         let (schema, mut differences) = (Schema::read(&live)?, plan.tables.clone());
         let in_place = options.aside != Aside::All;
         if in_place && options.renumbers {
-            let now = schema.references(&live)?;
+            let mut now = schema.references(&live)?;
+            now.extend(full_text::references(&schema, &live)?);
             let dropped = plan.references.iter().filter(|it| schema.table(&it.child).is_none());
             renumber::find_ids(&mut differences, &live, now.iter().chain(dropped), options)?;
         }
@@ -238,8 +240,10 @@ fn blind_spot(staged: &Staged<'_>, history: &History<'_>) -> Option<String> {
     } else {
         return None;
     };
+    let is_child = staged.difference.ids.iter().any(|it| staged.difference.changed[it.0]);
+    let more = if is_child { ", and its rows may not follow a renumbered parent" } else { "" };
     Some(format!(
-        "{cause}. So a reused key or a write of an equal value in {name} may go unnoticed"
+        "{cause}. So a reused key or a write of an equal value in {name} may go unnoticed{more}"
     ))
 }
 
@@ -287,7 +291,10 @@ fn refuse_conflicts(
     let (mut taken, mut equal) = (0, 0);
     for table in tables {
         named.extend(live.query_texts(&table.name_rows(&format!("why <> '' LIMIT {NAMED_MAX}")))?);
-        equal += table.count(live, &format!("why = '{}'", conflicts::EQUAL))?;
+        equal += table.count(
+            live,
+            &format!("why IN ('{}', '{}')", conflicts::EQUAL, conflicts::DELETED_AGAIN),
+        )?;
         if table.table.is_rowid(&table.key)
             && table.table.storage == Storage::Ordinary
             && !options.renumbers
@@ -311,7 +318,10 @@ fn refuse_conflicts(
             taken,
             "-renumber restores rows whose ids are taken under new ids, with their children.\n",
         ),
-        (equal, "-overwrite also changes back the rows that were written with an equal value.\n"),
+        (
+            equal,
+            "-overwrite also changes back the rows that were written with an equal value, or deleted again.\n",
+        ),
     ];
     let remedies = list(remedies.iter().filter(|it| it.0 > 0), "", |it| it.1.to_owned());
     Err(UndoError::Refused(match open {

@@ -191,7 +191,7 @@ impl Plan {
     pub fn unrelated(
         &self,
         past: &Connection,
-        options: &Options,
+        with_children: bool,
     ) -> Result<BTreeSet<String>, UndoError> {
         let mut all = BTreeSet::from_iter(
             Schema::read(past)?.0.iter().map(|it| it.name.to_ascii_lowercase()),
@@ -202,9 +202,7 @@ impl Plan {
             all.remove(&format!("{name}_content"));
             let is_new = all.remove(&name);
             for Reference { child, parent, .. } in self.references.iter().filter(|_| is_new) {
-                open.extend(
-                    (options.renumbers && parent.eq_ignore_ascii_case(&name)).then_some(child),
-                );
+                open.extend((with_children && parent.eq_ignore_ascii_case(&name)).then_some(child));
                 parents
                     .extend(child.eq_ignore_ascii_case(&name).then(|| parent.to_ascii_lowercase()));
             }

@@ -31,13 +31,17 @@ pub(super) fn find_ids<'r>(
     let is = |table: &Difference, at: usize, name: &str, column: &str| {
         table.table.name.eq_ignore_ascii_case(name) && table.table.position(column) == Some(at)
     };
-    let mut open = Vec::new();
+    let (mut open, is_alone) = (Vec::new(), tables.len() == 1);
     for (number, it) in tables.iter_mut().enumerate() {
         // An id that is a reference can only follow its parent.
         let follows =
             links.iter().any(|(link, (column, _))| is(it, it.key[0], &link.child, column));
+        // Otherwise the application may give a full-text table the ids of another one.
+        let is_known = is_alone
+            || links.iter().any(|(link, _)| link.child == it.table.name && link.is_to_rowid);
         if it.deleted > 0
-            && it.table.storage == Storage::Ordinary
+            && (it.table.storage == Storage::Ordinary
+                || it.table.storage == Storage::FullText && is_known)
             && it.table.is_rowid(&it.key)
             && !follows
         {

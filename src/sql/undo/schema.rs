@@ -264,7 +264,7 @@ impl Table {
     }
 
     pub fn is_rowid(&self, key: &[usize]) -> bool {
-        self.is_keyed_by_rowid || self.has_rowid && key == [0]
+        self.is_keyed_by_rowid && key == self.primary || self.has_rowid && key == [0]
     }
 
     /// The columns that a foreign key names. Without names, that is the primary key.

@@ -27,6 +27,8 @@ pub(super) const REWRITTEN: &str = "<rewritten>";
 pub(super) const REUSED: &str = "<reused>";
 /// It was rewritten or reused while the script was made.
 pub(super) const LATE: &str = "<late>";
+/// The entries have put a new row under its id, which was written or referred to since.
+pub(super) const DISPLACED: &str = "<displaced>";
 /// The entries have only deleted its parent.
 pub(super) const SURVIVOR: &str = "<survivor>";
 

@@ -202,3 +202,83 @@ fn the_widest_and_the_largest_rows_come_back() {
     assert_eq!(shop.exact("SELECT * FROM wide ORDER BY k"), before);
     assert_eq!(shop.node.number("SELECT length(v) FROM big"), 16_777_210);
 }
+
+#[test]
+fn a_new_row_of_the_wrong_entry_passes_nothing_on_to_the_old_row_with_its_id() {
+    for later in ["INSERT INTO items VALUES(9, 1, 'new')", "UPDATE orders SET note = 'gift'"] {
+        let shop = shop_with_orders();
+        let wrong = ["DELETE FROM orders; INSERT INTO orders(code) VALUES('d')"];
+        shop.assert_undone(&shop.write(&wrong), &[]);
+        let index = shop.write(&wrong);
+        shop.write(&[later]);
+        shop.assert_refused(&index, &[], "id = 1 was deleted, and its key was reused");
+        shop.assert_undone(&index, &["-aside"]);
+        assert_eq!(shop.texts(&format!("SELECT what FROM items_undo_{index}")), r#"[["tea"]]"#);
+    }
+}
+
+#[test]
+fn children_return_to_a_replaced_parent_but_not_to_a_stranger() {
+    let shop = Shop::start(&[]);
+    shop.write(&[
+        "CREATE TABLE p(id INTEGER PRIMARY KEY, name UNIQUE, v); INSERT INTO p VALUES(1, 'a', 0)",
+        "CREATE TABLE c(id REFERENCES p, name REFERENCES p(name)); INSERT INTO c VALUES(1, NULL), (NULL, 'a')",
+    ]);
+    for later in
+        ["REPLACE INTO p VALUES(1, 'a', 1)", "DELETE FROM p; INSERT INTO p VALUES(1, 'a', 2)"]
+    {
+        let [index, _] = ["DELETE FROM c", later].map(|it| shop.write(&[it]));
+        shop.assert_undone(&index, &[]);
+    }
+    let [index, ..] =
+        ["DELETE FROM c", "UPDATE p SET name = 'b'", "INSERT INTO p VALUES(2, 'a', 0)"]
+            .map(|it| shop.write(&[it]));
+    shop.assert_refused(&index, &[], "1 row:\n  c: the row with rowid = 2 refers to a row of p");
+}
+
+#[test]
+fn a_second_deletion_counts_and_so_does_a_write_whose_undo_was_taken_back() {
+    let shop = Shop::start(&[]);
+    shop.write(&["CREATE TABLE t(k PRIMARY KEY, a, b, c); INSERT INTO t(k) VALUES('x')"]);
+    let [index, ..] = ["DELETE FROM t", "REPLACE INTO t(k) VALUES('x')", "DELETE FROM t"]
+        .map(|it| shop.write(&[it]));
+    shop.assert_refused(&index, &[], "'x' was inserted and deleted again\n-overwrite");
+    shop.assert_undone(&index, &["-overwrite"]);
+    let [index, good] =
+        ["UPDATE t SET a = 1", "UPDATE t SET a = 1, b = 1"].map(|it| shop.write(&[it]));
+    let errors = shop.undo(&good, &[]).errors;
+    shop.assert_undone(errors.split_once("as entry ").unwrap().1.trim_end_matches(".\n"), &[]);
+    shop.assert_refused(&index, &[], "'x' was written again");
+}
+
+#[test]
+fn after_a_rebuild_values_decide_and_a_warning_names_the_risk() {
+    let shop = Shop::start(&[]);
+    shop.write(&["CREATE TABLE p(id INTEGER PRIMARY KEY); INSERT INTO p VALUES(1); CREATE TABLE t(p, v); INSERT INTO t VALUES(1, 1)"]);
+    let [update, delete] = ["UPDATE t SET v = 2", "DELETE FROM p"].map(|it| shop.write(&[it]));
+    shop.write(&["ALTER TABLE t RENAME TO old; CREATE TABLE t(p REFERENCES p, v); INSERT INTO t SELECT * FROM old"]);
+    shop.write(&["INSERT INTO p VALUES(NULL)"]);
+    shop.assert_undone(&update, &[]);
+    let outcome = shop.undo(&delete, &["-renumber"]);
+    assert!(outcome.errors.contains("may not follow a renumbered parent"), "{outcome:?}");
+    assert_eq!(shop.texts("SELECT * FROM t"), "[[2,1]]");
+}
+
+#[test]
+fn new_ids_reach_a_full_text_table_that_triggers_fill() {
+    for (module, id) in [("fts5(v)", "rowid"), ("fts4(v)", "docid"), ("fts5(v, o UNINDEXED)", "o")]
+    {
+        let shop = Shop::start(&[]);
+        shop.write(&[
+            &format!("CREATE TABLE o(id INTEGER PRIMARY KEY, v); CREATE VIRTUAL TABLE f USING {module}"),
+            &format!("CREATE TRIGGER i AFTER INSERT ON o BEGIN INSERT INTO f({id}, v) VALUES(new.id, lower(new.v)); END"),
+            &format!("CREATE TRIGGER d AFTER DELETE ON o BEGIN DELETE FROM f WHERE {id} = old.id; END"),
+            "INSERT INTO o VALUES(1, 'tea'), (7, 'milk')",
+        ]);
+        let [index, _] =
+            ["DELETE FROM o", "INSERT INTO o(v) VALUES('salt')"].map(|it| shop.write(&[it]));
+        shop.assert_undone(&index, &["-renumber"]);
+        let found = format!("SELECT {id}, v FROM f WHERE f MATCH 'tea OR salt' ORDER BY 1");
+        assert_eq!(shop.texts(&found), r#"[[1,"salt"],[8,"tea"]]"#, "{module}");
+    }
+}

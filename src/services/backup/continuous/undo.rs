@@ -96,13 +96,11 @@ impl<'a> Undo<'a> {
         self.reach(first - 1)?;
         let before = self.state(Some("before"))?;
         (self.report)(&format!("Restoring the state after entry {last} ..."));
-        if options.entries.has_gaps() {
-            self.journal.begin(first - 1, last);
-            self.follow_log(last)?;
-        } else {
-            self.reach(last)?;
-            self.journal.begin(last, last);
-        }
+        // Without gaps, the two states show everything but a new row under an old id.
+        let has_gaps = options.entries.has_gaps();
+        self.journal.begin(first - 1, if has_gaps { last } else { 0 }, !has_gaps);
+        self.follow_log(last)?;
+        self.journal.begin(last, last, false);
         let (after, mut meter) = (self.state(Some("after"))?, Meter::new(0));
         let comparison =
             Comparison::of([&before, &after], &self.journal, options, &mut |step| meter.show(step));
