@@ -73,6 +73,8 @@ fn the_result_that_a_client_was_told_is_kept_and_backed_up() {
         let _ = group.node(victim).client().post("/leader?wait", &to_victim).ok()?;
         (group.leader() == victim).then_some(())
     });
+    execute_until_done(group.node(victim), "PRAGMA user_version = 1");
+    let mistake = status(group.node(victim), "store.db_applied_index").to_string();
     group.assert_equal_copies(&[]);
     let good = applied(&group);
     wait_until_sent(&group, good);
@@ -99,6 +101,13 @@ fn the_result_that_a_client_was_told_is_kept_and_backed_up() {
     let named = text.rsplit_once("-to-index ").and_then(|(_, rest)| rest.split('.').next());
     let named: u64 = named.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("{text}"));
     assert!(text.contains("had other results") && (good.0..written).contains(&named), "{text}");
+
+    // An undo of an earlier write says so too, and goes on from the newer base backup.
+    let mut undo = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+    let output = undo.arg("undo").arg(&place).arg(mistake).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stderr);
+    let warns = text.lines().any(|it| it.starts_with("Warning: ") && it.contains("is -to-index"));
+    assert!(output.status.success() && warns, "{text}");
 }
 
 /// What each way to read answers.

@@ -203,9 +203,7 @@ impl<'a> Filler<'a> {
             };
             let key = columns.iter().map(value).map(Cell::shortened).collect();
             for (span, side) in spans.iter().zip(['r', 'l']) {
-                if columns.iter().any(|at| damaged[*at])
-                    && parent.fate(&key, &[], span)? == Fate::Reused
-                {
+                if columns.iter().any(|at| damaged[*at]) && parent.is_reused(&key, span)? {
                     // What was deleted under this key was the child of another row.
                     if new.is_none()
                         && !self.staged.table.is_keyed_by_rowid

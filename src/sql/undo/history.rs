@@ -5,7 +5,8 @@
 use super::schema::{Storage, Table};
 use super::{Entries, UndoError, script};
 use crate::apply::row_journal::{Event, Journal, Row, first_words};
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::ops::RangeInclusive;
@@ -105,6 +106,7 @@ impl<'a> History<'a> {
             is_by_rowid: table.is_rowid(key) && !(table.has_rowid && self.is_rebuilt(&table.name)),
             knows_deletions: updates && !self.has_gap && !self.is_rebuilt(&table.name),
             index: Vec::new(),
+            reused: RefCell::default(),
         };
         for &(position, index) in self.writes.get(&name).into_iter().flatten() {
             let event = writes.read(position)?;
@@ -136,6 +138,8 @@ pub(super) struct Writes<'a> {
     knows_deletions: bool,
     /// The hash of the key, the position and the entry of each write, sorted.
     index: Vec<(u64, u64, u64)>,
+    /// The answers of `is_reused` for keys with many writes, as each child asks again.
+    reused: RefCell<HashMap<(Row, RangeInclusive<u64>), bool>>,
 }
 
 impl Writes<'_> {
@@ -193,6 +197,18 @@ impl Writes<'_> {
         indexes.find(|it| self.history.entries.contains(*it)).unwrap_or(0)
     }
 
+    /// Whether the key of a parent has gone to another row in the `span`.
+    pub fn is_reused(&self, key: &Row, span: &RangeInclusive<u64>) -> io::Result<bool> {
+        let question = (self.find(key).len() > 2).then(|| (key.clone(), span.clone()));
+        let mut known = self.reused.borrow_mut();
+        if let Some(answer) = question.as_ref().and_then(|it| known.get(it)) {
+            return Ok(*answer);
+        }
+        let answer = self.fate(key, &[], span)? == Fate::Reused;
+        known.extend(question.zip(Some(answer)));
+        Ok(answer)
+    }
+
     /// Whether a listed entry has made a new row with this rowid.
     pub fn is_renewed(&self, key: &Row) -> io::Result<bool> {
         let mut found = false;
@@ -210,7 +226,7 @@ impl Writes<'_> {
     }
 
     /// What was last done under the key of a deleted row. An insert that was given its rowid has
-    /// made a new row, whatever the values. Any other key names its row, which may be deleted again.
+    /// made a new row, whatever the values. Another key names a row, which may be deleted again.
     pub fn fate_of_deleted(&self, key: &Row, span: &RangeInclusive<u64>) -> io::Result<Fate> {
         let (History { entries, undos, .. }, mut fate) = (self.history, Fate::Untouched);
         self.visit(key, |event| {

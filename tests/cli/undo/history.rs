@@ -236,6 +236,21 @@ fn children_return_to_a_replaced_parent_but_not_to_a_stranger() {
     shop.assert_refused(&index, &[], "1 row:\n  c: the row with rowid = 2 refers to a row of p");
 }
 
+/// Otherwise it reads 400 million events, and never ends.
+#[test]
+fn the_writes_to_a_parent_are_read_once_for_all_its_children() {
+    let shop = Shop::start(&[]);
+    let many = "WITH s(i) AS (SELECT 1 UNION ALL SELECT 1 FROM s LIMIT 10000) SELECT i FROM s";
+    shop.write(&[
+        "CREATE TABLE p(id PRIMARY KEY); INSERT INTO p VALUES(1); CREATE TABLE c(p REFERENCES p)",
+        &format!("INSERT INTO c {many}"),
+    ]);
+    let [index, _] =
+        ["DELETE FROM c", &format!("REPLACE INTO p {many}")].map(|it| shop.write(&[it]));
+    shop.assert_undone(&index, &[]);
+    assert_eq!(shop.node.number("SELECT count(*) FROM c"), 10000);
+}
+
 #[test]
 fn a_second_deletion_counts_and_so_does_a_write_whose_undo_was_taken_back() {
     let shop = Shop::start(&[]);

@@ -107,7 +107,8 @@ impl<'a> Undo<'a> {
         drop(meter);
         let comparison = comparison.map_err(BackupError::other)?;
         (self.report)("Restoring the newest state ...");
-        self.follow_log(end.index).map(|()| comparison)
+        self.follow_log(end.index)?;
+        self.state(None).map(|_| comparison)
     }
 
     /// Gives the script, ready to be read, and what it did in the rehearsal. To be reviewed later,
@@ -204,7 +205,15 @@ impl<'a> Undo<'a> {
                 bases.filter(|it| Some(it.applied.index) > applied).map(|it| it.text()).collect();
             undo.advance(index, &newer)
         };
-        if follow(self) || self.list_again() && follow(self) { Ok(()) } else { self.reach(index) }
+        if !follow(self) && self.list_again() {
+            follow(self);
+        }
+        // A newer base backup may have the cluster's results.
+        if let Some(difference) = self.replay.as_ref().and_then(|it| it.checks.difference()) {
+            (self.report)(&format!("Warning: {difference}"));
+            self.replay = None;
+        }
+        self.reach(index)
     }
 
     /// False: a new restore is faster, or must find a way around a gap or a damaged object.
