@@ -134,7 +134,12 @@ pub(super) fn is_overtaken(
     let strangers = own.filter_map(|it| has_stranger(staged, it, find(tables, &it.parent), 'l'));
     let strangers = list(strangers, "", |it| format!(" OR why = '' AND {it}"));
     let if_deleted = if staged.table.is_rowid(&staged.key) { DONE } else { "" };
-    format!("{} AND why = iif(kind = {DELETED}, '{if_deleted}', ''){strangers}", has(LATE))
+    // Another undo has put the row back, and this one has added it under a new id.
+    let is_doubled = format!("why = '' AND {} AND {}", has(REUSED), has(RESTORED));
+    format!(
+        "{} AND why = iif(kind = {DELETED}, '{if_deleted}', '') OR {is_doubled}{strangers}",
+        has(LATE)
+    )
 }
 
 /// Marks the rows that would violate a unique index or a foreign key, with `reason` if given.

@@ -8,7 +8,7 @@ use super::staging::{
     DELETED, DISPLACED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR, Staged,
     UPDATED,
 };
-use super::{UndoError, list};
+use super::{UndoError, blind_spot, list};
 use crate::apply::row_journal::{Cell, Row};
 use crate::language::quote::{identifier, literal};
 use crate::sqlite::{Connection, Step};
@@ -21,6 +21,8 @@ pub(super) struct Filler<'a> {
     past: &'a Connection,
     history: &'a History<'a>,
     writes: Writes<'a>,
+    /// The fate of a deleted row that no known entry has put back.
+    if_absent: Fate,
     /// Each foreign key, with its columns, and the writes to the parent.
     parents: Vec<(&'a Reference, Vec<usize>, Writes<'a>)>,
     /// The writes to children, by their reference, if the entries may have reused an id.
@@ -74,7 +76,12 @@ impl<'a> Filler<'a> {
             .then(|| children.map(of_child).collect::<Result<_, _>>())
             .transpose()?;
         let writes = history.of(staged.table, &staged.key, true)?;
-        Ok(Filler { staged, past, history, writes, parents, children, ids, references })
+        // A row that gets such an id in the last moment is a new one, whatever its values.
+        let is_sure = history.is_current
+            && staged.table.is_rowid(&staged.key)
+            && blind_spot(staged, history).is_none();
+        let if_absent = if is_sure { Fate::Reused } else { Fate::Untouched };
+        Ok(Filler { staged, past, history, writes, if_absent, parents, children, ids, references })
     }
 
     /// Creates the temporary tables, and adds the rows. `earlier`: the old foreign keys.
@@ -187,10 +194,11 @@ impl<'a> Filler<'a> {
         let (key, damaged) =
             (self.writes.key_of(row), differing(old.as_ref(), new.as_ref(), row.len()));
         let spans = self.spans(self.writes.damaged_at(&key));
-        let [known, late] = spans.each_ref().map(|span| match new {
+        let fate = |span, if_absent| match new {
             Some(_) => self.writes.fate(&key, &damaged, span),
-            None => self.writes.fate_of_deleted(&key, span),
-        });
+            None => self.writes.fate_of_deleted(&key, span, if_absent),
+        };
+        let (known, late) = (fate(&spans[0], self.if_absent), fate(&spans[1], Fate::Untouched));
         let mut marks = mark(known?, false).to_owned() + mark(late?, true);
         for (span, mark) in spans.iter().zip([DISPLACED, LATE]) {
             if old.is_some() && new.is_some() && self.is_displaced(&key, span)? {

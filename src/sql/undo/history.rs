@@ -32,6 +32,8 @@ pub(super) struct History<'a> {
     entries: &'a Entries,
     /// The script knows the entries up to this one. Later ones have arrived while it was made.
     pub known_until: u64,
+    /// The script runs right after those, on the same cluster.
+    pub is_current: bool,
     /// The position and the entry of each write, by table.
     writes: BTreeMap<String, Vec<(u64, u64)>>,
     /// The entry and the first words of each change of the schema.
@@ -46,11 +48,19 @@ impl<'a> History<'a> {
     pub fn read(
         journal: &'a Journal,
         entries: &'a Entries,
-        known_until: u64,
+        (known_until, is_current): (u64, bool),
     ) -> io::Result<History<'a>> {
         let (writes, definitions, undos, has_gap) = Default::default();
-        let mut history =
-            History { journal, entries, known_until, writes, definitions, undos, has_gap };
+        let mut history = History {
+            journal,
+            entries,
+            known_until,
+            is_current,
+            writes,
+            definitions,
+            undos,
+            has_gap,
+        };
         let (mut position, end) = (0, journal.flush()?);
         while position < end {
             let (Event { index, subject, old, new, .. }, next) =
@@ -227,16 +237,23 @@ impl Writes<'_> {
 
     /// What was last done under the key of a deleted row. An insert that was given its rowid has
     /// made a new row, whatever the values. Another key names a row, which may be deleted again.
-    pub fn fate_of_deleted(&self, key: &Row, span: &RangeInclusive<u64>) -> io::Result<Fate> {
-        let (History { entries, undos, .. }, mut fate) = (self.history, Fate::Untouched);
+    pub fn fate_of_deleted(
+        &self,
+        key: &Row,
+        span: &RangeInclusive<u64>,
+        if_none: Fate,
+    ) -> io::Result<Fate> {
+        let (History { entries, undos, .. }, mut fate) = (self.history, if_none);
         self.visit(key, |event| {
             fate = match undos.get(&event.index) {
-                _ if entries.contains(event.index) => Fate::Untouched,
+                _ if entries.contains(event.index) => if_none,
                 _ if !span.contains(&event.index) => fate,
                 None if event.new.is_none() && !self.is_by_rowid => Fate::Rewritten,
                 _ if event.old.is_some() => fate,
                 _ if event.is_assigned => Fate::Reused,
-                Some(Some(undone)) if undone.contains(entries.first().max(*span.start())) => {
+                Some(Some(undone))
+                    if undone.contains(entries.first().max(self.damaged_at(key))) =>
+                {
                     Fate::Restored
                 }
                 _ => Fate::Untouched,

@@ -130,7 +130,8 @@ impl Comparison {
             let _ = past.execute(&format!("DELETE FROM {schema}.sqlite_stat1"));
         }
         past.forget_schema()?;
-        let (history, mut options) = (History::read(journal, &wanted.entries, 0)?, wanted.clone());
+        let (history, mut options) =
+            (History::read(journal, &wanted.entries, (0, false))?, wanted.clone());
         let plan = Plan::of(&past, &history, &mut options, progress)?;
         let may_reuse_ids = plan.tables.iter().any(|it| it.may_reuse_ids(&history));
         journal.ignore(plan.unrelated(&past, options.renumbers || may_reuse_ids)?);
@@ -138,19 +139,19 @@ impl Comparison {
     }
 
     /// Writes the script that knows the journal up to the entry `known_until`, and rehearses it on
-    /// `newest`, which is changed.
+    /// `newest`, which is changed. `is_current`: it will run right after that entry.
     ///
     /// # Errors
     /// What was written to `out` is of no use then.
     pub fn write_script(
         &self,
         newest: &State,
-        (journal, known_until): (&Journal, u64),
+        (journal, known_until, is_current): (&Journal, u64, bool),
         out: &mut dyn Write,
         progress: &mut dyn FnMut(&str),
     ) -> Result<Report, UndoError> {
         let Comparison { past, plan, options } = self;
-        let history = History::read(journal, &options.entries, known_until)?;
+        let history = History::read(journal, &options.entries, (known_until, is_current))?;
         let live = open(&newest.path, &newest.extensions)?;
         let (schema, mut differences) = (Schema::read(&live)?, plan.tables.clone());
         let in_place = options.aside != Aside::All;

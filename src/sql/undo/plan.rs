@@ -200,6 +200,7 @@ impl Plan {
         let mut parents = Vec::new();
         while let Some(name) = open.pop().map(|it| it.to_ascii_lowercase()) {
             all.remove(&format!("{name}_content"));
+            all.remove(&format!("{name}_rowid"));
             let is_new = all.remove(&name);
             for Reference { child, parent, .. } in self.references.iter().filter(|_| is_new) {
                 open.extend((with_children && parent.eq_ignore_ascii_case(&name)).then_some(child));

@@ -69,6 +69,26 @@ fn writes_just_before_the_script_are_named_and_counted() {
 }
 
 #[test]
+fn an_equal_row_of_the_last_moment_is_a_new_one_and_a_rival_undo_is_named() {
+    for (is_rival, count) in [(false, 4), (true, 6)] {
+        let shop = shop_with_orders();
+        let index = shop.write(&["DELETE FROM items"]);
+        let outcome =
+            intercept(
+                &shop,
+                &["-renumber", &shop.source, &index],
+                "/db/load",
+                |_| match is_rival {
+                    true => shop.assert_undone(&index, &[]),
+                    false => drop(shop.write(&["INSERT INTO items(o, what) VALUES(1, 'tea')"])),
+                },
+            );
+        assert_eq!(outcome.status, i32::from(is_rival), "{outcome:?}");
+        assert_eq!(shop.node.number("SELECT count(*) FROM items"), count);
+    }
+}
+
+#[test]
 fn ctrl_c_says_what_became_of_the_script() {
     for route in ["/status", "/db/load"] {
         let shop = shop_with_orders();

@@ -273,12 +273,8 @@ impl<'a> Play<'a> {
         let collides = damaged.iter().any(|key| actual.keys().any(|other| shares_id(key, other)));
         let is_entangled = outcome.errors.contains("one by one")
             && damaged.iter().any(|key| ids.keys().any(|other| shares_id(key, other)));
-        // In the last moment, only values tell a new row from an old one.
-        let is_late = outcome.errors.contains("undo changes nothing")
-            && outcome.errors.contains("already as it was");
-        let is_disjoint = self.contested.is_empty()
-            && !is_entangled
-            && (!collides || flag == "-renumber" && !is_late);
+        let is_disjoint =
+            self.contested.is_empty() && !is_entangled && (!collides || flag == "-renumber");
         match (done, outcome.status) {
             _ if found != expected => {
                 Err(format!("the rows are\n{found:?}, and should be\n{expected:?}"))

@@ -34,6 +34,7 @@ pub struct Undo<'a> {
     journal: Journal,
     /// The last entry that the script knows.
     known_until: u64,
+    is_reviewed: bool,
     work: WorkDir,
 }
 
@@ -47,7 +48,17 @@ impl<'a> Undo<'a> {
         keep_temporary_files_in(&work.path);
         load_extensions(&source, &work.path)?;
         let (journal, reported) = (Journal::new(unnamed_file(&work.path)?), BTreeSet::new());
-        Ok(Undo { source, archived, report, reported, replay: None, journal, known_until: 0, work })
+        Ok(Undo {
+            source,
+            archived,
+            report,
+            reported,
+            replay: None,
+            journal,
+            known_until: 0,
+            is_reviewed: false,
+            work,
+        })
     }
 
     pub fn cluster(&self) -> String {
@@ -118,7 +129,7 @@ impl<'a> Undo<'a> {
         comparison: &Comparison,
         is_reviewed: bool,
     ) -> Result<(File, Report), BackupError> {
-        self.known_until = self.archived.end().index;
+        (self.known_until, self.is_reviewed) = (self.archived.end().index, is_reviewed);
         self.follow_log(self.known_until)?;
         (self.report)("Comparing them, and rehearsing the script ...");
         let mut script = unnamed_file(&self.work.path)?;
@@ -153,7 +164,7 @@ impl<'a> Undo<'a> {
     ) -> Result<Report, BackupError> {
         let (newest, mut meter) = (self.state(copy)?, Meter::new(0));
         self.replay.take_if(|_| copy.is_none());
-        let known = (&self.journal, self.known_until);
+        let known = (&self.journal, self.known_until, self.is_reviewed);
         comparison
             .write_script(&newest, known, out, &mut |step| meter.show(step))
             .map_err(BackupError::other)
