@@ -118,6 +118,7 @@ pub use crate::released::*;
 pub use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
 pub use apply::large::TEXT_NO_SPACE;
+pub use apply::request_ids::has_expired_ids;
 pub(crate) use apply::statement::{TEXT_MEMORY, TEXT_TOO_LARGE};
 pub use apply::supervision::Supervised;
 pub use fatal::Fatal;

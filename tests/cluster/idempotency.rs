@@ -1,7 +1,11 @@
-//! The budget of idempotency keys: a setting of the cluster, with its metrics and its alarm.
+//! The budget of idempotency keys: a setting of the cluster, with its metrics and its alarm. Keys
+//! must not fill a disk for good.
 
+use super::space::{DISK_BYTES, FLAG, accepts, free_bytes, take};
+use crate::support::fault::{SmallDisk, shift_clock};
 use crate::support::group::{Group, LIMIT, execute_until_done, status};
-use crate::support::{Node, poll};
+use crate::support::tools::MOUNT;
+use crate::support::{Launch, Node, needs, poll};
 
 const SMALL: &str = "-idempotency-keys-max=1000";
 const LARGE: &str = "-idempotency-keys-max=5000";
@@ -68,4 +72,30 @@ fn a_budget_that_shortens_the_retention_raises_an_alarm_until_all_nodes_have_a_l
 fn a_new_cluster_has_a_budget_of_ten_million_keys() {
     let group = Group::start("idempotency-default", 1, &[]);
     assert_eq!(metric(group.node(0), "keys_max"), 10_000_000);
+}
+
+#[test]
+fn short_lived_keys_leave_a_full_disk_after_a_day_without_any_write() {
+    needs!(MOUNT);
+    let disk = SmallDisk::mount("short-keys", DISK_BYTES);
+    let start = |hours: i64| {
+        shift_clock(Launch::new(&disk.path().join("n1"), &[FLAG]), hours * 3600).start()
+    };
+    let bytes = |node: &Node| status(node, "idempotency.short_lived_bytes").as_u64();
+    let mut node = start(0);
+    node.execute(r#"["CREATE TABLE t(x)"]"#);
+    for key in (0..300).map(|key| key.to_string()) {
+        let headers = [("Idempotency-Key", key.as_str()), ("Idempotency-Key-Lifetime", "short")];
+        let body = br#"["INSERT INTO t VALUES(1) RETURNING hex(zeroblob(30000))"]"#;
+        node.client().call("POST", "/db/execute", &headers, body).expect("an answer");
+    }
+    node.terminate();
+    let mut node = start(23);
+    assert_eq!(node.number("SELECT count(*) FROM t"), 300);
+    assert!(bytes(&node) > Some(18_000_000), "a clock may be hours ahead");
+    node.terminate();
+    take(disk.path(), free_bytes(disk.path()) - (26 << 20));
+    let node = start(25);
+    poll("the keys to expire", LIMIT, || (bytes(&node) == Some(0)).then_some(()));
+    poll("room", LIMIT, || accepts(&node, r#"["INSERT INTO t VALUES(1)"]"#).then_some(()));
 }

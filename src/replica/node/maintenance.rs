@@ -1,16 +1,17 @@
 //! The maintenance thread: proposes VACUUM and `PRAGMA optimize` when they are due, so that they
 //! run at the same position in the log on every node. It also sees to it that the list of changes
-//! is as the flags want it, and closes idle read connections. Only the leader proposes something.
+//! is as the flags want it, that a full disk gets back what has expired, and closes idle read
+//! connections. Only the leader proposes something.
 
 use super::history::change_list::for_receiver;
 use super::threads::applier_thread::now_us;
 use super::{NodeError, NodeHandle};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
-use ferrolite_base::command::{Action, FeatureLevel, KeepChanges};
+use ferrolite_base::command::{Action, FeatureLevel, KeepChanges, time};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::TEXT_NO_SPACE;
 use ferrolite_sql::changes::{self, Delivery};
+use ferrolite_sql::{TEXT_NO_SPACE, has_expired_ids};
 use raft::Index;
 use std::io;
 use std::sync::atomic::Ordering;
@@ -22,6 +23,9 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// Between two polls while a job is due and this node does not lead.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 const LEADER_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// Between two entries that trim. After a clock jump only the number of entries protects a key, and
+/// at this pace that still takes more than the five minutes of a short-lived one.
+const TRIM_PAUSE: Duration = Duration::from_millis(5);
 /// Between two attempts, when a job has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -92,6 +96,14 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
             // At the start, clients may already wait for it.
             false => started.elapsed().clamp(LEADER_INTERVAL_MIN, LEADER_INTERVAL),
         };
+        if node.is_leader() && needs_trimming(node) && propose(node, Action::Barrier, stop_rx) {
+            sleep = TRIM_PAUSE;
+            continue;
+        }
+        let space = &node.shared().space;
+        if space.free_bytes() / 2 < space.disk().min_bytes() {
+            sleep = sleep.min(LEADER_INTERVAL);
+        }
         for (job, ran) in &mut jobs {
             let Some(interval) = job.interval(options) else { continue };
             let wait = job.due_in(node, interval, *ran);
@@ -110,6 +122,15 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
             });
         }
     }
+}
+
+/// Only entries remove what has expired, and a leader that refuses writes logs none by itself.
+fn needs_trimming(node: &NodeHandle) -> bool {
+    let state = node.shared();
+    let time_us = time::after(state.applier.last_entry_time_us.load(Ordering::Relaxed), now_us());
+    state.space.refusal().is_some()
+        && node.level() >= FeatureLevel::SEVENTH
+        && has_expired_ids(node.readers(), time_us).unwrap_or(false)
 }
 
 /// Whether the list of changes is as the flags want it. If not, and if this node leads, proposes

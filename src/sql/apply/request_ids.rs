@@ -16,6 +16,7 @@
 //!   protected for that time only.
 //! - Short-lived ids of clients (feature level 6) are kept for [`SHORT_LIVED_IDS_KEPT_US`], and for
 //!   at least [`SERVER_IDS_KEPT_ENTRIES`] entries. They have no budget.
+//! - From feature level 7 on, every id goes after a day, however few entries have followed.
 //! - From feature level 2 on, an age that may come from a clock jump does not count. Such an id is
 //!   kept for [`SERVER_IDS_KEPT_ENTRIES`] entries.
 //!
@@ -37,14 +38,18 @@ use crate::own_table::changes::ROW_CHUNK_FIRST;
 use crate::own_table::record::{ROW_TRIMMED, TRIMMED_BYTES};
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, Step};
+use crate::{ReadError, Readers};
 use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::request_id::TEXT_EXPIRED;
-use ferrolite_base::command::{Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time};
+use ferrolite_base::command::{
+    Action, Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time,
+};
 use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::collections::hash_map::{Entry, RandomState};
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
+use std::ops::Range;
 
 /// For how many entries of the log an id of a node is kept. If they take less time than
 /// [`SERVER_IDS_KEPT_US`], it is kept longer: a node that was disconnected asks again when it finds
@@ -60,7 +65,8 @@ pub const CLIENT_IDS_KEPT_US: i64 = 24 * 60 * 60 * 1_000_000;
 pub(super) const SHORT_LIVED_IDS_KEPT_US: i64 = 5 * 60 * 1_000_000;
 /// Most clients' ids that are kept below feature level 4.
 pub const CLIENT_IDS_MAX: usize = 262_144;
-/// Old ids are removed at every entry whose index is a multiple of this.
+/// Old ids are removed at every entry whose index is a multiple of this. From feature level 7 on,
+/// a barrier removes them too, because a cluster that refuses writes would never get there.
 const TRIM_INTERVAL: u64 = 256;
 /// Most ids of a kind that one entry removes: more than can be added in between, but few enough to
 /// be fast.
@@ -313,6 +319,7 @@ impl RequestIds {
             return KeyRetention {
                 keys: retention.keys + earlier.len() as u64,
                 bytes,
+                short_lived_bytes: bytes - retention.bytes,
                 ..retention
             };
         }
@@ -447,14 +454,16 @@ impl RequestIds {
 
     /// Removes old ids inside the entry's transaction. The connection's counters change.
     fn trim(&mut self, connection: &Connection, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
-        if !entry.id.index.0.is_multiple_of(TRIM_INTERVAL) {
+        let is_asked = entry.level >= FeatureLevel::SEVENTH
+            && entry.command.is_some_and(|it| matches!(it.action, Action::Barrier));
+        if !is_asked && !entry.id.index.0.is_multiple_of(TRIM_INTERVAL) {
             return Ok(());
         }
         self.on_disk.iter_mut().try_for_each(|keys| keys.trim(entry))?;
         let has_lasted =
             |kept: &IndexedId, kept_us| has_lasted(entry, kept.index, kept.time_us, kept_us);
         let is_old_server =
-            |kept: &IndexedId| is_far(entry, kept.index) && has_lasted(kept, SERVER_IDS_KEPT_US);
+            |kept: &IndexedId| is_past_retries(entry, kept.index, kept.time_us, SERVER_IDS_KEPT_US);
         let mut any = false;
         for class in [Class::Server, Class::Client] {
             for _ in 0..TRIM_ROWS_MAX {
@@ -548,7 +557,7 @@ pub(super) fn repeat_of(
     Ok(Outcome { repeat: Repeat::Of(first), ..outcome })
 }
 
-pub(super) fn is_far(now: &EntryEnd<'_>, index: Index) -> bool {
+fn is_far(now: &EntryEnd<'_>, index: Index) -> bool {
     now.id.index.0 - index.0 >= SERVER_IDS_KEPT_ENTRIES
 }
 
@@ -558,6 +567,41 @@ pub(super) fn has_lasted(now: &EntryEnd<'_>, index: Index, time_us: i64, kept_us
         return is_far(now, index);
     }
     now.time_us.saturating_sub(time_us) >= kept_us
+}
+
+/// The same for an id that is needed only briefly. So short a time alone proves nothing: the clock
+/// of a new leader may be hours ahead, just when requests are repeated.
+pub(super) fn is_past_retries(
+    now: &EntryEnd<'_>,
+    index: Index,
+    time_us: i64,
+    kept_us: i64,
+) -> bool {
+    let has_lasted = |kept_us| has_lasted(now, index, time_us, kept_us);
+    is_far(now, index) && has_lasted(kept_us)
+        || now.level >= FeatureLevel::SEVENTH && has_lasted(CLIENT_IDS_KEPT_US)
+}
+
+/// Whether barriers with this entry time remove ids at feature level 7: at once, or after
+/// `SERVER_IDS_KEPT_ENTRIES` of them if the clock may have jumped. Any thread.
+pub fn has_expired_ids(readers: &Readers, now_us: i64) -> Result<bool, ReadError> {
+    readers.ask(|connection| {
+        let oldest = |rows: Range<i64>, time_of: fn(&[u8]) -> Option<i64>| {
+            let mut row = connection.prepare_internal(&format!(
+                "SELECT value FROM {RESERVED_TABLE} WHERE id >= {} AND id < {} ORDER BY id",
+                rows.start, rows.end
+            ))?;
+            row.step()
+                .map(|step| if step == Step::Row { time_of(row.column_bytes(0)) } else { None })
+        };
+        let times = [
+            oldest(ROW_FIRST..ROW_BEHIND, |value| Some(Row::decode(value)?.time_us))?,
+            oldest(Store::Daily.record_rows(), client_keys::time_of)?,
+            oldest(Store::ShortLived.record_rows(), client_keys::time_of)?,
+        ];
+        let kept_ages = -time::JUMP_US.cast_signed()..CLIENT_IDS_KEPT_US;
+        Ok(times.into_iter().flatten().any(|it| !kept_ages.contains(&now_us.saturating_sub(it))))
+    })
 }
 
 /// Copies all rows that are kept, inside the open transaction of `to`, which has none yet.

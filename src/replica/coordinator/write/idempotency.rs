@@ -19,6 +19,8 @@ impl Service for IdempotencyReport {
         json!({
             "keys": retention.keys,
             "keys_max": retention.keys_max,
+            "bytes": retention.bytes,
+            "short_lived_bytes": retention.short_lived_bytes,
             "evicted": retention.evicted,
             "retention_seconds": retention.at(now_us()).as_secs(),
         })

@@ -21,10 +21,11 @@ pub use retention::KeyRetention;
 use crate::apply::observer::EntryEnd;
 use crate::apply::request_ids::{
     CLIENT_IDS_KEPT_US, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_LIVED_IDS_KEPT_US,
-    SHORT_OUTCOME_BYTES_MAX, TRIM_ROWS_MAX, has_lasted, is_far, repeat_of,
+    SHORT_OUTCOME_BYTES_MAX, TRIM_ROWS_MAX, has_lasted, is_past_retries, repeat_of,
 };
 use crate::fatal::Fatal;
 use crate::own_table;
+use crate::own_table::changes::ROW_CHUNK_FIRST;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use byteorder::{ByteOrder, LE};
@@ -60,14 +61,18 @@ impl Store {
         self.first_row() + index::ROWS + number
     }
 
-    fn has_expired(self, now: &EntryEnd<'_>, record: &KeyRecord<'_>) -> bool {
-        let has_lasted = |kept_us| has_lasted(now, record.entry.index, record.time_us, kept_us);
+    pub fn record_rows(self) -> Range<i64> {
         match self {
-            Store::Daily => has_lasted(CLIENT_IDS_KEPT_US),
-            // The clock of a new leader may be minutes ahead, just when clients repeat.
-            Store::ShortLived => {
-                has_lasted(SHORT_LIVED_IDS_KEPT_US) && is_far(now, record.entry.index)
-            }
+            Store::Daily => self.row_of(0)..Store::ShortLived.first_row(),
+            Store::ShortLived => self.row_of(0)..ROW_CHUNK_FIRST,
+        }
+    }
+
+    fn has_expired(self, now: &EntryEnd<'_>, record: &KeyRecord<'_>) -> bool {
+        let (index, time_us) = (record.entry.index, record.time_us);
+        match self {
+            Store::Daily => has_lasted(now, index, time_us, CLIENT_IDS_KEPT_US),
+            Store::ShortLived => is_past_retries(now, index, time_us, SHORT_LIVED_IDS_KEPT_US),
         }
     }
 }
@@ -194,6 +199,11 @@ impl<'a> KeyRecord<'a> {
     }
 }
 
+/// The entry time in the value of a record.
+pub(super) fn time_of(record: &[u8]) -> Option<i64> {
+    Some(KeyRecord::decode(record)?.time_us)
+}
+
 /// Reads records in order.
 struct Records(PreparedStatement, Store);
 
@@ -288,6 +298,7 @@ impl ClientKeys {
             keys_max: self.keys_max,
             is_full: keys >= self.keys_max,
             bytes: keys * (HEAD_BYTES as u64 + OVERHEAD_BYTES) + state.outcomes_bytes,
+            short_lived_bytes: 0,
             evicted: state.evicted,
             evicted_time_us: (state.evicted > 0).then_some(state.evicted_time_us),
         }

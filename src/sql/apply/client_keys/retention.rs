@@ -13,6 +13,8 @@ pub struct KeyRetention {
     pub is_full: bool,
     /// Roughly what the keys of feature level 4 take in the database.
     pub bytes: u64,
+    /// The part of them that short-lived keys take.
+    pub short_lived_bytes: u64,
     /// How many keys the budget has removed before their time, since feature level 4.
     pub evicted: u64,
     /// The entry time of the newest key that was removed so.
