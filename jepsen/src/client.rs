@@ -270,7 +270,7 @@ fn error_text(result: &Value) -> Option<&str> {
     errors.find_map(|error| error.as_str().or(error["message"].as_str()))
 }
 
-fn says_unknown(text: &str) -> bool {
+pub(crate) fn says_unknown(text: &str) -> bool {
     text.contains("outcome unknown") || text.contains("leadership lost while committing")
 }
 

@@ -63,7 +63,7 @@ impl Shims {
     }
 }
 
-/// A wall clock that can jump while its processes run.
+/// A wall clock that can jump while its processes run. Its library obeys `IOFAULT_*` too.
 pub(crate) struct Clock {
     library: PathBuf,
     file: PathBuf,
@@ -73,7 +73,8 @@ impl Clock {
     /// It begins with the right time. `None` without a C compiler.
     pub(crate) fn new(dir: &Path) -> Option<Clock> {
         static COMPILED: OnceLock<Option<Vec<u8>>> = OnceLock::new();
-        let compiled = COMPILED.get_or_init(|| fs::read(compile(dir, "clock", CLOCK)?).ok());
+        let both = || compile(dir, "clock", &[IOFAULT, CLOCK].concat());
+        let compiled = COMPILED.get_or_init(|| fs::read(both()?).ok());
         let clock = Clock { library: dir.join("clock.so"), file: dir.join("clock-shift") };
         fs::write(&clock.library, compiled.as_ref()?).ok()?;
         clock.shift(0);

@@ -8,6 +8,7 @@
  *   IOFAULT_STICKY  1: so do all that follow; 0: only that one
  *   IOFAULT_SHORT   1: a write stores its first half and returns that count; what follows fails if sticky
  *   IOFAULT_ARM     counting begins when this file exists (empty: at once)
+ *   IOFAULT_END     no call fails while this file exists
  *   IOFAULT_REPORT  this file is written when the fault happens: "<call> <path>"
  *   IOFAULT_HOLD    the call then hangs for as long as this file exists
  *   IOFAULT_DELAY   and then for so many milliseconds
@@ -32,7 +33,7 @@ enum call { CALL_WRITE, CALL_SYNC, CALL_ALLOCATE, CALL_NONE };
 enum verdict { PASS, FAIL, SHORT };
 
 static enum call wanted = CALL_NONE;
-static const char *path_piece, *arm_file, *report_file, *hold_file;
+static const char *path_piece, *arm_file, *end_file, *report_file, *hold_file;
 static long fail_at, delay_ms;
 static int fail_errno, sticky, short_write;
 static atomic_long calls;
@@ -47,6 +48,7 @@ __attribute__((constructor)) static void setup(void) {
     const char *call = env_or("IOFAULT_CALL", "");
     path_piece = env_or("IOFAULT_PATH", NULL);
     arm_file = env_or("IOFAULT_ARM", NULL);
+    end_file = env_or("IOFAULT_END", NULL);
     report_file = env_or("IOFAULT_REPORT", NULL);
     hold_file = env_or("IOFAULT_HOLD", NULL);
     fail_at = atol(env_or("IOFAULT_AT", "1"));
@@ -81,6 +83,7 @@ static enum verdict judge(enum call call, int fd) {
         }
         armed = 1;
     }
+    if (end_file && access(end_file, F_OK) == 0) return PASS;
     char link[64], path[PATH_MAX + 1];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t n = readlink(link, path, sizeof path - 2);

@@ -1,9 +1,10 @@
 //! Makes a program from a seed and from the rules of `grammar.txt`.
 //!
 //! Each program has only some features, so that these meet each other often (swarm testing).
+//! The campaign for full disks in `jepsen/` shares this file.
 
-use crate::judge::program::{Call, Program, Route};
-use crate::support::Rng;
+use super::Rng;
+use super::program::{Call, Program, Route};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -62,6 +63,11 @@ static RULES: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
 });
 
 pub fn generate(seed: u64) -> Program {
+    generate_padded(seed, 0)
+}
+
+/// The same program, with so many spaces after each text value.
+pub fn generate_padded(seed: u64, padding: u64) -> Program {
     let mut rng = Rng::new(seed);
     let mut features: HashMap<_, _> =
         FEATURES.iter().map(|(name, share)| (*name, rng.below(100) < *share)).collect();
@@ -70,11 +76,12 @@ pub fn generate(seed: u64) -> Program {
     if !matches!(theme, "plain" | "plans") {
         features.insert("virtual", true);
     }
-    Generator { rng, features, bound: HashMap::new(), earlier: Vec::new() }.program(seed)
+    Generator { rng, padding, features, bound: HashMap::new(), earlier: Vec::new() }.program(seed)
 }
 
 struct Generator {
     rng: Rng,
+    padding: u64,
     features: HashMap<&'static str, bool>,
     /// What each `{$rule}` stands for in the current item.
     bound: HashMap<&'static str, String>,
@@ -189,7 +196,10 @@ impl Generator {
             text = text + before + &self.expand(inner);
             rest = after;
         }
-        text + rest
+        match (rule, self.padding) {
+            ("text", padding @ 1..) => format!("({text}{rest} || format('%{padding}s', ''))"),
+            _ => text + rest,
+        }
     }
 
     fn alternative(&mut self, rule: &str) -> &'static str {

@@ -21,6 +21,7 @@ mod stock;
 mod streams;
 mod trial;
 
+use crate::support::Rng;
 use cluster::{Cluster, Settings};
 use generator::generate;
 use parking_lot::Mutex;

@@ -64,11 +64,11 @@ mod tests {
                 "write n1",
                 "form n1 soon",
             ]),
-            repeat::<space::Step>(&["disk n1", "disk n5 8", "fill much"]),
+            repeat::<space::Step>(&["disk n1", "disk n6 8", "fill much", "fail n1 write"]),
         ];
         assert_eq!(
             checksums,
-            [22372934628955, 249348961003258, 146126966419696, 207973161505960],
+            [22372934628955, 249348961003258, 146126966419696, 45420764803812],
             "a plan has changed: so have the seeds that the README names"
         );
     }

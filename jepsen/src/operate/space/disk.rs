@@ -1,4 +1,4 @@
-//! A file system in memory whose size can be changed. Only the thread of its sequence and the
+//! A file system whose size can be changed. Only the thread of its sequence and the
 //! processes that it starts see it, so it disappears with them.
 
 use crate::operator::run;
@@ -14,6 +14,8 @@ pub(super) const MIB: u64 = 1 << 20;
 /// No sequence fills that.
 const AMPLE_BYTES: u64 = 2048 * MIB;
 const FOREIGN_FILE: &str = "of-another-program";
+/// It stands for the missing part of a btrfs, which cannot shrink so far.
+const BALLAST_FILE: &str = "ballast";
 
 /// Gives this thread mounts of its own.
 pub(super) fn isolate() -> Result<(), String> {
@@ -34,6 +36,24 @@ impl Disk {
         Ok(Disk(path))
     }
 
+    /// Needs root, a loop device and `mkfs.btrfs`.
+    pub(super) fn mount_btrfs(path: PathBuf) -> Result<Disk, String> {
+        let image = path.with_extension("image");
+        fs::create_dir_all(&path)
+            .and_then(|()| File::create(&image)?.set_len(AMPLE_BYTES))
+            .map_err(|error| error.to_string())?;
+        let mounted = run(Command::new("mkfs.btrfs").arg(&image))
+            .and_then(|_| run(Command::new("mount").args(["-o", "loop"]).args([&image, &path])));
+        let _ = fs::remove_file(image);
+        let disk = mounted.map(|_| Disk(path))?;
+        disk.take_all_but(BALLAST_FILE, AMPLE_BYTES);
+        Ok(disk)
+    }
+
+    fn ballast(&self) -> Option<File> {
+        File::options().write(true).open(self.0.join(BALLAST_FILE)).ok()
+    }
+
     /// Its size, and what is free of it.
     pub(super) fn bytes(&self) -> (u64, u64) {
         let path = CString::new(self.0.as_os_str().as_bytes()).expect("a path has no NUL");
@@ -47,12 +67,18 @@ impl Disk {
 
     /// Makes it so small that at most `free` bytes are left.
     pub(super) fn shrink(&self, free: u64) -> Result<(), String> {
+        if self.ballast().is_some() {
+            self.take_all_but(BALLAST_FILE, free);
+            return Ok(());
+        }
         let (size, free_now) = self.bytes();
         self.resize(size - free_now.saturating_sub(free))
     }
 
     pub(super) fn enlarge(&self) -> Result<(), String> {
-        self.resize(AMPLE_BYTES)
+        let Some(ballast) = self.ballast() else { return self.resize(AMPLE_BYTES) };
+        ballast.set_len(0).map_err(|error| error.to_string())?;
+        run(Command::new("sync").arg("-f").arg(&self.0)).map(drop)
     }
 
     fn resize(&self, bytes: u64) -> Result<(), String> {
@@ -62,8 +88,11 @@ impl Disk {
 
     /// Another program takes all but `free` bytes.
     pub(super) fn occupy(&self, free: u64) {
-        let Ok(file) = File::options().create(true).append(true).open(self.0.join(FOREIGN_FILE))
-        else {
+        self.take_all_but(FOREIGN_FILE, free);
+    }
+
+    fn take_all_but(&self, name: &str, free: u64) {
+        let Ok(file) = File::options().create(true).append(true).open(self.0.join(name)) else {
             return;
         };
         let taken = file.metadata().map_or(0, |file| file.len());

@@ -28,9 +28,10 @@ impl World {
         self.nodes.iter().filter_map(|at| self.applied(*at)).max()
     }
 
-    /// Whether all voters run, and no other program holds space.
+    /// Whether all voters run, no call fails, and no other program holds space.
     pub(super) fn is_calm(&self) -> bool {
-        self.nodes.iter().all(|at| *at == EDGE || self.machines[*at].runs())
+        self.nodes.iter().all(|at| *at >= EDGE || self.machines[*at].runs())
+            && self.failing.is_empty()
             && !self.disks.values().any(Disk::is_occupied)
     }
 
@@ -43,6 +44,20 @@ impl World {
         let (machine, applied) = (&self.machines[at], self.applied(at));
         let (alarms, log) = (self.alarms(at).join(", "), machine.last_words());
         format!("\n  {} has applied {applied:?}, alarms [{alarms}], log {log}", machine.name)
+    }
+
+    pub(super) fn describe_voters(&self) -> String {
+        self.voters().into_iter().map(|at| self.describe(at)).collect()
+    }
+
+    /// Repeats an attempt that must succeed.
+    pub(super) fn insist(
+        &mut self,
+        kind: &'static str,
+        attempt: impl Fn(&mut World) -> bool,
+    ) -> Result<(), Failure> {
+        retry(2 * DELETE_LIMIT, || attempt(self).then_some(()).ok_or(()))
+            .or_else(|()| failure(kind, self.describe_voters()))
     }
 
     pub(super) fn judge(&mut self) -> Result<(), Failure> {
@@ -75,7 +90,7 @@ impl World {
     }
 
     fn delete_a_row(&mut self) -> Result<u64, Failure> {
-        let delete = json!(self.ledger.begin(Write::SmallDelete));
+        let delete = json!(self.ledger.begin(Write::Token));
         let answer = retry(DELETE_LIMIT, || {
             ask(&mut self.client(DELETE_LIMIT / 6), "/db/execute?raft_index", &delete, None)
         });
@@ -85,7 +100,7 @@ impl World {
                 Ok(index)
             }
             other => {
-                let nodes: String = self.voters().into_iter().map(|at| self.describe(at)).collect();
+                let nodes = self.describe_voters();
                 failure("a small DELETE does not get through", format!("{other:?}{nodes}"))
             }
         }
@@ -137,19 +152,19 @@ impl World {
         Ok(())
     }
 
-    /// With enough space, all nodes catch up by themselves, and the backups are complete.
-    pub(super) fn judge_with_ample_disks(&mut self) -> Result<(), Failure> {
-        self.disks
-            .values()
-            .try_for_each(Disk::enlarge)
-            .map_err(because("a disk cannot be resized"))?;
+    /// Waits until all nodes have applied a new write, and returns its index.
+    pub(super) fn await_all(&mut self, kind: &'static str) -> Result<u64, Failure> {
         let index = self.delete_a_row()?;
         for &at in &self.nodes {
             retry(LIMIT, || (self.applied(at) >= Some(index)).then_some(()).ok_or(()))
-                .or_else(|()| failure("a node with space stays behind", self.describe(at)))?;
-            self.check_content(at, true)?;
+                .or_else(|()| failure(kind, self.describe(at)))?;
         }
-        if self.voters().len() > 1 {
+        Ok(index)
+    }
+
+    pub(super) fn compare_replicas(&mut self) -> Result<(), Failure> {
+        self.nodes.iter().try_for_each(|at| self.check_content(*at, true))?;
+        if self.nodes.iter().filter(|at| **at != EDGE).count() > 1 {
             let report = retry(LIMIT, || {
                 let report = succeeded(self.client(LIMIT).post("/verify?timeout=100s", ""))?.json();
                 let is_whole = report["missing"].as_array().is_some_and(Vec::is_empty);
@@ -167,17 +182,24 @@ impl World {
                 return failure("a replica was wrong", self.describe(at));
             }
         }
+        Ok(())
+    }
+
+    /// With enough space, all nodes catch up by themselves, and the backups are complete.
+    pub(super) fn judge_with_ample_disks(&mut self) -> Result<(), Failure> {
+        self.disks
+            .values()
+            .try_for_each(Disk::enlarge)
+            .map_err(because("a disk cannot be resized"))?;
+        let index = self.await_all("a node with space stays behind")?;
+        self.compare_replicas()?;
         self.judge_processes()?;
         let Some(configuration) = &self.backups else { return Ok(()) };
         let saved = || {
             self.machines.iter().filter(|it| it.runs()).filter_map(|it| it.backed_up(true)).max()
         };
-        retry(LIMIT, || (saved() >= Some(index)).then_some(()).ok_or(())).or_else(|()| {
-            failure(
-                "no backup is made",
-                String::from_iter(self.voters().into_iter().map(|at| self.describe(at))),
-            )
-        })?;
+        retry(LIMIT, || (saved() >= Some(index)).then_some(()).ok_or(()))
+            .or_else(|()| failure("no backup is made", self.describe_voters()))?;
         let restored = operator::rehearse(&self.site.setting.server, configuration, &[])
             .map_err(because("a restore fails"))?;
         self.ledger.check("the restored node", restored.members[0].client(LIMIT), true)

@@ -2,16 +2,17 @@
 //! takes only deletes. So the tokens tell which were applied, and those tell the rest of the content.
 
 use super::disk::MIB;
-use crate::client::{ask, rows};
-use crate::http::Client;
+use crate::client::{ask, rows, says_unknown};
+use crate::http::{Client, Reply};
 use crate::operate::{Failure, because, failure};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 /// Two rows fill a page.
 const ROW_BYTES: u64 = 1900;
 const ROWS_PER_MIB: u64 = MIB / 2048;
-const TOKENS: u64 = 1000;
+const TOKENS: u64 = 20_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Write {
@@ -23,8 +24,12 @@ pub(super) enum Write {
     Delete,
     /// So many hundred documents, with a merge of the whole index.
     Text(u64),
-    /// Only its token.
-    SmallDelete,
+    /// The first so many rows.
+    Purge(usize),
+    /// All rows, which changes few pages.
+    Clear,
+    /// Nothing else that the ledger knows of.
+    Token,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,22 +39,53 @@ pub(super) enum Answer {
     Unknown,
 }
 
+impl Answer {
+    /// For a request that is one transaction.
+    pub(super) fn of(reply: &io::Result<Reply>) -> Answer {
+        match reply.as_ref().map(|reply| (reply.status, reply.text())) {
+            Ok((200, text)) if !text.contains("\"error\"") => Answer::Acknowledged,
+            Ok((200, text)) if !says_unknown(&text) => Answer::Refused,
+            Ok((507, _)) => Answer::Refused,
+            _ => Answer::Unknown,
+        }
+    }
+
+    /// For each token whose [`Ledger::receipt`] was a transaction of the request.
+    pub(super) fn of_receipts(reply: &io::Result<Reply>) -> impl Fn(usize) -> Answer + use<> {
+        let text = reply.as_ref().map(Reply::text).unwrap_or_default();
+        let token = |rest: &str| rest.split_once('"')?.0.parse::<usize>().ok();
+        let seen = BTreeSet::from_iter(text.split("\"token ").filter_map(token));
+        let is_known = Answer::of(reply) != Answer::Unknown && !says_unknown(&text);
+        move |token| match seen.contains(&token) {
+            true => Answer::Acknowledged,
+            false if is_known => Answer::Refused,
+            false => Answer::Unknown,
+        }
+    }
+}
+
 /// The token of a write is its position.
 #[derive(Default)]
 pub(super) struct Ledger(pub(super) Vec<(Write, Answer)>);
 
-fn numbers(count: u64) -> String {
+pub(super) fn numbers(count: u64) -> String {
     format!("WITH RECURSIVE s(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM s LIMIT {count})")
 }
 
 impl Ledger {
-    pub(super) fn schema() -> [String; 4] {
+    pub(super) fn schema() -> [String; 5] {
         [
             "CREATE TABLE rows(id INTEGER PRIMARY KEY, version INT, body)".into(),
             "CREATE VIRTUAL TABLE texts USING fts5(body)".into(),
+            "CREATE TABLE heap(body)".into(),
             "CREATE TABLE tokens(id INTEGER PRIMARY KEY)".into(),
             format!("INSERT INTO tokens {} SELECT i FROM s", numbers(TOKENS)),
         ]
+    }
+
+    /// Deletes a token, and names it in the response.
+    pub(super) fn receipt(token: usize) -> String {
+        format!("DELETE FROM tokens WHERE id = {token} RETURNING 'token ' || id")
     }
 
     /// Notes a write, and returns its statements.
@@ -72,7 +108,11 @@ impl Ledger {
                 ),
                 "INSERT INTO texts(texts) VALUES('optimize')".into(),
             ],
-            Write::SmallDelete => Vec::new(),
+            Write::Purge(count) => vec![format!(
+                "DELETE FROM rows WHERE id IN (SELECT id FROM rows ORDER BY id LIMIT {count})"
+            )],
+            Write::Clear => vec!["DELETE FROM rows".into()],
+            Write::Token => Vec::new(),
         };
         statements.push(format!("DELETE FROM tokens WHERE id = {token}"));
         statements
@@ -90,7 +130,10 @@ impl Ledger {
             let values = rows(&answer.map_err(because("a read fails"))?).concat();
             Ok::<_, Failure>(Vec::from_iter(values.iter().map(|it| it.as_u64().unwrap_or(0))))
         };
-        let left = BTreeSet::from_iter(read("SELECT id FROM tokens")?);
+        let left = BTreeSet::from_iter(read(&format!(
+            "SELECT id FROM tokens WHERE id < {}",
+            self.0.len()
+        ))?);
         let (mut versions, mut texts) = (BTreeMap::<u64, u64>::new(), 0);
         for (token, &(write, answer)) in (0..).zip(&self.0) {
             let text = || format!("{name}: write {token}, {write:?}");
@@ -104,7 +147,9 @@ impl Ledger {
                     Write::Update => versions.values_mut().for_each(|version| *version += 1),
                     Write::Delete => versions.retain(|id, _| id % 2 != token % 2),
                     Write::Text(hundreds) => texts += hundreds * 100,
-                    Write::SmallDelete => {}
+                    Write::Purge(count) => (0..count).for_each(|_| _ = versions.pop_first()),
+                    Write::Clear => versions.clear(),
+                    Write::Token => {}
                 },
                 _ => {}
             }

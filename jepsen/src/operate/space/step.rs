@@ -1,6 +1,7 @@
 //! The steps, their names, and the sequence of a seed. They are allowed in any order: one for a
 //! node or a disk that does not exist does nothing. Sizes are in MiB.
 
+use super::fault::Fault;
 use crate::names::name;
 use crate::operate::dice::Dice;
 use crate::operate::{self, text};
@@ -9,15 +10,21 @@ use std::str::FromStr;
 
 /// The number of the edge replica.
 pub(super) const EDGE: usize = 3;
+pub(super) const NON_VOTER: usize = 4;
+pub(super) const MACHINES: usize = 5;
+/// Seeds from this one on give sequences of [`any_sql`].
+const ANY_SQL_FROM: u64 = 1000;
 
 /// A node, and whether the disk of its log is meant.
 pub(super) type Place = (usize, bool);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
-    /// These four hold for the whole sequence.
+    /// These six hold for the whole sequence.
     ThreeNodes,
     Edge,
+    NonVoter,
+    Btrfs,
     LogDisks,
     Backups,
     /// The disk gets so small that so much is free.
@@ -45,11 +52,28 @@ pub(crate) enum Step {
     /// The node is killed and started during the next request.
     Crash(usize),
     Start,
+    /// A call of the node fails during the next step. Only the first for each node counts.
+    Fail(usize, Fault),
+    /// The generated program of a seed from several clients, with text values of so many KiB.
+    Sql(u64, u64),
+    Upserts,
+    /// Small deletes with a trigger that inserts much more, until one is not acknowledged.
+    Audit,
+    /// So many small transactions in one request.
+    Many(u64),
+    /// So many requests with short-lived keys and large responses.
+    Jobs(u64),
+    Remedy,
 }
 
-const NAMES: [(&str, Step); 11] = [
+const NAMES: [(&str, Step); 16] = [
     ("three-nodes", Step::ThreeNodes),
     ("edge", Step::Edge),
+    ("non-voter", Step::NonVoter),
+    ("btrfs", Step::Btrfs),
+    ("upserts", Step::Upserts),
+    ("audit", Step::Audit),
+    ("remedy", Step::Remedy),
     ("log-disks", Step::LogDisks),
     ("backups", Step::Backups),
     ("clean", Step::Clean),
@@ -73,6 +97,10 @@ impl fmt::Display for Step {
             Step::Fill(mib) => write!(f, "fill {mib}"),
             Step::Insert(mib) => write!(f, "insert {mib}"),
             Step::Text(hundreds) => write!(f, "text {hundreds}"),
+            Step::Fail(at, fault) => write!(f, "fail {} {fault}", name(at)),
+            Step::Sql(seed, kib) => write!(f, "sql {seed} {kib}"),
+            Step::Many(count) => write!(f, "many {count}"),
+            Step::Jobs(count) => write!(f, "jobs {count}"),
             _ => f.write_str(NAMES.iter().find(|(_, step)| step == self).ok_or(fmt::Error)?.0),
         }
     }
@@ -82,7 +110,7 @@ impl FromStr for Step {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Step, String> {
-        let node = |word: &str| text::node(word, EDGE + 1);
+        let node = |word: &str| text::node(word, MACHINES);
         let place =
             |word: &str| node(word.trim_end_matches("-log")).map(|at| (at, word.ends_with("-log")));
         let size = |word: &str| word.parse().map_err(|_| format!("{word:?} is no number"));
@@ -95,9 +123,59 @@ impl FromStr for Step {
             ["fill", mib] => Step::Fill(size(mib)?),
             ["insert", mib] => Step::Insert(size(mib)?),
             ["text", hundreds] => Step::Text(size(hundreds)?),
+            ["fail", at, ref fault @ ..] => {
+                Step::Fail(node(at)?, Fault::parse(fault).ok_or("no such fault")?)
+            }
+            ["sql", seed, kib] => Step::Sql(size(seed)?, size(kib)?),
+            ["many", count] => Step::Many(size(count)?),
+            ["jobs", count] => Step::Jobs(size(count)?),
             _ => NAMES.iter().find(|(name, _)| *name == line).ok_or("not known")?.1,
         })
     }
+}
+
+/// A few workloads on little data, and then the remedy.
+fn any_sql(dice: &mut Dice) -> Vec<Step> {
+    let kinds = [
+        (2, Step::ThreeNodes),
+        (4, Step::Edge),
+        (5, Step::NonVoter),
+        (8, Step::Btrfs),
+        (8, Step::Backups),
+    ];
+    let mut steps = Vec::from_iter(kinds.iter().filter(|it| dice.one_in(it.0)).map(|it| it.1));
+    let needs = [Step::ThreeNodes, Step::ThreeNodes, Step::Edge, Step::NonVoter];
+    let nodes =
+        Vec::from_iter((0..MACHINES).filter(|at| *at == 0 || steps.contains(&needs[at - 1])));
+    let mut work = Vec::from_iter((0..dice.between(1, 2)).map(|_| match dice.below(12) {
+        0..=4 => Step::Sql(dice.below(100_000), dice.pick(&[16, 64, 256, 512])),
+        5 => Step::Upserts,
+        6 => Step::Audit,
+        7 => Step::Many(dice.pick(&[400, 1600])),
+        8 => Step::Jobs(400),
+        9 => Step::Insert(dice.pick(&[3, 8, 20])),
+        _ => dice.pick(&[Step::Vacuum, Step::Vacuum, Step::Update]),
+    }));
+    let needs_rows = |step: &Step| matches!(step, Step::Audit | Step::Vacuum | Step::Update);
+    steps.extend(work.iter().any(needs_rows).then(|| Step::Fill(dice.pick(&[8, 16]))));
+    // An empty database leaves a quorum more than `-disk-min-free`.
+    let small_voter = if nodes.contains(&1) { dice.below(3) as usize } else { EDGE };
+    for &at in &nodes {
+        let is_spare = at == small_voter || at >= EDGE;
+        let sizes = if is_spare { [24, 32, 48, 96] } else { [48, 48, 64, 80] };
+        steps.push(Step::Disk((at, false), dice.pick(&sizes)));
+    }
+    let last = work.pop();
+    steps.extend(work);
+    let (at, fault) = (dice.pick(&nodes), Fault::draw(dice));
+    match dice.below(8) {
+        0 => steps.extend(nodes.iter().map(|at| Step::Fail(*at, fault))),
+        1..=2 => steps.extend(nodes.iter().map(|at| Step::Fail(*at, Fault::draw(dice)))),
+        3 => steps.push(Step::Crash(at)),
+        4 => steps.push(Step::Kill(at)),
+        _ => {}
+    }
+    steps.into_iter().chain(last).chain([Step::Remedy]).collect()
 }
 
 impl operate::Step for Step {
@@ -105,6 +183,9 @@ impl operate::Step for Step {
 
     fn sequence(seed: u64) -> Vec<Step> {
         let mut dice = Dice::new(seed);
+        if seed >= ANY_SQL_FROM {
+            return any_sql(&mut dice);
+        }
         // Each sequence leaves some subjects out, so that a fault in one does not hide the others.
         let [three, edge, logs, backups, foreign, kills] =
             [2, 4, 5, 4, 3, 2].map(|n| dice.one_in(n));
