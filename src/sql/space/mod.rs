@@ -5,3 +5,4 @@ pub(crate) mod disk;
 pub(crate) mod growth;
 pub(crate) mod shortage;
 pub mod spill;
+pub(crate) mod vacuum;

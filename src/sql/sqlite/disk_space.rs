@@ -49,6 +49,7 @@ thread_local! {
 /// The disk of a database. Any thread.
 pub struct DiskSpace {
     dir: PathBuf,
+    database: PathBuf,
     wal: PathBuf,
     min_bytes: u64,
     /// What the open transaction has taken outside of the `-wal` file.
@@ -71,6 +72,7 @@ impl DiskSpace {
         wal.as_mut_os_string().push("-wal");
         DiskSpace {
             dir: database.with_file_name("."),
+            database: database.to_owned(),
             wal,
             min_bytes,
             borrowed: AtomicU64::new(0),
@@ -138,10 +140,11 @@ impl DiskSpace {
         }
     }
 
-    /// What a VACUUM needs here if the pages in use have `used` bytes: it writes them to a
+    /// What a VACUUM needs here if the pages in use have `used` bytes: it packs them into a
     /// temporary file, and then to the `-wal` file.
     pub fn needed_for_vacuum(&self, used: u64) -> u64 {
-        let copy = used + used / 100;
+        let packed = used.saturating_sub(crate::space::vacuum::savings(&self.database));
+        let copy = packed + packed / 100;
         if self.has_temporary_files() { 2 * copy } else { copy }
     }
 
