@@ -37,6 +37,7 @@ mod roles;
 mod serving;
 mod snapshots;
 mod space;
+mod space_bypass;
 mod space_writes;
 mod stale_membership;
 mod stalls;

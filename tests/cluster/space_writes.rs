@@ -11,13 +11,13 @@ use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-const SMALL: &str = r#"["INSERT INTO t(kind, body) VALUES(1, 'small')"]"#;
+pub(super) const SMALL: &str = r#"["INSERT INTO t(kind, body) VALUES(1, 'small')"]"#;
 /// Stands for the table where replicas are compared.
-const ROWS: &str = "(SELECT count(*), sum(id), sum(kind), sum(length(body)) FROM t)";
+pub(super) const ROWS: &str = "(SELECT count(*), sum(id), sum(kind), sum(length(body)) FROM t)";
 const SCHEMA: &str = r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, kind, body)"]"#;
 
 /// Two rows fill a page.
-fn insert(mib: u64) -> String {
+pub(super) fn insert(mib: u64) -> String {
     format!(
         "INSERT INTO t(kind, body) WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s \
          LIMIT {}) SELECT i % 2, zeroblob(2000) FROM s",
@@ -40,7 +40,7 @@ fn write(node: &Node, sql: &str) {
     assert_written(sql, &post(node, "/db/execute", &[sql]));
 }
 
-fn write_when_admitted(node: &Node, sql: &str) {
+pub(super) fn write_when_admitted(node: &Node, sql: &str) {
     assert_written(sql, &admitted(|| post(node, "/db/execute", &[sql])));
 }
 
@@ -48,7 +48,7 @@ fn assert_written(sql: &str, reply: &Reply) {
     assert!(reply.status == 200 && !reply.text().contains("error"), "{sql}: {}", reply.text());
 }
 
-fn fill(node: &Node, mib: u64) {
+pub(super) fn fill(node: &Node, mib: u64) {
     node.execute(SCHEMA);
     (0..mib / 5).for_each(|_| write_when_admitted(node, &insert(5)));
 }
@@ -58,7 +58,7 @@ fn assert_refused(reply: &Reply) {
 }
 
 /// Voters with these disks, of which 0 is a large one.
-fn cluster(name: &str, sizes: &[u64], flags: &[&str]) -> (Vec<SmallDisk>, Group) {
+pub(super) fn cluster(name: &str, sizes: &[u64], flags: &[&str]) -> (Vec<SmallDisk>, Group) {
     let mut group = Group::plan(name);
     let small = sizes.iter().enumerate().filter(|(_, bytes)| **bytes > 0);
     let disks = small.map(|(at, bytes)| SmallDisk::mount_at(&group.data(at), *bytes)).collect();
@@ -82,11 +82,11 @@ fn wait_for_reports(leader: &Node) {
     poll("the rooms of both followers", LIMIT, || (count() == Some(2)).then_some(()));
 }
 
-fn edge(dir: &Path, source: &Node) -> Node {
+pub(super) fn edge(dir: &Path, source: &Node) -> Node {
     Node::start(dir, &[FLAG, &format!("-follow=http://127.0.0.1:{}", source.port())])
 }
 
-fn wait_equal(node: &Node, other: &Node) {
+pub(super) fn wait_equal(node: &Node, other: &Node) {
     let expected = local_rows(other, ROWS);
     poll("equal rows", LIMIT, || (local_rows(node, ROWS) == expected).then_some(()));
 }
@@ -261,7 +261,8 @@ fn a_leader_without_room_hands_over_and_catches_up_when_it_has_some() {
     let (disks, group) = cluster("room-leader", &[DISK_BYTES, 0, 0], &[]);
     fill(group.node(0), 5);
     wait_for_reports(group.node(0));
-    write(group.node(1), &insert(70));
+    // Not even a snapshot fits.
+    write(group.node(1), &insert(115));
     assert_ne!(group.leader(), 0);
     group.node(0).wait_for_alarms("needs at least");
     group.node(1).execute(SMALL);
@@ -286,7 +287,8 @@ fn an_edge_replica_without_room_says_how_much_it_needs() {
     let edge = edge(disk.path(), &source);
     wait_equal(&edge, &source);
     let before = local_rows(&edge, ROWS);
-    write(&source, &insert(40));
+    // Not even a snapshot fits.
+    write(&source, &insert(60));
     edge.wait_for_alarms("needs at least");
     assert_eq!(local_rows(&edge, ROWS), before);
     disk.resize(1 << 30);

@@ -147,6 +147,11 @@ impl EdgeReplica {
         self.handle.is_quarantined() || self.handle.state.review_damage(self.database.file())
     }
 
+    /// The entry for which the disk had no room at the last attempt.
+    pub fn stalled_at(&self) -> Option<raft::Index> {
+        self.shortage.map(|(shortage, _)| shortage.entry)
+    }
+
     /// The leader had nothing that this replica lacks at this moment of [`clock::boot_now`].
     /// `freshness` counts from it.
     pub fn note_fresh_at(&self, moment: Instant) {

@@ -23,7 +23,7 @@ pub(super) struct Download<'a> {
 
 impl<'a> Download<'a> {
     /// It begins with the pages of this node's own database, because most may still be right.
-    pub fn open(dir: &'a Path, page_bytes: u32) -> io::Result<Download<'a>> {
+    pub fn open(dir: &'a Path, page_bytes: u32, pages: u64) -> io::Result<Download<'a>> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
         let download = Download { dir, file: options.open(dir.join(INCOMING_FILE))?, page_bytes };
@@ -32,7 +32,7 @@ impl<'a> Download<'a> {
             && own.meta().page_bytes == page_bytes
         {
             let mut page = Vec::new();
-            for number in download.pages()?..own.meta().pages {
+            for number in download.pages()?..own.meta().pages.min(pages) {
                 page.clear();
                 // A damaged page stays a hole.
                 if own.read_page(number, &mut page).is_ok() {
@@ -49,7 +49,7 @@ impl<'a> Download<'a> {
         let (needed, disk) = (bytes.saturating_sub(stored), Disk::new(dir, free_min));
         match disk.free_bytes().map(|free| free.saturating_sub(disk.min_bytes())) {
             Some(spare) if spare < needed => Err(format!(
-                "it needs {needed} more bytes, and the disk has {spare} above -disk-min-free"
+                "it needs {needed} more bytes, and the disk has {spare} to spare (-disk-min-free)"
             )),
             _ => Ok(()),
         }

@@ -6,6 +6,7 @@
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::{Coordinator, Error, ReportStatus};
 use crate::node::NodeHandle;
+use crate::node::snapshots::snapshot_in;
 use crate::node::space::free_space::SpaceReport;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::SnapshotHeader;
@@ -86,7 +87,9 @@ pub(in crate::coordinator) fn respond(
         && !node.is_quarantined()
         && !node.shared().damage.is_proven();
     // A node that waits for disk space loses nothing, and may wait until the caller is back.
+    // But two of them must not give up their databases, each relying on the other.
     let is_in_log = node.shared().space.stall().is_some()
+        && !snapshot_in::is_receiving()
         && node.shared().raft.status.lock().commit_index >= index;
     match is_sound && (node.applied().0 >= index || is_in_log) {
         true => CallAnswer::Done,

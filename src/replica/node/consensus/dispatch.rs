@@ -60,9 +60,8 @@ impl Consensus {
         for entry in self.skips.decided(self.replica.commit(), self.replica.handed_over()) {
             self.send_applier(ApplierInput::Skip(entry));
         }
-        // The snapshot for a repair would otherwise be outdated on arrival.
-        let for_repair =
-            self.state.copy.quarantine.is_held().then(|| self.replica.handed_over().next());
+        // The snapshot would otherwise be outdated on arrival.
+        let for_repair = self.awaits_snapshot().then(|| self.replica.handed_over().next());
         self.replica.withhold_from(for_repair.or(self.skips.withheld_from()));
         if !self.skips.is_waiting() && self.state.copy.suspect.lock().is_some() {
             *self.state.copy.suspect.lock() = None;

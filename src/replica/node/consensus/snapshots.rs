@@ -176,6 +176,12 @@ impl Consensus {
         }
     }
 
+    /// Whether this node has asked for one, because of damage or for lack of space.
+    pub(super) fn awaits_snapshot(&self) -> bool {
+        self.state.copy.quarantine.is_held()
+            || !self.replica.is_leader() && self.state.space.bypass_from.lock().is_some()
+    }
+
     /// A complete snapshot has arrived. The applier takes it over if the replica agrees.
     pub(super) fn snapshot_arrived(&mut self, snapshot: ReceivedSnapshot) {
         let last = self.replica.last();
@@ -187,9 +193,9 @@ impl Consensus {
             return self.send_applier(ApplierInput::Install(Box::new(snapshot)));
         }
         let mut offered = self.replica.offer_snapshot(&snapshot.meta);
-        // In an idle cluster, the snapshot for a repair ends where the damaged replica stands.
+        // In an idle cluster, it ends with the last entry that the applier has got.
         if matches!(offered, Err(raft::SnapshotError::Stale))
-            && self.state.copy.quarantine.is_held()
+            && self.awaits_snapshot()
             && snapshot.meta.last.index == self.replica.handed_over()
         {
             self.replica.distrust_state_machine();

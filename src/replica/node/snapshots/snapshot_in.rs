@@ -12,6 +12,7 @@ use crate::node::startup::open::DATABASE_FILE;
 use crossbeam_channel::RecvTimeoutError;
 use ferrolite_base::sys::oneshot;
 use ferrolite_sql::delta::{self, HASH_BYTES, Needed};
+use ferrolite_sql::transfer::writer::discard;
 use ferrolite_sql::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use ferrolite_transport::net::SnapshotSource;
 use parking_lot::Mutex;
@@ -30,8 +31,13 @@ const CHECKSUM_BYTES: usize = 32;
 /// One snapshot at a time: two would write the same file.
 static RECEIVING: Mutex<()> = Mutex::new(());
 
-pub(in crate::node) fn is_receiving() -> bool {
+pub(crate) fn is_receiving() -> bool {
     RECEIVING.is_locked()
+}
+
+/// Removes what an interrupted or outdated snapshot has left. False: one is being received.
+pub(in crate::node) fn discard_leftovers(data_dir: &Path) -> bool {
+    RECEIVING.try_lock().is_some_and(|_one| discard(data_dir).is_ok())
 }
 
 /// Receives a snapshot and has it taken over.

@@ -20,6 +20,7 @@
 //! its thread waits here until there is space, and starts the program again. A node whose process
 //! ended would be started by its supervisor, and end, again and again.
 
+pub(super) mod bypass;
 pub(crate) mod disk_state;
 pub(crate) mod free_space;
 pub(crate) mod snapshot_space;
@@ -181,6 +182,8 @@ pub struct Space {
     log_disk: Mutex<Option<(DiskState, u64)>>,
     /// Why the applier waits for space, unless the leader can still refuse that write.
     stall: Mutex<Option<String>>,
+    /// Set while this node asks for a snapshot (`bypass`): the least index that would help.
+    pub(super) bypass_from: Mutex<Option<Index>>,
     /// Other nodes that are short of space, and when they last said so.
     short: Mutex<BTreeMap<NodeId, Instant>>,
     /// Wakes the thread `disk` when this node or another gets short of space.
@@ -211,6 +214,7 @@ impl Space {
             disk,
             log_disk: Mutex::default(),
             stall: Mutex::default(),
+            bypass_from: Mutex::default(),
             free_bytes: AtomicU64::new(free),
             level: AtomicU8::default(),
             short: Mutex::default(),

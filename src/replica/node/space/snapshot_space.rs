@@ -51,6 +51,17 @@ pub(in crate::node) fn make_room(
     // With the page checksums, and something for the log.
     let whole = meta.bytes() + meta.bytes() / 512 + disk.min_bytes() / 8;
     let needed = || whole.saturating_sub(allocated(INCOMING_FILE));
+    let bypass_from = *state.space.bypass_from.lock();
+    if let Some(least) = bypass_from {
+        if meta.applied.index < least {
+            return Err(format!("{TEXT_NO_SPACE} that ends before entry {least}"));
+        }
+        // Afterwards the node must have the room to take entries again.
+        let all = room.spare() + disk.reserve_bytes() + allocated(DATABASE_FILE);
+        if let lacks @ 1.. = (needed() + disk.min_bytes() / 4).saturating_sub(all) {
+            return Err(refuse(node, meta, lacks, ", even in place of the database"));
+        }
+    }
     let lacks = needed().saturating_sub(room.spare() + disk.reserve_bytes());
     if lacks > 0 {
         let lacks_in_place = lacks.saturating_sub(allocated(DATABASE_FILE));

@@ -235,7 +235,9 @@ impl Following {
             let wanted = wanted.filter(|cluster| Some(*cluster) != own);
             let result = match &self.replica {
                 _ if wanted.is_some() => self.take_snapshot(wanted),
-                Some(replica) if !self.is_log_gone && !replica.needs_repair() => self.follow_log(),
+                Some(replica) if !self.is_log_gone && !replica.needs_repair() => {
+                    self.follow_or_bypass()
+                }
                 _ => self.take_snapshot(None),
             };
             if let Err(follow_error) = result {
@@ -326,6 +328,22 @@ impl Following {
 
     fn mark(&mut self) -> Mark {
         Mark { id: self.replica().applied(), hash: self.hash }
+    }
+
+    fn stalled_at(&self) -> Option<Index> {
+        self.replica.as_ref()?.stalled_at()
+    }
+
+    /// If the disk twice has no room for an entry, its result may still fit as a snapshot.
+    fn follow_or_bypass(&mut self) -> Result<(), FollowError> {
+        let before = self.stalled_at();
+        match self.follow_log() {
+            Err(FollowError::Stopped(why)) if before.is_some() && before == self.stalled_at() => {
+                let both = |it: FollowError| format!("{why}, and {}", it.to_text());
+                self.take_snapshot(None).map_err(both).map_err(FollowError::Stopped)
+            }
+            followed => followed,
+        }
     }
 
     /// Follows one response to its end.

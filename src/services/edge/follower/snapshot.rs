@@ -57,14 +57,17 @@ impl Following {
         })?;
         SNAPSHOT.clone_into(&mut report.edge.state);
         let bytes = description.pages * u64::from(description.page_bytes);
-        Download::check_space(&dir, bytes, self.options.disk_free_min).map_err(on_disk)?;
+        // A stalled replica may be below the minimum, and gets the space of its database back.
+        let share = if self.stalled_at().is_some() { 8 } else { 1 };
+        Download::check_space(&dir, bytes, self.options.disk_free_min / share).map_err(on_disk)?;
         self.may_have_download = true;
         let Description { index, pages, .. } = description;
         if self.progress.0.lock().pages.is_none() {
             log::info!(target: "edge", "taking a snapshot of {pages} pages, at about index {index}");
         }
         loop {
-            let download = Download::open(&dir, description.page_bytes).map_err(on_disk)?;
+            let download =
+                Download::open(&dir, description.page_bytes, description.pages).map_err(on_disk)?;
             let from = download.pages().map_err(on_disk)?;
             self.progress.0.lock().pages = Some((from.min(description.pages), description.pages));
             if from < description.pages {

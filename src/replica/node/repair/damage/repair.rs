@@ -8,6 +8,7 @@
 use super::from_replica::FromReplica;
 use crate::node::NodeHandle;
 use crate::node::consensus::RaftInput;
+use crate::node::space::bypass::Bypass;
 use ferrolite_base::command::Action;
 use ferrolite_base::sys::durable;
 use ferrolite_sql::transfer::swap::dir_of;
@@ -40,6 +41,7 @@ pub(in crate::node) fn run(node: &NodeHandle, net: &NetHandle, own_id: &str) {
     let (state, database) = (node.shared(), node.readers().path());
     let mut voters = other_voters(dir_of(database));
     let mut repair: Option<Repair> = None;
+    let mut bypass = Bypass::default();
     let _ = state.damage.repair_thread.set(std::thread::current());
     while !state.is_stopping() {
         keep_voters(node, own_id, &mut voters);
@@ -52,6 +54,7 @@ pub(in crate::node) fn run(node: &NodeHandle, net: &NetHandle, own_id: &str) {
         } else if repair.take().is_some() {
             await_snapshot(node, false);
         }
+        bypass.poll(node, net, own_id);
         std::thread::park_timeout(POLL_INTERVAL);
     }
 }
