@@ -428,3 +428,37 @@ int ferrolite_inspect(
     db->ferrolite.bAuthAll = hears_all;
     return rc;
 }
+
+// A rollback uses only the first copy of a page since its savepoint. So the later ones since the
+// innermost savepoint are dropped, whenever its part of the journal has doubled.
+static int ferrolite_compact_journal(Pager *pager) {
+    int bytes = 4 + pager->pageSize;
+    if ((i64)pager->nSubRec * bytes < 1 << 20 || pager->nSavepoint == 0) return SQLITE_OK;
+    PagerSavepoint *inner = &pager->aSavepoint[pager->nSavepoint - 1];
+    u32 end = inner->iSubRec;
+    if ((pager->nSubRec - end) / 2 <= inner->nFerroliteKept) return SQLITE_OK;
+    if (!isOpen(pager->sjfd) || sqlite3JournalIsInMemory(pager->sjfd)) return SQLITE_OK;
+    Pgno last = 1;
+    for (int i = 0; i < pager->nSavepoint; i++) last = MAX(last, pager->aSavepoint[i].nOrig);
+    Bitvec *seen = sqlite3BitvecCreate(last);
+    u8 *record = sqlite3Malloc(bytes);
+    int rc = seen && record ? SQLITE_OK : SQLITE_NOMEM;
+    for (u32 at = end; rc == SQLITE_OK && at < pager->nSubRec; at++) {
+        Pgno page;
+        rc = read32bits(pager->sjfd, (i64)at * bytes, &page);
+        if (rc != SQLITE_OK || page == 0 || page > last || sqlite3BitvecTest(seen, page)) continue;
+        rc = sqlite3BitvecSet(seen, page);
+        if (rc == SQLITE_OK && at > end) {
+            rc = sqlite3OsRead(pager->sjfd, record, bytes, (i64)at * bytes);
+            if (rc == SQLITE_OK) rc = sqlite3OsWrite(pager->sjfd, record, bytes, (i64)end * bytes);
+        }
+        end++;
+    }
+    sqlite3_free(record);
+    sqlite3BitvecDestroy(seen);
+    // Half of the work leaves a valid journal too.
+    if (rc != SQLITE_OK) return rc == SQLITE_NOMEM ? SQLITE_OK : rc;
+    inner->nFerroliteKept = end - inner->iSubRec;
+    pager->nSubRec = end;
+    return SQLITE_OK;
+}
