@@ -177,7 +177,13 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
                 log::info!(target: "rqlited", "startup was interrupted by a signal: {error:#}");
                 return Ok(());
             }
-            Err(error) if space::is_used_up() => {
+            Err(error)
+                if space::is_used_up()
+                    || space::is_watched()
+                        && error
+                            .downcast_ref()
+                            .is_some_and(cluster::open::StartError::is_of_full_disk) =>
+            {
                 log::error!(target: "rqlited", "{error:#}");
                 let waiting = Cancel::default();
                 events.cancel_also(waiting.clone());

@@ -58,6 +58,7 @@
 //! - Level 6: the second set of `builtins` and the version of `jiff`, the hashes of
 //!   `sqlite/written.c`, and the sizes of large transactions in `sqlite::disk_space` and
 //!   `apply::large`.
+//! - Level 7: the thresholds in `apply::marks`.
 //!
 //! Each file in `sqlite/patches/` names its level. A patch with a level does nothing until a
 //! connection switches it on, so earlier levels replay as they did.
@@ -136,7 +137,7 @@ pub(crate) use read::reader::TEXT_READ_MEMORY;
 pub use snapshot::{check_integrity, check_pages, last_write};
 pub use space::growth::{begins_with_vacuum, may_grow, statements_may_grow};
 pub use space::shortage::SpaceShortage;
-pub use sqlite::disk_space::DiskSpace;
+pub use sqlite::disk_space::{DiskSpace, REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES};
 pub use sqlite::pace;
 pub use transfer::delta;
 pub use transfer::reader::{SnapshotHeader, SnapshotReader};

@@ -38,6 +38,7 @@ mod serving;
 mod snapshots;
 mod space;
 mod space_bypass;
+mod space_small_writes;
 mod space_writes;
 mod stale_membership;
 mod stalls;

@@ -228,7 +228,9 @@ fn a_node_that_is_short_of_space_prepares_no_log_segment() {
 #[test]
 fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
     needs!(MOUNT);
-    for path in ["/db.sqlite-wal", "/raft-wal/"] {
+    for (path, text) in
+        [("/db.sqlite-wal", "nothing is applied"), ("/raft-wal/", "this node restarts by itself")]
+    {
         let dir = TempDir::new("space-freed");
         let disk = SmallDisk::mount_at(&dir.path().join("n1"), 1 << 30);
         let fault = Fault { call: "write", path, errno: libc::ENOSPC, sticky: true, short: false };
@@ -241,7 +243,7 @@ fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
         node.execute_in_background(DELETE);
         poll("the node to wait", LIMIT, || {
             assert!(node.try_exit().is_none(), "it has ended after a write to {path}");
-            node.log().contains("this node restarts by itself").then_some(())
+            node.log().contains(text).then_some(())
         });
         armed.disarm();
         disk.resize(1 << 30);

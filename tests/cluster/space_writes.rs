@@ -14,7 +14,7 @@ use std::path::Path;
 pub(super) const SMALL: &str = r#"["INSERT INTO t(kind, body) VALUES(1, 'small')"]"#;
 /// Stands for the table where replicas are compared.
 pub(super) const ROWS: &str = "(SELECT count(*), sum(id), sum(kind), sum(length(body)) FROM t)";
-const SCHEMA: &str = r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, kind, body)"]"#;
+pub(super) const SCHEMA: &str = r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, kind, body)"]"#;
 
 /// Two rows fill a page.
 pub(super) fn insert(mib: u64) -> String {
@@ -25,7 +25,7 @@ pub(super) fn insert(mib: u64) -> String {
     )
 }
 
-fn post(node: &Node, path: &str, sql: &[&str]) -> Reply {
+pub(super) fn post(node: &Node, path: &str, sql: &[&str]) -> Reply {
     let mut client = node.client().with_timeout(LIMIT);
     client.post(path, &json!(sql).to_string()).expect("the node answers")
 }
@@ -36,7 +36,7 @@ fn admitted(mut send: impl FnMut() -> Reply) -> Reply {
     poll("a disk that is not low", LIMIT, || Some(send()).filter(is_admitted))
 }
 
-fn write(node: &Node, sql: &str) {
+pub(super) fn write(node: &Node, sql: &str) {
     assert_written(sql, &post(node, "/db/execute", &[sql]));
 }
 
@@ -77,7 +77,7 @@ fn leave(disk: &Path, bytes: u64) {
     take(disk, (free_bytes(disk) + wal).saturating_sub(bytes));
 }
 
-fn wait_for_reports(leader: &Node) {
+pub(super) fn wait_for_reports(leader: &Node) {
     let count = || status(leader, "disk.room_of_voters").as_object().map(|it| it.len());
     poll("the rooms of both followers", LIMIT, || (count() == Some(2)).then_some(()));
 }
@@ -194,6 +194,9 @@ fn a_committed_write_gets_its_result_again_while_others_are_refused() {
         leave(disks[0].path(), 28 << 20);
         status(node, "disk.refuses").is_string().then_some(())
     });
+    assert_eq!((send("first"), send("second").0), (first.clone(), 507));
+    // Now the log has no room for the question either.
+    leave(disks[0].path(), 10 << 20);
     assert_eq!((send("first"), send("second").0), (first, 507));
     disks[0].resize(1 << 30);
     poll("the unused key", LIMIT, || (send("second").0 == 200).then_some(()));
@@ -515,10 +518,11 @@ fn a_script_of_medium_transactions_leaves_room_for_a_delete() {
 }
 
 /// Three voters that refuse inserts, with 30 MiB of rows of which a delete frees no page.
-fn full_cluster(name: &str, flags: &[&str]) -> (Vec<SmallDisk>, Group) {
+pub(super) fn full_cluster(name: &str, flags: &[&str], schema: &[&str]) -> (Vec<SmallDisk>, Group) {
     let (disks, group) = cluster(name, &[1 << 30; 3], flags);
     let node = group.node(0);
     fill(node, 60);
+    schema.iter().for_each(|sql| write(node, sql));
     group.assert_equal_copies(&[ROWS]);
     for (at, disk) in disks.iter().enumerate() {
         let used = (1 << 30) - free_bytes(disk.path());
@@ -538,14 +542,14 @@ fn full_cluster(name: &str, flags: &[&str]) -> (Vec<SmallDisk>, Group) {
 }
 
 /// Deletes every other row of the 0.8 MB with this number.
-fn scattered_delete(part: u64) -> String {
+pub(super) fn scattered_delete(part: u64) -> String {
     format!("DELETE FROM t WHERE kind = 0 AND id BETWEEN {} AND {}", part * 400, part * 400 + 399)
 }
 
 #[test]
 fn deletes_do_not_fill_the_disks_with_the_change_stream() {
     needs!(MOUNT);
-    let (_disks, group) = full_cluster("room-changes", &["-changes-size=256MB"]);
+    let (_disks, group) = full_cluster("room-changes", &["-changes-size=256MB"], &[]);
     for part in 0..77 {
         let delete = json!([scattered_delete(part)]).to_string();
         poll("a delete", LIMIT, || accepts(group.node(0), &delete).then_some(()));
@@ -560,7 +564,7 @@ fn deletes_are_refused_before_the_backlog_of_a_webhook_stops_the_log() {
     // It never answers.
     let receiver = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let flag = format!("-cdc-config=http://{}/", receiver.local_addr().expect("an address"));
-    let (_disks, group) = full_cluster("room-backlog", &[&flag]);
+    let (_disks, group) = full_cluster("room-backlog", &[&flag], &[]);
     let mut replies =
         (0..77).map(|part| post(group.node(0), "/db/execute", &[&scattered_delete(part)]));
     let refusal = replies.find(|reply| reply.status == 507).expect("a refusal");

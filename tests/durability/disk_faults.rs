@@ -173,6 +173,12 @@ fn a_full_disk_stops_the_node_and_it_restarts_once_there_is_space() {
     assert_eq!(node.terminate().code, Some(0));
 }
 
+/// With a minimum of free space, a node would wait for room instead (`cluster::space`).
+fn ending_at(fault: Fault, scratch: &TempDir) -> Launch {
+    let flag = (fault.errno == libc::ENOSPC).then_some("-disk-min-free=0");
+    Launch::new(&scratch.path().join("data"), flag.as_slice())
+}
+
 /// Injects one fault at each of several counts, each on a fresh directory, under write load.
 fn under_load(fault: Fault, counts: &[u64]) {
     under_load_beside(r#"["SELECT 1"]"#, fault, counts);
@@ -186,7 +192,7 @@ fn under_load_beside(before: &str, fault: Fault, counts: &[u64]) {
     let filler_bytes = if needs_checkpoint { LARGE_FILLER_BYTES } else { FILLER_BYTES };
     for &at in counts {
         let scratch = TempDir::new("fault");
-        let plain = Launch::new(&scratch.path().join("data"), &[]);
+        let plain = ending_at(fault, &scratch);
         let (faulty, armed) = fault.add_to(plain.clone(), scratch.path(), at, false);
         let mut node = faulty.start();
         node.execute(SCHEMA);
@@ -210,7 +216,7 @@ fn under_load_beside(before: &str, fault: Fault, counts: &[u64]) {
 fn while_starting(fault: Fault, at: u64) {
     let what = format!("{fault:?} at {at} while starting");
     let scratch = TempDir::new("fault-boot");
-    let plain = Launch::new(&scratch.path().join("data"), &[]);
+    let plain = ending_at(fault, &scratch);
     let mut round = Round::default();
     for first_boot in [true, false] {
         let (faulty, armed) = fault.add_to(plain.clone(), scratch.path(), at, true);

@@ -39,7 +39,7 @@ impl Fault {
         at_once: bool,
     ) -> (Launch, Armed) {
         let armed = Armed { arm: scratch.join("arm"), report: scratch.join("report") };
-        for file in [&armed.arm, &armed.report] {
+        for file in [&armed.arm, &armed.report, &armed.end()] {
             // The file may be left from an earlier fault in the same directory, or it does not
             // exist.
             let _ = std::fs::remove_file(file);
@@ -53,6 +53,7 @@ impl Fault {
             .env("IOFAULT_STICKY", if self.sticky { "1" } else { "0" })
             .env("IOFAULT_SHORT", if self.short { "1" } else { "0" })
             .env("IOFAULT_ARM", if at_once { "".into() } else { armed.arm.as_os_str().to_owned() })
+            .env("IOFAULT_END", armed.end().as_os_str())
             .env("IOFAULT_REPORT", armed.report.as_os_str());
         (launch, armed)
     }
@@ -64,9 +65,13 @@ impl Armed {
         std::fs::write(&self.arm, b"").expect("the scratch directory is writable");
     }
 
-    /// The next start of the program has no fault.
+    fn end(&self) -> PathBuf {
+        self.arm.with_extension("end")
+    }
+
+    /// Ends the fault for good.
     pub fn disarm(&self) {
-        std::fs::remove_file(&self.arm).expect("it was armed");
+        std::fs::rename(&self.arm, self.end()).expect("it was armed");
     }
 
     /// Returns the path of the file that failed, or `None` before the fault.

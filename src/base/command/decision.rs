@@ -2,7 +2,7 @@
 //! and its bytes. Pure functions.
 //!
 //! Layout (integers little-endian): entry u64, statement u32, ending u8 (0 done, 1 cancelled,
-//! 2 timed out, 3 no space, 4 fits).
+//! 2 timed out, 3 no space, 4 fits, 5 exempt).
 
 use super::DecodeError;
 use super::bytes::Input;
@@ -29,18 +29,27 @@ pub enum Ending {
     NoSpace = 3,
     /// It says nothing about this statement. The transactions that end before it may commit.
     Fits = 4,
+    /// Level 7. It says nothing about this statement. The later transactions of its entry that
+    /// begin before it need no decision unless they are large. It replaces an earlier exemption.
+    Exempt = 5,
 }
 
 impl Ending {
     pub fn from_code(code: u8) -> Option<Ending> {
-        let all =
-            [Ending::Done, Ending::Cancelled, Ending::TimedOut, Ending::NoSpace, Ending::Fits];
+        let all = [
+            Ending::Done,
+            Ending::Cancelled,
+            Ending::TimedOut,
+            Ending::NoSpace,
+            Ending::Fits,
+            Ending::Exempt,
+        ];
         all.into_iter().find(|it| *it as u8 == code)
     }
 
     /// The statement fails, so a replay must know the decision.
     pub fn cancels(self) -> bool {
-        !matches!(self, Ending::Done | Ending::Fits)
+        !matches!(self, Ending::Done | Ending::Fits | Ending::Exempt)
     }
 }
 

@@ -61,6 +61,22 @@ pub enum StoreError {
     Undecided(String),
 }
 
+impl StartError {
+    /// Whether a disk or a quota had no room. Call it on the thread that has tried to start.
+    #[doc(hidden)]
+    pub fn is_of_full_disk(&self) -> bool {
+        let StartError::Store(error) = self else { return false };
+        match error {
+            StoreError::Open(OpenError::Wal(raft::wal::WalError::DiskFull { .. })) => true,
+            StoreError::Open(OpenError::Database(fatal)) => fatal.is_of_full_disk(),
+            StoreError::Open(OpenError::Io(cause))
+            | StoreError::Io(cause)
+            | StoreError::File { cause, .. } => ferrolite_base::sys::machine::disk::is_full(cause),
+            _ => false,
+        }
+    }
+}
+
 impl<E: Into<StoreError>> From<E> for StartError {
     fn from(error: E) -> StartError {
         StartError::Store(error.into())

@@ -203,6 +203,7 @@ impl EdgeReplica {
         skipped: &[(LogId, u64)],
         digests: &[Mark],
     ) -> Result<(), StopReason> {
+        self.handle.state.space.room().inspect(|room| room.probe_quota());
         if let Some((shortage, since)) = self.shortage {
             self.handle.state.end_transfers_for_space();
             self.database.truncate_wal()?;

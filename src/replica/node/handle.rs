@@ -149,10 +149,7 @@ impl NodeHandle {
 
     /// The same with the encoded command. Every node must be able to decode it.
     pub fn propose_encoded(&self, payload: Vec<u8>, done: ApplyDone) {
-        if let Some(why) = self.state.space.refusal()
-            && let Ok(Command { action, request, .. }) = Command::decode(&payload)
-            && ferrolite_sql::may_grow(&action)
-        {
+        if let Some((why, request)) = self.state.space.refusal_of(&payload) {
             return self.refuse_unless_repeated(request, why, done);
         }
         self.propose_payload(payload, done);
@@ -164,9 +161,12 @@ impl NodeHandle {
         let can_ask = self.level() >= FeatureLevel::SIXTH
             && self.state.space.stall().is_none()
             && self.state.space_of_quorum() > 0;
-        let Some(request) = request.filter(|id| can_ask && id.is_from_client()) else {
+        let Some(request) = request.filter(RequestId::is_from_client) else {
             return done(Err(NodeError::NoSpace(why)));
         };
+        if !can_ask {
+            return done(self.look_up(&request, why));
+        }
         let response = move |applied: Result<AppliedEntry, NodeError>| match applied {
             Ok(entry) if entry.outcome.repeat == Repeat::First => {
                 done(Err(NodeError::NoSpace(why)))
@@ -175,6 +175,17 @@ impl NodeHandle {
         };
         let payload = Command::encode_unstamped(&Action::Barrier, Some(&request));
         self.propose_payload(payload, Box::new(response));
+    }
+
+    /// Asks the database instead. While entries wait, a key that it lacks has an unknown outcome.
+    fn look_up(&self, request: &RequestId, why: String) -> Result<AppliedEntry, NodeError> {
+        let id = LogId { index: self.applied(), term: self.term() };
+        let is_current = self.state.raft.status.lock().last_log_index <= id.index.0;
+        match self.readers.outcome_of(request) {
+            Ok(Some(outcome)) => Ok(AppliedEntry { id, outcome }),
+            Ok(None) if is_current => Err(NodeError::NoSpace(why)),
+            _ => Err(NodeError::LeadershipLost),
+        }
     }
 
     /// Puts the entry of a strong read through the log. A damaged only voter may refuse entries.
@@ -212,7 +223,8 @@ impl NodeHandle {
             && Tag::peek(&payload).is_some_and(Tag::has_sql)
             && self.is_leader();
         if is_large && let Err(why) = self.check_space_for_entry(bytes) {
-            return done(Err(NodeError::NoSpace(why)));
+            let request = Command::decode(&payload).ok().and_then(|command| command.request);
+            return self.refuse_unless_repeated(request, why, done);
         }
         if payload.len() <= SMALL_PAYLOAD_BYTES {
             return self.send(RaftInput::Propose { payload, done });

@@ -9,6 +9,7 @@ use crate::apply::counters::{Counters, Saved};
 use crate::apply::disk_limit;
 use crate::apply::large::{self, LargeTransaction};
 use crate::apply::load_parts::LoadParts;
+use crate::apply::marks;
 use crate::apply::observer::Observer;
 use crate::apply::observers::Observers;
 use crate::apply::partial_results::PartialResults;
@@ -521,7 +522,7 @@ impl Applier {
         wait: &dyn Fn(),
     ) -> Result<Option<String>, Fatal> {
         let before = self.save_counters();
-        self.with_foreign_keys_off(|applier| applier.observers.committing(&applier.connection))?;
+        marks::record(self, |applier| applier.observers.committing(&applier.connection))?;
         self.restore_counters(&before);
         if let Some(text) = self.sync_virtual_tables(doing)? {
             self.roll_back()?;
@@ -550,7 +551,7 @@ impl Applier {
         self.has_begun = false;
         self.savepoints = 0;
         disk_limit::reset_transaction();
-        self.large.committed(self.record.progress.statements > 0);
+        large::committed(self)?;
         self.observers.committed(&self.connection)?;
         // Virtual tables may have written with the commit. After a crash nobody would know of it.
         self.restore_counters(&before);

@@ -184,9 +184,7 @@ impl Checkpoints {
     /// See [`Writer::tidy_up`](crate::Writer::tidy_up).
     pub fn tidy_up(&mut self, connection: &Connection, is_pinned: bool) -> Result<(), Fatal> {
         self.is_pinned = is_pinned;
-        if self.wal_pages().abs_diff(self.space_checked_at) >= SPACE_INTERVAL_PAGES {
-            self.trim(connection)?;
-        }
+        self.trim_if_grown(connection)?;
         let kept = self.keep_wal_small(connection, self.wal_pages());
         self.unless_full(kept)
     }
@@ -202,20 +200,19 @@ impl Checkpoints {
     }
 
     /// Measures the transactions of the connection, and keeps them within the room on the disk.
-    pub(super) fn meter(&self, connection: &Connection) -> Metered {
-        Metered::begin(connection, self.page_bytes, self.disk_space().cloned())
+    pub(super) fn meter(&self, connection: &Connection, counts_journal: bool) -> Metered {
+        Metered::begin(connection, self.page_bytes, self.disk_space().cloned(), counts_journal)
     }
 
     /// Some file systems need space to overwrite. The WAL keeps the pages until there is some.
     fn unless_full<T: Default>(&self, result: Result<T, Fatal>) -> Result<T, Fatal> {
-        match result {
-            Err(it)
-                if it.is_of_full_disk() && self.disk_space().is_some_and(|it| it.is_used_up()) =>
-            {
+        match (result, self.disk_space()) {
+            (Err(fatal), Some(disk_space)) if fatal.is_of_full_disk() => {
+                disk_space.note_refusal();
                 fatal::forget_failures();
                 Ok(T::default())
             }
-            result => result,
+            (result, _) => result,
         }
     }
 
@@ -233,6 +230,13 @@ impl Checkpoints {
         Ok(())
     }
 
+    pub(super) fn trim_if_grown(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        if self.wal_pages().abs_diff(self.space_checked_at) >= SPACE_INTERVAL_PAGES {
+            self.trim(connection)?;
+        }
+        Ok(())
+    }
+
     /// Empties the WAL and gives its space back. False: reads have prevented that.
     pub fn truncate(&mut self, connection: &Connection) -> Result<bool, Fatal> {
         let Some((readers, disk_space)) = self.readers.clone().zip(self.disk_space().cloned())
@@ -243,7 +247,11 @@ impl Checkpoints {
         let attempt = |wait| {
             checkpoint(connection)?;
             let drained = drain(connection, &readers, wait, || false)?;
-            let done = if drained == DrainOutcome::Done { truncate(connection) } else { Ok(false) };
+            let done = if drained == DrainOutcome::Done {
+                truncate(connection, &disk_space)
+            } else {
+                Ok(false)
+            };
             done.map_err(|error| Fatal::sqlite("truncating the -wal file", &error))
         };
         let is_long = self.is_pinned || readers.oldest_read().is_some_and(|it| it > LONG_READ_TIME);
@@ -508,12 +516,12 @@ fn drain(
     drained.map_err(|error| Fatal::sqlite("checkpointing", &error))
 }
 
-fn truncate(connection: &Connection) -> Result<bool, SqliteError> {
+fn truncate(connection: &Connection, disk_space: &DiskSpace) -> Result<bool, SqliteError> {
     connection.set_busy_timeout_ms(0);
     let done = connection.checkpoint_truncate();
     connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
     if matches!(done, Ok(true)) {
-        connection.release_allocation();
+        connection.release_allocation(disk_space);
     }
     done
 }

@@ -10,7 +10,7 @@ use crate::apply::request::{RequestRun, staged_script};
 use crate::apply::result::Applied;
 use crate::apply::schema::may_fail_partly;
 use crate::apply::session::{batch, commit};
-use crate::apply::{counters, disk_limit, large, maintenance, sequences, supervision};
+use crate::apply::{counters, disk_limit, large, maintenance, marks, sequences, supervision};
 use crate::fatal::Fatal;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, EntryProgress};
@@ -102,6 +102,8 @@ impl Entry<'_> {
         let (db, id) = (&mut *self.db, self.id);
         let applied = match &command.action {
             _ if db.large.refuses_entry() => Some(large::refuse(db, command)?),
+            // Otherwise the refusal of one queued write would drop all others.
+            _ if db.large.mark.is_some() && db.large.is_queued() => None,
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 RequestRun::new(db, id, command, request, false).run_in_group()?
             }
@@ -245,7 +247,7 @@ impl Entry<'_> {
                 || command.is_some_and(has_local_results),
             is_skipped: how == Disposition::Skipped,
         };
-        self.db.with_foreign_keys_off(|applier| {
+        marks::record(self.db, |applier| {
             applier.observers.entry_ended(&applier.connection, &entry)
         })?;
         self.db.record.applied = id;
@@ -382,7 +384,7 @@ impl Entry<'_> {
         );
         let (id, progress) = (self.id, self.db.record.progress);
         let refusals = supervision::entry_begins(id, command, self.db.rules);
-        large::entry_begins(self.db, id, command, is_alone, refusals);
+        large::entry_begins(self.db, id, command, is_alone, refusals)?;
         self.note_time(command.unix_time_us);
         // A request that writes no row returns the numbers of the write before it, by any user.
         if command.grants().is_some() && progress.statements == 0 {

@@ -45,7 +45,7 @@ pub(crate) fn apply_batch(
         expected = expected.next();
         db.check_follows_at(*id, expected)?;
     }
-    let _metered = db.observers.checkpoints.meter(&db.connection);
+    let _metered = db.observers.checkpoints.meter(&db.connection, db.rules.has_marks);
     let (outcomes_before, index_before) = (outcomes.len(), db.record.applied.index);
     db.in_context(|db| Groups { db, outcomes, await_durable }.apply_all(entries))?;
     debug_assert_eq!(
@@ -149,6 +149,9 @@ impl Groups<'_> {
                 done += 1;
                 if done < upto
                     && (rows > ROW_BYTES_MAX
+                        // Only a transaction with a single entry can be refused.
+                        || item.is_marked()
+                        || entries[done].1.is_marked()
                         || may_split && large::is_half_full()
                         || clock::since(began) >= TRANSACTION_TIME_MAX)
                 {

@@ -64,6 +64,15 @@ impl Item {
         }
     }
 
+    /// The leader has marked the entry (`marks`).
+    pub(super) fn is_marked(&self) -> bool {
+        match self {
+            Item::Command(command) => codec::is_marked_seed(command.seed),
+            Item::Encoded(bytes) => codec::is_marked(bytes),
+            Item::Noop | Item::Membership(_) => false,
+        }
+    }
+
     /// The entry may exchange the database for another one. It must be alone in its batch, and
     /// [`Writer::take_load`](crate::Writer::take_load) must be called first.
     pub fn may_exchange(&self) -> bool {

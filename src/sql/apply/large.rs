@@ -10,11 +10,12 @@
 //! queued writes of several clients, only the first statement of the transaction does, and with it
 //! the rest of its request.
 //!
-//! Many smaller transactions of one entry can fill a disk too. So some of them wait as well
-//! ([`LargeTransaction::point_bytes`]), and may be refused once the entry has added 10 MiB to the
-//! database.
+//! Many smaller transactions of one entry can fill a disk too. So at level 6, some of them wait as
+//! well ([`LargeTransaction::point_bytes`]), and may be refused once the entry has added 10 MiB to
+//! the database. From level 7 on, `marks` says which small transactions wait.
 
 use crate::apply::applier::Applier;
+use crate::apply::marks::Mark;
 use crate::apply::result::Applied;
 use crate::apply::supervision;
 use crate::fatal::Fatal;
@@ -25,7 +26,7 @@ use crate::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
 use ferrolite_base::command::{
     Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError,
 };
-use ferrolite_base::command::{StatementId, Tag};
+use ferrolite_base::command::{StatementId, Tag, codec};
 use ferrolite_base::sys::mutant::mutant;
 use raft::{Index, LogId};
 use std::cell::RefCell;
@@ -56,6 +57,7 @@ pub(crate) struct LargeTransaction {
     pub shared_to: Option<Index>,
     /// The entry was large in its group, and is now alone. The leader may have refused it there.
     was_large: bool,
+    pub(super) mark: Option<Mark>,
 }
 
 #[derive(Clone, Copy)]
@@ -65,6 +67,7 @@ struct Subject {
     is_alone: bool,
     /// A part of it is committed.
     is_begun: bool,
+    is_marked: bool,
     /// All of its transactions may commit.
     is_decided: bool,
 }
@@ -73,7 +76,7 @@ impl LargeTransaction {
     /// The entry is the next in the transaction of a group.
     pub(super) fn join(&mut self, id: LogId, is_first: bool) {
         if is_first {
-            (self.subject, self.was_large) = (None, false);
+            (self.subject, self.mark, self.was_large) = (None, None, false);
             disk_space::restart();
             disk_space::set_undecided(false);
         }
@@ -86,7 +89,7 @@ impl LargeTransaction {
         self.was_large = is_large();
     }
 
-    pub(super) fn committed(&mut self, is_entry_open: bool) {
+    fn committed(&mut self, is_entry_open: bool) {
         let subject = self.subject.filter(|_| is_entry_open);
         self.subject = subject.map(|subject| Subject { is_begun: true, ..subject });
         (self.first, self.shared_to, self.was_large) = (None, None, false);
@@ -125,6 +128,11 @@ impl LargeTransaction {
         Some(POINT_BYTES.start + supervision::spread(first, POINT_BYTES.end - POINT_BYTES.start))
     }
 
+    /// Where it begins, if its mark makes every replica wait.
+    pub fn marked(&self) -> Option<StatementId> {
+        self.mark.filter(|mark| mark.is_certain).map(|mark| mark.begins)
+    }
+
     pub fn is_queued(&self) -> bool {
         self.subject.is_some_and(|it| it.is_queued)
     }
@@ -160,15 +168,17 @@ pub(super) fn entry_begins(
     command: &Command,
     is_alone: bool,
     refusals: Refusals,
-) {
+) -> Result<(), Fatal> {
     let tag = Tag::of(&command.action);
     if !db.rules.asks_for_space || !(tag.has_sql() || tag == Tag::Vacuum) {
-        return;
+        return Ok(());
     }
     let done = db.record.progress.statements;
     let is_queued = command.action.request().is_some_and(|request| request.queued);
     let is_decided = refusals.fits_to >= Some(statement(id, u64::MAX));
-    db.large.subject = Some(Subject { id, is_queued, is_alone, is_begun: done > 0, is_decided });
+    let is_marked = codec::is_marked_seed(command.seed);
+    db.large.subject =
+        Some(Subject { id, is_queued, is_alone, is_begun: done > 0, is_marked, is_decided });
     (db.large.refused, db.large.first) = (refusals.statements, None);
     if is_alone {
         db.large.shared_to = None;
@@ -177,6 +187,25 @@ pub(super) fn entry_begins(
     disk_space::set_undecided(
         supervision::has_clients() && refusals.fits_to <= Some(statement(id, done)),
     );
+    mark_next(db)
+}
+
+pub(super) fn committed(db: &mut Applier) -> Result<(), Fatal> {
+    db.large.committed(db.record.progress.statements > 0);
+    mark_next(db)
+}
+
+fn mark_next(db: &mut Applier) -> Result<(), Fatal> {
+    db.large.mark = None;
+    if let Some(Subject { id, is_marked, is_alone, is_decided: false, .. }) = db.large.subject
+        && (is_marked || is_alone)
+        && db.rules.has_marks
+        && supervision::has_clients()
+        && !db.large.refuses_entry()
+    {
+        db.large.mark = Mark::of(db, id, statement(id, db.record.progress.statements), is_marked)?;
+    }
+    Ok(())
 }
 
 fn statement(id: LogId, number: u64) -> StatementId {
@@ -202,22 +231,33 @@ pub(super) fn refuse(db: &mut Applier, command: &Command) -> Result<Applied, Fat
 pub(super) fn before_commit(db: &mut Applier) -> Result<(), Fatal> {
     check_space()?;
     let Some(Subject { id, .. }) = db.large.subject else { return Ok(()) };
-    let point = db.large.point_bytes().filter(|bytes| disk_space::bytes_max() > *bytes);
-    if !(db.large.was_large || is_large() || point.is_some()) || !supervision::has_clients() {
+    let point = db
+        .large
+        .point_bytes()
+        .filter(|bytes| !db.rules.has_marks && disk_space::bytes_max() > *bytes);
+    let waits = db.large.was_large || is_large() || point.is_some() || db.large.mark.is_some();
+    if !waits || !supervision::has_clients() {
         return Ok(());
     }
     db.connection.flush_cache().map_err(|error| Fatal::sqlite("writing a large write", &error))?;
     let bytes = disk_space::allocate(own_table::number(&db.connection, "PRAGMA page_count")?);
+    let next = match db.record.progress.statements {
+        0 => statement(id, u64::MAX),
+        done => statement(id, done),
+    };
     // After so much growth, no replica can have applied the entry in a group.
-    if let Some(point) = point.filter(|_| supervision::growth(id, bytes) > REFUSABLE_BYTES) {
+    if let Some(point) =
+        point.filter(|_| supervision::growth(id, bytes, next).start > REFUSABLE_BYTES)
+    {
         disk_space::refuse_above(point * REFUSABLE_BYTES / LARGE_BYTES);
     }
+    let growth = db.large.mark.map_or_else(disk_space::gain, |mark| mark.growth(bytes));
+    let case = SpaceRequest { growth, ..case(db, next, disk_space::need().0) };
+    if case.marked.is_some() && supervision::may_refuse(case) {
+        disk_space::check_growth(growth > 0);
+    }
     check_space()?;
-    let next = match db.record.progress.statements {
-        0 => u64::MAX,
-        done => done,
-    };
-    await_decision(db, statement(id, next), disk_space::need().0)
+    await_decision(case)
 }
 
 /// VACUUM commits by itself, so it is decided beforehand. `next` is the number of the statement
@@ -230,12 +270,18 @@ pub(super) fn before_vacuum(db: &mut Applier, next: u64) -> Result<(), Fatal> {
     let used = pages("PRAGMA page_count")?.saturating_sub(pages("PRAGMA freelist_count")?);
     let bytes = disk_space::announce_vacuum(used);
     check_space()?;
-    if is_large() { await_decision(db, statement(id, next), bytes) } else { Ok(()) }
+    let waits = is_large() || db.large.mark.is_some();
+    if waits { await_decision(case(db, statement(id, next), bytes)) } else { Ok(()) }
 }
 
-fn await_decision(db: &Applier, commit: StatementId, bytes: u64) -> Result<(), Fatal> {
-    let refusal = db.large.refusal().filter(|_| disk_space::need().1);
-    let case = SpaceRequest { commit, refusal, bytes, is_large: true, is_short: false };
+fn case(db: &Applier, commit: StatementId, bytes: u64) -> SpaceRequest {
+    let is_refusable = disk_space::need().1;
+    let marked = db.large.marked().filter(|_| !is_refusable);
+    let refusal = db.large.refusal().filter(|_| is_refusable || marked.is_some());
+    SpaceRequest { commit, refusal, bytes, growth: 0, marked, is_large: true, is_short: false }
+}
+
+fn await_decision(case: SpaceRequest) -> Result<(), Fatal> {
     if !mutant!("commit_without_waiting") && !supervision::await_fit(case) {
         return Err(Fatal::undecided());
     }

@@ -63,6 +63,7 @@ pub mod item;
 pub(crate) mod large;
 pub mod load_parts;
 mod maintenance;
+mod marks;
 mod observer;
 mod observers;
 mod partial_results;

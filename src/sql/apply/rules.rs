@@ -61,6 +61,8 @@ pub(crate) struct Rules {
     pub corrects_secure_delete: bool,
     /// A large transaction commits only when the leader has found room for it (`large`).
     pub asks_for_space: bool,
+    /// From level 7 on, so does a marked one (`marks`), and one with a large journal.
+    pub has_marks: bool,
     /// `EXPLAIN ALTER TABLE` may compile the checks that `ALTER TABLE` itself may.
     pub explains_alterations: bool,
     /// `ALTER TABLE` does not return the columns of the queries with which SQLite checks it.
@@ -104,6 +106,7 @@ impl Rules {
             has_second_builtins: sixth,
             corrects_secure_delete: sixth,
             asks_for_space: sixth,
+            has_marks: seventh,
             explains_alterations: sixth,
             hides_checks: sixth,
             records_kept_statements: sixth,

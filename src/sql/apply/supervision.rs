@@ -18,6 +18,7 @@ use crate::sqlite::disk_space;
 use ferrolite_base::command::{Action, Command, Ending, StatementId};
 use raft::LogId;
 use std::cell::RefCell;
+use std::ops::Range;
 use std::sync::Arc;
 
 const PORTIONS_PER_POLL: u64 = 50;
@@ -175,9 +176,19 @@ pub(super) fn await_fit(case: SpaceRequest) -> bool {
     with(|applying| applying.await_fit(case)) != Some(false)
 }
 
-/// The entry has added at least so much to the database, which now has `bytes`.
-pub(super) fn growth(id: LogId, bytes: u64) -> u64 {
-    with(|applying| applying.growth(id, bytes)).unwrap_or(0)
+/// See [`Applying::growth`].
+pub(super) fn growth(id: LogId, bytes: u64, at: StatementId) -> Range<u64> {
+    with(|applying| applying.growth(id, bytes, at)).unwrap_or_default()
+}
+
+/// Whether a small transaction that begins here needs no decision.
+pub(super) fn is_exempt(begins: StatementId) -> bool {
+    with(|applying| applying.is_exempt(begins)) != Some(false)
+}
+
+/// Whether no known decision rules out the refusal that the case names.
+pub(super) fn may_refuse(case: SpaceRequest) -> bool {
+    with(|applying| applying.may_refuse(case)) == Some(true)
 }
 
 /// Work of our own begins, which cannot be cancelled.

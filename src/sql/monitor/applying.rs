@@ -16,7 +16,8 @@ use ferrolite_base::command::{Decision, Ending, RequestId, StatementId};
 use ferrolite_base::sys::clock;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use raft::{Index, LogId};
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -90,6 +91,10 @@ pub struct SpaceRequest {
     pub refusal: Option<StatementId>,
     /// It needs at least so much space.
     pub bytes: u64,
+    /// The part of that which the database keeps.
+    pub growth: u64,
+    /// Where it begins, if only its mark lets the leader refuse it (`apply::marks`).
+    pub marked: Option<StatementId>,
     /// Every replica waits for the decision. Otherwise there must be no other replica.
     pub is_large: bool,
     /// It is rolled back, because this node has no room. Otherwise only its COMMIT is left.
@@ -172,8 +177,12 @@ struct State {
     space_request: Option<SpaceRequest>,
     /// The last case, for the response to its client.
     needed: (Index, u64),
-    /// The first size of the database that was measured within this entry.
+    /// The first size of the database that was measured within this entry, or a smaller one since.
     size: (LogId, u64),
+    /// The statement before which it was first measured. After a restart, that may be a later one.
+    measured_at: StatementId,
+    /// The last [`Ending::Exempt`] of each entry that is still in the log.
+    exempt_to: BTreeMap<Index, u32>,
     /// Something was refused that the applier may have run already. It must begin anew.
     is_stale: bool,
 }
@@ -183,13 +192,23 @@ impl State {
         Some(commit) <= self.fits_to
     }
 
+    /// A replica that applies the entry in a group has only one transaction, so that never is.
+    fn is_exempt(&self, begins: StatementId) -> bool {
+        self.exempt_to.get(&begins.entry).is_some_and(|end| (1..*end).contains(&begins.number))
+    }
+
+    fn refusal(&self, case: SpaceRequest) -> Option<StatementId> {
+        case.refusal.filter(|id| {
+            self.fits_to <= Some(*id)
+                && !self.cancellations.iter().any(|it| it.rules_out_refusal(*id))
+                && !case.marked.is_some_and(|begins| self.is_exempt(begins))
+        })
+    }
+
     /// The case, if it needs a decision.
     fn open_space_request(&self) -> Option<SpaceRequest> {
         let case = self.space_request.filter(|it| !self.is_stale && !self.fits(it.commit))?;
-        let refusal = case.refusal.filter(|id| {
-            self.fits_to <= Some(*id)
-                && !self.cancellations.iter().any(|it| it.rules_out_refusal(*id))
-        });
+        let refusal = self.refusal(case);
         (refusal.is_some() || !case.is_short).then_some(SpaceRequest { refusal, ..case })
     }
 
@@ -388,14 +407,26 @@ impl Applying {
         fits
     }
 
-    /// How much larger the database is than at the first call for this entry. A new attempt
-    /// continues the count.
-    pub(crate) fn growth(&self, id: LogId, bytes: u64) -> u64 {
-        let size = &mut self.state.lock().size;
-        if size.0 != id {
-            *size = (id, bytes);
+    /// The least and the most that the entry has added to the database, which now has `bytes`. A
+    /// new attempt continues the count, but a restart loses it.
+    pub(crate) fn growth(&self, id: LogId, bytes: u64, at: StatementId) -> Range<u64> {
+        let mut state = self.state.lock();
+        if state.size.0 != id {
+            (state.size, state.measured_at) = ((id, bytes), at);
         }
-        bytes.saturating_sub(size.1)
+        state.size.1 = state.size.1.min(bytes);
+        let growth = bytes - state.size.1;
+        growth..if state.measured_at.number == 0 { growth } else { u64::MAX }
+    }
+
+    /// After a restart, an exemption may be known again before the decision that has shortened it.
+    pub(crate) fn is_exempt(&self, begins: StatementId) -> bool {
+        let state = self.state.lock();
+        state.fits(state.measured_at) && state.is_exempt(begins)
+    }
+
+    pub(crate) fn may_refuse(&self, case: SpaceRequest) -> bool {
+        self.state.lock().refusal(case).is_some()
     }
 
     /// Shows the case to the raft thread, until the applier begins anew.
@@ -523,6 +554,11 @@ impl Applying {
         })
     }
 
+    /// The statement at which the exemption of this entry ends; 0: it has none.
+    pub fn exempt_to(&self, entry: Index) -> u32 {
+        self.state.lock().exempt_to.get(&entry).copied().unwrap_or(0)
+    }
+
     pub fn open_space_request(&self) -> Option<SpaceRequest> {
         self.lock_if_eventful()?.open_space_request()
     }
@@ -538,7 +574,9 @@ impl Applying {
         for decision in decisions {
             let Decision { statement, ending } = decision;
             state.fits_to = state.fits_to.max(decision.fits_to());
-            if ending != Ending::Fits {
+            if ending == Ending::Exempt {
+                state.exempt_to.insert(statement.entry, statement.number);
+            } else if ending != Ending::Fits {
                 state.decided_to = state.decided_to.max(Some(statement));
             }
             if ending.cancels() && !state.cancellations.contains(&decision) {
@@ -562,7 +600,9 @@ impl Applying {
 
     /// The log has dropped the entries up to here, all of which are applied.
     pub fn purged(&self, upto: Index) {
-        self.state.lock().cancellations.retain(|it| it.statement.entry > upto);
+        let mut state = self.state.lock();
+        state.cancellations.retain(|it| it.statement.entry > upto);
+        state.exempt_to.retain(|entry, _| *entry > upto);
     }
 
     /// The applier must not wait for decisions about entries up to here.

@@ -3,10 +3,12 @@
 //! the log still has the entry.
 
 use crate::apply::item::Item;
+use crate::apply::request_ids::RequestIds;
 use crate::fatal::Fatal;
+use crate::read::pool::Readers;
 use crate::sqlite::disk_space::Shortfall;
 use crate::writer::Writer;
-use ferrolite_base::command::{Action, StatementId};
+use ferrolite_base::command::{Action, Outcome, RequestId, StatementId};
 use raft::Index;
 use std::fmt;
 
@@ -20,6 +22,7 @@ pub struct SpaceShortage {
     pub is_elsewhere: bool,
     /// See [`SpaceRequest`](crate::monitor::applying::SpaceRequest).
     pub refusal: Option<StatementId>,
+    pub marked: Option<StatementId>,
     pub is_large: bool,
     /// Its clients were told that it is accepted.
     pub is_queued: bool,
@@ -56,6 +59,8 @@ impl Writer {
         let has_gained = self.truncate_wal()?
             && !is_elsewhere
             && earlier_wal_bytes > if is_refusable { bytes / 8 } else { 0 };
+        let marked = large.marked().filter(|_| !is_refusable);
+        let is_large = is_refusable || marked.is_some();
         let record = &self.applier.record;
         let (entry, done) = (record.applied.index.next(), record.progress.statements);
         if let Some(last) = large.shared_to {
@@ -65,9 +70,16 @@ impl Writer {
         } else if has_gained && self.retried.replace((entry, done)) != Some((entry, done)) {
             self.applier.singly_to = entry;
         } else {
-            let (refusal, is_large, is_queued) = (large.refusal(), is_refusable, large.is_queued());
-            self.shortage =
-                Some(SpaceShortage { entry, bytes, is_elsewhere, refusal, is_large, is_queued });
+            let (refusal, is_queued) = (large.refusal(), large.is_queued());
+            self.shortage = Some(SpaceShortage {
+                entry,
+                bytes,
+                is_elsewhere,
+                refusal,
+                marked,
+                is_large,
+                is_queued,
+            });
         }
         Ok(())
     }
@@ -92,6 +104,7 @@ impl Writer {
             bytes,
             is_elsewhere: false,
             refusal: None,
+            marked: None,
             is_large: false,
             is_queued: false,
         });
@@ -108,5 +121,19 @@ impl Writer {
     #[doc(hidden)]
     pub fn trim_wal(&mut self) -> Result<(), Fatal> {
         self.applier.observers.checkpoints.trim(&self.applier.connection)
+    }
+}
+
+impl Readers {
+    /// The outcome of a request that is applied, for when the log has no room to ask for it. Blocks
+    /// for a connection of the pool.
+    #[doc(hidden)]
+    pub fn outcome_of(&self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
+        let found = self.ask(|connection| {
+            connection.execute("BEGIN")?;
+            let found = RequestIds::open(connection).and_then(|mut ids| ids.lookup(id));
+            connection.execute("ROLLBACK").map(|()| found)
+        });
+        found.map_err(|error| Fatal::new(error.to_string()))?
     }
 }

@@ -69,7 +69,12 @@ unsafe extern "C" fn write(file: c_int, data: *const libc::c_void, bytes: usize,
             *libc::__errno_location() = libc::ENOSPC;
             return -1;
         }
-        libc::pwrite64(file, data, bytes, at)
+        let written = libc::pwrite64(file, data, bytes, at);
+        // SQLite would take it for a broken disk.
+        if written < 0 && *libc::__errno_location() == libc::EDQUOT {
+            *libc::__errno_location() = libc::ENOSPC;
+        }
+        written
     }
 }
 

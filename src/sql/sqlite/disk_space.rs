@@ -4,20 +4,22 @@
 //! A transaction fails before the disk is full, so that the Raft log can go on. It must leave an
 //! eighth of `-disk-min-free`, or a half while the leader can still refuse it (`apply::large`). The
 //! growth of the database file is allocated before the commit, so a checkpoint needs no space.
+//! Under copy-on-write it does, and a transaction must leave that too.
 //!
 //! The disk is asked once for each megabyte, and not for each write.
 
+use super::quota::Quota;
 use super::temp_dir::temporary_dir;
 use super::vfs::{occupied, written};
 use super::writeback::Written;
 use super::{Connection, patched};
 use byteorder::{BE, ByteOrder};
 use crossbeam_channel::Sender;
-use ferrolite_base::sys::machine::disk::free_bytes;
+use ferrolite_base::sys::machine::disk::{copies_on_write, free_bytes};
 use ferrolite_base::sys::mutant::mutant;
 use rusqlite::ffi;
 use rustix::fd::BorrowedFd;
-use rustix::fs::{FallocateFlags, fallocate, fstat, ftruncate};
+use rustix::fs::{FallocateFlags, fallocate, fstat, ftruncate, syncfs};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::os::unix::fs::MetadataExt;
@@ -27,13 +29,15 @@ use std::sync::{Arc, OnceLock};
 
 const STEP_BYTES: u64 = 1 << 20;
 /// The database may always grow by so little, because even a delete is recorded in it.
-const SMALL_GROWTH_BYTES: u64 = 256 << 10;
+pub(crate) const SMALL_GROWTH_BYTES: u64 = 256 << 10;
 const FRAME_HEADER_BYTES: usize = 24;
 
 /// A transaction that may have taken more than this is large. Part of feature level 6.
 pub(crate) const LARGE_BYTES: u64 = 4 << 20;
 /// One that has certainly taken more than this is large on every replica.
-pub(crate) const REFUSABLE_BYTES: u64 = 10 << 20;
+pub const REFUSABLE_BYTES: u64 = 10 << 20;
+/// The same for its journal of savepoints, which differs more. Part of feature level 7.
+pub const REFUSABLE_JOURNAL_BYTES: u64 = 32 << 20;
 
 /// Counts truncations of databases. They free what was allocated behind the end of the file.
 pub(super) static TRUNCATIONS: AtomicU64 = AtomicU64::new(0);
@@ -54,6 +58,8 @@ pub struct DiskSpace {
     min_bytes: u64,
     /// What the open transaction has taken outside of the `-wal` file.
     borrowed: AtomicU64,
+    database_bytes: AtomicU64,
+    quota: Quota,
     is_wal_held: AtomicBool,
     has_temporary_files: OnceLock<bool>,
     /// Gets a message when the applier takes space from a disk that has little.
@@ -76,6 +82,8 @@ impl DiskSpace {
             wal,
             min_bytes,
             borrowed: AtomicU64::new(0),
+            database_bytes: AtomicU64::new(database.metadata().map_or(0, |file| file.len())),
+            quota: Quota::default(),
             is_wal_held: AtomicBool::new(false),
             has_temporary_files: OnceLock::new(),
             watcher,
@@ -86,9 +94,43 @@ impl DiskSpace {
         self.min_bytes
     }
 
+    /// As of the last commit.
+    pub fn database_bytes(&self) -> u64 {
+        self.database_bytes.load(Relaxed)
+    }
+
     /// What the file system says. If it cannot tell, there is no limit.
-    pub fn free(&self) -> u64 {
+    fn reported(&self) -> u64 {
         free_bytes(&self.dir).unwrap_or(u64::MAX / 2)
+    }
+
+    fn used(&self) -> u64 {
+        self.database_bytes() + self.borrowed.load(Relaxed)
+    }
+
+    /// A quota is known only roughly, so it stops growth, but neither the log nor deletes.
+    pub fn free(&self) -> u64 {
+        let granted = self.quota.free(self.used()).unwrap_or(u64::MAX);
+        self.reported().min(granted.max(self.min_bytes / 8 * 3))
+    }
+
+    /// The system has refused a write to this disk for lack of space.
+    pub fn note_refusal(&self) {
+        if self.reported() >= self.min_bytes {
+            self.quota.suspect();
+            let _ = self.watcher.try_send(());
+        }
+    }
+
+    /// Call it regularly. It does nothing unless a write was refused.
+    pub fn probe_quota(&self) {
+        let enough = || self.min_bytes.saturating_mul(4).min(self.reported() / 2);
+        self.quota.probe(&self.dir, self.used(), enough);
+    }
+
+    /// The free space for temporary files, if they have another disk.
+    pub fn free_elsewhere(&self) -> Option<u64> {
+        free_bytes(temporary_dir().filter(|_| !self.has_temporary_files())?).ok()
     }
 
     /// What is free once the open transaction is rolled back and the `-wal` file is truncated.
@@ -110,18 +152,14 @@ impl DiskSpace {
         self.spare().saturating_sub(self.min_bytes / 2)
     }
 
-    /// Whether a write has probably failed because the disk is full.
-    pub fn is_used_up(&self) -> bool {
-        self.free() < self.min_bytes / 8
-    }
-
     pub fn wal_bytes(&self) -> u64 {
         self.wal.metadata().map_or(0, |file| file.len())
     }
 
     /// Whether the `-wal` file is large enough to be worth truncating.
     pub fn has_long_wal(&self) -> bool {
-        self.wal_bytes() > self.min_bytes / 8
+        let bytes = self.wal_bytes();
+        bytes > self.min_bytes / 8 || bytes > STEP_BYTES && self.free() < self.min_bytes / 2
     }
 
     /// Whether the disk needs the space of the `-wal` file more than reads need its content.
@@ -185,6 +223,8 @@ struct Usage {
     wal_peak: u64,
     /// Temporary files without journals of savepoints, whose size differs between replicas.
     temporary: Peak,
+    /// Those journals, from feature level 7 on.
+    journal: Peak,
     /// All temporary files.
     scratch: Peak,
     /// What was allocated for the database.
@@ -217,6 +257,7 @@ struct Meter {
     /// `None`: nothing is refused or allocated.
     disk_space: Option<Arc<DiskSpace>>,
     is_undecided: bool,
+    counts_journal: bool,
     usage: Usage,
 }
 
@@ -240,14 +281,26 @@ impl Meter {
         let Usage { temporary, announced, refusable_above, .. } = self.usage;
         self.changed_bytes_min() + temporary.most + announced
             > refusable_above.unwrap_or(REFUSABLE_BYTES)
+            || self.usage.journal.most > REFUSABLE_JOURNAL_BYTES
     }
 
     fn bytes(&self) -> u64 {
         self.changed_bytes_min() + self.usage.scratch.most + self.usage.growth
     }
 
+    /// What a checkpoint of so many bytes takes, besides the growth of the database.
+    fn copied(&self, wal_bytes: u64) -> u64 {
+        // SAFETY: the file is open, and no call of SQLite on this thread is using it.
+        let descriptor = self.file.and_then(|file| unsafe { written(file) }.descriptor);
+        // SAFETY: the file is open.
+        let file = descriptor.map(|descriptor| unsafe { BorrowedFd::borrow_raw(descriptor) });
+        let status = file.filter(|file| copies_on_write(*file)).and_then(|file| fstat(file).ok());
+        status.map_or(0, |it| wal_bytes.saturating_sub(self.usage.growth).min(it.st_size as u64))
+    }
+
     fn floor(&self, disk_space: &DiskSpace) -> u64 {
         disk_space.min_bytes / if self.is_undecided && self.is_refusable() { 2 } else { 8 }
+            + self.copied(occupied().wal_end)
     }
 
     fn show_borrowed(&self) {
@@ -285,7 +338,7 @@ impl Meter {
         let free = disk_space.free();
         disk_space.wake_watcher(free);
         free >= self.floor(disk_space) + STEP_BYTES
-            || !is_temporary && disk_space.wal_bytes() >= end + STEP_BYTES
+            || !is_temporary && disk_space.wal_bytes() >= end + STEP_BYTES && self.copied(end) == 0
             || self.fail(disk_space, STEP_BYTES, false)
     }
 
@@ -316,9 +369,10 @@ impl Meter {
             self.show_borrowed();
             end = if free > disk_space.min_bytes + growth { bytes + STEP_BYTES } else { bytes };
             // A file system that cannot allocate is not asked again before the next step.
-            if fallocate(descriptor, FallocateFlags::KEEP_SIZE, from, end - from)
-                == Err(Errno::NOSPC)
+            if let Err(Errno::NOSPC | Errno::DQUOT) =
+                fallocate(descriptor, FallocateFlags::KEEP_SIZE, from, end - from)
             {
+                disk_space.note_refusal();
                 return self.fail(&disk_space, 0, false);
             }
         }
@@ -332,6 +386,7 @@ impl Meter {
         let Some(file) = self.file.map(|file| unsafe { written(file) }) else { return };
         if is_commit {
             file.committed = bytes;
+            self.disk_space.iter().for_each(|it| it.database_bytes.store(bytes, Relaxed));
         } else if let Some(descriptor) = file.descriptor {
             // SAFETY: the file is open.
             let status = fstat(unsafe { BorrowedFd::borrow_raw(descriptor) });
@@ -363,10 +418,12 @@ impl Metered {
         connection: &Connection,
         page_bytes: u32,
         disk_space: Option<Arc<DiskSpace>>,
+        counts_journal: bool,
     ) -> Metered {
         let (db, file) = (connection.db, connection.file(ffi::SQLITE_FCNTL_FILE_POINTER));
         let (page_bytes, usage) = (page_bytes.into(), Usage::default());
-        let mut meter = Meter { db, file, page_bytes, disk_space, is_undecided: false, usage };
+        let mut meter =
+            Meter { db, file, page_bytes, disk_space, is_undecided: false, counts_journal, usage };
         meter.restart();
         METER.set(Some(meter));
         Metered(())
@@ -393,13 +450,40 @@ pub(crate) fn set_undecided(is_undecided: bool) {
 
 /// The changed pages and temporary files of the transaction have at most this size.
 pub(crate) fn bytes_max() -> u64 {
-    with(|it| it.changed_bytes_max() + it.usage.temporary.most + it.usage.announced).unwrap_or(0)
+    let bytes = |it: &Meter| it.changed_bytes_max() + it.usage.temporary.most + it.usage.announced;
+    with(|meter| bytes(meter).max(meter.usage.journal.most)).unwrap_or(0)
+}
+
+pub(crate) fn bytes_of(pages: u64) -> u64 {
+    with(|meter| pages * meter.page_bytes).unwrap_or(0)
+}
+
+/// What the transaction adds to the database, as of [`allocate`].
+pub(crate) fn gain() -> u64 {
+    with(|meter| meter.usage.gain).unwrap_or(0)
+}
+
+/// Records a [`shortfall`] if the transaction takes space for good, and leaves less than half of
+/// the minimum. Under copy-on-write, overwritten pages may keep their space as well.
+pub(crate) fn check_growth(grows: bool) {
+    with(|meter| {
+        let Some(disk_space) = meter.disk_space.as_deref() else { return };
+        let copied = meter.copied(meter.changed_bytes_min());
+        let least = disk_space.min_bytes / 2 + copied;
+        if (grows || copied > SMALL_GROWTH_BYTES) && disk_space.free() < least {
+            meter.fail(disk_space, least.saturating_sub(meter.floor(disk_space)), false);
+        }
+    });
 }
 
 /// The disk space that the transaction needs at least on a replica, and whether it may be refused
 /// for its size.
 pub(crate) fn need() -> (u64, bool) {
-    let bytes = |it: &Meter| it.bytes() + it.usage.gain.saturating_sub(it.usage.growth);
+    let bytes = |it: &Meter| {
+        it.bytes()
+            + it.usage.gain.saturating_sub(it.usage.growth)
+            + it.copied(it.changed_bytes_min())
+    };
     with(|meter| (bytes(meter), meter.is_refusable())).unwrap_or_default()
 }
 
@@ -511,27 +595,29 @@ pub(super) fn note_resize(is_subjournal: bool, before: u64, after: u64) {
         meter.usage.scratch.change(before, after);
         if !is_subjournal {
             meter.usage.temporary.change(before, after);
+        } else if meter.counts_journal {
+            meter.usage.journal.change(before, after);
         }
         meter.show_borrowed();
     });
 }
 
-/// The system has refused a write for lack of space. If the disk does not look full, the cause is
-/// unknown, and waiting would not help.
+/// The system has refused a write for lack of space.
 pub(super) fn note_refusal(is_temporary: bool) {
     with(|meter| {
         let Some(disk_space) = meter.disk_space.as_deref() else { return };
         let is_elsewhere = is_temporary && !disk_space.has_temporary_files();
-        if is_elsewhere || disk_space.is_used_up() {
-            meter.fail(disk_space, STEP_BYTES, is_elsewhere);
+        if !is_elsewhere && shortfall().is_none() {
+            disk_space.note_refusal();
         }
+        meter.fail(disk_space, STEP_BYTES, is_elsewhere);
     });
 }
 
 impl Connection {
     /// Gives back what is allocated behind the end of the database file. The WAL must be empty,
     /// and the connection must use the writer's VFS.
-    pub(crate) fn release_allocation(&self) {
+    pub(crate) fn release_allocation(&self, disk_space: &DiskSpace) {
         let file = self.file(ffi::SQLITE_FCNTL_FILE_POINTER);
         // SAFETY: our VFS has opened the file, and only this thread uses it.
         let Some(descriptor) = file.and_then(|file| unsafe { written(file) }.descriptor) else {
@@ -542,6 +628,10 @@ impl Connection {
         if let Ok(status) = fstat(descriptor) {
             let _ = ftruncate(descriptor, status.st_size as u64);
             TRUNCATIONS.fetch_add(1, Relaxed);
+        }
+        // Such a file system frees space only with its next commit.
+        if disk_space.free() / 2 < disk_space.min_bytes && copies_on_write(descriptor) {
+            let _ = syncfs(descriptor);
         }
     }
 }

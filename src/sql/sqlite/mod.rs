@@ -24,6 +24,7 @@ pub mod overlay;
 pub(crate) mod page_cache;
 pub(crate) mod pages;
 mod patched;
+mod quota;
 pub(crate) mod read_files;
 mod resets;
 mod row_watch;

@@ -90,7 +90,7 @@ thread_local! {
 pub(crate) struct Occupied {
     /// The range of the WAL that was written. A transaction overwrites its own pages in place.
     wal_first: u64,
-    wal_end: u64,
+    pub(super) wal_end: u64,
     /// The size of the temporary files that are still open, without the journal of savepoints.
     pub(crate) temporary_bytes: u64,
 }

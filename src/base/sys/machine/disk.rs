@@ -1,7 +1,7 @@
 //! How much free space a disk has, files without a name, and how the program starts again when
 //! there is enough. Any thread.
 
-use rustix::fs::{Mode, OFlags, open};
+use rustix::fs::{IFlags, Mode, OFlags, fstatfs, ioctl_getflags, open};
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -15,6 +15,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(dir)?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Whether the error says that a disk or a quota is used up.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether the file needs free space to be overwritten, as on btrfs, ZFS and bcachefs.
+pub fn copies_on_write(file: rustix::fd::BorrowedFd) -> bool {
+    const TYPES: [u32; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+    fstatfs(file).is_ok_and(|disk| TYPES.contains(&(disk.f_type as u32)))
+        && !ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::NOCOW))
 }
 
 /// A new, empty file for reading and writing. It has no name, so that it disappears when it is

@@ -53,11 +53,17 @@ impl Reporter {
             (told_in, told.is_stalled) == (term, now.is_stalled)
                 && is_near(told.bytes, now.bytes)
                 && is_near(told.log_bytes, now.log_bytes)
+                && told.database_bytes.abs_diff(now.database_bytes) <= told.bytes / 16
                 && at.elapsed() < REPORT_INTERVAL
         });
         if !is_known && state.raft.status.lock().voter && understands(net, &id) {
             self.last = Some((term, now, Instant::now()));
-            let report = json!({"has": now.bytes, "log": now.log_bytes, "stalled": now.is_stalled});
+            let report = json!({
+                "has": now.bytes,
+                "log": now.log_bytes,
+                "size": now.database_bytes,
+                "stalled": now.is_stalled,
+            });
             // A lost report is followed by the next one.
             net.call(&address, call(&report), CALL_TIMEOUT, Box::new(drop));
         }
@@ -75,7 +81,9 @@ pub(in crate::coordinator) fn respond(
     if let Some((bytes, from)) = message["has"].as_u64().zip(from) {
         let is_stalled = message["stalled"] == true;
         let log_bytes = message["log"].as_u64().unwrap_or(bytes);
-        node.shared().free_space.hear(&from.0, SpaceReport { bytes, log_bytes, is_stalled });
+        let database_bytes = message["size"].as_u64().unwrap_or(u64::MAX);
+        let report = SpaceReport { bytes, log_bytes, database_bytes, is_stalled };
+        node.shared().free_space.hear(&from.0, report);
         return CallAnswer::Done;
     }
     if let Some(bytes) = message["load"].as_u64() {

@@ -134,7 +134,7 @@ impl Watcher {
             }
             // After the verdict, so that a write that has waited meets it.
             let state = self.node.shared();
-            if state.space.note_free_space(applied, state.space_of_quorum())
+            if state.space.note_free_space(applied, state.small_writes_after(0))
                 && let Some(wake) = state.applying.wake_raft.get()
             {
                 wake(());

@@ -16,7 +16,7 @@ pub(crate) use schedule::{BATCH_ENTRIES_MAX, Schedule, Task};
 use super::consensus::{RaftInput, ReceivedSnapshot};
 use super::database::Database;
 use super::handle::{AppliedEntry, ApplyDone, NodeError, SnapshotDone};
-use super::repair::crash_note::CrashNote;
+use super::repair::crash_note::{CrashNote, blame_machine};
 use super::snapshots::pins::Pin;
 use super::space;
 use super::state::shared::SharedState;
@@ -481,8 +481,14 @@ impl Applier {
             return;
         }
         // So that the database file of a stopped node is complete without its WAL.
-        self.writer.checkpoint_for_stop().unwrap_or_else(|fatal| self.stop(&fatal));
-        self.note.close();
+        match self.writer.checkpoint_for_stop() {
+            Ok(()) => self.note.close(),
+            Err(fatal) if fatal.is_of_full_disk() => {
+                blame_machine();
+                log::warn!(target: "store", "the -wal file stays beside the database: {fatal}");
+            }
+            Err(fatal) => self.stop(&fatal),
+        }
     }
 
     fn stop(&self, fatal: &Fatal) -> ! {

@@ -43,7 +43,7 @@ impl Applier {
 
     /// The entry is the first of those that wait. `has_client`: its response is awaited here.
     pub(super) fn begin_stall(&mut self, shortage: SpaceShortage, has_client: bool) {
-        let SpaceShortage { entry, bytes, refusal, is_large, is_queued, .. } = shortage;
+        let SpaceShortage { entry, bytes, refusal, marked, is_large, is_queued, .. } = shortage;
         blame_machine();
         // No other replica can have applied it, and nobody has heard of its result.
         let is_private = || {
@@ -52,7 +52,15 @@ impl Applier {
         let refusal = refusal.filter(|_| is_large || is_private());
         let commit = StatementId { entry, number: u32::MAX };
         let applying = &self.state.applying;
-        applying.open(SpaceRequest { commit, refusal, bytes, is_large, is_short: true });
+        applying.open(SpaceRequest {
+            commit,
+            refusal,
+            bytes,
+            growth: 0,
+            marked,
+            is_large,
+            is_short: true,
+        });
         let was_open = applying.open_space_request().is_some() || applying.is_stale();
         let text = format!("nothing is applied: {shortage}");
         let before = self.stall.take().filter(|it| it.shortage.entry == entry);
@@ -163,9 +171,8 @@ impl Applier {
 
     /// Whether the failure is one that space will end. The writer can go on then.
     pub(super) fn survives(&mut self, fatal: &Fatal) -> bool {
-        fatal.is_of_full_disk()
-            && self.state.space.room().is_some_and(|room| room.is_used_up())
-            && self.writer.start_over().is_ok()
+        let room = self.state.space.room().filter(|_| fatal.is_of_full_disk());
+        room.inspect(|room| room.note_refusal()).is_some() && self.writer.start_over().is_ok()
     }
 
     /// See `snapshot_space`.

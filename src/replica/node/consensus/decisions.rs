@@ -6,13 +6,18 @@
 //! has one decision. A new leader meets the open cases when its applier reaches them.
 //!
 //! A large transaction fits if the leader has prepared it and a quorum has room for it. A leader
-//! without room hands over if a quorum has more, and refuses it otherwise.
+//! without room hands over if a quorum has more, and refuses it otherwise. It must also leave room
+//! for the writes behind it in the log that cannot be refused.
 
 use super::Consensus;
-use ferrolite_base::command::{Action, Command, Decision, Ending, StatementId, codec};
+use ferrolite_base::command::{
+    Action, Command, Decision, Ending, FeatureLevel, StatementId, codec,
+};
 use ferrolite_base::sys::mutant::mutant;
+use ferrolite_sql::REFUSABLE_BYTES;
 use ferrolite_sql::monitor::applying::{SpaceRequest, UndecidedStatement};
 use raft::{Append, Entry, Index, NodeId};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// How long a leader without room waits for its successor before it refuses the write.
@@ -30,6 +35,8 @@ struct Logged {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Decisions {
     in_log: Vec<Logged>,
+    /// The writes without a mark that are not applied yet.
+    unmarked: VecDeque<Index>,
     /// When the open case times out.
     pub(super) due_at: Option<Instant>,
     /// The write for which this node has last tried to hand the leadership over, and when.
@@ -39,15 +46,20 @@ pub(crate) struct Decisions {
 impl Decisions {
     pub(super) fn scan(&mut self, entry: &Entry, append: u64) {
         let at = entry.id.index;
+        if codec::has_sql(&entry.payload) && !codec::is_marked(&entry.payload) {
+            self.unmarked.push_back(at);
+        }
         self.in_log.extend(codec::decision(entry).map(|decision| Logged { at, append, decision }));
     }
 
     pub(super) fn appended(&mut self, append: &Append) {
         if append.reset_to.is_some() {
             self.in_log.clear();
+            self.unmarked.clear();
         }
         if let Some(after) = append.truncate_after {
             self.in_log.retain(|logged| logged.at <= after);
+            self.unmarked.retain(|at| *at <= after);
         }
         append.entries.iter().for_each(|entry| self.scan(entry, append.seq));
     }
@@ -61,7 +73,8 @@ impl Consensus {
     /// Passes final decisions to the applier. They must be durable here too, because a replay of
     /// this node's log needs them. A decision about an applied entry was committed before.
     pub(super) fn settle_decisions(&mut self) {
-        let in_log = &mut self.skips.decisions.in_log;
+        let Decisions { in_log, unmarked, .. } = &mut self.skips.decisions;
+        while unmarked.pop_front_if(|at| *at <= self.replica.applied_index()).is_some() {}
         if in_log.is_empty() {
             return;
         }
@@ -78,9 +91,9 @@ impl Consensus {
         let applying = &self.state.applying;
         let (case, reminder) = (applying.undecided_statement(), applying.take_reminder());
         self.skips.decisions.due_at = None;
-        // After a refusal the applier begins anew, and has other cases.
-        let is_refusing = self.skips.decisions.all().any(|it| it.ending == Ending::NoSpace);
-        if !self.replica.is_leader() || is_refusing {
+        // After a refusal the applier begins anew, and an exemption may rule out a refusal.
+        let changes_cases = |it: Decision| matches!(it.ending, Ending::NoSpace | Ending::Exempt);
+        if !self.replica.is_leader() || self.skips.decisions.all().any(changes_cases) {
             return;
         }
         if let Some(case) = applying.open_space_request() {
@@ -107,7 +120,7 @@ impl Consensus {
     }
 
     fn decide_space(&mut self, case: SpaceRequest) {
-        let SpaceRequest { commit, refusal, bytes, is_large, is_short } = case;
+        let SpaceRequest { commit, refusal, bytes, is_large, is_short, .. } = case;
         let decisions = &self.skips.decisions;
         if decisions.all().any(|it| it.fits_to() >= Some(commit)) {
             return;
@@ -120,17 +133,55 @@ impl Consensus {
             Some(id) if is_short && self.hands_over(id, bytes) => return,
             Some(id) if is_short => (id, Some("this node has no room for it".to_owned())),
             None if is_short => return,
-            Some(id) => {
-                self.state.lack_of_quorum(bytes).map_or((commit, None), |it| (id, Some(it)))
-            }
+            Some(id) => self.lack_for(case).map_or((commit, None), |it| (id, Some(it))),
             None => (commit, None),
         };
         let ending = if lack.is_some() { Ending::NoSpace } else { Ending::Fits };
+        if ending == Ending::Fits {
+            self.exempt_after(SpaceRequest { refusal, ..case });
+        }
         if self.propose_decision(Decision { statement, ending })
             && let Some(lack) = lack
         {
             let entry = statement.entry;
             log::warn!(target: "store", "the write of log entry {entry} is refused: it needs at least {bytes} bytes of disk space, and {lack}");
+        }
+    }
+
+    /// What the writes behind this entry may add to the database without asking.
+    fn promised_after(&self, entry: Index) -> u64 {
+        let unmarked = &self.skips.decisions.unmarked;
+        (unmarked.len() - unmarked.partition_point(|at| *at <= entry)) as u64 * REFUSABLE_BYTES
+    }
+
+    /// Why a transaction that this node has prepared does not fit.
+    fn lack_for(&self, case: SpaceRequest) -> Option<String> {
+        let SpaceRequest { commit, bytes, growth, marked, .. } = case;
+        if growth == 0 {
+            // A small delete may borrow from the space that growth must leave.
+            let lent = marked.map_or(0, |_| self.state.space.disk().min_bytes() / 4);
+            return self.state.lack_of_quorum(bytes.saturating_sub(lent));
+        }
+        self.state.lack_of_quorum(bytes).or_else(|| {
+            let promised = self.promised_after(commit.entry);
+            (promised > self.state.space_of_quorum().saturating_sub(growth))
+                .then(|| format!("the writes behind it may need {promised}"))
+        })
+    }
+
+    /// Spares the next small transactions of the entry their decisions, as far as there is room.
+    fn exempt_after(&mut self, case: SpaceRequest) {
+        let SpaceRequest { commit, refusal, growth, .. } = case;
+        if commit.number == u32::MAX || self.state.upgrade.level() < FeatureLevel::SEVENTH {
+            return;
+        }
+        let count = self.state.small_writes_after(growth + self.promised_after(commit.entry));
+        let number = u32::try_from(u64::from(commit.number) + count).unwrap_or(u32::MAX);
+        let before = self.state.applying.exempt_to(commit.entry).max(commit.number);
+        // Only where every replica waits can none have used the rest of the earlier exemption.
+        if number > before || number < before && refusal.is_some() {
+            let statement = StatementId { number, ..commit };
+            self.propose_decision(Decision { statement, ending: Ending::Exempt });
         }
     }
 

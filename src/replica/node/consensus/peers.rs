@@ -73,10 +73,17 @@ impl LogAges {
 }
 
 impl Consensus {
+    /// Whether only a further entry can end the applier's wait, and the log can still take one.
+    fn needs_decision(&self) -> bool {
+        let space = &self.state.space;
+        self.state.applying.open_space_request().is_some()
+            && space.short_log_disk().unwrap_or(space.free_bytes()) >= space.disk().min_bytes() / 8
+    }
+
     pub(super) fn message(&mut self, envelope: Envelope, address: &Arc<str>, links: &dyn Links) {
         let brings_entries =
             matches!(&envelope.message, Message::Append { entries, .. } if !entries.is_empty());
-        if brings_entries && self.state.space.level() == DiskState::Full {
+        if brings_entries && self.state.space.level() == DiskState::Full && !self.needs_decision() {
             // As if the network had lost it: the leader sends it again.
             return;
         }

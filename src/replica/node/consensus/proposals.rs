@@ -8,19 +8,18 @@
 //! load that is most of the cost of a write. A client that writes alone never waits, and no client
 //! waits longer than `GATHER_MAX`.
 //!
-//! A small write cannot be refused once it is in the log. So on tight disks, only as many are
-//! proposed as would fit at their largest, and the others wait until the disk is measured again.
+//! A small write cannot be refused once it is in the log. So only as many are proposed as would fit
+//! at their largest, and the others wait until the disk is measured again. If none would fit, they
+//! go one by one, with a mark that makes them refusable.
 
 use super::{Consensus, Effects};
 use crate::activity::{TEXT_WITHDRAWN, WriteRef};
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
-use ferrolite_base::command::{Action, Command, Outcome, Repeat, Tag, codec};
+use ferrolite_base::command::{Action, Command, Outcome, Repeat, codec};
 use ferrolite_base::telemetry::metrics;
 use ferrolite_sql::changes::Delivery;
-use ferrolite_sql::may_grow;
 use raft::{Index, ProposeError};
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Proposals that may wait here. More are refused. Each belongs to an open connection, so a node
@@ -287,8 +286,14 @@ impl Consensus {
             if self.replica.is_leader() && !is_urgent && codec::is_write(&held.payload) {
                 // In this order, because the verdict about the room is published first.
                 let has_room = self.has_capacity_for_write();
-                if let Some(why) = self.refusal_of(&held.payload) {
-                    self.effects.respond(held.done, Err(NodeError::NoSpace(why)));
+                // The disks may have got short of space while the write has waited.
+                if let Some((why, request)) = self.state.space.refusal_of(&held.payload) {
+                    let error = match request.is_some_and(|id| id.is_from_client()) {
+                        // It may repeat a committed write. Its next attempt finds that out.
+                        true => NodeError::Overwritten,
+                        false => NodeError::NoSpace(why),
+                    };
+                    self.effects.respond(held.done, Err(error));
                     continue;
                 }
                 if !has_room {
@@ -312,15 +317,6 @@ impl Consensus {
         self.state.space.admits(last.next())
             || self.replica.applied_index() >= last
                 && self.proposals.batch.as_ref().is_none_or(is_overdue)
-    }
-
-    /// The disks may have got short of space while the write has waited.
-    fn refusal_of(&self, payload: &[u8]) -> Option<String> {
-        let why = self.state.space.refusal()?;
-        let action = Command::decode(payload).ok()?.action;
-        let deletes_grow = self.state.space.deletes_grow.load(Ordering::Relaxed);
-        let needs_space = may_grow(&action) || (deletes_grow && Tag::of(&action).has_sql());
-        needs_space.then_some(why)
     }
 
     /// Returns the index of the entry. The entries of one round are one batch.
@@ -370,7 +366,9 @@ impl Consensus {
     /// Writes the time and the random seed into a command.
     pub(super) fn stamp(&mut self, payload: &mut [u8]) {
         let time_us = self.clock.next_time_at(self.state.upgrade.level(), self.now.wall_us);
-        codec::stamp(payload, time_us, self.clock.next_seed());
+        let has_mark =
+            !self.state.space.fits(self.replica.last().index.next()) && codec::is_write(payload);
+        codec::stamp(payload, time_us, codec::marked_seed(self.clock.next_seed(), has_mark));
     }
 
     /// Whether the changes of the next entry would be kept as the flags ask. If not, proposes what

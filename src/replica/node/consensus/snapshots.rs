@@ -253,8 +253,10 @@ impl Consensus {
                 0 => Index(u64::MAX),
                 from => Index(from - 1),
             };
-            let bytes_kept = match self.state.space.level() {
+            let space = &self.state.space;
+            let bytes_kept = match space.level() {
                 DiskState::Ample => LOG_BYTES_KEPT,
+                _ if space.free_bytes() < space.disk().min_bytes() / 2 => 0,
                 _ => LOG_BYTES_KEPT_TIGHT,
             };
             self.state.damage.log_kept_after.store(needless.0, Ordering::Release);

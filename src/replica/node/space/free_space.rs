@@ -6,6 +6,7 @@
 use crate::node::NodeHandle;
 use crate::node::state::shared::SharedState;
 use ferrolite_base::sys::clock;
+use ferrolite_sql::{REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -22,11 +23,19 @@ pub struct SpaceReport {
     pub bytes: u64,
     /// The same for its log, which may have a disk of its own.
     pub log_bytes: u64,
+    /// The size of its database at that time.
+    pub database_bytes: u64,
     /// Its applier waits for space.
     pub is_stalled: bool,
 }
 
 impl SpaceReport {
+    /// What will be left when the voter has caught up with a database of this size.
+    fn at_size(self, database_bytes: u64) -> SpaceReport {
+        let growth = database_bytes.saturating_sub(self.database_bytes);
+        SpaceReport { bytes: self.bytes.saturating_sub(growth), ..self }
+    }
+
     fn for_database(self) -> u64 {
         if self.is_stalled { 0 } else { self.bytes }
     }
@@ -79,10 +88,11 @@ fn most_free(others: &[Voter], own: u64, bytes: u64) -> Option<&Voter> {
 
 impl SharedState {
     fn other_voters(&self, measure: Measure) -> Vec<Voter> {
+        let size = self.space.room().map_or(0, |room| room.database_bytes());
         let peers = self.raft.peers.lock();
         let voters = peers.iter().filter(|peer| peer.voter).map(|peer| Voter {
             id: peer.id.clone(),
-            room: self.free_space.of(&peer.id).map(measure),
+            room: self.free_space.of(&peer.id).map(|report| measure(report.at_size(size))),
             is_in_contact: peer.last_contact_ms < CONTACT_MS_MAX,
         });
         voters.collect()
@@ -97,11 +107,25 @@ impl SharedState {
     /// The space that this leader and a quorum have at least.
     pub(crate) fn space_of_quorum(&self) -> u64 {
         let voters = self.other_voters(SpaceReport::for_database);
-        let mut free_space: Vec<u64> =
-            voters.iter().map(|it| it.room.unwrap_or(u64::MAX)).collect();
+        let mut free_space: Vec<u64> = voters
+            .iter()
+            .filter(|it| it.is_in_contact)
+            .map(|it| it.room.unwrap_or(u64::MAX))
+            .collect();
         free_space.sort_unstable();
         let own = self.space.room().map_or(u64::MAX, |room| room.bytes());
-        free_space.get(free_space.len() / 2).map_or(own, |room| own.min(*room))
+        free_space.into_iter().rev().take(voters.len().div_ceil(2)).fold(own, u64::min)
+    }
+
+    /// How many writes that are too small to be refused fit at their largest, after so many bytes.
+    /// Each takes its size in the `-wal` file and in the database.
+    pub(crate) fn small_writes_after(&self, bytes: u64) -> u64 {
+        let elsewhere = self.space.room().and_then(|room| room.free_elsewhere());
+        if elsewhere.is_some_and(|free| free < REFUSABLE_JOURNAL_BYTES + REFUSABLE_BYTES) {
+            return 0;
+        }
+        self.space_of_quorum().saturating_sub(bytes + REFUSABLE_JOURNAL_BYTES)
+            / (2 * REFUSABLE_BYTES)
     }
 
     /// Which other voters keep a quorum from having space for so many bytes. `None`: it has.

@@ -1,12 +1,13 @@
 //! What a node does when the disk of its data directory gets full.
 //!
-//! A small write that finds the disk full cannot be refused: other nodes may have applied it. So
-//! the cluster must stop growing while there is still space for the log, for SQLite's `-wal` file
-//! and for deletes. `-disk-min-free` is that space. The levels are parts of it:
+//! A small write that finds the disk full cannot be refused, because other nodes may have applied
+//! it. So the leader logs only as many as fit at their largest, and marks the others as refusable
+//! (`sql::apply::marks`). And the cluster stops growing while there is still space for the log, for
+//! SQLite's `-wal` file and for deletes. `-disk-min-free` is that space. The levels are parts of it:
 //!
 //! | free | level | what the node does |
 //! |---|---|---|
-//! | below 4 times | `Tight` | keeps less of its log and a reserve, and proposes few writes at once |
+//! | below 4 times | `Tight` | keeps less of its log and a reserve |
 //! | below | `Low` | as the leader, refuses what makes the database larger (`coordinator::space`) |
 //! | below a half | `Low` | deletes the reserve |
 //! | below a quarter | `Full` | as a follower, takes no more entries. Raft sends them again later |
@@ -27,9 +28,10 @@ pub(crate) mod snapshot_space;
 
 use super::startup::open::{DATABASE_FILE, WAL_DIR};
 use crossbeam_channel::{Receiver, Sender, bounded};
+use ferrolite_base::command::{Command, RequestId, Tag};
 use ferrolite_base::sys::machine::{disk, unnamed};
 use ferrolite_base::text::size::friendly;
-use ferrolite_sql::{DiskSpace, FileSpace, Readers};
+use ferrolite_sql::{DiskSpace, FileSpace, Readers, may_grow};
 use free_space::SpaceReport;
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
@@ -40,7 +42,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 pub(crate) use disk_state::DiskState;
@@ -57,15 +59,14 @@ const REPORT_VALID: Duration = Duration::from_secs(4);
 /// Between two polls of a full disk by a thread that cannot go on.
 const FULL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// If the disk has space again at once, a statement has used it for temporary files. The next
+/// If the disk seems to have space, it has a quota, or temporary files had filled it. The next
 /// attempt comes after this time.
 const SCRATCH_PAUSE: Duration = Duration::from_secs(10);
 
-/// What a write may take that is too small to be refused: in the `-wal` file and in the database.
-const SMALL_WRITE_BYTES_MAX: u64 = 20 << 20;
-
 /// The disk of this process, for [`is_used_up`].
 static DISK: OnceLock<Disk> = OnceLock::new();
+/// Its measure, for a thread that has met a quota and cannot go on.
+static ROOM: Mutex<Weak<DiskSpace>> = Mutex::new(Weak::new());
 
 /// The disk of a data directory.
 #[derive(Clone, Debug, Default)]
@@ -122,7 +123,7 @@ impl Disk {
         let enough =
             |level: DiskState, bytes: u64| bytes + if before >= level { bytes / 8 } else { 0 };
         // The log and the `-wal` file cannot use the free pages of the database.
-        let inside = if free >= min / 2 { reusable } else { 0 };
+        let inside = if free >= min / 8 * 3 { reusable } else { 0 };
         if free < enough(DiskState::Full, min / 4) {
             DiskState::Full
         } else if free.saturating_add(inside) < enough(DiskState::Low, min) {
@@ -192,8 +193,10 @@ pub struct Space {
     refusal: Mutex<String>,
     /// While it refuses what makes the database larger, deletes are among that.
     pub(crate) deletes_grow: AtomicBool,
-    /// The entries up to this index fit, whatever they write. `u64::MAX`: there is much room.
+    /// The entries up to this index fit unless they are large.
     fits_to: AtomicU64,
+    /// The applied index when that was measured.
+    measured_at: AtomicU64,
 }
 
 /// A disk that is never short.
@@ -209,8 +212,10 @@ impl Space {
         let heard = bounded(1);
         let room =
             || DiskSpace::new(&disk.dir.join(DATABASE_FILE), disk.min_bytes, heard.0.clone());
+        let room = (disk.min_bytes > 0).then(room).map(Arc::new);
+        *ROOM.lock() = room.as_ref().map_or_else(Weak::new, Arc::downgrade);
         Space {
-            room: (disk.min_bytes > 0).then(room).map(Arc::new),
+            room,
             disk,
             log_disk: Mutex::default(),
             stall: Mutex::default(),
@@ -223,6 +228,7 @@ impl Space {
             refusal: Mutex::default(),
             deletes_grow: AtomicBool::default(),
             fits_to: AtomicU64::new(u64::MAX),
+            measured_at: AtomicU64::default(),
         }
     }
 
@@ -237,10 +243,15 @@ impl Space {
 
     /// What the leader needs to know of this node.
     pub(crate) fn report(&self) -> Option<SpaceReport> {
-        let bytes = self.room()?.bytes();
+        let (database_bytes, bytes) = self.room().map(|it| (it.database_bytes(), it.bytes()))?;
         let of_log = |disk: Disk| Some(disk.free_bytes()?.saturating_sub(disk.min_bytes / 2));
         let log_bytes = self.disk.of_log().and_then(of_log).unwrap_or(bytes);
-        Some(SpaceReport { bytes, log_bytes, is_stalled: self.stall.lock().is_some() })
+        Some(SpaceReport {
+            bytes,
+            log_bytes,
+            database_bytes,
+            is_stalled: self.stall.lock().is_some(),
+        })
     }
 
     /// The free bytes of the log's own disk, if that is the one that is short of space.
@@ -272,11 +283,13 @@ impl Space {
     /// Checks the disk, and the database if there is not much space.
     pub(crate) fn poll(&self, readers: &Readers) -> DiskState {
         let Some(free) = self.disk.free_bytes() else { return self.level() };
-        let space = match free < self.disk.tight_bytes().saturating_mul(2) {
+        let room = self.room().inspect(|room| room.probe_quota());
+        let (free, owed_max) = room.map_or((free, 0), |room| (room.free(), room.wal_bytes()));
+        let space = match free.saturating_sub(owed_max) < self.disk.tight_bytes() {
             true => readers.file_space().unwrap_or_default(),
             false => FileSpace::default(),
         };
-        let spare = self.room().map_or(free, |room| room.spare()).saturating_sub(space.owed);
+        let spare = room.map_or(free, |room| room.spare()).saturating_sub(space.owed);
         let free = free.saturating_sub(space.owed);
         let log_disk = self.disk.of_log().and_then(|disk| {
             let before = self.log_disk.lock().unwrap_or_default().0;
@@ -325,20 +338,22 @@ impl Space {
         self.refuses.store(refuses, Ordering::Release);
     }
 
-    /// A quorum had so much room when `applied` was applied. True: more entries fit than before.
-    pub(crate) fn note_free_space(&self, applied: Index, room: u64) -> bool {
-        let above_min = room.saturating_sub(self.disk.min_bytes / 2);
-        let fits_to = match above_min.saturating_add(self.disk.min_bytes) < self.disk.tight_bytes()
-        {
-            true => applied.0 + (above_min / SMALL_WRITE_BYTES_MAX).max(1),
-            false => u64::MAX,
-        };
-        self.fits_to.swap(fits_to, Ordering::AcqRel) < fits_to
+    /// So many small writes fitted when `applied` was applied. True: more are admitted than before.
+    pub(crate) fn note_free_space(&self, applied: Index, writes: u64) -> bool {
+        let fits_to = applied.0.saturating_add(writes);
+        let has_more = self.fits_to.swap(fits_to, Ordering::AcqRel) < fits_to;
+        self.measured_at.swap(applied.0, Ordering::AcqRel) < applied.0 || has_more
     }
 
-    /// Whether a write is known to fit at this index. If not, the disk is polled.
+    /// Whether a small write is known to fit at this index. If not, it needs a mark.
+    pub(crate) fn fits(&self, index: Index) -> bool {
+        index.0 <= self.fits_to.load(Ordering::Acquire)
+    }
+
+    /// Whether a write fits at this index, or all before it are measured. If not, the disk is
+    /// polled.
     pub(crate) fn admits(&self, index: Index) -> bool {
-        let fits = index.0 <= self.fits_to.load(Ordering::Acquire);
+        let fits = self.fits(index) || index.0 <= self.measured_at.load(Ordering::Acquire) + 1;
         if !fits {
             let _ = self.heard.0.try_send(());
         }
@@ -349,6 +364,14 @@ impl Space {
     /// there is space.
     pub fn refusal(&self) -> Option<String> {
         self.refuses.load(Ordering::Acquire).then(|| self.refusal.lock().clone())
+    }
+
+    /// Why this leader refuses the encoded command, and the command's id.
+    pub(super) fn refusal_of(&self, payload: &[u8]) -> Option<(String, Option<RequestId>)> {
+        let why = self.refusal()?;
+        let Command { action, request, .. } = Command::decode(payload).ok()?;
+        let refuses_all = self.deletes_grow.load(Ordering::Relaxed) || self.stall().is_some();
+        (may_grow(&action) || refuses_all && Tag::of(&action).has_sql()).then_some((why, request))
     }
 }
 
@@ -374,6 +397,11 @@ pub(crate) fn lacks_space() -> bool {
     DISK.get().is_some_and(|disk| disk.below(1).is_some())
 }
 
+/// Whether this process waits for space, instead of ending.
+pub fn is_watched() -> bool {
+    DISK.get().is_some_and(|disk| disk.min_bytes > 0)
+}
+
 /// Whether the log's disk has space for files that are not needed yet. A failed write is fatal.
 pub(super) fn has_spare_space() -> bool {
     let disk = DISK.get().map(|disk| disk.of_log().unwrap_or_else(|| disk.clone()));
@@ -395,10 +423,12 @@ pub fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
         );
     } else {
         pause = SCRATCH_PAUSE;
+        // Meanwhile the node raises its alarm, and gives back the space of the `-wal` file.
+        ROOM.lock().upgrade().inspect(|room| room.note_refusal());
         log::error!(
             target: "ferrolite",
-            "a statement has filled a disk with temporary files (SQLITE_TMPDIR names their \
-             directory): this node restarts in {} seconds",
+            "a quota is used up, or a statement has filled a disk with temporary files \
+             (SQLITE_TMPDIR names their directory): this node restarts in {} seconds",
             pause.as_secs()
         );
     }

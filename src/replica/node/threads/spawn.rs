@@ -33,10 +33,10 @@ pub fn stop_process(what: &str, why: &dyn std::fmt::Display) -> ! {
     stop(what, why, space::is_used_up())
 }
 
-/// The same after an error that says that the disk is full. It may not look full any more: the
-/// thread `disk` gives up the reserve at about the same moment.
+/// The same after an error that says that the disk is full. It may not look full: it may have a
+/// quota, or the thread `disk` may just have given up the reserve.
 pub fn stop_for_full_disk(what: &str, why: &dyn std::fmt::Display) -> ! {
-    stop(what, why, space::lacks_space())
+    stop(what, why, space::is_watched())
 }
 
 /// The same after SQLite's temporary files have filled a disk. They are gone now, but the next

@@ -127,6 +127,8 @@ impl RequestRun<'_> {
         let refused = db.try_commit("committing a statement")?;
         if refused.is_none() {
             (self.has_committed, self.string.has_unrecorded_rows) = (has_committed, false);
+            // The rest of the entry may wait for decisions, for which the log needs room.
+            db.observers.checkpoints.trim_if_grown(&db.connection)?;
             if db.statements_max.is_some_and(|max| scope.statements >= max) {
                 return Err(Fatal::new("the rest of the request is skipped"));
             }

@@ -1,0 +1,71 @@
+//! Lets the leader refuse small transactions too, from feature level 7 on.
+//!
+//! A marked transaction waits for the decision whatever its size (`large`). The leader marks an
+//! entry unless the disks have room for the most that it can take without being large. An entry of
+//! many transactions has no such bound, so it marks itself once it has made the database much
+//! larger. With each decision, the leader then exempts as many statements as there is room for.
+//!
+//! A marked transaction that makes the database larger must leave half of `-disk-min-free`. Others
+//! may go further, so that deletes and `DROP` get through.
+
+use crate::apply::applier::Applier;
+use crate::apply::supervision;
+use crate::fatal::Fatal;
+use crate::own_table::{self, record::WRITTEN_UNIT_BYTES};
+use crate::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES, SMALL_GROWTH_BYTES};
+use ferrolite_base::command::StatementId;
+use raft::LogId;
+
+/// Of a transaction that waits for the decision on this replica.
+#[derive(Clone, Copy)]
+pub(super) struct Mark {
+    /// It waits on every replica, so it may be refused.
+    pub is_certain: bool,
+    /// The statement after the last commit.
+    pub begins: StatementId,
+    /// The size of the database at its beginning.
+    size: u64,
+    /// What our own records have added to that.
+    own_growth: u64,
+}
+
+impl Mark {
+    /// For the transaction that begins now. `is_marked`: the leader has marked its entry.
+    pub fn of(
+        db: &Applier,
+        id: LogId,
+        begins: StatementId,
+        is_marked: bool,
+    ) -> Result<Option<Mark>, Fatal> {
+        let size = database_bytes(db)?;
+        let growth = supervision::growth(id, size, begins);
+        // This count is coarse, but it survives a restart.
+        let recorded = db.record.progress.bytes_written().saturating_sub(WRITTEN_UNIT_BYTES);
+        let is_certain = is_marked || growth.start.max(recorded) > REFUSABLE_BYTES;
+        let waits = (is_certain || growth.end > LARGE_BYTES) && !supervision::is_exempt(begins);
+        Ok(waits.then_some(Mark { is_certain, begins, size, own_growth: 0 }))
+    }
+
+    /// What its client has added to a database that now has this size. Even a `DROP` is recorded.
+    pub fn growth(self, size: u64) -> u64 {
+        size.saturating_sub(self.size + self.own_growth.min(SMALL_GROWTH_BYTES))
+    }
+}
+
+fn database_bytes(db: &Applier) -> Result<u64, Fatal> {
+    own_table::number(&db.connection, "PRAGMA page_count").map(disk_space::bytes_of)
+}
+
+/// Writes our own records of a transaction.
+pub(super) fn record(
+    db: &mut Applier,
+    write: impl FnOnce(&mut Applier) -> Result<(), Fatal>,
+) -> Result<(), Fatal> {
+    let before = db.large.mark.map(|_| database_bytes(db)).transpose()?;
+    db.with_foreign_keys_off(write)?;
+    if let Some((before, mark)) = before.zip(db.large.mark) {
+        let own_growth = mark.own_growth + database_bytes(db)?.saturating_sub(before);
+        db.large.mark = Some(Mark { own_growth, ..mark });
+    }
+    Ok(())
+}
