@@ -512,7 +512,8 @@ impl Readers {
         let old = pool.lent.iter().filter(|(_, since)| since.elapsed() > age);
         let interrupters =
             old.filter_map(|(id, _)| pool.interrupters.iter().find(|(other, _)| other == id));
-        long_reads + interrupters.inspect(|(_, interrupter)| interrupter.interrupt()).count()
+        long_reads
+            + interrupters.inspect(|(_, interrupter)| interrupter.interrupt_for_space()).count()
     }
 
     /// How long the oldest read has been running.

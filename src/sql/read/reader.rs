@@ -38,6 +38,8 @@ use std::time::{Duration, Instant};
 
 /// The error for a write on a read path.
 pub const WRITE_REFUSED: &str = "attempt to change database via query operation";
+const TEXT_ENDED_FOR_SPACE: &str =
+    "the read was ended to free disk space: it kept the -wal file from being reused";
 /// The error if the deadline passes while a statement runs.
 pub const TIMED_OUT: &str = "query timeout";
 
@@ -458,6 +460,13 @@ impl Reader {
                         Ok(reserved) => permit = Some(reserved),
                         Err(busy) => return send_error(busy, sink),
                     }
+                }
+                Err(Failure::Sqlite(error))
+                    if error.primary() == code::SQLITE_INTERRUPT
+                        && self.connection.was_interrupted_for_space() =>
+                {
+                    let text = TEXT_ENDED_FOR_SPACE.to_owned();
+                    return send_error(Failure::Sqlite(SqliteError { text, ..error }), sink);
                 }
                 Err(failure) => return send_error(failure, sink),
             }

@@ -238,8 +238,8 @@ impl Overlays {
                     format!("it was open for more than {seconds} seconds, besides its statements")
                 }
                 _ if long_read.is_some_and(|read| read.is_ended()) => {
-                    "its snapshot kept the -wal file from being reused, and other writes have \
-                     filled that to its limit of 1 GB"
+                    "it was ended to free disk space, because its snapshot kept the -wal file \
+                     from being reused"
                         .to_owned()
                 }
                 _ => continue,

@@ -10,6 +10,7 @@ use std::ffi::{CStr, CString, c_int, c_void};
 use std::path::Path;
 use std::ptr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// How to open a database.
@@ -100,6 +101,7 @@ impl Connection {
         let interrupt = Arc::new(InterruptTarget {
             db: parking_lot::Mutex::new(SharedPointer(db)),
             also: parking_lot::Mutex::new(None),
+            is_for_space: AtomicBool::new(false),
         });
         Connection { db, interrupt }
     }
@@ -572,6 +574,11 @@ impl Connection {
         unsafe { ffi::sqlite3_is_interrupted(self.db) != 0 }
     }
 
+    /// Whether the last interrupt came because the read held the `-wal` file.
+    pub(crate) fn was_interrupted_for_space(&self) -> bool {
+        self.interrupt.is_for_space.load(Ordering::SeqCst)
+    }
+
     /// From now on, an interrupt of this connection also interrupts `other`. This replaces an
     /// earlier call.
     pub fn interrupt_also(&self, other: &Connection) {
@@ -616,6 +623,7 @@ unsafe extern "C" {
 struct InterruptTarget {
     db: parking_lot::Mutex<SharedPointer>,
     also: parking_lot::Mutex<Option<Interrupter>>,
+    is_for_space: AtomicBool,
 }
 
 struct SharedPointer(*mut ffi::sqlite3);
@@ -630,6 +638,15 @@ pub struct Interrupter(Arc<InterruptTarget>);
 
 impl Interrupter {
     pub fn interrupt(&self) {
+        self.send(false);
+    }
+
+    pub(crate) fn interrupt_for_space(&self) {
+        self.send(true);
+    }
+
+    fn send(&self, is_for_space: bool) {
+        self.0.is_for_space.store(is_for_space, Ordering::SeqCst);
         let guard = self.0.db.lock();
         if !guard.0.is_null() {
             // SAFETY: the connection cannot close while the lock is held.
@@ -637,7 +654,7 @@ impl Interrupter {
         }
         drop(guard);
         if let Some(also) = &*self.0.also.lock() {
-            also.interrupt();
+            also.send(is_for_space);
         }
     }
 }

@@ -144,7 +144,7 @@ fn reads_are_ended_at_the_limit_of_the_wal() {
         node.writer.applier.observers.checkpoints.limit_to(6000);
         write(&mut node, 1, false);
         let ended = format!("{:?}", report.join().unwrap());
-        assert!(ended.contains("interrupted"), "{ended}");
+        assert!(ended.contains("ended to free disk space"), "{ended}");
         assert!(began.elapsed() >= Duration::from_secs(10), "a shorter read is never ended");
     });
     while frames(&node) >= 6000 {

@@ -60,7 +60,8 @@ impl NodeHandle {
             }
             if read.is_ended() {
                 return Err(io::Error::other(
-                    "the -wal file has grown too large meanwhile: read faster, or with vacuum",
+                    "it was ended to free disk space, because the -wal file has grown too large \
+                     meanwhile: read faster, or with vacuum",
                 ));
             }
             if readers.is_wal_large() {
