@@ -5,9 +5,10 @@
 //! client was told, and a restore that silently gives other data.
 
 use crate::cluster::any_moment::{applied, configure, wait_until_sent};
-use crate::cluster::snapshots::falsify;
+use crate::cluster::snapshots::{falsify, falsify_directory};
+use crate::support::fault::hold_writes;
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, query, status};
-use crate::support::{TempDir, poll};
+use crate::support::{Launch, TempDir, poll};
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
@@ -192,4 +193,45 @@ fn a_restore_notices_another_value_in_its_last_write() {
             "{text}"
         );
     }
+}
+
+/// How to start an edge replica of this group in which row 1 is falsified.
+fn falsified_edge(group: &Group) -> Launch {
+    let follow = format!("-follow=http://127.0.0.1:{}", group.node(0).port());
+    let launch = Launch::new(&group.data(1), &[&follow]);
+    launch.start().terminate();
+    falsify_directory(&group.data(1));
+    launch
+}
+
+#[test]
+fn an_edge_replica_does_not_commit_another_result() {
+    let (group, dir) = (group_of("divergence-edge", 1, &[]), TempDir::new("hold"));
+    let hold = dir.path().join("hold");
+    std::fs::write(&hold, "").expect("a file");
+    let (launch, held) = hold_writes(falsified_edge(&group), "quarantine", &hold);
+    let mut edge = launch.start();
+    execute_until_done(group.node(0), COPY);
+    poll("the quarantine", LIMIT, || held.fired());
+    edge.kill9();
+    let database = rusqlite::Connection::open(group.data(1).join("db.sqlite")).expect("it opens");
+    assert_eq!(database.query_row(COPIED, [], |row| row.get(0)), Ok("other".to_owned()));
+}
+
+#[test]
+fn an_edge_replica_shows_no_other_result_from_the_middle_of_an_entry() {
+    let group = group_of("divergence-edge-reads", 1, &[]);
+    let edge = falsified_edge(&group).start();
+    let slow = "WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 30000) INSERT INTO t(x) SELECT sum(i) FROM n";
+    // Each statement around a VACUUM has its own commit.
+    group.node(0).execute_in_background(&json!([COPY, "VACUUM", slow]).to_string());
+    poll("the repair", LIMIT, || {
+        let read = |_| {
+            let reply = edge.client().post("/db/query", &json!([COPIED]).to_string());
+            let text = reply.expect("an answer").text();
+            assert!(!text.contains("WRONG"), "{text}");
+            text.contains("value-number")
+        };
+        (0..500).any(read).then_some(())
+    });
 }

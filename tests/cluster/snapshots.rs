@@ -68,9 +68,14 @@ pub(super) fn plan_fault(group: &mut Group, victim: usize, fault: Fault) -> (Arm
 pub(super) fn falsify(group: &mut Group, victim: usize) {
     group.assert_equal_copies(&["t"]);
     group.stop(victim);
+    falsify_directory(&group.data(victim));
+    group.restart(victim);
+}
+
+pub(super) fn falsify_directory(dir: &std::path::Path) {
     // A clean stop has moved all changes from the WAL into the database file.
-    let _ = std::fs::remove_file(group.data(victim).join("db.sqlite-wal"));
-    let file = group.data(victim).join("db.sqlite");
+    let _ = std::fs::remove_file(dir.join("db.sqlite-wal"));
+    let file = dir.join("db.sqlite");
     let mut bytes = std::fs::read(&file).expect("the database is there");
     let needle = b"value-number-0007";
     let at = bytes
@@ -79,7 +84,6 @@ pub(super) fn falsify(group: &mut Group, victim: usize) {
         .expect("a checkpoint wrote it");
     bytes[at..at + 5].copy_from_slice(b"WRONG");
     std::fs::write(&file, bytes).expect("no other thread uses it");
-    group.restart(victim);
 }
 
 #[test]

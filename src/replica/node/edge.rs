@@ -15,7 +15,7 @@ use ferrolite_base::command::{Action, Decision, Extensions, FeatureLevel};
 use ferrolite_base::sys::clock;
 use ferrolite_sql::extensions;
 use ferrolite_sql::integrity::checksums;
-use ferrolite_sql::integrity::digest::Mark;
+use ferrolite_sql::integrity::digest::{Digest, Mark};
 use ferrolite_sql::monitor::applying::Applying;
 use ferrolite_sql::transfer::swap;
 use ferrolite_sql::transfer::writer::INCOMING_FILE;
@@ -174,8 +174,15 @@ impl EdgeReplica {
     ) -> Result<(), String> {
         let applying = Arc::new(Applying::of_replay(cancelled.iter().copied()));
         let supervised = Supervised::by(&applying);
-        let applied = self.apply_all(entries, skipped, digests);
+        self.handle.readers.expected_digests().set(digests);
+        let applied = self.apply_all(entries, skipped);
         drop(supervised);
+        // After a failure, the digest in memory may include half an entry.
+        if !self.check_digests(std::iter::empty()) {
+            self.database.start_over().unwrap_or_else(|fatal| self.stop(&fatal));
+            return Ok(());
+        }
+        self.handle.readers.expected_digests().set(&[]);
         match applied {
             Ok(()) => Ok(()),
             Err(StopReason::Unfit(why)) => Err(why),
@@ -197,12 +204,7 @@ impl EdgeReplica {
         }
     }
 
-    fn apply_all(
-        &mut self,
-        entries: &[Entry],
-        skipped: &[(LogId, u64)],
-        digests: &[Mark],
-    ) -> Result<(), StopReason> {
+    fn apply_all(&mut self, entries: &[Entry], skipped: &[(LogId, u64)]) -> Result<(), StopReason> {
         self.handle.state.space.room().inspect(|room| room.probe_quota());
         if let Some((shortage, since)) = self.shortage {
             self.handle.state.end_transfers_for_space();
@@ -219,7 +221,7 @@ impl EdgeReplica {
             let item = self.decode(entry).map_err(StopReason::Unfit);
             let kept = skipped.iter().find(|(id, _)| *id == entry.id).map(|(_, kept)| *kept);
             if kept.is_some() || item.as_ref().map_or(true, Item::may_exchange) {
-                self.commit(&mut batch, digests)?;
+                self.commit(&mut batch)?;
             }
             if let Some(kept) = kept {
                 self.database.sync_commits()?;
@@ -241,13 +243,13 @@ impl EdgeReplica {
             }
             batch.push((entry.id, item));
             if ends_batch {
-                self.commit(&mut batch, digests)?;
+                self.commit(&mut batch)?;
             }
             if is_hashed && let Some((source, pin)) = self.handle.state.begin_hash(&self.database) {
                 spawn_hash(source, pin, Arc::clone(&self.handle.state));
             }
         }
-        self.commit(&mut batch, digests)
+        self.commit(&mut batch)
     }
 
     /// Fails for an entry that this node cannot apply, or after which it could apply no other.
@@ -263,11 +265,7 @@ impl EdgeReplica {
         Ok(item)
     }
 
-    fn commit(
-        &mut self,
-        batch: &mut Vec<(LogId, Item)>,
-        digests: &[Mark],
-    ) -> Result<(), StopReason> {
+    fn commit(&mut self, batch: &mut Vec<(LogId, Item)>) -> Result<(), StopReason> {
         if let Some(lack) = self.database.lack_for(batch) {
             return Err(StopReason::Unfit(lack.to_owned()));
         }
@@ -275,7 +273,7 @@ impl EdgeReplica {
             self.database.sync_commits()?;
             let applied = self.database.apply_batch(batch)?.len();
             batch.drain(..applied);
-            self.compare(digests);
+            self.check_digests(self.database.digests());
             self.publish();
             self.check_space()?;
             self.database.tidy_up(self.handle.state.copy.pins.is_any())?;
@@ -288,15 +286,14 @@ impl EdgeReplica {
         self.shortage.map_or(Ok(()), |(shortage, _)| Err(StopReason::Unfit(shortage.to_string())))
     }
 
-    fn compare(&self, expected: &[Mark]) {
-        let differs = |(id, own): &(LogId, _)| {
-            let at = expected.binary_search_by_key(&id.index, |mark| mark.index);
-            at.is_ok_and(|at| expected[at].digest.agrees_with(*own) == Some(false))
-        };
-        if let Some((id, _)) = self.database.digests().find(differs) {
+    /// If a digest has differed from that of the source, begins the quarantine and returns false.
+    fn check_digests(&self, own: impl Iterator<Item = (LogId, Digest)>) -> bool {
+        let difference = self.handle.readers.expected_digests().difference(own);
+        if let Some(id) = difference.filter(|_| !self.handle.is_quarantined()) {
             let why = format!("writes up to entry {id} had other results here than at the source");
             self.handle.state.copy.quarantine.begin(&why);
         }
+        difference.is_none()
     }
 
     /// Replaces the database with a snapshot of this cluster, which may be of another history.
@@ -310,6 +307,7 @@ impl EdgeReplica {
         let state = &self.handle.state;
         state.copy.hashes.begin_at(self.applied().index);
         state.copy.taken_over.fetch_add(1, Ordering::Release);
+        self.handle.readers.expected_digests().set(&[]);
         state.copy.quarantine.end();
     }
 

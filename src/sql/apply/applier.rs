@@ -544,6 +544,12 @@ impl Applier {
         self.record.write(&self.connection)?;
         wait();
         large::before_commit(self)?;
+        // At level 5, a virtual table can still fail the commit, and so change the digest.
+        if self.rules.digests_values
+            && let Some(readers) = self.observers.checkpoints.readers()
+        {
+            readers.expected_digests().before_commit(&self.record, &self.digests)?;
+        }
         if let Some(text) = try_run(&mut self.statements.commit, doing)? {
             self.roll_back()?;
             return Ok(Some(text));

@@ -11,6 +11,7 @@
 //! and the others can be closed.
 
 use crate::changes::tables::{TableClock, TableSet};
+use crate::integrity::expected::ExpectedDigests;
 use crate::policy::pragma::is_disallowed_pragma;
 use crate::read::reader::{ConnectionOptions, Reader};
 use crate::read::slow_reads::SlowReads;
@@ -129,6 +130,7 @@ pub struct Readers {
     is_wal_held_outside: AtomicBool,
     disk_space: OnceLock<Arc<DiskSpace>>,
     overlays: Overlays,
+    expected: ExpectedDigests,
     pub(crate) slow: SlowReads,
 }
 
@@ -190,6 +192,7 @@ impl Readers {
             is_wal_held_outside: AtomicBool::new(false),
             disk_space: OnceLock::new(),
             overlays: Overlays::default(),
+            expected: ExpectedDigests::default(),
             slow: SlowReads::default(),
         }
     }
@@ -261,7 +264,7 @@ impl Readers {
             Err(_) => lease.discard(),
             Ok(()) => assert!(lease.reader().is_clean(), "a read ends with its transaction"),
         }
-        outcome
+        outcome.and_then(|()| self.expected.confirm_read())
     }
 
     /// Runs a step of a session that only reads. Without a size, its rows are discarded.
@@ -276,16 +279,20 @@ impl Readers {
         let texts = std::iter::once(statement.sql.as_str());
         let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
         let mut lease = self.acquire(deadline)?;
-        lease
-            .reader()
-            .step(statement, response_bytes_max, deadline)
-            .inspect_err(|_| lease.discard())
+        let stepped = lease.reader().step(statement, response_bytes_max, deadline);
+        let result = stepped.inspect_err(|_| lease.discard())?;
+        self.expected.confirm_read().map(|()| result)
     }
 
     /// Prepares a statement of a session without running it.
     #[doc(hidden)]
     pub fn describe(&self, sql: &str) -> Result<Result<Description, SqlError>, ReadError> {
         Ok(self.acquire(self.deadline(None))?.reader().describe(sql))
+    }
+
+    #[doc(hidden)]
+    pub fn expected_digests(&self) -> &ExpectedDigests {
+        &self.expected
     }
 
     /// The overlays of open transactions, which hold snapshots as reads do.
@@ -315,7 +322,8 @@ impl Readers {
         pool.opening_overlays += 1;
         drop(pool);
         let _counted = Counted(self);
-        Ok(open(self.foreign_keys.load(Ordering::Acquire)))
+        let opened = open(self.foreign_keys.load(Ordering::Acquire));
+        self.expected.confirm_read().map(|()| opened)
     }
 
     /// Whether every statement of the request only reads, so that it need not go through the log.
