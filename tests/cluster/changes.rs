@@ -1,8 +1,11 @@
 //! Who follows the changes of the database misses nothing and sees nothing twice, whatever happens
 //! to the nodes.
 
+use super::space::{DISK_BYTES, FLAG, accepts, free_bytes, take};
+use crate::support::fault::SmallDisk;
 use crate::support::group::{Group, LIMIT, applied, execute_until_done, query, status};
-use crate::support::{Node, poll};
+use crate::support::tools::MOUNT;
+use crate::support::{Node, needs, poll};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -325,4 +328,34 @@ fn changes_that_nobody_receives_any_more_do_not_pile_up_unnoticed() {
     group.restart(0);
     poll("room", LIMIT, || is_gone_after_more(group.node(0)).then_some(()));
     group.node(0).wait_cleared("changes_unclaimed");
+}
+
+#[test]
+fn a_full_disk_gets_back_the_backlog_of_a_receiver_that_is_off_unless_it_is_retained() {
+    needs!(MOUNT);
+    for size in ["", "256MB"] {
+        let disk = SmallDisk::mount("backlog", DISK_BYTES);
+        let (dir, flag) = (disk.path().join("n1"), format!("-changes-size={size}"));
+        let mut node = Node::start(&dir, &[FLAG, &flag, "-cdc-config=http://127.0.0.1:1/"]);
+        execute_until_done(&node, "CREATE TABLE t(x)");
+        let oldest = format!("/db/changes?since={}", applied(&node));
+        for _ in 0..20 {
+            node.execute(r#"["INSERT INTO t VALUES(zeroblob(500000))", "DELETE FROM t"]"#);
+        }
+        node.terminate();
+        take(disk.path(), free_bytes(disk.path()) - (26 << 20));
+        let node = Node::start(&dir, &[FLAG, "-cdc-config=off", "-auto-optimize-int=100ms"]);
+        if size.is_empty() {
+            poll("the backlog to go", LIMIT, || Listener::connect(&node, &oldest).err());
+            poll("room", LIMIT, || accepts(&node, r#"["INSERT INTO t VALUES(1)"]"#).then_some(()));
+        } else {
+            // The thread that optimizes looks at the list in each round.
+            let count = |name| node.counter("store", name);
+            let rounds = || count("num_auto_optimizes") + count("num_auto_optimizes_failed");
+            node.wait_for_log("the change stream keeps only");
+            let before = rounds();
+            poll("more rounds", LIMIT, || (rounds() > before + 3).then_some(()));
+            assert!(Listener::connect(&node, &oldest).is_ok());
+        }
+    }
 }

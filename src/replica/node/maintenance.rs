@@ -3,7 +3,7 @@
 //! is as the flags want it, that a full disk gets back what has expired, and closes idle read
 //! connections. Only the leader proposes something.
 
-use super::history::change_list::for_receiver;
+use super::history::change_list::{AGE_FOR_RECEIVER, for_receiver};
 use super::threads::applier_thread::now_us;
 use super::{NodeError, NodeHandle};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
@@ -126,11 +126,15 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
 
 /// Only entries remove what has expired, and a leader that refuses writes logs none by itself.
 fn needs_trimming(node: &NodeHandle) -> bool {
-    let state = node.shared();
+    let (state, readers) = (node.shared(), node.readers());
     let time_us = time::after(state.applier.last_entry_time_us.load(Ordering::Relaxed), now_us());
-    state.space.refusal().is_some()
-        && node.level() >= FeatureLevel::SEVENTH
-        && has_expired_ids(node.readers(), time_us).unwrap_or(false)
+    let has_ids =
+        || node.level() >= FeatureLevel::SEVENTH && has_expired_ids(readers, time_us) == Ok(true);
+    let has_changes = || match (changes::kept(readers), changes::kept_bytes(readers)) {
+        (Ok(Some(kept)), Ok(bytes)) => kept.sent.is_none() && bytes > kept.limits.bytes_max,
+        _ => false,
+    };
+    state.space.refusal().is_some() && (has_ids() || has_changes())
 }
 
 /// Whether the list of changes is as the flags want it. If not, and if this node leads, proposes
@@ -153,6 +157,13 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
             let sent =
                 kept.and_then(|kept| kept.sent).filter(|_| node.level() >= FeatureLevel::SECOND);
             Action::ChangesSent(sent.map_or(Index(u64::MAX), Delivery::stop_after))
+        }
+        // The backlog stays for a receiver that may come back, until the disks need its space.
+        None if is_short
+            && options.receiver == ReceiverOfChanges::Gone
+            && limits.age_max == AGE_FOR_RECEIVER =>
+        {
+            Action::KeepChanges(for_receiver(KeepChanges::default()))
         }
         _ => return true,
     };

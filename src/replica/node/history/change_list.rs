@@ -18,6 +18,9 @@ use std::sync::OnceLock;
 
 /// How much is kept for a receiver if no flag says so.
 pub const KEPT_BYTES: u64 = 256_000_000;
+/// This age of 136 years marks a list that only a receiver has asked for. The flags cannot tell,
+/// because `-changes-size` stays in force when it is dropped.
+pub(in crate::node) const AGE_FOR_RECEIVER: u32 = u32::MAX - 1;
 
 /// The part of the node's state that belongs to this module.
 #[derive(Default)]
@@ -40,7 +43,8 @@ fn has_receiver(config: &Config) -> bool {
 /// How much the nodes shall keep. `None`: as much as now.
 pub fn limits(config: &Config) -> Option<KeepChanges> {
     let Some(ChangesConfig { bytes_max, age_max }) = config.db.changes else {
-        return has_receiver(config).then_some(KeepChanges { bytes_max: KEPT_BYTES, age_max: 0 });
+        return has_receiver(config)
+            .then_some(KeepChanges { bytes_max: KEPT_BYTES, age_max: AGE_FOR_RECEIVER });
     };
     let seconds = age_max.map_or(0, |age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX));
     let limits = KeepChanges { bytes_max, age_max: seconds };
