@@ -16,7 +16,9 @@ use std::time::{Duration, Instant};
 pub const TIME_MAX: Duration = Duration::from_secs(20);
 /// A destination that does not respond must not hold up the stop until Docker kills it, at 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
-/// The leadership may be changing hands, because the other nodes stop too.
+/// An election may take so long. The rest of the time is for asking the destination.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(17);
+/// For so long one leader is asked again, or a quorum may be missing.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -27,7 +29,6 @@ pub struct LastBackup {
     pub(super) stored: Stored,
     /// Ends all requests to the destination.
     pub(super) cancel: Cancel,
-    /// The leader sends its last entries at every stop.
     pub(super) is_continuous: bool,
 }
 
@@ -56,18 +57,26 @@ impl LastBackup {
     fn run(&self, coordinator: &Coordinator, node: &NodeHandle) -> Result<(), String> {
         let began = Instant::now();
         let Some(mut quorum) = LastQuorum::find(coordinator) else { return Ok(()) };
-        if self.is_continuous && node.is_leader() {
-            return Ok(());
-        }
         log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
         self.cancel.cancel_on_silence(SILENCE_MAX);
+        let (mut term, mut elected) = (node.term(), began);
         loop {
             let left = TIME_MAX.saturating_sub(began.elapsed());
-            let Err(error) = coordinator.demand_last_backup(left) else { return Ok(()) };
-            let gives_up = node.members().len() == 1 || began.elapsed() >= RETRY_TIME;
+            let made = match self.is_continuous && node.is_leader() {
+                true => coordinator.demand_last_entries(left),
+                false => coordinator.demand_last_backup(left).map(drop),
+            };
+            let Err(error) = made else { return Ok(()) };
+            let is_reachable = quorum.is_reachable();
+            if is_reachable && (!quorum.has_leader() || node.term() != term) {
+                (term, elected) = (node.term(), Instant::now());
+            }
+            let gives_up = node.members().len() == 1
+                || elected.elapsed() >= RETRY_TIME
+                || began.elapsed() >= ELECTION_TIME_MAX;
             // This replica may lack the newest writes, and the leader needs it for its quorum. So
             // its own state counts only when no leader can answer any more.
-            if (gives_up || !quorum.is_reachable()) && self.has_all_writes_of(node) {
+            if (gives_up || !is_reachable) && self.has_all_writes_of(node) {
                 return Ok(());
             }
             if gives_up {

@@ -72,13 +72,34 @@ fn a_service_without_a_volume_keeps_its_writes_over_clean_stops() {
 
 #[test]
 fn a_stop_says_that_it_could_not_make_a_last_backup() {
-    let site = Site::new(&both_kinds()[0]);
-    let mut node = site.launch("node").start();
-    write(&node, 1);
-    std::fs::remove_dir_all(site.path("nas")).expect("it is there");
-    std::fs::write(site.path("nas"), "no directory").expect("a file");
-    let exit = node.terminate();
-    assert!(exit.code == Some(0) && exit.log.contains(FAILED), "{}", exit.log);
+    for keys in both_kinds() {
+        let site = Site::new(&keys);
+        let mut node = site.launch("node").start();
+        back_up_now(&site, &node).expect("a backup");
+        write(&node, 1);
+        std::fs::remove_dir_all(site.path("nas")).expect("it is there");
+        std::fs::write(site.path("nas"), "no directory").expect("a file");
+        let exit = node.terminate();
+        assert!(exit.code == Some(0) && exit.log.contains(FAILED), "{}", exit.log);
+    }
+}
+
+#[test]
+fn a_stop_waits_for_a_slow_archive() {
+    let site = Site::new(&both_kinds()[1]);
+    let hold = site.path("hold");
+    let (launch, held) = hold_writes(site.launch("node"), "/nas/", &hold);
+    let mut node = launch.start();
+    back_up_now(&site, &node).expect("a backup");
+    std::fs::write(&hold, "").expect("a file");
+    write(&node, 2);
+    node.signal(libc::SIGTERM);
+    poll("the upload", LIMIT, || held.fired());
+    // Longer than a stop waits if the cluster goes on.
+    std::thread::sleep(Duration::from_secs(8));
+    std::fs::remove_file(&hold).expect("it is there");
+    node.wait_exit();
+    assert_eq!(site.restore(&[]), Ok(2));
 }
 
 #[test]

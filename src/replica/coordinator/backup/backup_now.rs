@@ -91,6 +91,13 @@ impl Coordinator {
         self.ask_leader(FOR_STOP, &Callers::default(), timeout)
     }
 
+    /// For a leader with continuous backups that stops. It needs no quorum to send what it has
+    /// applied. Blocks.
+    #[doc(hidden)]
+    pub fn demand_last_entries(&self, timeout: Duration) -> Result<(), Error> {
+        self.await_demand(clock::now() + timeout, || Ok(()))
+    }
+
     fn ask_leader(&self, kind: &[u8], callers: &Callers, timeout: Duration) -> Result<u64, Error> {
         let Route::Leader(leader) = self.route()? else {
             return self.back_up_here(timeout, || Ok(()));
@@ -119,19 +126,28 @@ impl Coordinator {
     fn back_up_here(
         &self,
         timeout: Duration,
-        mut tick: impl FnMut() -> io::Result<()>,
+        tick: impl FnMut() -> io::Result<()>,
     ) -> Result<u64, Error> {
         if !self.demands.is_served.load(Ordering::Relaxed) {
             return Err(failed("the leader has no -auto-backup"));
         }
-        let (until, (done_tx, done_rx)) = (clock::now() + timeout.min(TIMEOUT_MAX), bounded(1));
+        let until = clock::now() + timeout.min(TIMEOUT_MAX);
         let node = confirm_leader(&self.replica)?;
         let index = node.shared().applier.changed_index.load(Ordering::Acquire);
+        self.await_demand(until, tick).map(|()| index)
+    }
+
+    fn await_demand(
+        &self,
+        until: Instant,
+        mut tick: impl FnMut() -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let (done_tx, done_rx) = bounded(1);
         let sent = self.demands.tx.try_send(Demand { until, done_tx });
         sent.map_err(|_| failed("too many requests wait for a backup"))?;
         loop {
             match done_rx.recv_timeout(TICK) {
-                Ok(done) => return done.map(|()| index).map_err(failed),
+                Ok(done) => return done.map_err(failed),
                 Err(RecvTimeoutError::Disconnected) => return Err(Error::NotLeader),
                 Err(_) if clock::now() >= until => return Err(too_late()),
                 Err(_) => tick().map_err(failed)?,
@@ -182,6 +198,16 @@ impl LastQuorum<'_> {
             others.push(voter);
         }
         Some(LastQuorum { coordinator, others, size })
+    }
+
+    /// Whether this node leads, or knows a leader among the voters that have responded.
+    pub fn has_leader(&self) -> bool {
+        match self.coordinator.route() {
+            Ok(Route::Leader(leader)) => {
+                self.others.iter().any(|it| *it.address == *leader.address)
+            }
+            route => route.is_ok(),
+        }
     }
 
     /// Whether enough voters still respond. Blocks.

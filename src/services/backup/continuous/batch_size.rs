@@ -25,6 +25,8 @@ impl Default for BatchSize {
 }
 
 impl BatchSize {
+    pub const SMALLEST: BatchSize = BatchSize { bytes: BYTES_MIN };
+
     /// The size of the next object.
     pub fn bytes(self) -> usize {
         self.bytes

@@ -73,7 +73,8 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// The log says again that the destination does not work.
 const REMIND_INTERVAL: Duration = Duration::from_secs(3600);
-/// How long a stop waits for the last entries to be sent.
+/// How long a stop waits for entries that the next leader could send too. If the cluster ends,
+/// `LastBackup` waits longer.
 const STOP_TIME_MAX: Duration = Duration::from_secs(3);
 /// The other nodes keep the log for so long. One of them may have to go on with it.
 const FOLLOWER_KEEPS: Duration = Duration::from_secs(3600);
@@ -305,6 +306,8 @@ impl Archiver {
     }
 
     fn send_last(&mut self, until: Instant) {
+        // The link may have slowed down, and an upload that is cut off saves nothing.
+        self.calls.batch_size = BatchSize::SMALLEST;
         if let Some(Err(why)) = self.send_until(until) {
             log::warn!(
                 target: "archive",
