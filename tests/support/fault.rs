@@ -164,6 +164,13 @@ impl SmallDisk {
         SmallDisk::try_mount(path, bytes).expect("the test begins with needs!(MOUNT)")
     }
 
+    /// Shows the directory `source` at `path` too, as a container's volume does.
+    pub fn bind(source: &Path, path: &Path) -> SmallDisk {
+        std::fs::create_dir_all(path).expect("the directory of the test is writable");
+        assert!(run("mount", &["--bind", source.to_str().expect("a text")], path));
+        SmallDisk { path: path.to_owned(), _dir: None }
+    }
+
     fn try_mount(path: &Path, bytes: u64) -> Option<SmallDisk> {
         std::fs::create_dir_all(path).expect("the directory of the test is writable");
         run("mount", &["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"], path)

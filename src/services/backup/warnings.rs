@@ -49,6 +49,7 @@ pub fn of_destination(file: &Path) -> Vec<String> {
     let mut warnings = omitted(&text, |name| std::env::var(name).ok());
     let location = parse_keys(&expand_env(&text)).and_then(|keys| Location::from_keys(&keys));
     warnings.extend(location.iter().flat_map(Location::unused_credentials));
+    warnings.extend(file.to_str().and_then(Location::undecoded));
     warnings
 }
 

@@ -1,6 +1,9 @@
 //! A directory of backups that vanishes raises an alarm, and is not created again.
 
 use super::*;
+use crate::support::fault::SmallDisk;
+use crate::support::needs;
+use crate::support::tools::MOUNT;
 
 #[test]
 fn a_vanished_directory_raises_an_alarm_until_it_is_back() {
@@ -58,4 +61,38 @@ fn an_empty_mount_point_takes_no_backups() {
     std::fs::remove_file(record).expect("it is there");
     backed_up(&launch.start());
     assert_eq!(site.restore(&[]), Ok(2));
+}
+
+#[test]
+fn a_volume_takes_backups_on_another_disk_but_not_without_one() {
+    needs!(MOUNT);
+    let mut site = Site::new(&continuous());
+    let (host, volume) = (site.path("host"), site.path("container/my nas"));
+    site.destination["sub"]["dir"] = json!(volume);
+    site.configure(&continuous());
+    let _image = SmallDisk::mount_at(&site.path("container"), 1 << 20);
+    for rows in [1, 2] {
+        let _mounts = (SmallDisk::mount_at(&host, 8 << 20), SmallDisk::bind(&host, &volume));
+        back_up(&site.launch("node").start(), rows);
+    }
+    let _volume = SmallDisk::bind(&host, &volume);
+    site.launch("node").start().wait_for_alarms("is no longer mounted");
+    assert_eq!(site.files("host"), [""; 0]);
+}
+
+#[test]
+fn a_url_is_decoded_unless_its_written_path_holds_backups() {
+    const WARNING: &str = "because it already holds backups";
+    let site = Site::new(&continuous());
+    let url = format!("file://{}?lag=100ms", site.path("my%20nas").display());
+    let launch = site.launch_with("node", &[]).flag(&format!("-auto-backup={url}"));
+    for (rows, used, next) in [(1, "my nas", "my%20nas"), (2, "my%20nas", "away")] {
+        let mut node = launch.start();
+        back_up(&node, rows);
+        let texts = [node.terminate().log, site.run(&["verify", &url]).expect("all are good")];
+        assert_eq!(texts.map(|it| it.contains(WARNING)), [rows == 2; 2]);
+        std::fs::rename(site.path(used), site.path(next)).expect("it was used");
+    }
+    launch.start().wait_for_alarms("has vanished");
+    assert!(!site.path("my nas").exists());
 }

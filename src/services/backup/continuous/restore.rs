@@ -40,7 +40,9 @@ pub(super) fn find_with(
     let is_configuration = Location::is_configuration(source);
     let warnings = match is_configuration {
         true => warnings::of_destination(Path::new(source)),
-        false => location.unused_credentials(),
+        false => {
+            location.unused_credentials().into_iter().chain(Location::undecoded(source)).collect()
+        }
     };
     warnings.iter().for_each(|warning| output.note(format_args!("Warning: {warning}.")));
     let keys = match &options.identity {

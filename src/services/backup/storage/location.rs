@@ -5,6 +5,7 @@ use super::directory::Directory;
 use super::gcs::{Gcs, GcsSettings};
 use super::s3::{self, S3, S3Settings};
 use super::{Error, ErrorKind, Storage};
+use crate::backup::files::holds_only;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::text::expand::expand_strictly;
 use ferrolite_base::text::file::read_text;
@@ -92,8 +93,8 @@ impl Location {
         Ok(match text.split_once("://") {
             // A question mark may be part of the path.
             Some(("file", path)) => match keys_of_url("file", path) {
-                Ok(_) => from_path(path.split('?').next().unwrap_or(path))?,
-                Err(_) => from_path(path)?,
+                Ok(_) => from_path(&path_of_url(path.split('?').next().unwrap_or(path)))?,
+                Err(_) => from_path(&path_of_url(path))?,
             },
             Some((scheme @ ("s3" | "gs"), rest)) => {
                 Location::from_keys(&keys_of_url(scheme, rest)?)?
@@ -109,6 +110,15 @@ impl Location {
         let (scheme, rest) =
             text.split_once("://").filter(|it| ["file", "s3", "gs"].contains(&it.0))?;
         Some(keys_of_url(scheme, rest).map(|keys| Value::Object(keys).to_string()))
+    }
+
+    /// The warning for a URL whose path is used as it is written.
+    pub(crate) fn undecoded(text: &str) -> Option<String> {
+        let written = text.strip_prefix("file://")?.split('?').next()?;
+        let meant = decoded(written).filter(|_| holds_backups(Path::new(written)))?;
+        Some(format!(
+            "the URL means {meant:?}, but {written:?} is used, because it already holds backups. Move them while the nodes are stopped"
+        ))
     }
 
     /// Whether this names a configuration file. A mounted secret often has no suffix, but no kind
@@ -268,6 +278,29 @@ fn from_path(path: &str) -> Result<Location, SettingsError> {
     Ok(Location { service: Service::File, path: path.trim_matches('/').to_owned() })
 }
 
+/// What the path of a `file://` URL means by RFC 8089. `None`: nothing else than it says.
+pub(super) fn decoded(written: &str) -> Option<String> {
+    let path = written.strip_prefix("localhost").filter(|it| it.starts_with('/'));
+    let bytes = percent::decode(path.unwrap_or(written), false).ok()?;
+    String::from_utf8(bytes.into_owned()).ok().filter(|it| it != written)
+}
+
+/// Release 0.5.0 did not decode the path, and its backups must still be found.
+fn path_of_url(written: &str) -> String {
+    let meant = decoded(written).filter(|_| !holds_backups(Path::new(written)));
+    meant.unwrap_or_else(|| written.to_owned())
+}
+
+/// The path may also name a periodic backup, whose file may have a time before that name.
+fn holds_backups(path: &Path) -> bool {
+    let has_file = || {
+        let (name, files) = (path.file_name()?.to_str()?, path.parent()?.read_dir().ok()?);
+        let mut paths = files.flatten().map(|it| it.path());
+        paths.find(|it| it.to_string_lossy().ends_with(name) && it.is_file())
+    };
+    holds_only(path, &[]).map_or_else(|_| has_file().is_some(), |is_empty| !is_empty)
+}
+
 fn with_scheme(endpoint: String) -> String {
     match endpoint.contains("://") {
         true => endpoint.trim_end_matches('/').to_owned(),
@@ -304,7 +337,7 @@ fn keys_of_url(scheme: &str, rest: &str) -> Result<Object, SettingsError> {
         return invalid(format!("{scheme}:// takes no credentials before the bucket"));
     }
     let (kind, mut sub) = match scheme {
-        "file" => ("file", json!({"dir": bucket_and_path})),
+        "file" => ("file", json!({"dir": path_of_url(bucket_and_path)})),
         "s3" => ("s3", json!({"bucket": bucket, "path": path})),
         _ => ("gcs", json!({"bucket": bucket, "name": path})),
     };

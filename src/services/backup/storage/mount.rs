@@ -1,6 +1,7 @@
 //! Notices that the directory of a destination has vanished, as it does without its mount. To
 //! create it again would put the backups on the local disk, hidden below the mount point.
 
+use super::location::decoded;
 use super::{Error, ErrorKind};
 use crate::backup::files::holds_only;
 use ferrolite_base::sys::durable;
@@ -20,6 +21,37 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 struct RecordedMount {
     dir: PathBuf,
     mount: PathBuf,
+    /// `None`: the system does not tell, or release 0.5.0 has written the record.
+    source: Option<MountSource>,
+}
+
+/// What is mounted. In a container, a volume is a mount point even if the host lacks its mount.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct MountSource {
+    device: String,
+    /// The directory of that file system which a bind mount shows; otherwise `/`.
+    root: String,
+}
+
+impl RecordedMount {
+    fn of(dir: &Path) -> io::Result<RecordedMount> {
+        let real = dir.canonicalize()?;
+        Ok(RecordedMount {
+            dir: dir.to_owned(),
+            mount: mount_point(&real)?,
+            source: source_of(&real),
+        })
+    }
+
+    /// Whether this may be what lay hidden below the `earlier` mount. Another device alone is no
+    /// sign of that: disks are rotated, and their numbers change.
+    fn lies_below(&self, earlier: &RecordedMount) -> bool {
+        let sources = self.source.as_ref().zip(earlier.source.as_ref());
+        self.mount != earlier.mount && earlier.mount.starts_with(&self.mount)
+            || sources.is_some_and(|(now, then)| {
+                now.device != then.device && now.root != then.root && now.root != "/"
+            })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +71,12 @@ impl MountGuard {
     pub fn arm(&self, data_dir: &Path) {
         let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
         let seen = text.and_then(|text| serde_json::from_str::<RecordedMount>(&text).ok());
-        *self.seen.lock() = seen.filter(|seen| Some(&seen.dir) == self.dir.as_ref());
+        // A URL is decoded when the directory that release 0.5.0 took it for has vanished.
+        let is_same = |dir: &PathBuf| {
+            let meant = dir.to_str().and_then(decoded).filter(|_| !dir.exists());
+            Some(dir) == self.dir.as_ref() || meant.map(PathBuf::from) == self.dir
+        };
+        *self.seen.lock() = seen.filter(|seen| is_same(&seen.dir));
         let _ = self.data_dir.set(data_dir.to_owned());
     }
 
@@ -70,15 +107,13 @@ impl MountGuard {
             return Ok(None);
         };
         let (seen, shown) = (self.seen.lock().clone(), dir.display());
-        let problem = match (mount_point(dir), seen) {
+        let problem = match (RecordedMount::of(dir), seen) {
             (Err(error), Some(_)) if error.kind() == io::ErrorKind::NotFound => format!(
                 "the directory {shown} has vanished. Is a mount missing? If not, create it again"
             ),
             // The directory is the mount point, or has an empty twin below it.
-            (Ok(mount), Some(seen))
-                if mount != seen.mount
-                    && seen.mount.starts_with(&mount)
-                    && holds_only(dir, &[]).unwrap_or(false) =>
+            (Ok(now), Some(seen))
+                if now.lies_below(&seen) && holds_only(dir, &[]).unwrap_or(false) =>
             {
                 format!(
                     "the directory {shown} is empty, and {} is no longer mounted. If that is meant, delete {} and restart",
@@ -87,9 +122,7 @@ impl MountGuard {
                 )
             }
             // The call itself reports any other error.
-            (mount, _) => {
-                return Ok(mount.ok().map(|mount| RecordedMount { dir: dir.clone(), mount }));
-            }
+            (now, _) => return Ok(now.ok()),
         };
         Err(Error::new(ErrorKind::Temporary, problem))
     }
@@ -97,8 +130,20 @@ impl MountGuard {
 
 /// The highest directory on the device of `dir`.
 fn mount_point(dir: &Path) -> io::Result<PathBuf> {
-    let dir = dir.canonicalize()?;
     let device = dir.metadata()?.dev();
     let is_same = |path: &&Path| path.metadata().is_ok_and(|it| it.dev() == device);
-    Ok(dir.ancestors().take_while(is_same).last().unwrap_or(&dir).to_owned())
+    Ok(dir.ancestors().take_while(is_same).last().unwrap_or(dir).to_owned())
+}
+
+fn source_of(dir: &Path) -> Option<MountSource> {
+    let table = std::fs::read("/proc/self/mountinfo").ok()?;
+    let table = String::from_utf8_lossy(&table);
+    let mounts = table.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(2);
+        let (device, root, at) = (fields.next()?, fields.next()?, fields.next()?);
+        dir.starts_with(at.replace("\\040", " ")).then_some((at.len(), device, root))
+    });
+    // Of several mounts at one place, the last is on top.
+    let (_, device, root) = mounts.max_by_key(|(depth, ..)| *depth)?;
+    Some(MountSource { device: device.to_owned(), root: root.to_owned() })
 }
