@@ -39,12 +39,18 @@ use std::time::{Duration, Instant};
 use xml::element;
 
 const METADATA_PREFIX: &str = "x-amz-meta-";
-/// An object has at most 10,000 parts. So their size doubles each time after so many. Up to 16 GiB
-/// all parts are equal, as some services demand.
+/// An object has at most 10,000 parts. So their size doubles each time after so many.
 const EQUAL_PARTS: usize = 2000;
 const PARTS_MAX: usize = 10_000;
 /// So much of a body tells whether it is an error.
 const ERROR_START_BYTES: u64 = 4096;
+
+/// The size of the part that follows `sent` others. Cloudflare R2 refuses parts of unequal size,
+/// except for a smaller last one.
+fn part_bytes(endpoint: Option<&str>, sent: usize) -> usize {
+    let is_r2 = endpoint.is_some_and(|url| url.contains(".r2.cloudflarestorage.com"));
+    if is_r2 { PART_BYTES } else { PART_BYTES << (sent / EQUAL_PARTS) }
+}
 
 /// Where the bucket is, and perhaps the keys for it.
 #[derive(Clone, PartialEq, Eq)]
@@ -412,7 +418,11 @@ impl S3 {
             let response = self.send(&self.clients.usual, &call, until)?;
             tags.push(self.tag(&response)?);
             sent += part.len() as u64;
-            web::next_part(content, &mut part, PART_BYTES << (tags.len() / EQUAL_PARTS))?;
+            web::next_part(
+                content,
+                &mut part,
+                part_bytes(self.settings.endpoint.as_deref(), tags.len()),
+            )?;
         }
         web::check_size(bytes, sent)?;
         let part = |(number, tag)| {

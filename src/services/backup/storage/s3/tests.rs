@@ -306,3 +306,10 @@ fn the_most_specific_endpoint_counts() {
     }
     assert_eq!(environment(&all[..1]).endpoint("sts").as_deref(), Some("profile"));
 }
+
+#[test]
+fn parts_grow_except_at_r2() {
+    let sizes = |endpoint| [1, PARTS_MAX - 1].map(|sent| part_bytes(endpoint, sent) >> 20);
+    assert_eq!(sizes(None), [8, 128]);
+    assert_eq!(sizes(Some("https://account.eu.r2.cloudflarestorage.com")), [8, 8]);
+}
