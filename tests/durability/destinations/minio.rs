@@ -321,6 +321,26 @@ fn no_encrypted_object_holds_a_value_and_every_moment_restores_after_leaders_are
 }
 
 #[test]
+fn a_growing_archive_is_rarely_listed_and_still_notices_a_rival() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    let site = Site::at(minio.port, &continuous());
+    let node = site.launch("node").start();
+    let (lists, now) = (|| node.counter("archive", "num_lists"), std::time::Instant::now);
+    let mut since = (lists(), now());
+    poll("five seconds of writes without a list", LIMIT, || {
+        back_up(&node, 1);
+        since = if lists() == since.0 { since } else { (lists(), now()) };
+        (since.1.elapsed() > Duration::from_secs(5)).then_some(())
+    });
+    back_up(&site.launch("rival").start(), 2);
+    poll("the rival", 2 * LIMIT, || {
+        back_up(&node, 1);
+        backups(&node)["error"].as_str()?.contains("cluster").then_some(())
+    });
+}
+
+#[test]
 fn an_idle_archive_is_rarely_listed_and_still_notices_a_loss_and_a_rival() {
     needs!("minio", "curl");
     let minio = Minio::start();

@@ -14,6 +14,7 @@ use crate::backup::lineage;
 use crate::backup::storage::{Entry, Error};
 use ferrolite_replica::node::NodeHandle;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 /// Most rounds ask for two objects only. All are listed so often that a round costs this many.
 const OBJECTS_PER_ROUND: usize = 20;
@@ -53,6 +54,8 @@ pub struct Audit {
     /// What the last round has expected, if it has found nothing wrong.
     sound: Option<Expected>,
     idle: Option<IdleWatch>,
+    /// Until then, new segments are no reason to list a bucket.
+    next_listing: Option<Instant>,
 }
 
 /// The prefixes of the log chains that hold these segments.
@@ -75,11 +78,12 @@ impl Audit {
         node: &NodeHandle,
         expected: &Expected,
     ) -> Result<(), RestoreError> {
-        let is_idle = self.sound.take().as_ref() == Some(expected) && expected.lists_cost;
-        self.idle.take_if(|it| !(is_idle && expected.has_ends(calls) && it.is_unchanged(calls)));
-        if !is_idle {
+        let sound = self.sound.take().filter(|it| expected.lists_cost && it.base == expected.base);
+        self.idle.take_if(|_| sound.as_ref() != Some(expected));
+        if sound.is_none() {
+            self.next_listing = None;
             self.check(calls, destination, node, expected, false)?;
-        } else if self.idle.is_none() {
+        } else if !expected.has_ends(calls) || self.is_listing_due(calls) {
             let recorder = Recorder::new(&calls.storage);
             let calls =
                 ReportingStorage { storage: recorder.clone(), ..calls.for_another_thread() };
@@ -87,11 +91,19 @@ impl Audit {
             // This one serves the narrower lists of base backups.
             calls.list(BASES).map_err(failed)?;
             self.check(&calls, &destination, node, expected, true)?;
+            self.next_listing = Some(Instant::now() + recorder.pause());
             self.idle = Some(recorder.watch(timeline::TIMELINES));
         }
         let is_sound = self.rivalry.is_none() && self.detector.fork.is_none();
         self.sound = is_sound.then(|| expected.clone());
         Ok(())
+    }
+
+    fn is_listing_due(&mut self, calls: &ReportingStorage) -> bool {
+        match &mut self.idle {
+            Some(idle) => !idle.is_unchanged(calls),
+            None => self.next_listing.is_none_or(|next| Instant::now() >= next),
+        }
     }
 
     /// `is_whole`: also check what is not due in this round.

@@ -1,7 +1,8 @@
 //! Watches an idle archive in a bucket, where each list costs money.
 //!
 //! One whole audit runs through a [`Recorder`]. While its lists stay as they were, another audit
-//! would find the same. So they are only repeated, one at a time, until one differs.
+//! would find the same. So they are only repeated, one at a time, until one differs. An
+//! archive that grows needs whole audits, with a pause for each list that the last one took.
 
 use super::calls::ReportingStorage;
 use crate::backup::storage::{Entry, Error, Head, Metadata, Storage};
@@ -13,6 +14,9 @@ use std::time::{Duration, Instant};
 
 /// For each request, so that there are four in a minute at most.
 const LIST_PAUSE: Duration = Duration::from_secs(15);
+/// The same between whole audits, and its limit.
+const AUDIT_LIST_PAUSE: Duration = Duration::from_secs(10);
+const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(900);
 const OBJECTS_PER_REQUEST: usize = 1000;
 
 /// A prefix and its objects.
@@ -30,9 +34,18 @@ pub struct IdleWatch {
     next: Instant,
 }
 
+fn requests_for(listed: &[Entry]) -> u32 {
+    (1 + listed.len() / OBJECTS_PER_REQUEST) as u32
+}
+
 impl Recorder {
     pub fn new(storage: &Arc<dyn Storage>) -> Arc<Recorder> {
         Arc::new(Recorder { storage: Arc::clone(storage), lists: Mutex::default() })
+    }
+
+    pub fn pause(&self) -> Duration {
+        let requests: u32 = self.lists.lock().iter().map(|(_, listed)| requests_for(listed)).sum();
+        AUDIT_PAUSE_MAX.min(AUDIT_LIST_PAUSE * requests)
     }
 
     /// `unwatched`: a prefix that changes only together with another one.
@@ -51,7 +64,7 @@ impl IdleWatch {
             return true;
         };
         let is_same = calls.list(prefix).is_ok_and(|now| now == *before);
-        self.next = Instant::now() + LIST_PAUSE * (1 + before.len() / OBJECTS_PER_REQUEST) as u32;
+        self.next = Instant::now() + LIST_PAUSE * requests_for(before);
         self.lists.rotate_left(1);
         is_same
     }
