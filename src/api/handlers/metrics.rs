@@ -215,6 +215,11 @@ fn services(text: &mut Text, api: &Api, is_draining: bool) {
         "Unix time of this node's last periodic backup; 0: none.",
         metrics::BACKUP_TIME.load(Ordering::Relaxed),
     );
+    text.gauge(
+        "ferrolite_archive_last_success_timestamp_seconds",
+        "Unix time up to which this node, as the leader, has archived all writes; 0: never. It advances without writes too.",
+        metrics::ARCHIVE_TIME.load(Ordering::Relaxed),
+    );
     text.counter(
         "ferrolite_archive_failures_total",
         "Failed attempts of the continuous backup.",

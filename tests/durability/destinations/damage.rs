@@ -41,3 +41,19 @@ fn the_last_good_backup_is_neither_replaced_nor_deleted() {
     poll("a refusal", LIMIT, || (node.counter("uploader", "num_uploads_fail") > 0).then_some(()));
     assert_eq!(site.restore(&[]), Ok(1));
 }
+
+#[test]
+fn any_number_of_failed_writes_stops_neither_other_writes_nor_the_archive() {
+    let site = Site::new(&continuous());
+    let node = damaged(&site);
+    for _ in 0..80 {
+        poll("a write that is tried", LIMIT, || {
+            let reply = node.client().post("/db/execute", r#"["INSERT INTO t SELECT x FROM bad"]"#);
+            (!reply.expect("an answer").text().contains("no write can be stored")).then_some(())
+        });
+    }
+    backed_up(&node);
+    node.execute(r#"["INSERT INTO t VALUES(2)"]"#);
+    backed_up(&node);
+    assert_eq!(site.restore(&[]), Ok(2));
+}

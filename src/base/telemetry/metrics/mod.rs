@@ -90,6 +90,8 @@ pub static APPLY_ENTRIES: Histogram = Histogram::of_counts();
 
 /// When the last automatic backup succeeded, in seconds since the Unix epoch; 0: never.
 pub static BACKUP_TIME: AtomicU64 = AtomicU64::new(0);
+/// The same for when the continuous backups last had all that was applied.
+pub static ARCHIVE_TIME: AtomicU64 = AtomicU64::new(0);
 /// How often the database was found damaged.
 pub static DAMAGE_FOUND: AtomicU64 = AtomicU64::new(0);
 

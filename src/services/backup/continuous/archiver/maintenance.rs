@@ -110,6 +110,10 @@ impl Maintenance {
         problems.into_iter().flatten().cloned().chain(hanging)
     }
 
+    pub fn finds_nothing_lost(&self) -> bool {
+        self.loss.is_none() && self.auditing.problem.is_none()
+    }
+
     pub fn is_busy(&self) -> bool {
         self.auditing.thread.is_some()
             || self.deleting.thread.is_some()

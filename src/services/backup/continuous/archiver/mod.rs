@@ -48,6 +48,7 @@ use bases::BaseWork;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::metrics;
 use ferrolite_base::telemetry::vars::archive as counters;
 use ferrolite_base::text::time::utc_us;
 use ferrolite_replica::coordinator::Coordinator;
@@ -268,6 +269,8 @@ struct ArchiveState {
     is_broken: bool,
     /// A complete base that must still be tested.
     untested: Option<BaseName>,
+    /// The log was sent as far as it was applied at this time.
+    caught_up_us: i64,
     next_log: Instant,
     next_base: Instant,
     next_restore_test: Instant,
@@ -484,6 +487,12 @@ impl Archiver {
         // Without a base before it, nobody can restore what was sent.
         let whole = state.filter(|state| !state.is_broken);
         let position = whole.and_then(|state| state.position);
+        if let Some(state) = whole.filter(|state| state.maintenance.finds_nothing_lost()) {
+            let seconds = state.caught_up_us / 1_000_000;
+            if seconds > 0 {
+                metrics::ARCHIVE_TIME.store(seconds.cast_unsigned(), Ordering::Relaxed);
+            }
+        }
         let restore_test = self.restore_test.as_ref().and_then(|test| test.alarm("base backup"));
         let ahead = position.map(|it| it.time_us).filter(|it| super::is_in_future(*it));
         let ahead = ahead.map(|time_us| {
@@ -504,7 +513,7 @@ impl Archiver {
     }
 
     fn lead(&mut self, state: &mut ArchiveState) -> Result<Duration, BackupError> {
-        if Instant::now() >= state.next_log {
+        if Instant::now() >= state.next_log || self.has_many_skips_after(state.position) {
             let next_log = Instant::now() + self.archive.settings.lag;
             self.send_log(state)?;
             self.join_small(state)?;

@@ -102,6 +102,7 @@ impl Archiver {
             owes_fork_notice,
             maintenance,
             work: BaseWork::None,
+            caught_up_us: 0,
             next_log: now,
             next_base: now,
             next_restore_test: now,

@@ -13,6 +13,9 @@ use raft::Index;
 const JOINED_MAX: usize = 100;
 /// Fewer are not worth it.
 const JOINED_MIN: usize = 8;
+/// The database lists only the last skipped entries, so a damaged node refuses writes when the
+/// archive still needs twice as many. They wait neither for the `lag` nor to be joined.
+const SKIPS_MAX: usize = 16;
 
 /// The last objects of the log, which can become one. They continue each other.
 #[derive(Default)]
@@ -29,7 +32,7 @@ pub(super) struct SmallSegments {
 impl Archiver {
     /// Sends everything that is applied now.
     pub(super) fn send_log(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
-        let upto = self.node.applied();
+        let (began_us, upto) = (now_us(), self.node.applied());
         let mut source = Source::new(&self.node, &self.coordinator);
         while let Some(position) = state.position
             && position.last.index < upto
@@ -53,11 +56,22 @@ impl Archiver {
             state.log_bytes += sent.bytes;
             state.position = Some(sent.position);
             state.small.add(position, &sent);
+            if self.has_many_skips_after(state.small.from) {
+                state.small = SmallSegments::default();
+            }
             let needed = state.small.from.unwrap_or(sent.position);
             self.node.keep_log_after(Some(needed.last.index));
             self.send_fork_notice(state)?;
         }
+        state.caught_up_us = began_us;
         Ok(())
+    }
+
+    pub(super) fn has_many_skips_after(&self, position: Option<Position>) -> bool {
+        let skipped = self.node.shared().applier.skipped.lock();
+        position.is_some_and(|it| {
+            skipped.iter().filter(|id| id.index > it.last.index).count() >= SKIPS_MAX
+        })
     }
 
     /// Call it after a segment, or the other leader would examine the log too early.
