@@ -178,8 +178,12 @@ impl Entry<'_> {
     /// Records that the entry may have changed data. A commit counts only if it has taken effect,
     /// because that is how the next one of its group knows.
     fn note_change(&mut self, command: Option<&Command>, applied: &Applied) {
-        let is_commit = command.is_some_and(|it| matches!(it.action, Action::Commit(_)));
-        if !is_commit || applied.has_effects {
+        let is_change = match command.map(|it| &it.action) {
+            Some(Action::Commit(_)) => applied.has_effects,
+            Some(Action::Vacuum | Action::Optimize { .. }) => self.db.rules.counts_maintenance,
+            _ => true,
+        };
+        if is_change {
             self.db.record.changed = self.id.index;
         }
     }

@@ -10,6 +10,8 @@ use ferrolite_base::sys::mutant::mutant;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub level: FeatureLevel,
+    /// Scheduled maintenance counts as a change of data, and so causes a new backup.
+    pub counts_maintenance: bool,
     /// Writes may call the functions of `builtins`.
     pub has_builtins: bool,
     /// The disk limit counts occupied pages, so the page cache may have any size.
@@ -84,6 +86,7 @@ impl Rules {
         let (sixth, seventh) = (level >= FeatureLevel::SIXTH, level >= FeatureLevel::SEVENTH);
         Rules {
             level,
+            counts_maintenance: !seventh,
             has_builtins: fourth,
             counts_occupied_pages: fourth,
             leader_decides: fourth,

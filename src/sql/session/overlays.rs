@@ -305,7 +305,7 @@ pub struct Base {
     pub index: Index,
     pub level: FeatureLevel,
     /// The last change, and the generation of the overlays. `None`: an entry is applied in part.
-    version: Option<(Index, u64)>,
+    version: Option<(Index, i64, u64)>,
 }
 
 impl Base {
@@ -399,7 +399,8 @@ impl OpenOverlay {
             } else {
                 record.changed
             };
-            let version = (changed, open.slot.generation);
+            // A scheduled VACUUM is no change, but it may renumber rows.
+            let version = (changed, record.vacuum_us, open.slot.generation);
             let version = (record.progress.statements == 0).then_some(version);
             open.base = Base { index: record.applied.index, level: record.level, version };
             let _ = open.slot.interrupter.set(overlay.interrupter());

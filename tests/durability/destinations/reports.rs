@@ -71,3 +71,27 @@ fn a_restarted_leader_knows_the_time_of_the_newest_backup() {
     assert_eq!(shown["backups"][0]["time"], backups(&node)["newest_backup_time"], "{shown}");
     assert_eq!(node.counter("uploader", "num_uploads_ok"), 0);
 }
+
+#[test]
+fn maintenance_causes_no_backup_and_an_idle_archive_counts_as_a_success() {
+    for keys in [periodic(), json!({"continuous": true, "lag": "100ms", "base_interval": "100ms"})]
+    {
+        let site = Site::new(&keys);
+        let launch = site.launch("node").flag("-auto-optimize-int=100ms");
+        let node = launch.flag("-auto-vacuum-int=100ms").start();
+        let written = back_up(&node, 1);
+        let newest = || ["copy_index", "last_index"].map(|key| backups(&node)[key].clone());
+        poll("a base", LIMIT, || newest()[0].as_u64().is_none_or(|it| it >= written).then_some(()));
+        let success = || {
+            let metrics = node.client().get("/metrics").expect("an answer").text();
+            let name = "ferrolite_archive_last_success_timestamp_seconds ";
+            metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
+        };
+        let runs = || node.counter("store", "num_auto_vacuums");
+        let before = (newest(), runs(), success());
+        poll("maintenance", LIMIT, || (runs() > before.1 + 15).then_some(()));
+        assert_eq!(newest(), before.0);
+        let advances = keys["continuous"] == true;
+        poll("the metric", LIMIT, || ((success() > before.2) == advances).then_some(()));
+    }
+}
