@@ -141,9 +141,8 @@ impl Fatal {
 
     /// Whether a disk had no space for a write. Call it on the thread that applied the entry.
     pub fn is_of_full_disk(&self) -> bool {
-        // SQLite has the first code also for a table without free rowids.
-        disk_failed()
-            && matches!(self.sqlite_code, Some(code::SQLITE_FULL | code::SQLITE_IOERR_SHMSIZE))
+        // SQLite has this code also for a table without free rowids.
+        disk_failed() && self.sqlite_code == Some(code::SQLITE_FULL)
     }
 
     /// Whether a disk had no space for SQLite's temporary files. Call it on the thread that applied

@@ -77,7 +77,7 @@ fn leave(disk: &Path, bytes: u64) {
     take(disk, (free_bytes(disk) + wal).saturating_sub(bytes));
 }
 
-pub(super) fn wait_for_reports(leader: &Node) {
+fn wait_for_reports(leader: &Node) {
     let count = || status(leader, "disk.room_of_voters").as_object().map(|it| it.len());
     poll("the rooms of both followers", LIMIT, || (count() == Some(2)).then_some(()));
 }

@@ -6,13 +6,14 @@
 use super::disk_space;
 use super::journal_window::{Window, Write};
 use super::writeback::Written;
+use ferrolite_base::sys::machine::disk::is_full;
 use parking_lot::Mutex;
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
-use std::{mem, ptr, slice};
+use std::{io, mem, ptr, slice};
 
 /// The Julian day number of the Unix epoch, in milliseconds. SQLite's clock counts Julian days.
 const UNIX_EPOCH_JULIAN_MS: i64 = 210_866_760_000_000;
@@ -200,8 +201,14 @@ fn record_failure(rc: c_int) -> c_int {
     if failed {
         DISK_FAILED.set(true);
     }
-    if matches!(rc, ffi::SQLITE_FULL | ffi::SQLITE_IOERR_SHMSIZE) {
+    // These codes do not name the cause. Under copy-on-write, even a truncation needs space.
+    let may_lack_space = matches!(
+        rc,
+        ffi::SQLITE_IOERR_SHMOPEN | ffi::SQLITE_IOERR_SHMSIZE | ffi::SQLITE_IOERR_TRUNCATE
+    );
+    if rc == ffi::SQLITE_FULL || may_lack_space && is_full(&io::Error::last_os_error()) {
         disk_space::note_refusal(false);
+        return ffi::SQLITE_FULL;
     }
     rc
 }

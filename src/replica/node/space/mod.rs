@@ -3,7 +3,7 @@
 //! A small write that finds the disk full cannot be refused, because other nodes may have applied
 //! it. So the leader logs only as many as fit at their largest, and marks the others as refusable
 //! (`sql::apply::marks`). And the cluster stops growing while there is still space for the log, for
-//! SQLite's `-wal` file and for deletes. `-disk-min-free` is that space. The levels are parts of it:
+//! SQLite's `-wal` file and for deletes. `-disk-min-free` is that space. Its parts are the levels:
 //!
 //! | free | level | what the node does |
 //! |---|---|---|
