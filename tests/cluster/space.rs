@@ -246,6 +246,7 @@ fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
             node.log().contains(text).then_some(())
         });
         armed.disarm();
+        poll("a delete without more space", LIMIT, || accepts(&node, DELETE).then_some(()));
         disk.resize(1 << 30);
         poll("a write after the start", LIMIT, || accepts(&node, INSERT).then_some(()));
     }

@@ -414,7 +414,7 @@ pub(super) fn has_spare_space() -> bool {
 pub fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
     let Some(disk) = DISK.get() else { return };
     let mut pause = Duration::ZERO;
-    let full = disk.below(8).or_else(|| disk.below(1));
+    let full = disk.below(8).or_else(|| disk.below(4));
     if let Some(full) = &full {
         log::error!(
             target: "ferrolite",
@@ -427,8 +427,8 @@ pub fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
         ROOM.lock().upgrade().inspect(|room| room.note_refusal());
         log::error!(
             target: "ferrolite",
-            "a quota is used up, or a statement has filled a disk with temporary files \
-             (SQLITE_TMPDIR names their directory): this node restarts in {} seconds",
+            "a disk or a quota is used up, perhaps by temporary files (SQLITE_TMPDIR names their \
+             directory): this node restarts by itself in {} seconds",
             pause.as_secs()
         );
     }
