@@ -46,7 +46,7 @@ impl World {
         format!("\n  {} has applied {applied:?}, alarms [{alarms}], log {log}", machine.name)
     }
 
-    pub(super) fn describe_voters(&self) -> String {
+    fn describe_voters(&self) -> String {
         self.voters().into_iter().map(|at| self.describe(at)).collect()
     }
 

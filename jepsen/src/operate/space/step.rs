@@ -157,7 +157,7 @@ fn any_sql(dice: &mut Dice) -> Vec<Step> {
         _ => dice.pick(&[Step::Vacuum, Step::Vacuum, Step::Update]),
     }));
     let needs_rows = |step: &Step| matches!(step, Step::Audit | Step::Vacuum | Step::Update);
-    steps.extend(work.iter().any(needs_rows).then(|| Step::Fill(dice.pick(&[8, 16]))));
+    steps.extend(work.iter().any(needs_rows).then(|| Step::Fill(dice.pick(&[8, 24]))));
     // An empty database leaves a quorum more than `-disk-min-free`.
     let small_voter = if nodes.contains(&1) { dice.below(3) as usize } else { EDGE };
     for &at in &nodes {

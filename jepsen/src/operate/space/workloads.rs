@@ -68,7 +68,7 @@ impl World {
     pub(super) fn run_program(&mut self, seed: u64, kib: u64) {
         let program = generate_padded(seed, kib << 10);
         let (setup, rest) = program.calls.split_at(1);
-        for calls in [setup].into_iter().chain(rest.chunks(CLIENTS)) {
+        for (round, calls) in (0..).zip([setup].into_iter().chain(rest.chunks(CLIENTS))) {
             let first = self.ledger.0.len();
             let answers = std::thread::scope(|scope| {
                 let clients = calls.iter().zip((first..).step_by(2)).map(|(call, token)| {
@@ -76,6 +76,9 @@ impl World {
                     scope.spawn(move || send_call(client, call, [token, token + 1]))
                 });
                 let clients = Vec::from_iter(clients).into_iter();
+                if round > seed % 8 {
+                    self.crash_if_due();
+                }
                 Vec::from_iter(clients.flat_map(|it| it.join().expect("a client does not panic")))
             });
             let routes = Vec::from_iter(calls.iter().map(|call| call.route));
@@ -104,11 +107,8 @@ impl World {
             return Ok(());
         }
         let all = Vec::from_iter((0..ITEMS).step_by(100).map(|first| upsert(100, first)));
-        retry(PATIENCE, || match self.write_after(&all, Write::Token) {
-            Answer::Refused if must_fit => {
-                failure("a write that fits is refused", self.describe_voters())
-            }
-            _ => Ok(()),
+        self.insist("a write that fits is refused", |world| {
+            world.write_after(&all, Write::Token) != Answer::Refused || !must_fit
         })
     }
 
@@ -127,7 +127,9 @@ impl World {
              BEGIN INSERT INTO heap VALUES(zeroblob(40000)); END",
             tokens.start, tokens.end
         );
+        let crash = self.crash.take();
         let _ = self.execute(&[trigger]);
+        self.crash = crash;
         let reply = self.execute(&Vec::from_iter(tokens.clone().map(Ledger::receipt)));
         let answers = tokens.map(Answer::of_receipts(&reply));
         self.ledger.0.extend(answers.map(|answer| (Write::Token, answer)));
@@ -181,11 +183,14 @@ impl World {
         let writes = |write| move |world: &mut World| world.write(write) == Answer::Acknowledged;
         self.insist("the remedy does not get through", writes(Write::Clear))?;
         self.insist("an empty database takes no writes", writes(Write::Insert(0)))?;
-        // A snapshot has the size of the file, and expired keys may take a while to go.
+        // A snapshot has the size of the file, and expired keys go only with further entries.
         self.insist("an empty database cannot shrink", |world| {
             let pages = json!(["VACUUM", "PRAGMA page_count"]);
             let answer = ask(&mut world.client(PATIENCE), "/db/request", &pages, None);
-            answer.is_ok_and(|it| it["results"][1]["values"][0][0].as_u64() < Some(2000))
+            let pages = answer.ok().and_then(|it| it["results"][1]["values"][0][0].as_u64());
+            let is_small = pages.is_some_and(|pages| pages < 2000);
+            let _ = is_small || (0..64).all(|_| writes(Write::Token)(world));
+            is_small
         })?;
         self.await_all("a node stays behind an empty database").map(drop)
     }

@@ -53,7 +53,7 @@ pub(crate) struct World {
     /// The directories of the nodes whose faults begin with the next step.
     pub(super) failing: Vec<PathBuf>,
     readers: Vec<TcpStream>,
-    crash: Option<usize>,
+    pub(super) crash: Option<usize>,
     requests: usize,
 }
 
@@ -314,6 +314,14 @@ impl World {
         self.machines[voters[self.requests % voters.len()]].client(limit)
     }
 
+    pub(super) fn crash_if_due(&mut self) {
+        if let Some(at) = self.crash.take().filter(|at| self.machines[*at].runs()) {
+            sleep(Duration::from_millis(10 + 37 * self.requests as u64 % 150));
+            self.machines[at].kill();
+            self.start(at);
+        }
+    }
+
     pub(super) fn send(&mut self, path: &str, body: &[u8], limit: Duration) -> io::Result<Reply> {
         let mut client = self.client(limit);
         let kind =
@@ -321,11 +329,7 @@ impl World {
         let reply = std::thread::scope(|scope| {
             let request =
                 scope.spawn(move || client.call("POST", path, &[("Content-Type", kind)], body));
-            if let Some(at) = self.crash.take().filter(|at| self.machines[*at].runs()) {
-                sleep(Duration::from_millis(10 + 37 * self.requests as u64 % 150));
-                self.machines[at].kill();
-                self.start(at);
-            }
+            self.crash_if_due();
             request.join().expect("a request does not panic")
         });
         self.site.note(match &reply {
