@@ -76,11 +76,11 @@ fn a_request_of_many_tiny_transactions_ends_when_the_disks_are_full() {
     let (_disks, group) = cluster("small-many", &[80 << 20; 2], &[]);
     let node = group.node(0);
     node.execute(SCHEMA);
-    let tiny = "BEGIN; INSERT INTO t(body) VALUES(zeroblob(50000)); COMMIT";
-    let reply = post(node, PATIENT, &[tiny; 3000]).json();
+    let tiny = "BEGIN; INSERT INTO t(body) VALUES(zeroblob(130000)); COMMIT";
+    let reply = post(node, PATIENT, &[tiny; 1000]).json();
     let results = reply["results"].as_array().expect("results");
     let done = results.iter().position(|it| it["error"].is_string()).expect("a refusal");
-    assert!(done > 800 && results[done].to_string().contains("no room"), "{}", results[done]);
+    assert!(done > 300 && results[done].to_string().contains("no room"), "{}", results[done]);
     assert_eq!(node.number("SELECT count(*) FROM t") as usize, done);
     assert_goes_on(&group);
 }
