@@ -16,6 +16,8 @@ const CLIENTS: usize = 3;
 const ITEMS: u64 = 20_000;
 /// `-disk-min-free`, and many times what stock SQLite needs for the upserts.
 const UPSERTS_FIT_BYTES: u64 = 56 * MIB;
+/// While a cluster takes writes, expired keys go once in so many entries.
+const KEY_TRIM_ENTRIES: usize = 256;
 const CONTROL: [&str; 6] = ["BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"];
 
 /// Sends a generated call between two tokens, and tells what has become of each.
@@ -137,6 +139,7 @@ impl World {
 
     /// Jobs that leave nothing but their short-lived keys, until one fails. Each is sent twice.
     pub(super) fn run_jobs(&mut self, count: usize) -> Result<(), Failure> {
+        self.has_run_jobs = true;
         let mut client = self.client(PATIENCE);
         for token in (self.ledger.0.len()..).take(count) {
             let job = json!([
@@ -183,14 +186,15 @@ impl World {
         let writes = |write| move |world: &mut World| world.write(write) == Answer::Acknowledged;
         self.insist("the remedy does not get through", writes(Write::Clear))?;
         self.insist("an empty database takes no writes", writes(Write::Insert(0)))?;
-        // A snapshot has the size of the file, and expired keys go only with further entries.
+        if self.has_run_jobs {
+            (0..KEY_TRIM_ENTRIES).for_each(|_| _ = self.write(Write::Token));
+        }
+        // A snapshot has the size of the file.
         self.insist("an empty database cannot shrink", |world| {
             let pages = json!(["VACUUM", "PRAGMA page_count"]);
             let answer = ask(&mut world.client(PATIENCE), "/db/request", &pages, None);
             let pages = answer.ok().and_then(|it| it["results"][1]["values"][0][0].as_u64());
-            let is_small = pages.is_some_and(|pages| pages < 2000);
-            let _ = is_small || (0..64).all(|_| writes(Write::Token)(world));
-            is_small
+            pages.is_some_and(|pages| pages < 2000)
         })?;
         self.await_all("a node stays behind an empty database").map(drop)
     }

@@ -52,6 +52,7 @@ pub(crate) struct World {
     faults: BTreeMap<usize, Fault>,
     /// The directories of the nodes whose faults begin with the next step.
     pub(super) failing: Vec<PathBuf>,
+    pub(super) has_run_jobs: bool,
     readers: Vec<TcpStream>,
     pub(super) crash: Option<usize>,
     requests: usize,
@@ -83,6 +84,7 @@ impl operate::World<Step> for World {
             site,
             starts: Default::default(),
             is_stalled: Default::default(),
+            has_run_jobs: false,
             readers: Vec::new(),
             crash: None,
             requests: 0,
