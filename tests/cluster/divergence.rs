@@ -5,10 +5,11 @@
 //! client was told, and a restore that silently gives other data.
 
 use crate::cluster::any_moment::{applied, configure, wait_until_sent};
+use crate::cluster::changes::Listener;
 use crate::cluster::snapshots::{falsify, falsify_directory};
 use crate::support::fault::hold_writes;
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, query, status};
-use crate::support::{Launch, TempDir, poll};
+use crate::support::{Launch, TempDir, poll, repeat};
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
@@ -220,18 +221,28 @@ fn an_edge_replica_does_not_commit_another_result() {
 
 #[test]
 fn an_edge_replica_shows_no_other_result_from_the_middle_of_an_entry() {
-    let group = group_of("divergence-edge-reads", 1, &[]);
+    let mut group = group_of("divergence-edge-reads", 1, &[]);
+    // Only now, or the value would be falsified in the list of changes.
+    group.stop(0);
+    group.replan(0, &["-changes-size=32MB"]);
+    group.restart(0);
+    execute_until_done(group.node(0), "INSERT INTO t VALUES(3, 'third')");
     let edge = falsified_edge(&group).start();
-    let slow = "WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 30000) INSERT INTO t(x) SELECT sum(i) FROM n";
+    assert!(local_rows(&edge, "t").to_string().contains("WRONG"));
+    let slow = "WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 100000) INSERT INTO t(x) SELECT sum(i) FROM n";
+    let changes = format!("/db/changes?since={}", status(group.node(0), "store.db_applied_index"));
+    // So large a result is sent before the read ends.
+    let streamed = json!(["SELECT b.x, zeroblob(300000) FROM t a, t b WHERE b.id = 2"]).to_string();
+    let mut listener = Listener::connect(&edge, &changes).expect("a stream");
     // Each statement around a VACUUM has its own commit.
     group.node(0).execute_in_background(&json!([COPY, "VACUUM", slow]).to_string());
-    poll("the repair", LIMIT, || {
-        let read = |_| {
-            let reply = edge.client().post("/db/query", &json!([COPIED]).to_string());
-            let text = reply.expect("an answer").text();
-            assert!(!text.contains("WRONG"), "{text}");
-            text.contains("value-number")
-        };
-        (0..500).any(read).then_some(())
+    repeat("the repair", LIMIT, || {
+        // A new listener makes the node look for changes.
+        let _another = Listener::connect(&edge, &changes);
+        let text = edge.client().post("/db/query?exact", &streamed).expect("an answer").text();
+        assert!(!text.contains("WRONG"));
+        text.contains("value-number").then_some(())
     });
+    let event = format!("{:?}", listener.next());
+    assert!(!event.contains("WRONG"), "{event}");
 }

@@ -167,7 +167,7 @@ pub fn read(
 ) -> Result<ChangesFound, ReadError> {
     readers.ask(|connection| {
         connection.execute("BEGIN")?;
-        let found = find(connection, cursor, bytes_max);
+        let found = find(connection, cursor, bytes_max, readers.expected_digests().is_used());
         connection.execute("COMMIT")?;
         found
     })
@@ -178,15 +178,20 @@ pub(crate) fn find(
     connection: &Connection,
     cursor: Cursor,
     bytes_max: usize,
+    only_whole_entries: bool,
 ) -> Result<ChangesFound, SqliteError> {
     let Some(setting) = Setting::read(connection)? else { return Ok(ChangesFound::Off) };
     if cursor < Cursor::behind(setting.after) {
         return Ok(ChangesFound::Gone(setting.after));
     }
+    let applied = record::read(connection).ok().flatten().ok_or_else(unreadable)?.applied.index;
     let mut changes = Vec::new();
     let mut bytes = 0;
     let mut chunks = Chunks::between(connection, row_of(cursor.index, 0), ROW_CHUNK_BEHIND)?;
     while let Some((row, chunk)) = chunks.next()? {
+        if only_whole_entries && index_of(row) > applied {
+            break;
+        }
         if bytes >= bytes_max {
             return Ok(ChangesFound::Next(changes, None));
         }
@@ -201,6 +206,5 @@ pub(crate) fn find(
         }
         bytes += if changes.len() > before { chunk.len() } else { 0 };
     }
-    let applied = record::read(connection).ok().flatten().ok_or_else(unreadable)?.applied.index;
     Ok(ChangesFound::Next(changes, Some(applied)))
 }

@@ -2,7 +2,8 @@
 //! source had them. The writer compares before each commit, and does not commit what differs.
 //!
 //! Some commits have nothing to be compared with, above all those in the middle of an entry. A read
-//! that may have seen one waits for the next comparison before it gives its result.
+//! that may have seen one waits for the next comparison before it gives its first row, and the
+//! change stream lists only whole entries.
 
 use super::digest::{Digest, Mark};
 use crate::ReadError;
@@ -44,6 +45,10 @@ impl State {
 }
 
 impl ExpectedDigests {
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::SeqCst)
+    }
+
     /// Forgets all that was expected and found before.
     pub fn set(&self, marks: &[Mark]) {
         self.is_used.store(true, Ordering::SeqCst);
@@ -64,7 +69,7 @@ impl ExpectedDigests {
         record: &Record,
         own: &[(LogId, Digest)],
     ) -> Result<(), Fatal> {
-        if !self.is_used.load(Ordering::SeqCst) {
+        if !self.is_used() {
             return Ok(());
         }
         let (mut state, applied) = (self.state.lock(), record.applied.index);
@@ -78,16 +83,17 @@ impl ExpectedDigests {
     }
 
     /// Call it after a read has taken its snapshot. It fails if that may hold wrong values.
-    pub(crate) fn confirm_read(&self) -> Result<(), ReadError> {
-        if !self.is_used.load(Ordering::SeqCst) {
-            return Ok(());
+    /// Returns how long it has waited.
+    pub(crate) fn confirm_read(&self) -> Result<Duration, ReadError> {
+        if !self.is_used() {
+            return Ok(Duration::ZERO);
         }
-        let mut state = self.state.lock();
+        let (began, mut state) = (Instant::now(), self.state.lock());
         if let Some(since) = state.unproven_since {
             let is_open =
                 |it: &mut State| it.unproven_since == Some(since) && it.differs_at.is_none();
             self.compared.wait_while_until(&mut state, is_open, since + WAIT_MAX);
         }
-        state.differs_at.map_or(Ok(()), |_| Err(ReadError::Closed))
+        state.differs_at.map_or(Ok(began.elapsed()), |_| Err(ReadError::Closed))
     }
 }

@@ -251,20 +251,23 @@ impl Readers {
         if request.statements.iter().all(|statement| statement.sql.is_empty()) {
             return Ok(());
         }
-        let deadline = self.deadline(deadline);
+        // Most waiting is done here, where it holds neither a connection nor a snapshot.
+        let deadline = self.deadline(deadline) + self.expected.confirm_read()?;
         let texts = request.statements.iter().map(|statement| statement.sql.as_str());
         let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
         let mut lease = self.acquire(deadline)?;
         if Instant::now() >= deadline {
             return Err(ReadError::DeadlineExceeded);
         }
-        let outcome = lease.reader().query(request, deadline, sink);
+        let outcome = lease
+            .reader()
+            .query(request, deadline, sink, || self.expected.confirm_read().map(drop));
         match &outcome {
             // A connection that has found a damaged file is not used again.
             Err(_) => lease.discard(),
             Ok(()) => assert!(lease.reader().is_clean(), "a read ends with its transaction"),
         }
-        outcome.and_then(|()| self.expected.confirm_read())
+        outcome
     }
 
     /// Runs a step of a session that only reads. Without a size, its rows are discarded.
@@ -281,7 +284,7 @@ impl Readers {
         let mut lease = self.acquire(deadline)?;
         let stepped = lease.reader().step(statement, response_bytes_max, deadline);
         let result = stepped.inspect_err(|_| lease.discard())?;
-        self.expected.confirm_read().map(|()| result)
+        self.expected.confirm_read().map(|_| result)
     }
 
     /// Prepares a statement of a session without running it.
@@ -323,7 +326,7 @@ impl Readers {
         drop(pool);
         let _counted = Counted(self);
         let opened = open(self.foreign_keys.load(Ordering::Acquire));
-        self.expected.confirm_read().map(|()| opened)
+        self.expected.confirm_read().map(|_| opened)
     }
 
     /// Whether every statement of the request only reads, so that it need not go through the log.

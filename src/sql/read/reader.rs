@@ -260,7 +260,7 @@ impl Reader {
     }
 
     /// Runs all statements of a request on one snapshot. An error of one does not affect the
-    /// others.
+    /// others. `confirm` may refuse the snapshot before the sink, which may stream, gets a row.
     ///
     /// # Errors
     /// The request as a whole cannot be served; SQL errors go to the sink.
@@ -269,6 +269,7 @@ impl Reader {
         request: &Request,
         deadline: Instant,
         sink: &mut dyn ResultSink,
+        confirm: impl FnOnce() -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         let mut statements =
             request.statements.iter().filter(|statement| !statement.sql.is_empty());
@@ -280,7 +281,9 @@ impl Reader {
         let begins =
             texts.clone().next().is_some_and(|sql| tokens::leading(sql) == Leading::Protecting);
         HOLDS_TRANSACTIONS.set(begins && tokens::ends_what_it_begins(&mut texts));
-        let outcome = match self.begin() {
+        let begun = self.begin();
+        confirm().inspect_err(|_| self.end())?;
+        let outcome = match begun {
             Ok(()) => statements.try_for_each(|statement| {
                 slow::watched(&statement.sql, false, || self.execute(statement, form, sink))
             }),

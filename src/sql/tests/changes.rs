@@ -20,7 +20,7 @@ fn keeping() -> Node {
 
 fn changes_after(node: &Node, place: Cursor) -> ChangesFound {
     let connection = node.writer.connection();
-    find(connection, place, usize::MAX).expect("the list can be read")
+    find(connection, place, usize::MAX, false).expect("the list can be read")
 }
 
 fn changes(node: &Node) -> Vec<ListedChange> {

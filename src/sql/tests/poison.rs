@@ -95,7 +95,7 @@ fn survives_on_half_the_stack(mut node: Node, writes: &[String], reads: &[String
             let request = request_of(&[sql]);
             reader.only_reads(&request);
             let deadline = Instant::now() + Duration::from_secs(2);
-            reader.query(&request, deadline, &mut Errors(Vec::new())).unwrap();
+            reader.query(&request, deadline, &mut Errors(Vec::new()), || Ok(())).unwrap();
         }
     });
     on_half(APPLIER_STACK_BYTES, || drop(node.survives()));
@@ -529,7 +529,9 @@ fn statements_that_need_gigabytes_fail_without_ending_the_process() {
         let mut errors = Errors(Vec::new());
         let request = request_of(&[sql, "SELECT 1"]);
         reader.only_reads(&request);
-        reader.query(&request, Instant::now() + Duration::from_secs(60), &mut errors).unwrap();
+        reader
+            .query(&request, Instant::now() + Duration::from_secs(60), &mut errors, || Ok(()))
+            .unwrap();
         assert_eq!(
             errors.0,
             ["the read needs too much memory: select less, or from fewer nested views"],

@@ -65,7 +65,7 @@ fn last(actions: &[Action]) -> String {
 }
 
 fn changes(node: &Node, after: u64) -> Vec<Change> {
-    match find(node.writer.connection(), Cursor::behind(Index(after)), usize::MAX).unwrap() {
+    match find(node.writer.connection(), Cursor::behind(Index(after)), usize::MAX, false).unwrap() {
         ChangesFound::Next(changes, _) => changes.into_iter().map(|it| it.change).collect(),
         other => panic!("{other:?}"),
     }

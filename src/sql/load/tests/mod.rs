@@ -189,7 +189,7 @@ fn an_exchange_is_one_change_and_the_list_of_changes_goes_on() {
     }
     node.apply(execute(&["INSERT INTO other VALUES(2)"]));
     let first = Cursor::behind(Index(1));
-    let found = changes::find(node.writer().connection(), first, usize::MAX).unwrap();
+    let found = changes::find(node.writer().connection(), first, usize::MAX, false).unwrap();
     let ChangesFound::Next(found, _) = found else { panic!("{found:?}") };
     let found: Vec<Change> = found.into_iter().map(|placed| placed.change).collect();
     assert_eq!(found[..2], [Change::Schema("CREATE TABLE t(x)".to_owned()), Change::Replaced]);

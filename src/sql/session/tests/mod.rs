@@ -465,7 +465,7 @@ fn temporary_tables_end_with_their_entry_and_stay_out_of_the_change_stream() {
     let after = ["SELECT count(*) FROM sqlite_temp_master", "SELECT name FROM sqlite_sequence"];
     assert_eq!(db.run(&after), ["0", "child"]);
     assert_eq!(db.begin().ask(after[0]), "0");
-    let found = find(db.node.writer.connection(), since, usize::MAX).unwrap();
+    let found = find(db.node.writer.connection(), since, usize::MAX, false).unwrap();
     let ChangesFound::Next(changes, _) = found else { panic!("{found:?}") };
     let is_of_log = |change: &Change| matches!(change, Change::Row(row) if row.table.name == "log");
     assert!(changes.len() == 1 && is_of_log(&changes[0].change), "{changes:#?}");
@@ -699,7 +699,7 @@ fn the_change_stream_names_an_altered_table_only_if_values_were_converted() {
     db.node.one(Action::KeepChanges(KeepChanges { bytes_max: 1 << 20, age_max: 0 }));
     let since = Cursor::behind(db.node.writer.applied().id.index);
     db.run(&["BEGIN", ALTERATIONS[2], "ROLLBACK", ALTERATIONS[0], ALTERATIONS[1]]);
-    let found = find(db.node.writer.connection(), since, usize::MAX).unwrap();
+    let found = find(db.node.writer.connection(), since, usize::MAX, false).unwrap();
     let ChangesFound::Next(changes, _) = found else { panic!("{found:?}") };
     let schema = |number: usize| Change::Schema(ALTERATIONS[number].to_owned());
     let changes: Vec<_> = changes.iter().map(|found| found.change.clone()).collect();
