@@ -148,7 +148,8 @@ impl Plans {
         for warning in ferrolite_services::backup::check::warnings(config) {
             log::warn!(target: "uploader", "{warning}");
         }
-        let file = config.services.auto_backup.as_deref();
+        let file = ferrolite_services::backup::check::auto_backup(config);
+        let file = file.as_deref();
         let archive = file.map_or(Ok(None), Archive::read).map_err(Error::msg);
         let archive = archive.context(BACKUPS_FAILED)?;
         let periodic = file.filter(|_| archive.is_none()).map(Plan::read).transpose();

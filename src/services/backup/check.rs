@@ -3,7 +3,7 @@
 use super::access::PROBE_TIME_MAX;
 use super::continuous::{self, Settings};
 use super::periodic::settings::{self, BackupSettings, IfMissing, RestoreSettings};
-use super::storage::{Kind, Location};
+use super::storage::{Kind, Location, MountGuard};
 use super::{task, warnings};
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
@@ -23,10 +23,19 @@ pub struct Findings {
     pub warnings: Vec<String>,
 }
 
+/// The value of `-auto-backup`. A node stays with the undecoded path that release 0.5.0 has used,
+/// also while that shows no backups because its mount is missing.
+pub fn auto_backup(config: &Config) -> Option<PathBuf> {
+    let flag = config.services.auto_backup.clone()?;
+    let used = MountGuard::last_dir(&config.data_dir);
+    let url = used.and_then(|used| Location::url_as_used(flag.to_str()?, used.to_str()?));
+    Some(url.map_or(flag, PathBuf::from))
+}
+
 /// Reads both files, and lists their destinations.
 pub fn check(config: &Config) -> Findings {
     let mut findings = Findings { errors: Vec::new(), warnings: warnings(config) };
-    if let Some(file) = config.services.auto_backup.clone() {
+    if let Some(file) = auto_backup(config) {
         let guard = settings::mount_guard(&file);
         guard.arm(&config.data_dir);
         findings.add("auto-backup", move || {

@@ -76,8 +76,9 @@ fn a_volume_takes_backups_on_another_disk_but_not_without_one() {
         back_up(&site.launch("node").start(), rows);
     }
     let _volume = SmallDisk::bind(&host, &volume);
+    std::fs::write(host.join("NOT_MOUNTED"), "").expect("a file");
     site.launch("node").start().wait_for_alarms("is no longer mounted");
-    assert_eq!(site.files("host"), [""; 0]);
+    assert_eq!(host.read_dir().expect("it is there").count(), 1);
 }
 
 #[test]
@@ -93,6 +94,18 @@ fn a_url_is_decoded_unless_its_written_path_holds_backups() {
         assert_eq!(texts.map(|it| it.contains(WARNING)), [rows == 2; 2]);
         std::fs::rename(site.path(used), site.path(next)).expect("it was used");
     }
-    launch.start().wait_for_alarms("has vanished");
+    let mut node = launch.start();
+    node.wait_for_alarms("has vanished");
+    std::fs::rename(site.path("away"), site.path("my%20nas")).expect("it is there");
+    back_up(&node, 3);
     assert!(!site.path("my nas").exists());
+
+    // As the warning advises.
+    node.terminate();
+    std::fs::rename(site.path("my%20nas"), site.path("my nas")).expect("it is there");
+    let node = launch.start();
+    back_up(&node, 4);
+    std::fs::create_dir_all(site.path("my%20nas/log")).expect("a directory");
+    write(&node, 5);
+    node.wait_for_alarms("its undecoded path now holds backups");
 }

@@ -101,7 +101,7 @@ pub(crate) fn read_file<T>(
 /// The guard for `dir` in the file of `-auto-backup`.
 pub(crate) fn mount_guard(path: &Path) -> MountGuard {
     let keys = read_file("auto-backup", path, parse_keys).ok();
-    MountGuard::new(keys.and_then(|keys| Some(keys.get("sub")?["dir"].as_str()?.into())))
+    MountGuard::new(keys.and_then(|keys| Some(keys.get("sub")?["dir"].as_str()?.into())), path)
 }
 
 impl BackupSettings {

@@ -121,6 +121,14 @@ impl Location {
         ))
     }
 
+    /// A URL for `used`, if that is the written path of this one and the backups have not moved.
+    pub(crate) fn url_as_used(text: &str, used: &str) -> Option<String> {
+        let rest = text.strip_prefix("file://")?.strip_prefix(used)?;
+        let is_written = rest.is_empty() || rest.starts_with('?');
+        (is_written && used.starts_with('/') && !holds_backups(Path::new(&decoded(used)?)))
+            .then(|| format!("file://{}{rest}", used.replace('%', "%25")))
+    }
+
     /// Whether this names a configuration file. A mounted secret often has no suffix, but no kind
     /// of backup begins like a JSON object.
     pub(crate) fn is_configuration(text: &str) -> bool {
@@ -279,7 +287,7 @@ fn from_path(path: &str) -> Result<Location, SettingsError> {
 }
 
 /// What the path of a `file://` URL means by RFC 8089. `None`: nothing else than it says.
-pub(super) fn decoded(written: &str) -> Option<String> {
+fn decoded(written: &str) -> Option<String> {
     let path = written.strip_prefix("localhost").filter(|it| it.starts_with('/'));
     let bytes = percent::decode(path.unwrap_or(written), false).ok()?;
     String::from_utf8(bytes.into_owned()).ok().filter(|it| it != written)

@@ -1,8 +1,7 @@
 //! Notices that the directory of a destination has vanished, as it does without its mount. To
 //! create it again would put the backups on the local disk, hidden below the mount point.
 
-use super::location::decoded;
-use super::{Error, ErrorKind};
+use super::{Error, ErrorKind, Location};
 use crate::backup::files::holds_only;
 use ferrolite_base::sys::durable;
 use parking_lot::Mutex;
@@ -34,6 +33,10 @@ struct MountSource {
 }
 
 impl RecordedMount {
+    fn read(data_dir: &Path) -> Option<RecordedMount> {
+        serde_json::from_str(&durable::read(data_dir, FILE, FILE_BYTES_MAX).ok()??).ok()
+    }
+
     fn of(dir: &Path) -> io::Result<RecordedMount> {
         let real = dir.canonicalize()?;
         Ok(RecordedMount {
@@ -58,25 +61,27 @@ impl RecordedMount {
 pub struct MountGuard {
     /// `None`: the destination is a bucket.
     dir: Option<PathBuf>,
+    /// The value of the flag, unless it is a URL that is used undecoded.
+    flag: Option<String>,
     data_dir: OnceLock<PathBuf>,
     seen: Mutex<Option<RecordedMount>>,
 }
 
 impl MountGuard {
     /// It permits everything until it is armed.
-    pub fn new(dir: Option<PathBuf>) -> MountGuard {
-        MountGuard { dir, ..MountGuard::default() }
+    pub fn new(dir: Option<PathBuf>, flag: &Path) -> MountGuard {
+        let flag = flag.to_str().filter(|it| Location::undecoded(it).is_none()).map(str::to_owned);
+        MountGuard { dir, flag, ..MountGuard::default() }
+    }
+
+    /// The directory that this node has used last.
+    pub fn last_dir(data_dir: &Path) -> Option<PathBuf> {
+        RecordedMount::read(data_dir).map(|seen| seen.dir)
     }
 
     pub fn arm(&self, data_dir: &Path) {
-        let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
-        let seen = text.and_then(|text| serde_json::from_str::<RecordedMount>(&text).ok());
-        // A URL is decoded when the directory that release 0.5.0 took it for has vanished.
-        let is_same = |dir: &PathBuf| {
-            let meant = dir.to_str().and_then(decoded).filter(|_| !dir.exists());
-            Some(dir) == self.dir.as_ref() || meant.map(PathBuf::from) == self.dir
-        };
-        *self.seen.lock() = seen.filter(|seen| is_same(&seen.dir));
+        *self.seen.lock() =
+            RecordedMount::read(data_dir).filter(|seen| Some(&seen.dir) == self.dir.as_ref());
         let _ = self.data_dir.set(data_dir.to_owned());
     }
 
@@ -108,13 +113,15 @@ impl MountGuard {
         };
         let (seen, shown) = (self.seen.lock().clone(), dir.display());
         let problem = match (RecordedMount::of(dir), seen) {
+            // A mount has come late, or release 0.5.0 has led. A restore would look only there.
+            _ if self.flag.as_deref().and_then(Location::undecoded).is_some() => format!(
+                "the URL means {shown}, but its undecoded path now holds backups. Restart this node to use them"
+            ),
             (Err(error), Some(_)) if error.kind() == io::ErrorKind::NotFound => format!(
                 "the directory {shown} has vanished. Is a mount missing? If not, create it again"
             ),
             // The directory is the mount point, or has an empty twin below it.
-            (Ok(now), Some(seen))
-                if now.lies_below(&seen) && holds_only(dir, &[]).unwrap_or(false) =>
-            {
+            (Ok(now), Some(seen)) if now.lies_below(&seen) && is_empty(dir).unwrap_or(false) => {
                 format!(
                     "the directory {shown} is empty, and {} is no longer mounted. If that is meant, delete {} and restart",
                     seen.mount.display(),
@@ -126,6 +133,14 @@ impl MountGuard {
         };
         Err(Error::new(ErrorKind::Temporary, problem))
     }
+}
+
+/// Empty files do not count: operators leave `.keep` or `NOT_MOUNTED` in a mount point.
+fn is_empty(dir: &Path) -> io::Result<bool> {
+    let files = dir.read_dir()?.flatten();
+    let empty = files.filter(|it| it.metadata().is_ok_and(|it| it.is_file() && it.len() == 0));
+    let names: Vec<String> = empty.flat_map(|it| it.file_name().into_string()).collect();
+    holds_only(dir, &names.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// The highest directory on the device of `dir`.
