@@ -134,6 +134,20 @@ fn nodes_that_stop_at_once_make_a_last_backup() {
     }
 }
 
+#[test]
+fn nodes_that_stop_without_a_leader_elect_one_for_the_last_backup() {
+    for keys in both_kinds() {
+        let site = Site::new(&keys);
+        let mut group = Group::for_failover("last-election", 3, &[&site.flag("-auto-backup")]);
+        let leader = group.leader();
+        write(group.node(leader), 2);
+        group.kill(leader);
+        group.nodes.iter().flatten().for_each(|node| node.signal(libc::SIGTERM));
+        let logs: Vec<_> = group.nodes.iter_mut().flatten().map(|it| it.wait_exit().log).collect();
+        assert_eq!(site.restore(&[]), Ok(2), "{logs:?}");
+    }
+}
+
 /// The leader's first attempt fails, and the destination has all that the follower has applied.
 #[test]
 fn a_lagging_follower_keeps_the_quorum_until_the_last_backup_is_made() {
