@@ -12,7 +12,7 @@ use super::quota::Quota;
 use super::temp_dir::temporary_dir;
 use super::vfs::{occupied, written};
 use super::writeback::Written;
-use super::{Connection, patched};
+use super::{Connection, ballast, patched};
 use byteorder::{BE, ByteOrder};
 use crossbeam_channel::Sender;
 use ferrolite_base::sys::machine::disk::{copies_on_write, free_bytes};
@@ -22,6 +22,7 @@ use rustix::fd::BorrowedFd;
 use rustix::fs::{FallocateFlags, fallocate, fstat, ftruncate, syncfs};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -70,7 +71,8 @@ impl DiskSpace {
     /// `min_bytes` is `-disk-min-free`.
     pub fn new(database: &Path, min_bytes: u64, watcher: Sender<()>) -> DiskSpace {
         OF_READS.get_or_init(|| DiskSpace::of(database, min_bytes, watcher.clone()));
-        DiskSpace::of(database, min_bytes, watcher)
+        let disk_space = DiskSpace::of(database, min_bytes, watcher);
+        DiskSpace { quota: Quota::recall(&disk_space.dir), ..disk_space }
     }
 
     fn of(database: &Path, min_bytes: u64, watcher: Sender<()>) -> DiskSpace {
@@ -122,10 +124,11 @@ impl DiskSpace {
         }
     }
 
-    /// Call it regularly. It does nothing unless a write was refused.
+    /// Call it regularly. It does little unless a write was refused.
     pub fn probe_quota(&self) {
         let enough = || self.min_bytes.saturating_mul(4).min(self.reported() / 2);
         self.quota.probe(&self.dir, self.used(), enough);
+        ballast::keep(&self.dir, || self.free() > self.min_bytes / 2);
     }
 
     /// The free space for temporary files, if they have another disk.
@@ -380,6 +383,18 @@ impl Meter {
         true
     }
 
+    /// Looks again whether a large checkpoint will fit. Btrfs counts cached writes as free space.
+    fn check_copy(&self) {
+        if let Some(disk_space) = self.disk_space.as_deref()
+            && self.copied(self.changed_bytes_min()) > LARGE_BYTES
+            && disk_space.free() / 8 < self.floor(disk_space)
+            && File::open(&disk_space.dir).is_ok_and(|dir| syncfs(dir).is_ok())
+            && disk_space.free() < self.floor(disk_space)
+        {
+            self.fail(disk_space, 0, false);
+        }
+    }
+
     /// The transaction leaves a database of so many bytes.
     fn note_size(&mut self, bytes: u64, is_commit: bool) {
         // SAFETY: the file is open, and no call of SQLite on this thread is using it.
@@ -493,6 +508,7 @@ pub(crate) fn allocate(pages: u64) -> u64 {
         let bytes = pages * meter.page_bytes;
         meter.note_size(bytes, false);
         meter.allocate(bytes);
+        meter.check_copy();
         bytes
     };
     with(allocate).unwrap_or(0)

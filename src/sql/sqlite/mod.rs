@@ -5,6 +5,7 @@
 //! is in this folder. This layer does not interpret errors: the callers decide whether a code is a
 //! client's SQL error or a failure of this machine.
 
+mod ballast;
 mod cache;
 mod calls;
 pub(crate) mod checksums;

@@ -4,11 +4,14 @@
 use ferrolite_base::sys::machine::disk::{is_full, unnamed_file};
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_STEPS: u64 = 64;
+/// Exists while there is a limit. Otherwise each restart would let the database grow up to it.
+const NOTE_FILE: &str = "disk-quota";
 
 /// `None`: the file system is believed.
 #[derive(Default)]
@@ -22,6 +25,10 @@ struct Limit {
 }
 
 impl Quota {
+    pub fn recall(dir: &Path) -> Quota {
+        Quota(Mutex::new(dir.join(NOTE_FILE).exists().then(Limit::default)))
+    }
+
     pub fn suspect(&self) {
         self.0.lock().get_or_insert_default();
     }
@@ -46,6 +53,10 @@ impl Quota {
             Ok(())
         });
         let limit = Limit { bytes: used + free, probed: Some(Instant::now()) };
-        *self.0.lock() = allocated.is_err_and(|error| is_full(&error)).then_some(limit);
+        let is_limited = allocated.is_err_and(|error| is_full(&error));
+        let note = dir.join(NOTE_FILE);
+        // The next probe tries again.
+        let _ = if is_limited { File::create_new(note).map(drop) } else { fs::remove_file(note) };
+        *self.0.lock() = is_limited.then_some(limit);
     }
 }
