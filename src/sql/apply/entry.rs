@@ -2,6 +2,7 @@
 
 use crate::apply::applier::Applier;
 use crate::apply::entry_guard::{EntryGuard, EntryInputs};
+use crate::apply::group::row_bytes;
 use crate::apply::item::Item;
 use crate::apply::load_parts::TEXT_GIVEN_UP;
 use crate::apply::observer::{EntryEnd, EntryStart, Observer};
@@ -251,9 +252,13 @@ impl Entry<'_> {
                 || command.is_some_and(has_local_results),
             is_skipped: how == Disposition::Skipped,
         };
-        marks::record(self.db, |applier| {
-            applier.observers.entry_ended(&applier.connection, &entry)
-        })?;
+        let write = |db: &mut Applier| db.observers.entry_ended(&db.connection, &entry);
+        // Rows that are kept for a repetition count as the client's data, or deletes could fill
+        // the disk with them.
+        match request.is_some() && row_bytes(std::slice::from_ref(outcome)) > 0 {
+            true => self.db.with_foreign_keys_off(write)?,
+            false => marks::record(self.db, write)?,
+        }
         self.db.record.applied = id;
         self.db.note_digest();
         Ok(())

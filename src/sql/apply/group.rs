@@ -18,7 +18,7 @@ const TRANSACTION_TIME_MAX: Duration = Duration::from_millis(200);
 /// A batch ends when its outcomes hold this many bytes of rows. Each entry may return 16 MiB.
 const ROW_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-fn row_bytes(outcomes: &[Outcome]) -> usize {
+pub(super) fn row_bytes(outcomes: &[Outcome]) -> usize {
     outcomes.iter().flat_map(|outcome| &outcome.results).map(StatementResult::row_bytes).sum()
 }
 
@@ -149,9 +149,9 @@ impl Groups<'_> {
                 done += 1;
                 if done < upto
                     && (rows > ROW_BYTES_MAX
+                        || item.is_marked() != entries[done].1.is_marked()
                         // Only a transaction with a single entry can be refused.
-                        || item.is_marked()
-                        || entries[done].1.is_marked()
+                        || item.is_marked() && !supervision::groups_marked()
                         || may_split && large::is_half_full()
                         || clock::since(began) >= TRANSACTION_TIME_MAX)
                 {

@@ -55,8 +55,9 @@ pub(crate) struct LargeTransaction {
     first: Option<u32>,
     /// Its last entry, if it has several.
     pub shared_to: Option<Index>,
-    /// The entry was large in its group, and is now alone. The leader may have refused it there.
-    was_large: bool,
+    /// The leader may have refused an earlier entry of the group for its mark, or this one for its
+    /// size in a group that it has left.
+    must_wait: bool,
     pub(super) mark: Option<Mark>,
 }
 
@@ -76,23 +77,24 @@ impl LargeTransaction {
     /// The entry is the next in the transaction of a group.
     pub(super) fn join(&mut self, id: LogId, is_first: bool) {
         if is_first {
-            (self.subject, self.mark, self.was_large) = (None, None, false);
+            (self.subject, self.mark, self.must_wait) = (None, None, false);
             disk_space::restart();
             disk_space::set_undecided(false);
         }
+        self.must_wait |= self.mark.is_some();
         self.refused.clear();
         self.shared_to = (!is_first).then_some(id.index);
     }
 
     /// The first entry of a group is rolled back, and will be applied alone.
     pub(super) fn leave_group(&mut self) {
-        self.was_large = is_large();
+        self.must_wait = is_large();
     }
 
     fn committed(&mut self, is_entry_open: bool) {
         let subject = self.subject.filter(|_| is_entry_open);
         self.subject = subject.map(|subject| Subject { is_begun: true, ..subject });
-        (self.first, self.shared_to, self.was_large) = (None, None, false);
+        (self.first, self.shared_to, self.must_wait) = (None, None, false);
         disk_space::restart();
         disk_space::set_undecided(self.subject.is_some_and(|it| !it.is_decided));
     }
@@ -235,7 +237,7 @@ pub(super) fn before_commit(db: &mut Applier) -> Result<(), Fatal> {
         .large
         .point_bytes()
         .filter(|bytes| !db.rules.has_marks && disk_space::bytes_max() > *bytes);
-    let waits = db.large.was_large || is_large() || point.is_some() || db.large.mark.is_some();
+    let waits = db.large.must_wait || is_large() || point.is_some() || db.large.mark.is_some();
     if !waits || !supervision::has_clients() {
         return Ok(());
     }

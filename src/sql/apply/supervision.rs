@@ -20,6 +20,7 @@ use raft::LogId;
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 const PORTIONS_PER_POLL: u64 = 50;
 
@@ -184,6 +185,11 @@ pub(super) fn growth(id: LogId, bytes: u64, at: StatementId) -> Range<u64> {
 /// Whether a small transaction that begins here needs no decision.
 pub(super) fn is_exempt(begins: StatementId) -> bool {
     with(|applying| applying.is_exempt(begins)) != Some(false)
+}
+
+/// See [`Applying::groups_marked`].
+pub(super) fn groups_marked() -> bool {
+    with(|applying| applying.groups_marked.load(Ordering::Relaxed)) == Some(true)
 }
 
 /// Whether no known decision rules out the refusal that the case names.

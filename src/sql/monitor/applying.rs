@@ -271,6 +271,9 @@ pub struct Applying {
     is_eventful: AtomicBool,
     /// All decisions are known in advance, and no client waits.
     is_replay: bool,
+    /// At this node's last decision, there was room for a further transaction that is not large. So
+    /// marked entries may share one, and its decision.
+    pub groups_marked: AtomicBool,
     /// Starts a round of the raft thread.
     pub wake_raft: Hook<()>,
     /// Tells the leader that this replica waits for a decision about an entry.

@@ -18,6 +18,7 @@ use ferrolite_sql::REFUSABLE_BYTES;
 use ferrolite_sql::monitor::applying::{SpaceRequest, UndecidedStatement};
 use raft::{Append, Entry, Index, NodeId};
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long a leader without room waits for its successor before it refuses the write.
@@ -125,6 +126,8 @@ impl Consensus {
         if decisions.all().any(|it| it.fits_to() >= Some(commit)) {
             return;
         }
+        let further = self.state.small_writes_after(bytes + self.promised_after(commit.entry));
+        self.state.applying.groups_marked.store(further > 0, Ordering::Relaxed);
         let is_alone = self.replica.membership().is_some_and(|(_, it)| it.members().len() == 1);
         let refusal = refusal.filter(|id| !decisions.all().any(|it| it.rules_out_refusal(*id)));
         let (statement, lack) = match refusal {

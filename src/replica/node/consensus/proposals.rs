@@ -10,12 +10,13 @@
 //!
 //! A small write cannot be refused once it is in the log. So only as many are proposed as would fit
 //! at their largest, and the others wait until the disk is measured again. If none would fit, they
-//! go one by one, with a mark that makes them refusable.
+//! go one by one, with a mark that makes them refusable. A crowd gets marks too, if the
+//! extra round for their decision is shorter than the wait.
 
 use super::{Consensus, Effects};
 use crate::activity::{TEXT_WITHDRAWN, WriteRef};
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
-use ferrolite_base::command::{Action, Command, Outcome, Repeat, codec};
+use ferrolite_base::command::{Action, Command, FeatureLevel, Outcome, Repeat, codec};
 use ferrolite_base::telemetry::metrics;
 use ferrolite_sql::changes::Delivery;
 use raft::{Index, ProposeError};
@@ -43,6 +44,13 @@ pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// If the disk is not measured, because reads hold all connections, writes go on at this interval.
 const MEASURE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// With room for fewer unmarked writes, a crowd must wait.
+const CROWD_ROOM_MIN: u64 = 4;
+/// Larger writes wait too, because the log must keep its room.
+const CROWD_BYTES_MAX: usize = 16 << 10;
+/// And so do all while the log has so many entries that are not applied.
+const CROWD_ENTRIES_MAX: u64 = 1024;
 
 #[derive(Default)]
 pub(super) struct Proposals {
@@ -258,6 +266,7 @@ impl Consensus {
         // The winners of a validation have just begun a batch, and the writes behind them join it.
         let is_begun = self.proposals.batch.as_ref().is_some_and(|batch| batch.sent == sent);
         self.proposals.waits_until = self.gathers_until().filter(|_| !is_begun);
+        let is_crowd = self.is_crowd();
         let mut at = 0;
         while at < self.proposals.held.len() {
             let payload = &self.proposals.held[at].payload;
@@ -285,7 +294,8 @@ impl Consensus {
             }
             if self.replica.is_leader() && !is_urgent && codec::is_write(&held.payload) {
                 // In this order, because the verdict about the room is published first.
-                let has_room = self.has_capacity_for_write();
+                let has_room =
+                    self.has_capacity_for_write(is_crowd && held.payload.len() <= CROWD_BYTES_MAX);
                 // The disks may have got short of space while the write has waited.
                 if let Some((why, request)) = self.state.space.refusal_of(&held.payload) {
                     let error = match request.is_some_and(|id| id.is_from_client()) {
@@ -311,10 +321,18 @@ impl Consensus {
         }
     }
 
-    fn has_capacity_for_write(&self) -> bool {
+    /// Whether the waiting writes would need more than two rounds without marks.
+    fn is_crowd(&self) -> bool {
+        (CROWD_ROOM_MIN..self.proposals.held.len() as u64 / 2)
+            .contains(&self.state.space.unmarked_max())
+            && self.state.upgrade.level() >= FeatureLevel::SEVENTH
+    }
+
+    fn has_capacity_for_write(&self, is_of_crowd: bool) -> bool {
         let last = self.replica.last().index;
         let is_overdue = |batch: &Batch| self.now.at >= batch.sent + MEASURE_WAIT_MAX;
         self.state.space.admits(last.next())
+            || is_of_crowd && last.0 < self.replica.applied_index().0 + CROWD_ENTRIES_MAX
             || self.replica.applied_index() >= last
                 && self.proposals.batch.as_ref().is_none_or(is_overdue)
     }

@@ -350,6 +350,12 @@ impl Space {
         index.0 <= self.fits_to.load(Ordering::Acquire)
     }
 
+    /// How many writes may be under way without a mark.
+    pub(crate) fn unmarked_max(&self) -> u64 {
+        let measured_at = self.measured_at.load(Ordering::Acquire);
+        self.fits_to.load(Ordering::Acquire).saturating_sub(measured_at)
+    }
+
     /// Whether a write fits at this index, or all before it are measured. If not, the disk is
     /// polled.
     pub(crate) fn admits(&self, index: Index) -> bool {
