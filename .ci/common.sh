@@ -50,6 +50,7 @@ packages() {
     python3 -m pip --version >/dev/null 2>&1 || missing+=(python3-pip)
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
     command -v sqlite3 >/dev/null || missing+=(sqlite3)
+    command -v btrfs >/dev/null || missing+=(btrfs-progs)
     command -v dnsmasq >/dev/null || missing+=(dnsmasq-base)
     command -v etcd >/dev/null || missing+=(etcd-server)
     command -v prometheus >/dev/null || missing+=(prometheus)

@@ -3,12 +3,14 @@
 
 use super::space::{DISK_BYTES, FLAG, accepts};
 use super::space_writes::{
-    ROWS, SCHEMA, SMALL, cluster, fill, full_cluster, insert, post, scattered_delete, write,
+    ROWS, SCHEMA, SMALL, cluster, fill, full_cluster, insert, leave, post, scattered_delete, write,
 };
-use crate::support::fault::Fault;
-use crate::support::group::{Group, LIMIT, applied, local_rows};
-use crate::support::tools::MOUNT;
+use crate::support::fault::{Fault, SmallDisk};
+use crate::support::group::{Group, LIMIT, applied, local_rows, status};
+use crate::support::tools::{BTRFS, MOUNT};
 use crate::support::{Launch, Node, TempDir, needs, poll};
+use std::fs::File;
+use std::io::Write;
 
 const PATIENT: &str = "/db/execute?timeout=80s";
 
@@ -144,4 +146,94 @@ fn a_quota_is_a_full_disk_whatever_the_file_system_says() {
         assert_eq!(node.number("SELECT count(*) FROM t"), 1);
         assert!(node.try_exit().is_none(), "it is the same process");
     }
+}
+
+#[test]
+fn a_quota_is_remembered_after_a_restart_until_it_is_lifted() {
+    needs!(MOUNT, "btrfs", BTRFS);
+    let disk = SmallDisk::btrfs("small-recall", 1 << 30).expect("a disk");
+    let mut node = Node::start(disk.path(), &[FLAG]);
+    node.execute(SCHEMA);
+    disk.set_quota("28M");
+    assert_eq!(post(&node, PATIENT, &[&insert(14)]).status, 507);
+    let note = disk.path().join("disk-quota");
+    poll("a note of the quota", LIMIT, || note.exists().then_some(()));
+    node.kill9();
+    let node = Node::start(disk.path(), &[FLAG]);
+    node.wait_for_alarms("nearly full");
+    disk.set_quota("none");
+    poll("an insert", LIMIT, || (accepts(&node, SMALL) && !note.exists()).then_some(()));
+}
+
+#[test]
+fn a_used_up_quota_does_not_kill_a_node_that_changes_its_mapped_file() {
+    needs!(MOUNT, "btrfs", BTRFS);
+    let disk = SmallDisk::btrfs("small-mapped", 1 << 30).expect("a disk");
+    disk.set_quota("40M");
+    let node = Node::start(disk.path(), &[FLAG]);
+    node.execute(SCHEMA);
+    node.execute(SMALL);
+    let mut other = File::create(disk.path().join("other")).expect("a file");
+    for bytes in [1 << 20, 4096] {
+        while other.write_all(&vec![1; bytes]).is_ok() {}
+    }
+    // The snapshot of a read is noted in the `-shm` file.
+    let reply = post(&node, "/db/query?level=none", &["SELECT body FROM t"]);
+    assert!(reply.text().contains("small"), "{}", reply.text());
+    disk.set_quota("none");
+    poll("an insert", LIMIT, || accepts(&node, SMALL).then_some(()));
+}
+
+#[test]
+fn under_copy_on_write_an_update_needs_room_for_its_checkpoint() {
+    needs!(MOUNT, "btrfs", BTRFS);
+    let disk = SmallDisk::btrfs("small-cow", 300 << 20).expect("a disk");
+    let mut node = Node::start(disk.path(), &[FLAG]);
+    fill(&node, 40);
+    node.terminate();
+    rustix::fs::syncfs(File::open(disk.path()).expect("a directory")).expect("a sync");
+    leave(disk.path(), 60 << 20);
+    let node = Node::start(disk.path(), &[FLAG]);
+    assert_eq!(post(&node, PATIENT, &["UPDATE t SET kind = 1 - kind"]).status, 507);
+    poll("an insert", LIMIT, || accepts(&node, SMALL).then_some(()));
+}
+
+#[test]
+fn the_kept_rows_of_deletes_with_keys_cannot_fill_the_disk() {
+    needs!(MOUNT);
+    let (disks, group) = cluster("small-kept", &[DISK_BYTES], &[]);
+    let node = group.node(0);
+    fill(node, 5);
+    leave(disks[0].path(), 15 << 20);
+    node.wait_for_alarms("nearly full");
+    let delete = |id: u64, more: &str| {
+        let key = id.to_string();
+        let headers = [("Idempotency-Key", key.as_str()), ("Content-Type", "application/json")];
+        let body = format!(r#"["DELETE FROM t WHERE id = {id} {more}"]"#);
+        node.client().call("POST", PATIENT, &headers, body.as_bytes()).expect("an answer").status
+    };
+    let refused = (1..100).find(|id| delete(*id, "RETURNING hex(randomblob(30000))") == 507);
+    let refused = refused.expect("a refusal");
+    assert_eq!(node.number("SELECT min(id) FROM t") as u64, refused);
+    assert_eq!(delete(refused, ""), 200);
+}
+
+#[test]
+fn a_crowd_enters_the_log_at_once_and_is_refused_where_the_room_ends() {
+    needs!(MOUNT);
+    let (_disks, group) = cluster("small-burst", &[180 << 20; 2], &[]);
+    let node = group.node(0);
+    node.execute(SCHEMA);
+    let row = "INSERT INTO t(body) VALUES(zeroblob(900000))";
+    let written: usize = std::thread::scope(|scope| {
+        let send = || (0..4).filter(|_| post(node, PATIENT, &[row]).status != 507).count();
+        let clients: Vec<_> = (0..60).map(|_| scope.spawn(send)).collect();
+        // At most 6 writes fit without a mark.
+        let pending = || status(node, "store.raft.fsm_pending").as_u64();
+        poll("many writes in the log", LIMIT, || pending().filter(|count| *count > 12));
+        clients.into_iter().map(|client| client.join().expect("answers")).sum()
+    });
+    assert_eq!(node.number("SELECT count(*) FROM t") as usize, written);
+    group.assert_equal_copies(&[ROWS]);
+    assert_goes_on(&group);
 }

@@ -70,7 +70,7 @@ pub(super) fn cluster(name: &str, sizes: &[u64], flags: &[&str]) -> (Vec<SmallDi
 }
 
 /// Leaves so much free, as if the `-wal` file were empty, and no reserve to release.
-fn leave(disk: &Path, bytes: u64) {
+pub(super) fn leave(disk: &Path, bytes: u64) {
     // The node would replace a missing reserve while the disk fills, and less would be left.
     std::fs::write(disk.join("disk-reserve"), "").expect("the reserve can be emptied");
     let wal = disk.join("db.sqlite-wal").metadata().map_or(0, |file| file.len());

@@ -173,6 +173,34 @@ fn a_full_disk_stops_the_node_and_it_restarts_once_there_is_space() {
     assert_eq!(node.terminate().code, Some(0));
 }
 
+#[test]
+fn by_default_a_node_outlasts_enospc_under_load_and_loses_nothing() {
+    for (path, at, filler_bytes) in [
+        (DATABASE_WAL, 1, FILLER_BYTES),
+        (DATABASE_WAL, 14, FILLER_BYTES),
+        (DATABASE_ALONE, 900, LARGE_FILLER_BYTES),
+        (LOG, 17, FILLER_BYTES),
+    ] {
+        let scratch = TempDir::new("fault-outlast");
+        let plain = Launch::new(&scratch.path().join("data"), &[]);
+        let (faulty, armed) =
+            Fault { path, ..WRITE_SHORT }.add_to(plain.clone(), scratch.path(), at, false);
+        let mut node = faulty.start();
+        node.execute(SCHEMA);
+        let load = Load::start(node.port(), 0, WRITERS, filler_bytes, &mut Rng::new(at));
+        armed.arm();
+        load.until("the fault", || armed.fired());
+        armed.disarm();
+        poll("a write in the same process", EXIT_LIMIT, || {
+            let insert = r#"["INSERT INTO ledger(round) VALUES(99)"]"#;
+            let reply = node.client().post("/db/execute", insert).ok()?;
+            reply.text().contains("last_insert_id").then_some(())
+        });
+        node.kill9();
+        recovers(&plain, &load.finish(0));
+    }
+}
+
 /// With a minimum of free space, a node would wait for room instead (`cluster::space`).
 fn ending_at(fault: Fault, scratch: &TempDir) -> Launch {
     let flag = (fault.errno == libc::ENOSPC).then_some("-disk-min-free=0");

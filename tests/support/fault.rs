@@ -171,6 +171,25 @@ impl SmallDisk {
         SmallDisk { path: path.to_owned(), _dir: None }
     }
 
+    /// One that copies on write, in a file.
+    pub fn btrfs(name: &str, bytes: u64) -> Option<SmallDisk> {
+        let dir = TempDir::new(name);
+        let (image, path) = (dir.path().join("image"), dir.path().join("disk"));
+        std::fs::File::create(&image).ok()?.set_len(bytes).ok()?;
+        std::fs::create_dir(&path).ok()?;
+        (run("mkfs.btrfs", &[], &image) && run("mount", &["-o", "loop", image.to_str()?], &path))
+            .then(|| SmallDisk { path, _dir: Some(dir) })
+    }
+
+    /// Gives a btrfs disk a limit that `df` does not show.
+    pub fn set_quota(&self, size: &str) {
+        for args in
+            [&["quota", "enable"][..], &["quota", "rescan", "-w"], &["qgroup", "limit", size]]
+        {
+            assert!(run("btrfs", args, &self.path), "{args:?}");
+        }
+    }
+
     fn try_mount(path: &Path, bytes: u64) -> Option<SmallDisk> {
         std::fs::create_dir_all(path).expect("the directory of the test is writable");
         run("mount", &["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"], path)

@@ -16,9 +16,10 @@ const REQUIRE_ALL: &str = "FERROLITE_REQUIRE_ALL";
 static LEFT_OUT: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
 /// The programs, and the Debian packages that have them.
-const PACKAGES: [(&str, &str); 11] = [
+const PACKAGES: [(&str, &str); 12] = [
     ("age", "age"),
     ("age-keygen", "age"),
+    ("btrfs", "btrfs-progs"),
     ("curl", "curl"),
     ("dnsmasq", "dnsmasq-base"),
     ("etcd", "etcd-server"),
@@ -34,6 +35,8 @@ const PACKAGES: [(&str, &str); 11] = [
 pub const ROOT: &str = "root";
 /// Stands for the right to mount a [`SmallDisk`].
 pub const MOUNT: &str = "mount";
+/// Stands for a kernel that can mount [`SmallDisk::btrfs`].
+pub const BTRFS: &str = "a btrfs disk";
 /// Stands for a loopback interface with IPv6.
 pub const IPV6: &str = "IPv6";
 
@@ -87,6 +90,10 @@ fn advice(program: &str) -> Option<String> {
     if program == MOUNT {
         return (!SmallDisk::may_mount())
             .then(|| "it needs root, with the right to mount".to_owned());
+    }
+    if program == BTRFS {
+        let is_missing = SmallDisk::btrfs("may-btrfs", 128 << 20).is_none();
+        return is_missing.then(|| "it needs a kernel with btrfs and loop devices".to_owned());
     }
     if program == IPV6 {
         return TcpListener::bind("[::1]:0").err().map(|error| format!("it needs IPv6: {error}"));
