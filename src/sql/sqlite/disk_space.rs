@@ -383,10 +383,10 @@ impl Meter {
         true
     }
 
-    /// Looks again whether a large checkpoint will fit. Btrfs counts cached writes as free space.
+    /// Looks again whether the checkpoint will fit. Btrfs counts cached writes as free space.
     fn check_copy(&self) {
         if let Some(disk_space) = self.disk_space.as_deref()
-            && self.copied(self.changed_bytes_min()) > LARGE_BYTES
+            && self.copied(self.changed_bytes_min()) > SMALL_GROWTH_BYTES
             && disk_space.free() / 8 < self.floor(disk_space)
             && File::open(&disk_space.dir).is_ok_and(|dir| syncfs(dir).is_ok())
             && disk_space.free() < self.floor(disk_space)
@@ -484,7 +484,7 @@ pub(crate) fn check_growth(grows: bool) {
     with(|meter| {
         let Some(disk_space) = meter.disk_space.as_deref() else { return };
         let copied = meter.copied(meter.changed_bytes_min());
-        let least = disk_space.min_bytes / 2 + copied;
+        let least = disk_space.min_bytes / 2 + copied.max(meter.copied(occupied().wal_end));
         if (grows || copied > SMALL_GROWTH_BYTES) && disk_space.free() < least {
             meter.fail(disk_space, least.saturating_sub(meter.floor(disk_space)), false);
         }
