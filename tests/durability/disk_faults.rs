@@ -174,6 +174,14 @@ fn a_full_disk_stops_the_node_and_it_restarts_once_there_is_space() {
 }
 
 #[test]
+fn by_default_a_start_without_room_for_the_identity_waits() {
+    let scratch = TempDir::new("fault-identity");
+    let plain = Launch::new(&scratch.path().join("data"), &[]);
+    let fault = Fault { path: "node-identity", ..WRITE_ENOSPC };
+    fault.add_to(plain, scratch.path(), 1, true).0.spawn().wait_for_log("restarts by itself");
+}
+
+#[test]
 fn by_default_a_node_outlasts_enospc_under_load_and_loses_nothing() {
     for (path, at, filler_bytes) in [
         (DATABASE_WAL, 1, FILLER_BYTES),

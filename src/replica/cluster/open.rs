@@ -65,14 +65,15 @@ impl StartError {
     /// Whether a disk or a quota had no room. Call it on the thread that has tried to start.
     #[doc(hidden)]
     pub fn is_of_full_disk(&self) -> bool {
-        let StartError::Store(error) = self else { return false };
-        match error {
-            StoreError::Open(OpenError::Wal(raft::wal::WalError::DiskFull { .. })) => true,
-            StoreError::Open(OpenError::Database(fatal)) => fatal.is_of_full_disk(),
-            StoreError::Open(OpenError::Io(cause))
-            | StoreError::Io(cause)
-            | StoreError::File { cause, .. } => ferrolite_base::sys::machine::disk::is_full(cause),
-            _ => false,
+        match self {
+            Self::Store(StoreError::Open(OpenError::Wal(raft::wal::WalError::DiskFull {
+                ..
+            }))) => true,
+            Self::Store(StoreError::Open(OpenError::Database(fatal))) => fatal.is_of_full_disk(),
+            // Many kinds of errors wrap that of a small file, and all of them quote it.
+            _ => [rustix::io::Errno::NOSPC, rustix::io::Errno::DQUOT]
+                .iter()
+                .any(|errno| self.to_string().contains(&errno.to_string())),
         }
     }
 }
