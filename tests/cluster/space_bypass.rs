@@ -3,10 +3,10 @@
 
 use super::space::DISK_BYTES;
 use super::space_writes::{
-    ROWS, SMALL, cluster, edge, fill, insert, wait_equal, write_when_admitted as write,
+    ROWS, SMALL, cluster, edge, fill, insert, leave, wait_equal, write_when_admitted as write,
 };
 use crate::support::fault::SmallDisk;
-use crate::support::group::{LIMIT, local_rows};
+use crate::support::group::{LIMIT, local_rows, status};
 use crate::support::tools::MOUNT;
 use crate::support::{Node, needs, poll};
 
@@ -56,11 +56,16 @@ fn a_snapshot_takes_a_member_past_a_vacuum_while_writes_go_on() {
 #[test]
 fn a_vacuum_of_nearly_empty_pages_needs_room_only_for_its_result() {
     needs!(MOUNT);
-    let (_disks, group) = cluster("vacuum-sparse", &[DISK_BYTES], &[]);
+    let (disks, group) = cluster("vacuum-sparse", &[DISK_BYTES], &[]);
     let node = group.node(0);
     fill(node, 50);
     (0..10).for_each(|at| write(node, &format!("UPDATE t SET body = NULL WHERE id / 2561 = {at}")));
     assert!(node.number("PRAGMA freelist_count") < 100);
+    poll("a refusal of growth", LIMIT, || {
+        leave(disks[0].path(), 31 << 20);
+        status(node, "disk.refuses").is_string().then_some(())
+    });
     write(node, "VACUUM");
     assert!(node.number("PRAGMA page_count") < 200);
+    write(node, &insert(1));
 }

@@ -135,21 +135,18 @@ impl NodeHandle {
         label: u64,
         done: ApplyDone,
     ) {
-        if let Some(why) = self.state.space.refusal().filter(|_| ferrolite_sql::may_grow(&action)) {
-            return done(Err(NodeError::NoSpace(why)));
-        }
         // The raft thread stamps it when its position in the log is known.
         let mut payload = Command::encode_unstamped(&action, None);
         // The applier may make its own copies before this thread runs again.
         drop(action);
         codec::limit_wait(&mut payload, wait_max);
         codec::set_label(&mut payload, label);
-        self.propose_payload(payload, done);
+        self.propose_encoded(payload, done);
     }
 
     /// The same with the encoded command. Every node must be able to decode it.
     pub fn propose_encoded(&self, payload: Vec<u8>, done: ApplyDone) {
-        if let Some((why, request)) = self.state.space.refusal_of(&payload) {
+        if let Some((why, request)) = self.state.refusal_of(&payload) {
             return self.refuse_unless_repeated(request, why, done);
         }
         self.propose_payload(payload, done);

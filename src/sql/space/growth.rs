@@ -52,6 +52,18 @@ pub fn begins_with_vacuum(action: &Action) -> bool {
     first.and_then(|first| verb(&first.sql)).is_some_and(|verb| verb.is("vacuum"))
 }
 
+/// Whether it does nothing else.
+pub fn is_only_vacuum(action: &Action) -> bool {
+    let count = |string: &Statement| split::each(&string.sql).filter_map(verb).count();
+    begins_with_vacuum(action)
+        && match action {
+            Action::Batch(batch) => matches!(&batch.steps[..], [it] if count(&it.statement) == 1),
+            _ => action
+                .request()
+                .is_some_and(|it| matches!(&it.statements[..], [it] if count(it) == 1)),
+        }
+}
+
 fn any_grows(string: &Statement) -> bool {
     split::each(&string.sql).any(grows)
 }

@@ -297,7 +297,7 @@ impl Consensus {
                 let has_room =
                     self.has_capacity_for_write(is_crowd && held.payload.len() <= CROWD_BYTES_MAX);
                 // The disks may have got short of space while the write has waited.
-                if let Some((why, request)) = self.state.space.refusal_of(&held.payload) {
+                if let Some((why, request)) = self.state.refusal_of(&held.payload) {
                     let error = match request.is_some_and(|id| id.is_from_client()) {
                         // It may repeat a committed write. Its next attempt finds that out.
                         true => NodeError::Overwritten,

@@ -5,10 +5,12 @@
 
 use crate::node::NodeHandle;
 use crate::node::state::shared::SharedState;
+use ferrolite_base::command::{Command, RequestId, Tag};
 use ferrolite_base::sys::clock;
-use ferrolite_sql::{REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES};
+use ferrolite_sql::{REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES, is_only_vacuum, may_grow};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 const REPORT_VALID: Duration = Duration::from_secs(30);
@@ -115,6 +117,20 @@ impl SharedState {
         free_space.sort_unstable();
         let own = self.space.room().map_or(u64::MAX, |room| room.bytes());
         free_space.into_iter().rev().take(voters.len().div_ceil(2)).fold(own, u64::min)
+    }
+
+    /// Why this leader refuses the encoded command, and the command's id.
+    pub(in crate::node) fn refusal_of(
+        &self,
+        payload: &[u8],
+    ) -> Option<(String, Option<RequestId>)> {
+        let why = self.space.refusal()?;
+        let Command { action, request, .. } = Command::decode(payload).ok()?;
+        let refuses_all = self.space.deletes_grow.load(Relaxed) || self.space.stall().is_some();
+        // A VACUUM gives space back. One that needs more than this can still be refused.
+        let shrinks = || is_only_vacuum(&action) && self.space_of_quorum() > REFUSABLE_BYTES;
+        (may_grow(&action) && !shrinks() || refuses_all && Tag::of(&action).has_sql())
+            .then_some((why, request))
     }
 
     /// How many writes that are too small to be refused fit at their largest, after so many bytes.

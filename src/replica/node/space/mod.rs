@@ -28,10 +28,9 @@ pub(crate) mod snapshot_space;
 
 use super::startup::open::{DATABASE_FILE, WAL_DIR};
 use crossbeam_channel::{Receiver, Sender, bounded};
-use ferrolite_base::command::{Command, RequestId, Tag};
 use ferrolite_base::sys::machine::{disk, unnamed};
 use ferrolite_base::text::size::friendly;
-use ferrolite_sql::{DiskSpace, FileSpace, Readers, may_grow};
+use ferrolite_sql::{DiskSpace, FileSpace, Readers};
 use free_space::SpaceReport;
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
@@ -370,14 +369,6 @@ impl Space {
     /// there is space.
     pub fn refusal(&self) -> Option<String> {
         self.refuses.load(Ordering::Acquire).then(|| self.refusal.lock().clone())
-    }
-
-    /// Why this leader refuses the encoded command, and the command's id.
-    pub(super) fn refusal_of(&self, payload: &[u8]) -> Option<(String, Option<RequestId>)> {
-        let why = self.refusal()?;
-        let Command { action, request, .. } = Command::decode(payload).ok()?;
-        let refuses_all = self.deletes_grow.load(Ordering::Relaxed) || self.stall().is_some();
-        (may_grow(&action) || refuses_all && Tag::of(&action).has_sql()).then_some((why, request))
     }
 }
 
