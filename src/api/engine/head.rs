@@ -63,18 +63,15 @@ impl HeadScan {
     /// within `HEAD_BYTES_MAX`.
     pub fn advance(&mut self, bytes: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
         while self.at < bytes.len() {
-            let byte = bytes[self.at];
-            if byte >= b' ' && byte != 0x7f {
-                if byte == b' ' && self.at == self.line {
+            let (byte, rest) = (bytes[self.at], &bytes[self.at..]);
+            let after_cr = self.at > 0 && bytes[self.at - 1] == b'\r';
+            if !byte.is_ascii_control() {
+                if after_cr || byte == b' ' && self.at == self.line {
                     return Err(BAD);
                 }
-                if self.at > 0 && bytes[self.at - 1] == b'\r' {
-                    return Err(BAD);
-                }
-                self.at += 1;
+                self.at += rest.iter().position(u8::is_ascii_control).unwrap_or(rest.len());
                 continue;
             }
-            let after_cr = self.at > 0 && bytes[self.at - 1] == b'\r';
             match byte {
                 b'\n' if after_cr => {
                     let empty = self.at - 1 == self.line;
