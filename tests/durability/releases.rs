@@ -420,6 +420,12 @@ fn level_6_applies_its_recorded_log_unchanged_and_computes_its_digests() {
     }
 }
 
+#[test]
+fn level_7_applies_its_recorded_log_unchanged_and_computes_its_digests() {
+    assert_log_gives_its_hashes("level-7");
+    assert_log_gives_its_digests("level-7");
+}
+
 fn assert_log_gives_its_digests(archive: &str) {
     let frozen = Frozen::unpack(archive);
     let hashes = list(&frozen.expected["continuous.json"]["hashes"]);
