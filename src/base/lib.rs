@@ -35,7 +35,8 @@
 //! - `batch_codec`: level 3. The flag that discards rows: level 4. An error after the last result:
 //!   level 5.
 //! - `commit`, `reservation`, `decision` and `script`: level 4. The row hash of a commit, and the
-//!   decision whether a large transaction has room: level 6.
+//!   decision whether a large transaction has room: level 6. Exemptions from that decision, and the
+//!   mark in the seed of an entry: level 7.
 //! - `grants`, and in `request_id` the user of a key and the key of a commit: level 5. The flag of
 //!   a short-lived key: level 6.
 //! - `settings`: the level that the entry names.

@@ -26,7 +26,7 @@
 //! write lock, in microseconds; 0: as long as the leader allows. That of its seed may hold a
 //! label, which only the leader's own process gives and reads.
 //!
-//! Since feature level 7, the highest 16 bits of the seed may be a mark (see [`marked_seed`]).
+//! Since feature level 7, the highest bit of the seed is a mark (see [`marked_seed`]).
 //!
 //! Version 1 has no flags and no request ids. It is still read, but never written.
 
@@ -92,20 +92,16 @@ pub fn stamp(bytes: &mut [u8], unix_time_us: i64, seed: u64) {
     LE::write_u64(&mut bytes[SEED_RANGE], seed);
 }
 
-const MARK: u64 = 0xd15c;
+const MARK: u64 = 1 << 63;
 
 /// A random seed that says whether its command must wait for the leader's word on disk space. The
 /// mark changes no result, so backups and earlier levels need not know it.
 pub fn marked_seed(random: u64, has_mark: bool) -> u64 {
-    match has_mark {
-        true => MARK << 48 | random >> 16,
-        false if is_marked_seed(random) => !random,
-        false => random,
-    }
+    if has_mark { random | MARK } else { random & !MARK }
 }
 
 pub fn is_marked_seed(seed: u64) -> bool {
-    seed >> 48 == MARK
+    seed & MARK != 0
 }
 
 /// Whether the seed of a stamped command has the mark.

@@ -147,11 +147,12 @@ impl Groups<'_> {
                 rows += row_bytes(std::slice::from_ref(&outcome));
                 self.outcomes.push(outcome);
                 done += 1;
+                let is_marked = |item: &Item| self.db.rules.has_marks && item.is_marked();
                 if done < upto
                     && (rows > ROW_BYTES_MAX
-                        || item.is_marked() != entries[done].1.is_marked()
+                        || is_marked(item) != is_marked(&entries[done].1)
                         // Only a transaction with a single entry can be refused.
-                        || item.is_marked() && !supervision::groups_marked()
+                        || is_marked(item) && !supervision::groups_marked()
                         || may_split && large::is_half_full()
                         || clock::since(began) >= TRANSACTION_TIME_MAX)
                 {
