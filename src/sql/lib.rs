@@ -58,7 +58,7 @@
 //! - Level 6: the second set of `builtins` and the version of `jiff`, the hashes of
 //!   `sqlite/written.c`, and the sizes of large transactions in `sqlite::disk_space` and
 //!   `apply::large`.
-//! - Level 7: the thresholds in `apply::marks`.
+//! - Level 7: the thresholds in `apply::marks`, and the exact sums of the variance functions.
 //!
 //! Each file in `sqlite/patches/` names its level. A patch with a level does nothing until a
 //! connection switches it on, so earlier levels replay as they did.
