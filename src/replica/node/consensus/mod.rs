@@ -270,7 +270,10 @@ impl Consensus {
     /// The applied index may be higher than the index handed over: a snapshot has just been
     /// installed, and the replica does not know it yet.
     fn report_applied(&mut self) {
-        self.applied_seen = self.state.applier.applied.get();
+        let before = std::mem::replace(&mut self.applied_seen, self.state.applier.applied.get());
+        if self.applied_seen > before && self.replica.is_leader() {
+            self.state.space.measure_ahead(self.applied_seen);
+        }
         self.replica.applied(self.applied_seen.min(self.replica.handed_over()));
     }
 

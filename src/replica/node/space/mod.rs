@@ -355,6 +355,13 @@ impl Space {
         self.fits_to.load(Ordering::Acquire).saturating_sub(measured_at)
     }
 
+    /// Has the disk polled when half of those are applied, so that no write waits for that.
+    pub(crate) fn measure_ahead(&self, applied: Index) {
+        if !self.fits(Index(applied.0 + self.unmarked_max() / 2)) {
+            let _ = self.heard.0.try_send(());
+        }
+    }
+
     /// Whether a write fits at this index, or all before it are measured. If not, the disk is
     /// polled.
     pub(crate) fn admits(&self, index: Index) -> bool {
