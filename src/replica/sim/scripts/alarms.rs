@@ -95,11 +95,12 @@ fn two_leaders_lasts_a_day() {
 #[test]
 fn alarms_about_events_end_after_their_time() {
     use Alarm::{
-        ChangesLost, Deviation, EntrySkipped, PeerSetBack, QueueDropped, SnapshotSpace, TwoLeaders,
-        TwoProcesses, UpgradeCheck, VerdictVoided, WriteLockQueue,
+        ChangesLost, CopiedName, Deviation, EntrySkipped, PeerSetBack, QueueDropped, SnapshotSpace,
+        TwoLeaders, TwoProcesses, UpgradeCheck, VerdictVoided, WriteLockQueue,
     };
     let all = [
         ChangesLost,
+        CopiedName,
         Deviation,
         EntrySkipped,
         PeerSetBack,
