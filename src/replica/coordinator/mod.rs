@@ -292,6 +292,8 @@ impl Coordinator {
     /// Another coordinator for `node`, for work on it before anybody else may ask it.
     #[doc(hidden)]
     pub fn private_for(&self, node: NodeHandle) -> Arc<Coordinator> {
+        // Only the first one sends them, and the new coordinator will soon be gone.
+        write::decision_requests::send_reminders(self, &node);
         let coordinator = Coordinator::new(self.settings.clone(), self.timer.clone());
         coordinator.attach_node(node);
         coordinator
