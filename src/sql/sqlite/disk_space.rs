@@ -18,7 +18,7 @@ use crossbeam_channel::Sender;
 use ferrolite_base::sys::machine::disk::{copies_on_write, free_bytes};
 use ferrolite_base::sys::mutant::mutant;
 use rusqlite::ffi;
-use rustix::fd::BorrowedFd;
+use rustix::fd::{AsFd, BorrowedFd};
 use rustix::fs::{FallocateFlags, fallocate, fstat, ftruncate, syncfs};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
@@ -153,6 +153,13 @@ impl DiskSpace {
     /// The room for a large write.
     pub fn bytes(&self) -> u64 {
         self.spare().saturating_sub(self.min_bytes / 2)
+    }
+
+    /// The same for the leader, which decides by an earlier measurement. Under copy-on-write, that
+    /// misses cached writes and the pages that are overwritten meanwhile.
+    pub fn promised_bytes(&self) -> u64 {
+        let copies = File::open(&self.dir).is_ok_and(|dir| copies_on_write(dir.as_fd()));
+        self.bytes().saturating_sub(if copies { self.min_bytes / 4 + self.wal_bytes() } else { 0 })
     }
 
     pub fn wal_bytes(&self) -> u64 {

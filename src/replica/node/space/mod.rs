@@ -242,9 +242,10 @@ impl Space {
 
     /// What the leader needs to know of this node.
     pub(crate) fn report(&self) -> Option<SpaceReport> {
-        let (database_bytes, bytes) = self.room().map(|it| (it.database_bytes(), it.bytes()))?;
+        let room = self.room()?;
+        let (database_bytes, bytes) = (room.database_bytes(), room.promised_bytes());
         let of_log = |disk: Disk| Some(disk.free_bytes()?.saturating_sub(disk.min_bytes / 2));
-        let log_bytes = self.disk.of_log().and_then(of_log).unwrap_or(bytes);
+        let log_bytes = self.disk.of_log().and_then(of_log).unwrap_or_else(|| room.bytes());
         Some(SpaceReport {
             bytes,
             log_bytes,
