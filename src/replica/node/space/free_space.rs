@@ -92,10 +92,12 @@ impl SharedState {
     fn other_voters(&self, measure: Measure) -> Vec<Voter> {
         let size = self.space.room().map_or(0, |room| room.database_bytes());
         let peers = self.raft.peers.lock();
-        let voters = peers.iter().filter(|peer| peer.voter).map(|peer| Voter {
-            id: peer.id.clone(),
-            room: self.free_space.of(&peer.id).map(|report| measure(report.at_size(size))),
-            is_in_contact: peer.last_contact_ms < CONTACT_MS_MAX,
+        let voters = peers.iter().filter(|peer| peer.voter).map(|peer| {
+            let room = self.free_space.of(&peer.id).map(|report| measure(report.at_size(size)));
+            // A new leader counts the silence only from its election.
+            let was_heard = room.is_some() || peer.matched.index.0 > 0;
+            let is_in_contact = was_heard && peer.last_contact_ms < CONTACT_MS_MAX;
+            Voter { id: peer.id.clone(), room, is_in_contact }
         });
         voters.collect()
     }
