@@ -11,6 +11,7 @@ use crate::support::tools::{BTRFS, MOUNT};
 use crate::support::{Launch, Node, TempDir, needs, poll};
 use std::fs::File;
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const PATIENT: &str = "/db/execute?timeout=80s";
 
@@ -235,5 +236,33 @@ fn a_crowd_enters_the_log_at_once_and_is_refused_where_the_room_ends() {
     });
     assert_eq!(node.number("SELECT count(*) FROM t") as usize, written);
     group.assert_equal_copies(&[ROWS]);
+    assert_goes_on(&group);
+}
+
+#[test]
+fn a_new_leader_with_a_large_disk_does_not_fill_those_of_the_others() {
+    needs!(MOUNT);
+    let (_disks, group) = cluster("small-elected", &[90 << 20, 90 << 20, 0], &[]);
+    let (node, roomy) = (group.node(0), group.node(2));
+    node.execute(SCHEMA);
+    // The leader hands over when its disk gets short, or else is asked to.
+    let transfer = format!(r#"{{"id": {}}}"#, status(roomy, "store.node_id"));
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                poll("a refusal by the new leader", LIMIT, || {
+                    let is_refused = post(roomy, PATIENT, &[&insert(2)]).status == 507;
+                    (is_refused && is_done.load(Relaxed)).then_some(())
+                })
+            });
+        }
+        poll("a short disk", LIMIT, || (!accepts(node, SMALL)).then_some(()));
+        poll("the new leader", LIMIT, || {
+            let _ = node.client().post("/leader?wait=true", &transfer);
+            (group.leader() == 2).then_some(())
+        });
+        is_done.store(true, Relaxed);
+    });
     assert_goes_on(&group);
 }

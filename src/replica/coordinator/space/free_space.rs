@@ -83,7 +83,7 @@ pub(in crate::coordinator) fn respond(
         let log_bytes = message["log"].as_u64().unwrap_or(bytes);
         let database_bytes = message["size"].as_u64().unwrap_or(u64::MAX);
         let report = SpaceReport { bytes, log_bytes, database_bytes, is_stalled };
-        node.shared().free_space.hear(&from.0, report);
+        node.shared().hear_space(&from.0, report);
         return CallAnswer::Done;
     }
     if let Some(bytes) = message["load"].as_u64() {

@@ -16,11 +16,13 @@ use ferrolite_base::command::{
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_sql::REFUSABLE_BYTES;
 use ferrolite_sql::monitor::applying::{SpaceRequest, UndecidedStatement};
-use raft::{Append, Entry, Index, NodeId};
+use raft::{Append, Entry, Index, NodeId, Term};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+/// How long a new leader waits for reports. A voter with `-disk-min-free 0` sends none.
+const REPORTS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a leader without room waits for its successor before it refuses the write.
 const HAND_OVER_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -38,6 +40,8 @@ pub(crate) struct Decisions {
     in_log: Vec<Logged>,
     /// The writes without a mark that are not applied yet.
     unmarked: VecDeque<Index>,
+    /// Until when this leader waits for the reports of its voters in this term; `None`: no longer.
+    awaits_reports: (Term, Option<Instant>),
     /// When the open case times out.
     pub(super) due_at: Option<Instant>,
     /// The write for which this node has last tried to hand the leadership over, and when.
@@ -97,7 +101,9 @@ impl Consensus {
         if !self.replica.is_leader() || self.skips.decisions.all().any(changes_cases) {
             return;
         }
-        if let Some(case) = applying.open_space_request() {
+        if let Some(case) = applying.open_space_request()
+            && self.knows_room()
+        {
             self.decide_space(case);
         }
         // On a replica with another release of SQLite, a statement may be long that was short here.
@@ -118,6 +124,24 @@ impl Consensus {
         } else {
             self.skips.decisions.due_at = deadline;
         }
+    }
+
+    /// Whether a quorum has told this leader its room. One with a large disk could otherwise fill
+    /// those of all others right after its election.
+    pub(super) fn knows_room(&mut self) -> bool {
+        let (term, until) = &mut self.skips.decisions.awaits_reports;
+        if std::mem::replace(term, self.replica.term()) != *term {
+            let has_marks = self.state.upgrade.level() >= FeatureLevel::SEVENTH;
+            *until = (has_marks && self.state.space.room().is_some())
+                .then(|| self.now.at + REPORTS_WAIT_MAX);
+        }
+        let Some(deadline) = *until else { return true };
+        let quorum = self.replica.membership().map_or(1, |(_, it)| it.quorum());
+        if self.state.space_of_voters().len() + 1 >= quorum || self.now.at >= deadline {
+            *until = None;
+            self.state.space.note_free_space(self.applied_seen, self.state.small_writes_after(0));
+        }
+        until.is_none()
     }
 
     fn decide_space(&mut self, case: SpaceRequest) {

@@ -159,12 +159,15 @@ impl Consensus {
         self.publish_leader();
     }
 
-    pub(super) fn publish_leader(&self) {
+    pub(super) fn publish_leader(&mut self) {
         let leader = self.replica.leader().map(|id| (id.0.to_string(), self.address_of(id)));
         let leader = leader.filter(|(_, address)| !address.is_empty());
         let before = std::mem::replace(&mut *self.state.raft.leader.lock(), leader.clone());
         if leader.is_some() && before != leader {
             vars::store::LEADER_CHANGES_OBSERVED.add(1);
+            // The new leader's writes wait until it knows the room of its voters.
+            self.peers.contacts_next = self.now.at;
+            self.state.space.poll_soon();
         }
         match &leader {
             Some((id, address)) if !self.replica.is_leader() && before != leader => {

@@ -294,8 +294,9 @@ impl Consensus {
             }
             if self.replica.is_leader() && !is_urgent && codec::is_write(&held.payload) {
                 // In this order, because the verdict about the room is published first.
-                let has_room =
-                    self.has_capacity_for_write(is_crowd && held.payload.len() <= CROWD_BYTES_MAX);
+                let has_room = self.knows_room()
+                    && self
+                        .has_capacity_for_write(is_crowd && held.payload.len() <= CROWD_BYTES_MAX);
                 // The disks may have got short of space while the write has waited.
                 if let Some((why, request)) = self.state.refusal_of(&held.payload) {
                     let error = match request.is_some_and(|id| id.is_from_client()) {

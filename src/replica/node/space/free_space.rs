@@ -54,10 +54,11 @@ type Measure = fn(SpaceReport) -> u64;
 pub struct VoterSpace(Mutex<BTreeMap<String, (SpaceReport, Instant)>>);
 
 impl VoterSpace {
-    pub fn hear(&self, id: &str, report: SpaceReport) {
+    /// True: there was no valid report of this voter.
+    fn hear(&self, id: &str, report: SpaceReport) -> bool {
         let mut reports = self.0.lock();
         reports.retain(|_, (_, at)| clock::since(*at) < REPORT_VALID);
-        reports.insert(id.to_owned(), (report, clock::now()));
+        reports.insert(id.to_owned(), (report, clock::now())).is_none()
     }
 
     pub fn of(&self, id: &str) -> Option<SpaceReport> {
@@ -102,20 +103,24 @@ impl SharedState {
         voters.collect()
     }
 
+    pub(crate) fn hear_space(&self, id: &str, report: SpaceReport) {
+        if self.free_space.hear(id, report) {
+            self.space.poll_soon();
+            self.applying.wake_raft.get().inspect(|wake| wake(()));
+        }
+    }
+
     /// As they have told this leader.
     pub(crate) fn space_of_voters(&self) -> BTreeMap<String, u64> {
         let voters = self.other_voters(SpaceReport::for_database);
         voters.into_iter().filter_map(|it| Some((it.id, it.room?))).collect()
     }
 
-    /// The space that this leader and a quorum have at least.
+    /// The space that this leader and a quorum have at least, as far as they have reported it.
     pub(crate) fn space_of_quorum(&self) -> u64 {
         let voters = self.other_voters(SpaceReport::for_database);
-        let mut free_space: Vec<u64> = voters
-            .iter()
-            .filter(|it| it.is_in_contact)
-            .map(|it| it.room.unwrap_or(u64::MAX))
-            .collect();
+        let mut free_space: Vec<u64> =
+            voters.iter().filter(|it| it.is_in_contact).filter_map(|it| it.room).collect();
         free_space.sort_unstable();
         let own = self.space.room().map_or(u64::MAX, |room| room.bytes());
         free_space.into_iter().rev().take(voters.len().div_ceil(2)).fold(own, u64::min)

@@ -267,7 +267,7 @@ impl Space {
     pub(super) fn set_stall(&self, why: Option<String>) {
         let is_stalled = why.is_some();
         if std::mem::replace(&mut *self.stall.lock(), why).is_some() != is_stalled {
-            let _ = self.heard.0.try_send(());
+            self.poll_soon();
         }
     }
 
@@ -308,11 +308,15 @@ impl Space {
         self.level.store(level as u8, Ordering::Relaxed);
     }
 
+    /// Wakes the thread `disk`. If the channel is full, that polls anyway.
+    pub(crate) fn poll_soon(&self) {
+        let _ = self.heard.0.try_send(());
+    }
+
     /// Another node says that it is short of space.
     pub fn hear_short(&self, peer: NodeId) {
         if self.short.lock().insert(peer, Instant::now()).is_none() {
-            // If the channel is full, the thread polls anyway.
-            let _ = self.heard.0.try_send(());
+            self.poll_soon();
         }
     }
 
@@ -359,7 +363,7 @@ impl Space {
     /// Has the disk polled when half of those are applied, so that no write waits for that.
     pub(crate) fn measure_ahead(&self, applied: Index) {
         if !self.fits(Index(applied.0 + self.unmarked_max() / 2)) {
-            let _ = self.heard.0.try_send(());
+            self.poll_soon();
         }
     }
 
@@ -368,7 +372,7 @@ impl Space {
     pub(crate) fn admits(&self, index: Index) -> bool {
         let fits = self.fits(index) || index.0 <= self.measured_at.load(Ordering::Acquire) + 1;
         if !fits {
-            let _ = self.heard.0.try_send(());
+            self.poll_soon();
         }
         fits
     }
