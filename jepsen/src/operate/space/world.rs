@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// For what must happen. Transfers and hashes give way to all other work of the machine.
 pub(super) const LIMIT: Duration = Duration::from_secs(120);
+/// With less free space, a follower may take no entries.
+const FULL_BYTES: u64 = 9 << 20;
 /// After that, the outcome of a write is unknown.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// A transaction that is too small to be cancelled must fit into `-disk-min-free`.
@@ -206,8 +208,10 @@ impl World {
             Step::Jobs(count) => self.run_jobs(count as usize)?,
             Step::Remedy => {
                 self.calm_down()?;
-                // The remedy removes the evidence.
-                if !self.is_stalled.contains(&true) {
+                // The remedy removes the evidence. But a node that its last entry has filled cannot
+                // take that of a divergence check.
+                let is_full = |disk: &Disk| disk.bytes().1 < FULL_BYTES;
+                if !self.is_stalled.contains(&true) && !self.disks.values().any(is_full) {
                     self.compare_replicas()?;
                 }
                 self.remedy()?;
