@@ -29,6 +29,8 @@ from versus.data import ORDER_ROWS, Data, write_orders
 from versus.servers import Contender, Ferrolite, Postgres
 
 WARM_UP_S = 0.4
+# The warm-up also outlasts a transaction of so many statements.
+WARM_UP_PAUSES = 100
 IDLE_CORES = 0.15
 BEGAN = time.monotonic()
 
@@ -39,10 +41,11 @@ def progress(text: str) -> None:
 
 def generator_command(options: argparse.Namespace, contender: Contender, case: Case) -> list[str]:
     is_postgres = isinstance(contender, Postgres)
+    warm_up_s = max(WARM_UP_S * min(case.stretch, 2), WARM_UP_PAUSES * case.pause_ms / 1e3)
     arguments = {"protocol": "postgres" if is_postgres else "hrana" if case.begin or case.is_hrana else "http", "port": contender.port,
                  "workload": case.workload, "clients": case.clients, "pause_us": round(case.pause_ms * 1e3), "beside": ",".join(case.beside),
                  "interval_us": round(case.interval_ms * 1e3), "begin": case.begin and ("BEGIN" if is_postgres else case.begin),
-                 "large_rows": case.data.large_rows, "warm_us": round(WARM_UP_S * min(case.stretch, 2) * 1e6),
+                 "large_rows": case.data.large_rows, "warm_us": round(warm_up_s * 1e6), "quiet_us": round(case.quiet_s * 1e6),
                  "measure_us": round(options.seconds * case.stretch * 1e6)}
     return [options.generator, *(f"{name}={value}" for name, value in arguments.items() if value)]
 
@@ -87,8 +90,9 @@ def turn(options: argparse.Namespace, contender: Contender, case: Case) -> repor
     if any(group.kills() for group in contender.groups):
         raise Failed(f"{contender.name} ran out of memory: raise --memory")
     seconds, completed = options.seconds * case.stretch, max(main["completed"], 1)
-    cores = (cpu_after - cpu_before) / (end - start)
-    return {"rate": main["completed"] / seconds, "p99_ms": main["p99_ms"], "cpu_us": cores * seconds / completed * 1e6, "memory_mb": memory / 1e6,
+    # What a server does in the quiet times counts too.
+    cpu = (cpu_after - cpu_before) * (1 if case.quiet_s else seconds / (end - start))
+    return {"rate": main["completed"] / seconds, "p99_ms": main["p99_ms"], "cpu_us": cpu / completed * 1e6, "memory_mb": memory / 1e6,
             "retries": main["retries"] / completed, "writes_beside": sum(each["added"] and each["completed"] for each in beside) / seconds,
             "longest_ms": main["longest_ms"], "longest_beside_ms": beside[0]["longest_ms"] if beside else 0}
 

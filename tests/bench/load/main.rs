@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! load protocol=http|hrana|postgres port=N workload=NAME clients=N warm_us=N measure_us=N
-//!      [pause_us=N] [interval_us=N] [begin=SQL] [large_rows=N]
+//!      [pause_us=N] [interval_us=N] [begin=SQL] [large_rows=N] [quiet_us=N]
 //!      [beside=WORKLOAD:CLIENTS:INTERVAL_US,...]
 //! load listen=N port=N delay_us=N
 //! ```
@@ -11,7 +11,9 @@
 //! It prints an empty line when the measurement starts and another when it ends, and then the
 //! figures of each workload as JSON. Its connections stay open until its input ends, so that they
 //! can be weighed. The clients of a workload beside the first take turns, one in each interval.
+//! With `quiet_us`, transactions are measured in bursts, each after so long a silence.
 
+mod application;
 mod client;
 mod ferrolite;
 mod postgres;
@@ -39,6 +41,8 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 const THREADS: usize = 2;
 /// The mean of so many of the longest waits is the measure of pauses.
 const LONGEST: usize = 5;
+/// Quiet times divide a measurement into so many parts.
+const BURSTS: u32 = 3;
 
 #[macro_export]
 macro_rules! ensure {
@@ -109,6 +113,8 @@ struct Plan {
     start: Instant,
     end: Instant,
     large_rows: i64,
+    /// The silence before each burst. Zero: the load is steady.
+    quiet: Duration,
 }
 
 /// `struct pollfd`: the descriptor, the events to wait for, and those that have happened.
@@ -177,6 +183,13 @@ impl Plan {
         Ok(tally)
     }
 
+    fn bursts(&self) -> impl Iterator<Item = Plan> {
+        let count = if self.quiet.is_zero() { 1 } else { BURSTS };
+        let period = (self.end - self.start) / count;
+        let starts = (0..count).map(move |number| self.start + period * number);
+        starts.map(move |start| Plan { start: start + self.quiet, end: start + period, ..*self })
+    }
+
     fn transactions(
         &self,
         name: &str,
@@ -185,17 +198,32 @@ impl Plan {
         client: &mut Client,
     ) -> Fallible<Tally> {
         let (mut tally, mut random) = (Tally::default(), Random::new());
-        // Clients that begin together would stay in step.
-        thread::sleep(client.pause * random.between(0, 500) as u32 / 100);
-        while let Some(transaction) = transactions::next(name, number, &mut random) {
-            let began = Instant::now();
-            let (added, retries) = transaction.run(client, begin, &mut random)?;
-            if !self.count(&mut tally, began, added, retries) {
-                break;
+        for burst in self.bursts() {
+            if !self.quiet.is_zero() {
+                thread::sleep(burst.start.saturating_duration_since(Instant::now()));
+            }
+            // Clients that begin together would stay in step.
+            thread::sleep(client.pause * random.between(0, 500) as u32 / 100);
+            while let Some(transaction) = transactions::next(name, number, &mut random) {
+                let began = Instant::now();
+                let (added, retries) = transaction.run(client, begin, &mut random)?;
+                if !burst.count(&mut tally, began, added, retries) {
+                    break;
+                }
             }
         }
         Ok(tally)
     }
+}
+
+/// Runs every statement of the application, so that PostgreSQL prepares none in the measurement.
+fn warm_up(begin: &'static str, number: i64, client: &mut Client) -> Fallible<Tally> {
+    let mut tally = Tally::default();
+    for kind in 0..application::KINDS {
+        let transaction = application::transaction(kind, number + 1);
+        tally.added += transaction.run(client, begin, &mut Random::new())?.0;
+    }
+    Ok(tally)
 }
 
 /// A client that has failed may hold locks for which the others would wait.
@@ -227,10 +255,21 @@ fn main() -> Fallible<()> {
         let clients = (0..count.parse()?).map(open).collect::<Fallible<Vec<_>>>()?;
         beside.push((name, clients, Duration::from_micros(interval.parse()?)));
     }
+    let mut added_before = 0;
+    if name == "application" {
+        let begin = text("begin")?;
+        let tally = thread::scope(|scope| {
+            let spawn = |(n, client)| scope.spawn(move || or_exit(warm_up(begin, n, client)));
+            Tally::of((0..).zip(&mut clients).map(spawn).collect())
+        });
+        added_before = tally?.added;
+    }
+    let quiet = time("quiet_us")?;
     let start = Instant::now() + time("warm_us")?;
     let large_rows = number("large_rows")? as i64;
-    let plan = &Plan { start, end: start + time("measure_us")?, large_rows };
-    let tallies = thread::scope(|scope| -> Fallible<_> {
+    let plan =
+        &Plan { start, end: start + time("measure_us")? + quiet * BURSTS, large_rows, quiet };
+    let mut tallies = thread::scope(|scope| -> Fallible<_> {
         let mut threads = Vec::new();
         if let Ok(begin) = text("begin") {
             for (n, client) in (0..).zip(&mut clients) {
@@ -258,8 +297,10 @@ fn main() -> Fallible<()> {
             thread::sleep(moment.saturating_duration_since(Instant::now()));
             writeln!(io::stdout())?;
         }
-        workloads.into_iter().map(|it| Ok(Tally::of(it)?.json())).collect::<Fallible<Vec<_>>>()
+        workloads.into_iter().map(Tally::of).collect::<Fallible<Vec<_>>>()
     })?;
+    tallies[0].added += added_before;
+    let tallies: Vec<_> = tallies.into_iter().map(Tally::json).collect();
     writeln!(io::stdout(), "[{}]", tallies.join(","))?;
     io::stdin().read_line(&mut String::new())?;
     Ok(())

@@ -1,7 +1,7 @@
 //! Workloads of interactive transactions, and the retry loop of docs/drivers.md.
 
 use crate::client::{Client, Conflict, Value};
-use crate::{Fallible, Random, tpcc, values};
+use crate::{Fallible, Random, application, tpcc, values};
 use std::time::Duration;
 
 const ATTEMPTS_MAX: u32 = 40;
@@ -47,6 +47,10 @@ pub fn tpcb(random: &mut Random) -> (Vec<(&'static str, Vec<Value>)>, i64) {
 pub fn next(workload: &str, client: i64, random: &mut Random) -> Option<Transaction> {
     let body: Body = match workload {
         "tpcc" => return Some(tpcc::next(client, random)),
+        "application" => {
+            let kind = random.0.below(application::KINDS as u64) as usize;
+            return Some(application::transaction(kind, client + 1));
+        }
         "own" => rewrite(client + 1, false),
         "own-insert" => rewrite(client + 1, true),
         "hot" => rewrite(if client < 4 { 1 } else { client + 1 }, false),

@@ -7,6 +7,7 @@ READS = {"key": "by key", "last": "a customer's last 20 orders", "join": "join o
 # What acknowledged requests of a workload add to.
 SUMS = {"insert": "SELECT count(*) FROM events", "indexes": "SELECT count(*) FROM indexed",
         "tpcc": "SELECT (SELECT sum(d_next_o_id) FROM district) + (SELECT sum(w_ytd) FROM warehouse)",
+        "application": "SELECT " + " + ".join(f"(SELECT sum(version) FROM {table})" for table in data.APPLICATION_TABLES[::5]),
         **dict.fromkeys(("update", "update-20"), "SELECT sum(version) FROM orders"),
         **dict.fromkeys(("own", "own-insert", "hot", "one-row"), "SELECT sum(balance) FROM own"),
         **dict.fromkeys(("tpcb", "tpcb-batch"), "SELECT sum(balance) FROM branches")}
@@ -36,7 +37,9 @@ class Case:
     # Between the nodes.
     round_trip_ms: int = 0
     # Multiplies its time.
-    stretch: int = 1
+    stretch: float = 1
+    # Above 0, its time is divided into bursts, each after so long a silence.
+    quiet_s: float = 0
     # The figure that is compared. See report.UNITS.
     figure: str = "rate"
 
@@ -67,8 +70,10 @@ def cases(memory_mib: int, times: int, pause_ms: float) -> list[Case]:
         dataclasses.replace(beside_report, name="pause-read+report", title="a read by key, beside a report", figure="longest_beside_ms"),
         concurrent,
         on_three(concurrent),
+        dataclasses.replace(concurrent, name="tpcc-20ms", title="TPC-C with pauses of 20 ms", pause_ms=20, stretch=5),
         dataclasses.replace(concurrent, name="tpcc-default", title="TPC-C in the default mode", begin=IMMEDIATE),
         Case("own", "transactions", "each rewrites its own row", small, "own", 32, CONCURRENT, pause_ms),
+        Case("application", "transactions", "300 tables, after quiet times", data.APPLICATION, "application", 32, CONCURRENT, pause_ms, stretch=0.5, quiet_s=7),
         *inserts,
         on_three(inserts[1]),
         Case("indexes", "inserts", "two random indexes", small, "indexes", 16),

@@ -74,6 +74,15 @@ SMALL = Data("small", [
 ], {f"the balances of the {table}": f"SELECT count(*) WHERE (SELECT sum(balance) FROM {table}) <> (SELECT coalesce(sum(amount), 0) FROM history)"
     for table in ("branches", "tellers", "accounts")})
 
+# See load/application.rs.
+APPLICATION_TABLES = [f"app{table}" for table in range(300)]
+APPLICATION = Data("application", ["; ".join((
+    f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, owner INTEGER NOT NULL, name TEXT NOT NULL, created BIGINT, version INTEGER)",
+    *fill(table, 500, f"i, (i - 1) / 5 + 1, {text(1, 40)}, 1700000000 + 60 * i, 0"),
+    f"CREATE INDEX {table}_by_owner ON {table} (owner, created)",
+    f"CREATE INDEX {table}_by_name ON {table} (name)",
+)) for table in APPLICATION_TABLES])
+
 
 def write_orders(path: str) -> None:
     """Writes orders as CSV, with a header."""
