@@ -1,17 +1,20 @@
 //! The encoding of a log entry. Arbitrary and damaged bytes never cause a panic, and every decoded
-//! value has exactly one encoding.
+//! value has exactly one encoding. The same holds for a batch from an outbox.
 #![no_main]
 
 use ferrolite::command::{
     Action, Command, KeepChanges, LoadChunk, LoadCommit, Parameter, Request, RequestId, Statement,
     Value,
 };
+use ferrolite_base::command::outbox::OutboxId;
+use ferrolite_services::edge::outbox::batch::Batch;
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 use raft::Index;
 
 fuzz_target!(|bytes: &[u8]| {
     check(bytes);
+    check_batch(bytes);
     let mut u = Unstructured::new(bytes);
     let Ok(command) = command(&mut u) else { return };
     let mut encoded = command.encode();
@@ -31,6 +34,13 @@ fn check(bytes: &[u8]) {
         let again = Command::decode(&encoded).expect("an encoded value can be decoded");
         // Compare the bytes, because a NaN is never equal to itself.
         assert_eq!(encoded, again.encode());
+    }
+}
+
+fn check_batch(content: &[u8]) {
+    let bytes = [content, &crc32c::crc32c(content).to_le_bytes()].concat();
+    if let Some(batch) = Batch::decode(&bytes) {
+        assert_eq!(batch.encode(), bytes);
     }
 }
 
@@ -61,9 +71,16 @@ fn command(u: &mut Unstructured) -> Result<Command> {
         _ => Action::Verdict { index: Index(u.arbitrary()?), hash: u.arbitrary()? },
     };
     let issued_after = Index(u.arbitrary()?);
-    let request = match u.int_in_range(0..=2)? {
+    let request = match u.int_in_range(0..=3)? {
         0 => None,
         1 => Some(RequestId::from_server(u.arbitrary()?, issued_after, &action)),
+        2 => {
+            let (stream, number, after, time_us) = u.arbitrary()?;
+            let id = OutboxId { stream, number, after, time_us };
+            let request = RequestId::from_outbox(&id, &action);
+            assert_eq!(request.outbox(), Some(id));
+            Some(request)
+        }
         _ => RequestId::from_client(u.arbitrary()?, issued_after, &action).ok(),
     };
     Ok(Command { unix_time_us: u.arbitrary()?, seed: u.arbitrary()?, action, request })

@@ -6,6 +6,7 @@ use crate::front::ApiCall;
 use crate::router::{self, Route};
 use crate::statements::{BodyError, parse_statements};
 use crate::{handlers, params, reply, streams};
+use ferrolite_services::edge::outbox::batch::WRITES_PATH;
 use ferrolite_sql::language::split;
 use ferrolite_sql::session::kind::{Control, Kind};
 
@@ -22,7 +23,7 @@ pub(crate) fn refusal(route: &Route, call: &mut ApiCall) -> Option<Response> {
     }
     let is_harmless = ["GET", "HEAD"].contains(&&*call.request.method)
         || route.methods.is_empty()
-        || route.is_for_edges()
+        || route.is_for_edges() && route.path != WRITES_PATH
         || HARMLESS.contains(&route.path);
     let writes = match route.has_sessions() || route.path == "/db/request" {
         true if call.request.path.ends_with("/commit") => true,

@@ -11,7 +11,7 @@ use crate::engine::config::SCRATCH_BYTES_MAX;
 use crate::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
 use crate::errors;
 use crate::handlers::edge;
-use crate::handlers::{activity, load, metrics, readyz};
+use crate::handlers::{activity, load, metrics, outbox, readyz};
 use crate::headers::{self, CommonHeaders};
 use crate::https::Https;
 use crate::params::{self, Flag, Params};
@@ -31,6 +31,7 @@ use ferrolite_replica::cluster::disco::Discovery;
 use ferrolite_replica::coordinator::queue::QueueWrites;
 use ferrolite_replica::coordinator::{Backend, Consistency, file_bytes_max};
 use ferrolite_services::changes::Hub;
+use ferrolite_services::edge::outbox::batch::{BATCH_BYTES_MAX, WRITES_PATH};
 use ferrolite_services::edge::{SNAPSHOT_PATH, Source};
 use std::io;
 use std::sync::Arc;
@@ -270,6 +271,8 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
         });
     } else if is_driver {
         streams.handle(route, call, reply);
+    } else if route.path == WRITES_PATH {
+        outbox::member::handle(coordinator, call, reply);
     } else if route.is_for_edges() {
         edge::serve(&services.source, route.path, call, reply);
     } else if route.is_activity() {
@@ -320,6 +323,8 @@ impl Handler for Front {
                 file_bytes_max(&self.api.config.data_dir)
             }
             Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
+            // A device cannot split a write that it has accepted.
+            Some(path) if path == WRITES_PATH => BATCH_BYTES_MAX as u64,
             Some(path) if path == SNAPSHOT_PATH => {
                 self.services.as_ref().map_or(0, |it| it.source.hashes_bytes_max())
             }

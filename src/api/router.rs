@@ -13,6 +13,7 @@ use crate::streams;
 use ferrolite_base::auth::Permission;
 use ferrolite_base::telemetry::metrics::Endpoint;
 use ferrolite_base::telemetry::vars::{self, Counter};
+use ferrolite_services::edge::outbox::batch::WRITES_PATH;
 use ferrolite_services::edge::{LOG_PATH, SNAPSHOT_PATH};
 
 /// How the path of a request is compared with that of a route.
@@ -219,6 +220,7 @@ static ROUTES: &[Route] = &[
     route(ACTIVITY, Exact, GET_DELETE, &[], activity::unavailable).typed(JSON),
     route(ACTIVITY_ID, Prefix, DELETE, &[], activity::unavailable).typed(JSON),
     route(LOG_PATH, Exact, GET_POST, &[], edge::unavailable),
+    route(WRITES_PATH, Exact, POST, &[], edge::unavailable),
     route(SNAPSHOT_PATH, Exact, GET_POST, &[], edge::unavailable),
     route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),

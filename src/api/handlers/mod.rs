@@ -19,6 +19,7 @@ pub mod load;
 pub mod metrics;
 pub mod nodes;
 pub(crate) mod openapi;
+pub(crate) mod outbox;
 pub mod query;
 pub mod readyz;
 pub mod remove;

@@ -16,6 +16,7 @@ mod commit_steps;
 mod decision;
 pub mod extensions;
 mod grants;
+pub mod outbox;
 pub mod outcome;
 pub mod request_id;
 mod reservation;

@@ -1,6 +1,7 @@
 //! The id of a request. A request that is sent several times with the same id is applied only once.
 
 use super::bytes::Input;
+use super::outbox::OutboxId;
 use super::{Action, Batch, DecodeError, Grants, LoadCommit, LoadScript, SessionState, codec};
 use byteorder::{ByteOrder, LE};
 use raft::Index;
@@ -17,6 +18,8 @@ const KEY_BYTES_MIN: usize = 2;
 const KIND_SERVER: u8 = 1;
 /// The key is from a client. Because of the kind, it is never equal to a key from a node.
 const KIND_CLIENT: u8 = 2;
+/// The key is an [`OutboxId`] (feature level 7).
+const KIND_OUTBOX: u8 = 3;
 
 /// The flags of a command: a request id follows, then its owner, then its grants.
 const FLAG_ID: u8 = 1;
@@ -122,6 +125,14 @@ impl RequestId {
         RequestId::new([&[KIND_SERVER][..], &random].concat(), issued_after, action)
     }
 
+    /// The id of a write from the outbox of an edge replica. It never expires.
+    #[doc(hidden)]
+    pub fn from_outbox(id: &OutboxId, action: &Action) -> RequestId {
+        let mut key = vec![KIND_OUTBOX];
+        id.encode(&mut key);
+        RequestId::new(key, Index(0), action)
+    }
+
     fn new(key: Vec<u8>, issued_after: Index, action: &Action) -> RequestId {
         let (key, sender, fingerprint) = (key.into(), Sender::default(), fingerprint(action));
         RequestId { key, issued_after, fingerprint, sender, is_short_lived: false }
@@ -146,6 +157,11 @@ impl RequestId {
             let with_key = |key| RequestId { key, sender: self.sender.clone(), ..*self };
             (with_key([&[KIND_CLIENT], name].concat().into()), with_key(of_client.into()))
         })
+    }
+
+    #[doc(hidden)]
+    pub fn outbox(&self) -> Option<OutboxId> {
+        OutboxId::decode(self.key.strip_prefix(&[KIND_OUTBOX])?)
     }
 
     /// Whether a client chose the key.
@@ -189,8 +205,10 @@ impl RequestId {
         if !(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&length) {
             return Err(DecodeError::Length(length));
         }
-        if !matches!(key[0], KIND_SERVER | KIND_CLIENT) {
-            return Err(DecodeError::Tag(key[0]));
+        match key[0] {
+            KIND_SERVER | KIND_CLIENT => {}
+            KIND_OUTBOX if OutboxId::decode(&key[1..]).is_some() => {}
+            kind => return Err(DecodeError::Tag(kind)),
         }
         let (issued_after, fingerprint) = (Index(input.u64()?), input.u64()?);
         let owner = (flags & FLAG_OWNER != 0).then(|| input.u64()).transpose()?;

@@ -1,5 +1,6 @@
 //! SQL statements with their parameters, and the actions that log entries contain.
 
+use super::outbox::OutboxId;
 use super::{Batch, Commit, Extensions, Grants, LoadScript, RequestId, Settings, Value};
 use raft::{Index, LogId};
 use std::sync::Arc;
@@ -186,5 +187,11 @@ impl Command {
     #[doc(hidden)]
     pub fn grants(&self) -> Option<&Arc<Grants>> {
         self.request.as_ref()?.sender.grants.as_ref()
+    }
+
+    /// `None`: it is not from the outbox of an edge replica.
+    #[doc(hidden)]
+    pub fn outbox(&self) -> Option<OutboxId> {
+        self.request.as_ref()?.outbox()
     }
 }

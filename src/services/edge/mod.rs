@@ -18,6 +18,7 @@ mod follower;
 mod frame;
 mod log_stream;
 mod marker;
+pub mod outbox;
 mod pages;
 mod progress;
 mod report;

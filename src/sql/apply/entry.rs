@@ -11,7 +11,9 @@ use crate::apply::request::{RequestRun, staged_script};
 use crate::apply::result::Applied;
 use crate::apply::schema::may_fail_partly;
 use crate::apply::session::{batch, commit};
-use crate::apply::{counters, disk_limit, large, maintenance, marks, sequences, supervision};
+use crate::apply::{
+    counters, disk_limit, large, maintenance, marks, outbox, sequences, supervision,
+};
 use crate::fatal::Fatal;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, EntryProgress};
@@ -64,7 +66,7 @@ impl Entry<'_> {
         );
         debug_assert!(!self.db.connection.is_autocommit(), "the group has a transaction");
         let index = self.id.index;
-        let applied = match item {
+        let mut applied = match item {
             Item::Noop => Applied::default(),
             Item::Encoded(_) => unreachable!("it is decoded"),
             Item::Membership(bytes) => {
@@ -91,7 +93,7 @@ impl Entry<'_> {
                 },
             },
         };
-        self.end(item.command(), &applied, Disposition::Applied(Lost::Nothing))?;
+        self.end(item.command(), &mut applied, Disposition::Applied(Lost::Nothing))?;
         Ok(Some(applied.outcome))
     }
 
@@ -226,9 +228,12 @@ impl Entry<'_> {
     fn end(
         &mut self,
         command: Option<&Command>,
-        applied: &Applied,
+        applied: &mut Applied,
         how: Disposition,
     ) -> Result<(), Fatal> {
+        if let Some(command) = command.filter(|command| command.outbox().is_some()) {
+            outbox::settle(&command.action, applied);
+        }
         let (id, outcome) = (self.id, &applied.outcome);
         let mut request = command.and_then(|command| command.request.as_ref());
         // After a request that only failed, a client may correct what was wrong and send the same
@@ -287,12 +292,12 @@ impl Entry<'_> {
         self.start(command, true)?;
         let mut applied = self.run_alone(command)?;
         let (lost, changed) = (self.db.observers.partial_results.lost(), self.db.record.changed);
-        if let Some(text) = self.commit_alone(command, &applied, lost)? {
+        if let Some(text) = self.commit_alone(command, &mut applied, lost)? {
             // Virtual tables write some of their data only now, and that has failed.
             self.db.record.changed = changed;
             applied = Outcome::error(text, Repeat::First).into();
             self.db.begin()?;
-            if let Some(text) = self.commit_alone(command, &applied, Lost::Nothing)? {
+            if let Some(text) = self.commit_alone(command, &mut applied, Lost::Nothing)? {
                 return Err(Fatal::new(format!("committing entry {id}: {text}")));
             }
         }
@@ -335,7 +340,7 @@ impl Entry<'_> {
     fn commit_alone(
         &mut self,
         command: &Command,
-        applied: &Applied,
+        applied: &mut Applied,
         lost: Lost,
     ) -> Result<Option<String>, Fatal> {
         // Only an entry that is alone has these rows, so nobody may notice that they go.
@@ -358,9 +363,10 @@ impl Entry<'_> {
             self.note_time(command.unix_time_us);
             outcome = self.db.outcome_of_repeat(command)?;
         }
-        let outcome = outcome.unwrap_or_else(|| Outcome::error(TEXT_SKIPPED, Repeat::First));
+        let text = command.and_then(Command::outbox).map_or(TEXT_SKIPPED, |_| outbox::TEXT_SKIPPED);
+        let outcome = outcome.unwrap_or_else(|| Outcome::error(text, Repeat::First));
         let kept = self.db.record.progress.statements;
-        let applied = Applied::from(outcome);
+        let mut applied = Applied::from(outcome);
         self.note_change(command, &applied);
         self.db.with_foreign_keys_off(|applier| {
             if kept > 0 {
@@ -371,7 +377,7 @@ impl Entry<'_> {
             }
             record::write_skipped(&applier.connection, id, applier.record.level)
         })?;
-        self.end(command, &applied, Disposition::Skipped)?;
+        self.end(command, &mut applied, Disposition::Skipped)?;
         self.db.record.progress = EntryProgress::default();
         self.db.commit("skipping an entry")?;
         Ok(applied.outcome)

@@ -35,8 +35,10 @@ impl EntryInputs {
             Action::Batch(Batch { told: Some(observed), .. }) => observed.time_us,
             _ => time::after_at(record.level, record.time_us, command.unix_time_us),
         });
+        // A write from an outbox keeps the time of its acceptance, unless that is in the future.
+        let accepted_us = command.and_then(Command::outbox).map(|id| id.time_us.max(0));
         EntryInputs {
-            time_us,
+            time_us: accepted_us.map_or(time_us, |accepted_us| accepted_us.min(time_us)),
             index: record.applied.index.next().0,
             seed: command.map_or(0, |command| command.seed),
             grants: command.and_then(Command::grants).cloned(),

@@ -34,7 +34,7 @@
 //! | `rowids` | the tables in which SQLite would choose random rowids, up to feature level 4 |
 //! | `sequences` | the high-water marks of reserved rowids |
 //! | `partial_results` | how far an entry has come that is applied alone |
-//! | `request_ids` | the requests that were applied, so that a repeat is not applied again; those of clients in `client_keys` |
+//! | `request_ids` | the requests that were applied, so that a repeat is not applied again; those of clients in `client_keys`, those of devices in `outbox` |
 //! | `load_parts` | the parts of a database file or of SQL that is being loaded |
 //! | `restored_tables` | virtual tables of a script, until its COMMIT |
 //! | `statement_metrics` | the numbers for `/debug/vars` |
@@ -66,6 +66,7 @@ mod maintenance;
 mod marks;
 mod observer;
 mod observers;
+mod outbox;
 mod partial_results;
 pub(crate) mod request;
 pub mod request_ids;

@@ -19,6 +19,7 @@
 //! - From feature level 7 on, every id goes after a day, however few entries have followed.
 //! - From feature level 2 on, an age that may come from a clock jump does not count. Such an id is
 //!   kept for [`SERVER_IDS_KEPT_ENTRIES`] entries.
+//! - Ids from the outboxes of edge replicas are the exception: `outbox` keeps them for ever.
 //!
 //! From feature level 4 on, new ids of clients go to `client_keys`, which has its index on disk.
 //! Earlier ones stay here until their time is over, outside of the budget. The ids here have their
@@ -32,6 +33,7 @@
 
 use crate::apply::client_keys::{self, ClientKeys, KeyRetention, Store};
 use crate::apply::observer::{EntryEnd, Observer};
+use crate::apply::outbox::Streams;
 use crate::fatal::Fatal;
 use crate::own_table;
 use crate::own_table::changes::ROW_CHUNK_FIRST;
@@ -94,6 +96,7 @@ pub struct RequestIds {
     /// The stores that the feature level has, [`Store::Daily`] first. The connection is opened anew
     /// when the settings change.
     on_disk: Vec<ClientKeys>,
+    streams: Streams,
     /// By [`Class`]: ids of entries up to this index may have been removed.
     trimmed_to: [Index; 2],
     /// What the open transaction changed, and the state of `trimmed_to` before it.
@@ -266,6 +269,7 @@ impl RequestIds {
             delete: prepare(format!("DELETE FROM {RESERVED_TABLE} WHERE id = ?1"))?,
             in_memory: MemoryIndex::default(),
             on_disk: Vec::new(),
+            streams: Streams::open(connection)?,
             trimmed_to: [Index(0); 2],
             undo: Vec::new(),
             trimmed_to_before: [Index(0); 2],
@@ -336,6 +340,9 @@ impl RequestIds {
 
     /// The outcome of a repeated request. `None`: the request is new.
     pub fn lookup(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
+        if let Some(id) = id.outbox() {
+            return self.streams.lookup(&id);
+        }
         if let Some((transaction, of_client)) = id.split() {
             return self
                 .lookup(&transaction)?
@@ -507,7 +514,10 @@ impl Observer for RequestIds {
             && entry.outcome.repeat == Repeat::First
         {
             let outcome = (!entry.is_incomplete).then_some(entry.outcome);
-            self.keep(request, entry.id, entry.time_us, outcome)?;
+            match request.outbox() {
+                Some(id) => self.streams.keep(&id, entry.outcome)?,
+                None => self.keep(request, entry.id, entry.time_us, outcome)?,
+            }
         }
         self.trim(connection, entry)
     }

@@ -3,6 +3,7 @@
 
 pub(super) mod decision_requests;
 pub mod idempotency;
+pub mod outbox;
 pub(super) mod submit;
 pub(super) mod temporary_tables;
 

@@ -134,7 +134,7 @@ impl Archived {
                         steps = commit.steps;
                         Vec::new()
                     }
-                    Ok(command) => statements_of(command.action),
+                    Ok(command) => labelled_statements(command),
                     Err(error) => comment(&format!("this release cannot read the entry: {error}")),
                 };
                 let is_cancelled = head.skipped.contains(&entry.id)
@@ -164,6 +164,16 @@ pub fn read_log(
 
 fn comment(text: &str) -> Vec<Statement> {
     vec![Statement { sql: format!("-- {text}"), parameters: Vec::new() }]
+}
+
+/// A device may send a write several times. The log has each attempt, and a comment shows which
+/// belong together.
+fn labelled_statements(command: Command) -> Vec<Statement> {
+    let Some(id) = command.outbox() else { return statements_of(command.action) };
+    let label = format!("/* outbox {}, write {} */ ", hex::encode(&id.stream[..4]), id.number);
+    let mut statements = statements_of(command.action);
+    statements.iter_mut().for_each(|statement| statement.sql.insert_str(0, &label));
+    statements
 }
 
 fn statements_of(action: Action) -> Vec<Statement> {

@@ -19,6 +19,7 @@ mod tests;
 pub use retention::KeyRetention;
 
 use crate::apply::observer::EntryEnd;
+use crate::apply::outbox;
 use crate::apply::request_ids::{
     CLIENT_IDS_KEPT_US, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_LIVED_IDS_KEPT_US,
     SHORT_OUTCOME_BYTES_MAX, TRIM_ROWS_MAX, has_lasted, is_past_retries, repeat_of,
@@ -35,7 +36,8 @@ use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::ops::Range;
 
-/// The rows of this module begin here, and end where those of changes begin.
+/// The rows of this module begin here, and end where those of changes begin. Those of `outbox` lie
+/// between the two stores.
 pub(super) const ROW_FIRST: i64 = 1 << 52;
 
 /// The keys of one lifetime. They expire in the order in which they came.
@@ -63,7 +65,7 @@ impl Store {
 
     pub fn record_rows(self) -> Range<i64> {
         match self {
-            Store::Daily => self.row_of(0)..Store::ShortLived.first_row(),
+            Store::Daily => self.row_of(0)..outbox::ROWS.start,
             Store::ShortLived => self.row_of(0)..ROW_CHUNK_FIRST,
         }
     }

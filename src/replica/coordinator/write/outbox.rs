@@ -1,0 +1,51 @@
+//! Writes from the outbox of an edge replica. `sql::apply::outbox` decides what becomes of each.
+
+use super::submit::Submission;
+use super::{WriteDone, Written};
+use crate::coordinator::{Coordinator, Done, Error, RequestOptions};
+use ferrolite_base::command::outbox::OutboxId;
+use ferrolite_base::command::{
+    Action, FeatureLevel, Request, RequestId, Statement, StatementResult,
+};
+
+/// The final outcome of a write. Every repetition gets the same.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Settled {
+    Committed,
+    Rejected(String),
+}
+
+/// Runs the statements as one transaction, unless the write is settled already. A write without
+/// statements is rejected. After an error, the write must be sent again. Never blocks for the log.
+pub fn submit(
+    coordinator: &Coordinator,
+    id: &OutboxId,
+    statements: Vec<Statement>,
+    options: &RequestOptions,
+    done: Done<Settled>,
+) {
+    if !coordinator.replica.has_level(FeatureLevel::SEVENTH) {
+        let text = "an outbox needs feature level 7: upgrade all members, without a lower \
+                    -feature-level-max";
+        return done(Err(Error::Request(text.to_owned())));
+    }
+    let vm_steps_max = coordinator.settings.vm_steps_max(options);
+    let request = Request { statements, transaction: true, vm_steps_max, ..Request::default() };
+    let action = Action::Execute(request);
+    let callers = options.callers.clone();
+    // The stream belongs to whoever knows its secret, so the id names no owner.
+    let id = match coordinator.permissions.sender(&action, &callers, false) {
+        Ok(sender) => RequestId::from_outbox(id, &action).sent_by(sender),
+        Err(error) => return done(Err(error)),
+    };
+    let done: WriteDone = Box::new(move |written| done(written.map(settled)));
+    Submission::new(coordinator.shared_self(), action, id, callers, options.timeout, done)
+        .attempt_without_waiting();
+}
+
+fn settled(mut written: Written) -> Settled {
+    match written.results.pop() {
+        Some(StatementResult::Error { text, .. }) => Settled::Rejected(text),
+        _ => Settled::Committed,
+    }
+}
