@@ -45,8 +45,9 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 /// So its source is compiled again here. Linked whole and first, this copy defines every symbol,
 /// and the linker takes nothing from the other.
 fn main() {
-    for file in ["additions.c", "patches", "resets.c", "row_watch.c", "seeks.c", "written.c"] {
-        println!("cargo:rerun-if-changed=sqlite/{file}");
+    println!("cargo:rerun-if-changed=sqlite/patches");
+    for file in ["additions", "plans", "resets", "row_watch", "seeks", "statistics", "written"] {
+        println!("cargo:rerun-if-changed=sqlite/{file}.c");
     }
     println!("cargo:rerun-if-env-changed=FERROLITE_SQLITE_DIR");
     let directory = std::env::var("FERROLITE_SQLITE_DIR")

@@ -76,13 +76,22 @@ pub fn generate_padded(seed: u64, padding: u64) -> Program {
     if !matches!(theme, "plain" | "plans") {
         features.insert("virtual", true);
     }
-    Generator { rng, padding, features, bound: HashMap::new(), earlier: Vec::new() }.program(seed)
+    Generator {
+        rng,
+        padding,
+        features,
+        item_rule: "item",
+        bound: HashMap::new(),
+        earlier: Vec::new(),
+    }
+    .program(seed)
 }
 
 struct Generator {
     rng: Rng,
     padding: u64,
     features: HashMap<&'static str, bool>,
+    item_rule: &'static str,
     /// What each `{$rule}` stands for in the current item.
     bound: HashMap<&'static str, String>,
     /// Items are repeated, so that their statements come from caches.
@@ -112,6 +121,11 @@ impl Generator {
             // Stock SQLite cannot predict what follows them, so little does.
             let last = calls.len() - 1;
             calls[..last].sort_by_key(Call::is_concurrent);
+        }
+        if self.features["plans"] {
+            calls.push(Call::plain(Route::Execute, vec![self.statements("create_jobs")]));
+            self.item_rule = "jobs_item";
+            calls.extend(ROUTES.map(|route| self.call(route)));
         }
         Program { seed, calls, omits_rowids }
     }
@@ -173,7 +187,7 @@ impl Generator {
             let back = self.index(self.earlier.len().min(20));
             self.earlier[self.earlier.len() - 1 - back].clone()
         } else {
-            self.statements("item")
+            self.statements(self.item_rule)
         };
         self.earlier.push(item.clone());
         item

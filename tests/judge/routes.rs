@@ -48,12 +48,42 @@ pub fn send(cluster: &mut Cluster, call: &Call) -> Result<Sent, Finding> {
     };
     let body = match call.route {
         Route::Load => call.texts().concat(),
-        _ => json!(call.texts()).to_string(),
+        _ => api_statements(&call.texts()).to_string(),
     };
     let key = call.is_retried.then(|| cluster.new_key());
     let request = Repeatable { path: path.to_owned(), key, body };
     let answers = request.send(cluster, nodes_of(call).0)?;
     Ok(Sent { answers: answers.clone(), last: Some((request, answers)) })
+}
+
+/// Replaces the literals that the grammar has marked by parameters, and gives their values.
+fn with_parameters(sql: &str) -> (String, Vec<Json>) {
+    let mut parts = sql.split("/*?*/");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    let mut values = Vec::new();
+    for part in parts {
+        let (literal, rest) = part.split_at(part.find([' ', ';']).unwrap_or(part.len()));
+        values.push(literal.replace('\'', "\"").parse().expect("an integer or a text"));
+        text = text + "?" + rest;
+    }
+    (text, values)
+}
+
+fn api_statements(texts: &[String]) -> Json {
+    let statement = |sql: &String| match with_parameters(sql) {
+        (sql, values) if values.is_empty() => json!(sql),
+        (sql, values) => std::iter::once(json!(sql)).chain(values).collect(),
+    };
+    texts.iter().map(statement).collect()
+}
+
+fn hrana_statement(sql: &str) -> Json {
+    let (sql, values) = with_parameters(sql);
+    let typed = values.iter().map(|value| match value {
+        Json::String(text) => json!({"type": "text", "value": text}),
+        number => json!({"type": "integer", "value": number.to_string()}),
+    });
+    json!({"sql": sql, "args": typed.collect::<Json>()})
 }
 
 fn answers_of(response: &Json) -> Vec<Answer> {
@@ -65,7 +95,8 @@ fn transaction(cluster: &mut Cluster, call: &Call, mode: &str) -> Result<Sent, F
     let node = nodes_of(call).0;
     let (mut path, mut answers) = ("/db/transactions".to_owned(), Vec::new());
     for part in call.texts().chunks(5) {
-        let response = cluster.post(node, &format!("{path}?exact&mode={mode}"), &json!(part))?;
+        let response =
+            cluster.post(node, &format!("{path}?exact&mode={mode}"), &api_statements(part))?;
         answers.extend(answers_of(&response));
         let Some(id) = response["transaction"].as_str() else {
             answers.retain(|it| *it != Answer::failed("not run: the transaction has ended"));
@@ -90,10 +121,14 @@ fn hrana(cluster: &mut Cluster, call: &Call) -> Result<Sent, Finding> {
     let mut requests = match call.route {
         Route::HranaSequence => vec![json!({"type": "sequence", "sql": texts.concat()})],
         Route::HranaBatch => {
-            let steps: Vec<_> = texts.iter().map(|sql| json!({"stmt": {"sql": sql}})).collect();
+            let steps: Vec<_> =
+                texts.iter().map(|sql| json!({"stmt": hrana_statement(sql)})).collect();
             vec![json!({"type": "batch", "batch": {"steps": steps}})]
         }
-        _ => texts.iter().map(|sql| json!({"type": "execute", "stmt": {"sql": sql}})).collect(),
+        _ => texts
+            .iter()
+            .map(|sql| json!({"type": "execute", "stmt": hrana_statement(sql)}))
+            .collect(),
     };
     requests.push(json!({"type": "close"}));
     let (mut baton, mut answers) = (Json::Null, Vec::new());

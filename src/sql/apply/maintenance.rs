@@ -38,6 +38,20 @@ pub(super) fn optimize_for(
 pub(super) fn apply_optimize(db: &mut Applier, mask: u32) -> Result<Outcome, Fatal> {
     supervision::show("PRAGMA optimize");
     db.begin()?;
+    if db.rules.preserves_statistics {
+        db.connection.preserve_statistics(true);
+        let outcome = optimize_or_undo(db, mask);
+        db.connection.preserve_statistics(false);
+        // A value may be too long for a histogram. SQLite's bounded analysis makes none.
+        if !outcome.as_ref().is_ok_and(|it| it.request_error.is_some()) {
+            return outcome;
+        }
+        db.connection.take_written();
+    }
+    optimize_or_undo(db, mask)
+}
+
+fn optimize_or_undo(db: &mut Applier, mask: u32) -> Result<Outcome, Fatal> {
     db.set_savepoint()?;
     let request_error = optimize(db, mask)?;
     if request_error.is_none() {

@@ -76,6 +76,10 @@ pub(crate) struct Rules {
 
     /// It does, as in SQLite, and the node raises an alarm.
     pub reports_copied_names: bool,
+    /// Bound values can choose a partial index, or an index for the prefix of a pattern.
+    pub plans_with_values: bool,
+    /// The scheduled `PRAGMA optimize` preserves the statistics of ANALYZE.
+    pub preserves_statistics: bool,
     /// A value that has left a window leaves no trace in its variance.
     pub has_exact_variance: bool,
 }
@@ -115,6 +119,8 @@ impl Rules {
             records_kept_statements: sixth,
             refuses_copied_names: sixth && !seventh,
             reports_copied_names: seventh,
+            plans_with_values: seventh,
+            preserves_statistics: seventh,
             has_exact_variance: seventh,
         }
     }

@@ -5,6 +5,8 @@
 #include "resets.c"
 #include "row_watch.c"
 #include "seeks.c"
+#include "plans.c"
+#include "statistics.c"
 
 // The next five functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
 typedef struct {

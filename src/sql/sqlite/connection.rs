@@ -403,7 +403,7 @@ impl Connection {
 
     /// Makes query plans independent of the values that are bound to a statement (SQLite's "query
     /// planner stability guarantee"). So it does not matter which values a cached statement had
-    /// before.
+    /// before. `plans.c` makes exceptions.
     pub fn plan_without_values(&self) -> Result<(), SqliteError> {
         self.configure(ffi::SQLITE_DBCONFIG_ENABLE_QPSG, true)
     }

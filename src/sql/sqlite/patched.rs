@@ -1,7 +1,7 @@
 //! What `patches/` and `additions.c` add to a connection: switches that make its results
 //! reproducible, and facts about what a statement has done, so that no caller has to guess.
 
-use super::{Connection, PreparedStatement};
+use super::{Connection, PreparedStatement, SqliteError};
 use rusqlite::ffi::{sqlite3, sqlite3_stmt};
 use std::ffi::c_int;
 
@@ -21,6 +21,9 @@ unsafe extern "C" {
     fn ferrolite_forget_violations(db: *mut sqlite3);
     fn ferrolite_is_temporary_page_changed(db: *mut sqlite3, page: u32) -> c_int;
     fn ferrolite_reparse_temporary(db: *mut sqlite3);
+    fn ferrolite_preserve_statistics(db: *mut sqlite3, is_on: c_int);
+    fn ferrolite_check_plan(statement: *mut sqlite3_stmt) -> c_int;
+    fn ferrolite_replan(statement: *mut sqlite3_stmt) -> c_int;
     fn ferrolite_aftermath(statement: *mut sqlite3_stmt) -> c_int;
     fn ferrolite_counts_changes(statement: *mut sqlite3_stmt) -> c_int;
     fn sqlite3_expired(statement: *mut sqlite3_stmt) -> c_int;
@@ -117,6 +120,12 @@ impl Connection {
         unsafe { ferrolite_reparse_temporary(self.db) }
     }
 
+    /// While this is on, `PRAGMA optimize` treats analysed tables as `statistics.c` describes.
+    pub(crate) fn preserve_statistics(&self, is_on: bool) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_preserve_statistics(self.db, is_on.into()) }
+    }
+
     /// Whether the open transaction has added or changed this page of `temp`.
     pub(crate) fn is_temporary_page_changed(&self, page: u32) -> bool {
         // SAFETY: `db` is open.
@@ -125,6 +134,19 @@ impl Connection {
 }
 
 impl PreparedStatement {
+    /// Whether the plan is the one for the bound values (`plans.c`). After the first call the plan
+    /// may rely on values, so call it before every run, and [replan](Self::replan) if it says no.
+    pub(crate) fn check_plan(&mut self) -> bool {
+        // SAFETY: the statement is open.
+        unsafe { ferrolite_check_plan(self.raw()) != 0 }
+    }
+
+    /// Compiles a statement that is not running again. Its bindings stay.
+    pub(crate) fn replan(&mut self) -> Result<(), SqliteError> {
+        // SAFETY: the statement is open.
+        self.check(unsafe { ferrolite_replan(self.raw()) })
+    }
+
     /// Call it after a step has failed, before the reset.
     pub(crate) fn aftermath(&self) -> Aftermath {
         // SAFETY: the statement is open.

@@ -34,7 +34,7 @@ impl PreparedStatement {
         self.raw.as_ptr()
     }
 
-    fn check(&self, rc: c_int) -> Result<(), SqliteError> {
+    pub(super) fn check(&self, rc: c_int) -> Result<(), SqliteError> {
         if rc == ffi::SQLITE_OK {
             Ok(())
         } else {

@@ -28,7 +28,7 @@ const SHOP: [&str; 6] = [
 const BILL: &str = "INSERT INTO invoices(user, plan, at) SELECT users.id, plans.id, CURRENT_TIMESTAMP FROM users, plans";
 const INDEX: &str = "CREATE INDEX by_name ON plans(name)";
 
-fn replica_at(level: FeatureLevel) -> Node {
+pub(super) fn replica_at(level: FeatureLevel) -> Node {
     let mut node = Node::new();
     node.one(Action::Configure(Settings::new(level, false)));
     node

@@ -9,6 +9,7 @@ mod forms;
 mod grants;
 mod guards;
 mod hash;
+mod plans;
 mod poison;
 mod request_ids;
 mod settings;

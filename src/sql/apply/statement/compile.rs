@@ -68,8 +68,7 @@ impl Core<'_> {
             // SQLite would compile it again while it runs, and its facts would be stale.
             let is_stale = meta.was_cached
                 && (meta.flags != self.db.connection.flags() || compiled.statement.is_expired());
-            // Only a request's read may see page numbers, since nothing is decided by its result.
-            let may_see_pages = meta.facts.reads_rootpage && meta.readonly && !is_session;
+            let may_see_pages = may_see_pages(meta, is_session);
             if !is_stale && (shows_pages || !may_see_pages) {
                 return Ok(Some(compiled));
             }
@@ -123,8 +122,28 @@ impl Core<'_> {
         self.scope.statements += u64::from(self.db.rules.is_reproducible);
     }
 
-    /// Counts the statement. Gives its result if it must not run at all.
-    pub fn admit(&mut self, compiled: &Compiled) -> Result<Option<StatementEnd>, Fatal> {
+    /// Compiles the statement again if its values call for another plan. Whether they do depends on
+    /// the cache, so this uses no steps, and the facts of the first compilation stay.
+    fn plan_for_values(&self, compiled: &mut Compiled) -> Result<(), SqliteError> {
+        if !self.db.rules.plans_with_values || compiled.statement.check_plan() {
+            return Ok(());
+        }
+        let policy = self.scope.policy;
+        let shows_pages = may_see_pages(&compiled.meta, policy.is_session());
+        let _guard =
+            AuthorityGuard::compiling(Authority::Client, !shows_pages, policy.allows_temporary);
+        let _budget = Budget::begin();
+        compiled.statement.replan()
+    }
+
+    /// Plans and counts the bound statement. Gives its result if it must not run at all.
+    pub fn admit(&mut self, compiled: &mut Compiled) -> Result<Option<StatementEnd>, Fatal> {
+        if let Err(error) = self.plan_for_values(compiled) {
+            let text = self.compile_error(error)?;
+            return Ok(Some(
+                text.map_or(StatementEnd::NeedsAlone, |it| self.failed(it, &compiled.meta)),
+            ));
+        }
         self.scope.statements += 1;
         let meta = &compiled.meta;
         let refusal = self.scope.stop_reason().or(meta.refusal);
@@ -151,6 +170,11 @@ impl Core<'_> {
             schema.cache(policy.is_session()).put(compiled);
         }
     }
+}
+
+/// Only a request's read may see page numbers, since nothing is decided by its result.
+fn may_see_pages(meta: &StatementInfo, is_session: bool) -> bool {
+    meta.facts.reads_rootpage && meta.readonly && !is_session
 }
 
 fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> StatementInfo {
