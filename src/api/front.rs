@@ -31,6 +31,7 @@ use ferrolite_replica::cluster::disco::Discovery;
 use ferrolite_replica::coordinator::queue::QueueWrites;
 use ferrolite_replica::coordinator::{Backend, Consistency, file_bytes_max};
 use ferrolite_services::changes::Hub;
+use ferrolite_services::edge::outbox::Outbox;
 use ferrolite_services::edge::outbox::batch::{BATCH_BYTES_MAX, WRITES_PATH};
 use ferrolite_services::edge::{SNAPSHOT_PATH, Source};
 use std::io;
@@ -100,6 +101,7 @@ pub struct Front {
 struct Services {
     streams: Arc<Streams>,
     source: Arc<Source>,
+    outbox: Option<Arc<Outbox>>,
 }
 
 /// The result of the checks for a request that passed them.
@@ -129,8 +131,13 @@ impl Front {
 
     /// The same front with transactions, Hrana and edge replicas.
     #[doc(hidden)]
-    pub fn with_streams(self, streams: Arc<Streams>, source: Arc<Source>) -> Front {
-        Front { services: Some(Arc::new(Services { streams, source })), ..self }
+    pub fn with_streams(
+        self,
+        streams: Arc<Streams>,
+        source: Arc<Source>,
+        outbox: Option<Arc<Outbox>>,
+    ) -> Front {
+        Front { services: Some(Arc::new(Services { streams, source, outbox })), ..self }
     }
 
     /// Runs the checks. It changes nothing, because it may be called twice for a request.
@@ -277,6 +284,8 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
         edge::serve(&services.source, route.path, call, reply);
     } else if route.is_activity() {
         activity::handle(coordinator, call, reply);
+    } else if let Some(outbox) = services.outbox.as_ref().filter(|_| route.is_outbox()) {
+        outbox::device::serve(outbox, route.path, call, reply);
     } else {
         // These need more of the coordinator than `Backend` offers.
         match route.path {

@@ -3,6 +3,7 @@
 use crate::engine::HeadView;
 use crate::front::ApiCall;
 use crate::handlers::edge;
+use crate::handlers::outbox::device;
 use crate::handlers::{
     activity, admin, backup, backups, boot, changes, console, debug, execute, import, leader,
     licenses, load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
@@ -89,10 +90,14 @@ impl Route {
         self.permissions.is_empty() && self.path.starts_with("/db/edge/")
     }
 
+    pub(crate) fn is_outbox(&self) -> bool {
+        self.path.starts_with(OUTBOX)
+    }
+
     /// An edge replica refuses the routes that always need the leader.
     pub(crate) fn on_edge(&self) -> OnEdge {
         let needs_leader = |it: &Permission| matches!(it, Load | Remove | Snapshot | LeaderOps);
-        if self.permissions == [Execute] {
+        if self.permissions == [Execute] && !self.is_outbox() {
             OnEdge::RefusedAsWrite
         } else if [IMPORT, BACKUPS].contains(&self.path)
             || self.permissions.iter().any(needs_leader)
@@ -151,6 +156,10 @@ pub(crate) const TRANSACTIONS: &str = "/db/transactions";
 
 const ACTIVITY: &str = "/db/activity";
 pub(crate) const ACTIVITY_ID: &str = "/db/activity/";
+
+pub(crate) const OUTBOX: &str = "/db/outbox";
+pub(crate) const OUTBOX_RETRY: &str = "/db/outbox/retry";
+pub(crate) const OUTBOX_ID: &str = "/db/outbox/";
 
 const GET: &[&str] = &["GET"];
 const POST: &[&str] = &["POST"];
@@ -234,6 +243,9 @@ static ROUTES: &[Route] = &[
     route("/info", Exact, GET, &[], streams::replica_info),
     route("/export/", Prefix, GET, &[], streams::refuse_replica),
     route("/sync/", Prefix, GET_POST, &[], streams::refuse_replica),
+    route(OUTBOX, Exact, GET_POST, &[Execute], device::unavailable).typed(JSON),
+    route(OUTBOX_RETRY, Exact, POST, &[Execute], device::unavailable).typed(JSON),
+    route(OUTBOX_ID, Prefix, DELETE, &[Execute], device::unavailable).typed(JSON),
     route(BOOT_PATH, Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
     route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),
     route("/reap", Exact, POST, &[Snapshot], admin::reap).counted(&vars::http::USER_REAPS),

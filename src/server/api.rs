@@ -18,6 +18,7 @@ use ferrolite_replica::coordinator::timer::Timer;
 use ferrolite_replica::coordinator::{Coordinator, CoordinatorSettings};
 use ferrolite_services::changes::Following;
 use ferrolite_services::edge::Source;
+use ferrolite_services::edge::outbox::Outbox;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -55,6 +56,7 @@ pub(super) struct Parts {
     pub discovery: Arc<dyn Discovery>,
     pub following: Following,
     pub source: Arc<Source>,
+    pub outbox: Option<Arc<Outbox>>,
 }
 
 pub(super) struct HttpApi {
@@ -72,7 +74,7 @@ impl HttpApi {
         launch: &Launch,
         reloader: &Reloader,
         coordinator: &Arc<Coordinator>,
-        Parts { listeners, access, https, discovery, following, source }: Parts,
+        Parts { listeners, access, https, discovery, following, source, outbox }: Parts,
     ) -> Result<HttpApi> {
         let (queue, queue_thread) =
             QueueHandle::start(Arc::clone(coordinator), queue_options(config))
@@ -89,8 +91,11 @@ impl HttpApi {
             reloader: reloader.clone(),
             https: https.clone(),
         };
-        let front =
-            Front::new(api, &build_info::PROGRAM).with_streams(Arc::clone(&streams), source);
+        let front = Front::new(api, &build_info::PROGRAM).with_streams(
+            Arc::clone(&streams),
+            source,
+            outbox,
+        );
         let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
             .context("failed to start HTTP server")?;
         engine.prioritize(is_urgent);

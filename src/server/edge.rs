@@ -77,7 +77,8 @@ impl EdgeServer {
         let follower = follower.map_err(Error::msg).context("failed to open store")?;
 
         let discovery = disco::open(config, reloader).map_err(Error::msg)?;
-        let parts = api::Parts { listeners, access, https, discovery, following, source };
+        let outbox = follower.outbox.clone();
+        let parts = api::Parts { listeners, access, https, discovery, following, source, outbox };
         let api = HttpApi::start(config, launch, reloader, &coordinator, parts)?;
         announce(config);
         Ok(EdgeServer { api, follower, slow_log, timer, _lock: lock })

@@ -33,6 +33,7 @@
 //! | `edges` | `edge::segment_cache` |
 //! | `follow` | `edge::follower` |
 //! | `scout` | `edge::scout` |
+//! | `outbox` | `edge::outbox::sender` |
 //! | `changes` | `changes` |
 //! | `cdc` | `changes::cdc::service` |
 //! | `reload` | `sys::reload` |

@@ -64,8 +64,15 @@ pub(super) fn start(
     let following = api::following()?;
     let source = Source::new(&coordinator, &config.data_dir, &config.node_id, true);
     source.adopt(config.adopted.clone());
-    let parts =
-        api::Parts { listeners, access, https, discovery, following, source: Arc::clone(&source) };
+    let parts = api::Parts {
+        listeners,
+        access,
+        https,
+        discovery,
+        following,
+        source: Arc::clone(&source),
+        outbox: None,
+    };
     let api = HttpApi::start(config, launch, reloader, &coordinator, parts)?;
     log::info!(
         target: "http",

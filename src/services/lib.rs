@@ -34,6 +34,7 @@
 //! - The configuration of `-auto-backup` and `-auto-restore` has version 1.
 //! - In the data directory, `edge-replica` and each line of `archive-rules` have version 1.
 //!   `edge-position`, `backup-directory` and `started-empty` have none.
+//! - `edge::outbox`: `outbox.sqlite` and a batch have version 1. Release 0.5.0 ignores the file.
 //!
 //! Backups of release 0.1.0 record no ancestry. In those up to 0.2.0, two histories show only if
 //! their segments overlap, or if a periodic backup has an earlier term than the one before it.

@@ -72,3 +72,17 @@ fn a_leader_with_another_clock_is_reported_and_its_time_ends_with_it() {
     group.assert_equal_copies(&["t"]);
     group.node(1).wait_for_alarms("no alarms");
 }
+
+#[test]
+fn a_device_whose_clock_is_not_set_dates_its_writes_by_the_log() {
+    let dir = TempDir::new("clocks-outbox");
+    let hub = Node::start(&dir.path().join("hub"), &[]);
+    hub.execute(r#"["CREATE TABLE t(at)"]"#);
+    let follow = format!("-follow=http://127.0.0.1:{}", hub.port());
+    let launch = Launch::new(&dir.path().join("van"), &[&follow, "-outbox=1MiB"]);
+    let van = shift_clock(launch, 60 - now_s()).start();
+    let response = van.client().post("/db/outbox", r#"["INSERT INTO t VALUES(unixepoch())"]"#);
+    assert_eq!(response.expect("a response").status, 202);
+    poll("the write", LIMIT, || (hub.number("SELECT count(*) FROM t") == 1).then_some(()));
+    assert!((hub.number("SELECT at FROM t") - now_s()).abs() < 600);
+}

@@ -25,9 +25,10 @@ def an_edge_replica_is_listed_and_has_a_console(browser, server, folder):
     expect(page.locator(".node.leader")).to_be_visible()
     expect(page.locator(".fleet")).to_be_hidden()
     edge.name, edge.source = NAME, url
+    edge.flags = ["-outbox", "1MiB"]
     edge.start()
     row = page.locator(".fleet tbody td")
-    expect(row).to_contain_text([NAME, ".", "n1", "connected", "0 entries", "just now"])
+    expect(row).to_contain_text([NAME, ".", "n1", "connected", "0 entries", "just now", "0 waiting, 0 rejected"])
     page.close()
 
     page = open_page(browser, edge, "#/table/prices", problems)
@@ -67,6 +68,7 @@ def a_fleet_of_a_thousand_shows_the_worst_first(browser, server, folder):
     fleet, names = page.locator(".fleet"), page.locator(".fleet td:first-child")
     for text in ("999 connected, 1 away", "2 hours ago", "900 more are not listed", "Node n2 does not answer"):
         expect(fleet).to_contain_text(text)
+    expect(fleet).not_to_contain_text("Outbox")
     assert names.all_inner_texts()[:5] == ["shop-700", "shop-900", "shop-0", "shop-1", "shop-2"]
     assert Axe().run(page).violations_count == 0
     page.get_by_label("Find an edge replica").fill("SHOP-987")

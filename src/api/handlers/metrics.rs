@@ -43,6 +43,7 @@ pub(crate) fn report(call: ApiCall, reply: ApiReply, is_draining: bool) {
             "alarms" => alarms_by_name(&mut text, &status),
             "edge" => super::edge::own_metrics(&mut text, &status),
             "edges" => super::edge::fleet_metrics(&mut text, &status),
+            "outbox" => super::outbox::device::metrics(&mut text, &status),
             "upgrade" => upgrade(&mut text, &status),
             "idempotency" => idempotency(&mut text, &status),
             _ => {}

@@ -61,13 +61,16 @@ fn json_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
 
 /// The same. But if the content type is `text/plain`, the body is one string of SQL.
 fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
-    let content_type = call.request.headers.get("content-type").unwrap_or_default();
-    if !content_type.starts_with("text/plain") {
+    if !is_plain_text(call) {
         return json_statements(call);
     }
     let mut body = body(call)?;
     script::normalize_line_ends(&mut body);
     statements::plain_statement(body).map(|statement| vec![statement]).map_err(bad_body)
+}
+
+fn is_plain_text(call: &ApiCall) -> bool {
+    call.request.headers.get("content-type").is_some_and(|it| it.starts_with("text/plain"))
 }
 
 /// Takes the body. If it is large, this waits until the memory for it is free.

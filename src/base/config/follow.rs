@@ -1,7 +1,7 @@
 //! The flags of an edge replica, and the one with which a cluster adopts them.
 
 use super::flags::FLAGS;
-use super::{CertificateFiles, RawFlags, certificate_files, path};
+use super::{CertificateFiles, RawFlags, certificate_files, path, unless_zero};
 use raft::ClusterId;
 use std::path::PathBuf;
 
@@ -23,6 +23,8 @@ const OF_MEMBERS: [&str; 14] = [
     "skip-entry",
 ];
 
+const OUTBOX_BYTES_MIN: u64 = 64 * 1024;
+
 #[derive(Debug, Clone)]
 pub struct Follow {
     /// URLs without a slash at the end. At least one.
@@ -32,6 +34,10 @@ pub struct Follow {
     pub certificate: Option<CertificateFiles>,
     /// `-node-id`, if it is given.
     pub name: Option<String>,
+    /// `-outbox`.
+    pub outbox_bytes: Option<u64>,
+    /// `-outbox-to`. Empty: the writes of the outbox go to the sources.
+    pub outbox_to: Vec<String>,
 }
 
 /// `-adopt-edges`, in which the ID 0 stands for `own`. The error is a value that is no cluster ID.
@@ -48,14 +54,16 @@ pub(super) fn adopted(raw: &RawFlags) -> Result<Vec<ClusterId>, &str> {
 impl Follow {
     /// `None`: the node is a member.
     pub(super) fn from_flags(raw: &RawFlags) -> Option<Follow> {
-        let sources =
-            raw.list("follow").iter().map(|url| url.trim().trim_end_matches('/').to_owned());
+        let urls =
+            |flag| raw.list(flag).iter().map(|url| url.trim().trim_end_matches('/').to_owned());
         (!raw.list("follow").is_empty()).then(|| Follow {
-            sources: sources.collect(),
+            sources: urls("follow").collect(),
             credentials: path(raw, "follow-credentials"),
             authorities: path(raw, "follow-ca-cert"),
             certificate: certificate_files(raw, "follow-cert", "follow-key"),
             name: Some(raw.text("node-id").to_owned()).filter(|name| !name.is_empty()),
+            outbox_bytes: unless_zero(raw.uint("outbox")),
+            outbox_to: urls("outbox-to").collect(),
         })
     }
 
@@ -73,7 +81,7 @@ impl Follow {
             ));
         }
         let Some(follow) = Follow::from_flags(raw) else {
-            return changed(&["follow-"]).map(|flag| format!("-{flag} needs -follow"));
+            return changed(&["follow-", "outbox"]).map(|flag| format!("-{flag} needs -follow"));
         };
         if let Some(flag) = changed(&OF_MEMBERS) {
             return Some(format!(
@@ -83,18 +91,21 @@ impl Follow {
         if follow.certificate.is_none() && changed(&["follow-cert", "follow-key"]).is_some() {
             return Some("-follow-cert and -follow-key need each other".to_owned());
         }
-        follow.sources.iter().find_map(|url| {
+        if follow.outbox_bytes.is_some_and(|bytes| bytes < OUTBOX_BYTES_MIN) {
+            return Some("-outbox takes a size of at least 64KiB, such as 256MiB".to_owned());
+        }
+        let sources = follow.sources.iter().map(|url| ("follow", url));
+        let members = follow.outbox_to.iter().map(|url| ("outbox-to", url));
+        sources.chain(members).find_map(|(flag, url)| {
             let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
             // Clients are told the URL.
             if url.contains('@') {
-                return Some(
-                    "-follow takes no user or password: use -follow-credentials".to_owned(),
-                );
+                return Some(format!("-{flag} takes no user or password: use -follow-credentials"));
             }
             let is_valid =
                 rest.is_some_and(|rest| !rest.is_empty() && !rest.contains(['?', '#', ' ']));
             (!is_valid).then(|| {
-                format!("-follow takes URLs such as https://db1.example.com:4001, not {url:?}")
+                format!("-{flag} takes URLs such as https://db1.example.com:4001, not {url:?}")
             })
         })
     }

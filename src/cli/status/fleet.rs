@@ -22,6 +22,10 @@ fn text(value: &Value) -> String {
     escape_controls(value.as_str().unwrap_or("-"), &[]).into_owned()
 }
 
+pub(super) fn outbox_counts(outbox: &Value) -> String {
+    format!("{} waiting, {} rejected", outbox["waiting"], outbox["rejected"])
+}
+
 pub(super) fn write(edges: &[Value], out: &mut String) -> fmt::Result {
     let mut all = Vec::new();
     flatten(edges, &mut all);
@@ -47,10 +51,12 @@ pub(super) fn write(edges: &[Value], out: &mut String) -> fmt::Result {
         // The indexes of another cluster cannot be compared.
         let lag = edge.get("cluster").map_or(edge["lag_entries"].to_string(), |_| "-".to_owned());
         let contact = format!("{silence:.0}s ago");
-        [text(&edge["name"]), text(&edge["source"]), state, lag, contact]
+        let outbox = edge.get("outbox").map(outbox_counts).unwrap_or_default();
+        [text(&edge["name"]), text(&edge["source"]), state, lag, contact, outbox]
     };
     let rows: Vec<_> = shown.iter().map(row).collect();
-    let lines = columns::aligned(["name", "source", "state", "lag", "last contact"], &rows);
+    let outbox = if shown.iter().any(|edge| edge.get("outbox").is_some()) { "outbox" } else { "" };
+    let lines = columns::aligned(["name", "source", "state", "lag", "last contact", outbox], &rows);
     writeln!(out, "{}", lines.join("\n"))?;
     if all.len() > shown.len() {
         writeln!(out, "and {} more, which -json lists", all.len() - shown.len())?;

@@ -21,6 +21,9 @@ pub(super) struct Report {
     members: Vec<MemberState>,
     /// The part `edge` of `/status`, if the node is an edge replica.
     edge: Option<Value>,
+    /// The part `outbox`, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outbox: Option<Value>,
     /// The edge replicas that follow the cluster, as `GET /edges` lists them.
     edges: Vec<Value>,
     /// `None`: the leader could not be asked.
@@ -157,6 +160,7 @@ impl Report {
             feature_level: own["upgrade"]["level"].as_u64(),
             members: states,
             edge,
+            outbox: own.get("outbox").cloned(),
             edges: edges.clone(),
             backups: leader.and_then(Member::known_status).map(backups_of),
             alarms,
@@ -194,6 +198,7 @@ impl Report {
                 edge["age_seconds"].as_f64().and_then(|it| Duration::try_from_secs_f64(it).ok());
             line("Age", &age.map_or("unknown".to_owned(), duration::format))?;
             text(&edge["error"]).iter().try_for_each(|error| line("Last error", error))?;
+            self.outbox.iter().try_for_each(|it| line("Outbox", &fleet::outbox_counts(it)))?;
         } else {
             line("Leader", self.leader.as_deref().unwrap_or("none"))?;
             self.handover.iter().try_for_each(|reason| line("Handover", reason))?;

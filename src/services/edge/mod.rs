@@ -5,7 +5,7 @@
 //! `scans`), and knows who follows it (`fleet`, from each one's `report`). On the device, the
 //! thread of `follower` asks for both (`upstream`), puts snapshots together (`download`), and hands
 //! the results to `node::edge`. `rivals` decides which history it follows, of those that it and
-//! `scout` find. `frame` has the bytes on the wire.
+//! `scout` find. `frame` has the bytes on the wire. [`outbox`] carries a device's writes back.
 //!
 //! A source trusts its followers with nothing. It gives none a thread, keeps no log for them, and
 //! holds a read transaction only while it computes, never while it waits.

@@ -1,6 +1,7 @@
 //! What an edge replica says of itself and of those that follow it. Nothing in it is trusted, so
 //! all of it has a limit. No IO.
 
+use super::outbox::Counts;
 use ferrolite_base::text::percent;
 use ferrolite_replica::node::history::epoch::Mark;
 use raft::ClusterId;
@@ -48,6 +49,8 @@ pub(super) struct Edge {
     pub below: u64,
     pub state: String,
     pub alarms: Vec<EdgeAlarm>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outbox: Option<Counts>,
     /// Its cluster, if that is not its source's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
@@ -143,6 +146,9 @@ impl Report {
             let json = serde_json::to_string(alarms).expect("texts can be written");
             query += &format!("&alarms={}", percent::encode(&json, ""));
         }
+        if let Some(Counts { waiting, rejected }) = self.edge.outbox {
+            query += &format!("&outbox_waiting={waiting}&outbox_rejected={rejected}");
+        }
         query
     }
 
@@ -156,6 +162,8 @@ impl Report {
     /// `None`: `cluster` or `after` is missing or invalid.
     pub fn parse(query: &HashMap<String, String>, user: &str, address: IpAddr) -> Option<Report> {
         let text = |key: &str| query.get(key).cloned();
+        let count = |key: &str| query.get(key)?.parse::<u64>().ok();
+        let outbox = count("outbox_waiting").zip(count("outbox_rejected"));
         let at = Mark::parse(query.get("after")?)?;
         let mut edge = Edge {
             id: text("id").or_else(|| text("name")).unwrap_or_default(),
@@ -169,6 +177,7 @@ impl Report {
             alarms: text("alarms")
                 .and_then(|it| serde_json::from_str(&it).ok())
                 .unwrap_or_default(),
+            outbox: outbox.map(|(waiting, rejected)| Counts { waiting, rejected }),
             ..Edge::default()
         };
         edge.limit_texts();

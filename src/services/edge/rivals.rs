@@ -124,6 +124,13 @@ impl Rivals {
         self.state.lock().own.as_ref().map(look)
     }
 
+    /// Whether the own history has taken the place of this cluster, by descent or by adoption.
+    pub fn own_succeeds(&self, cluster: ClusterId) -> bool {
+        let state = self.state.lock();
+        let follows = |own: &OwnHistory| own.left.contains(&cluster) || own.descends_from(cluster);
+        state.adopted.contains(&cluster) || state.own.as_ref().is_some_and(follows)
+    }
+
     pub fn set_adopted(&self, adopted: Vec<ClusterId>) {
         self.state.lock().adopted = adopted;
     }

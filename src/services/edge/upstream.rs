@@ -1,8 +1,9 @@
-//! The requests of an edge replica to its sources. Runs on the thread `follow`.
+//! The requests of an edge replica to its sources. Each thread has its own [`Upstream`].
 
 use super::log_stream::pace;
 use ferrolite_base::config::Follow;
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::random;
 use ferrolite_base::text::file::read_text;
 use ferrolite_transport::client::{self, Answer, Client, ClientSettings, ErrorKind, TlsSettings};
 use std::time::Duration;
@@ -16,8 +17,12 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const SCAN_SILENCE_MAX: Duration = Duration::from_secs(600);
 /// A busy source is asked again, because the hashes have cost a pass over the database.
 const SCAN_ATTEMPTS: u32 = 5;
+/// After all sources have failed. It doubles, and a random part spreads the return of a fleet.
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const METERED_PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// Why a source is not followed now.
+/// Why a source is not followed now, or the outbox is not delivered.
 #[derive(Debug)]
 pub(super) enum FollowError {
     /// It passes by itself.
@@ -52,8 +57,8 @@ impl From<client::Error> for FollowError {
 
 #[derive(Clone)]
 pub struct Upstream {
-    settings: Follow,
-    is_metered: bool,
+    pub(super) settings: Follow,
+    pub(super) is_metered: bool,
     pub(super) cancel: Cancel,
     /// The position of the source that is asked.
     current: usize,
@@ -68,6 +73,23 @@ impl Upstream {
         let (settings, cancel) = (settings.clone(), Cancel::default());
         let upstream = Upstream { settings, is_metered, cancel, current: 0, client: None };
         upstream.credentials().and_then(|_| upstream.connect(SILENCE_MAX)).map(|_| upstream)
+    }
+
+    /// The same for the members that take the writes of the outbox.
+    pub(super) fn of_members(&self) -> Upstream {
+        let mut members = self.clone();
+        if !self.settings.outbox_to.is_empty() {
+            members.settings.sources.clone_from(&self.settings.outbox_to);
+        }
+        members.switch_to(0);
+        members
+    }
+
+    /// Sleeps for up to `pause`, and returns the next pause.
+    pub(super) fn rest(&self, pause: Duration) -> Duration {
+        let share = 0.5 + (random::u64().unwrap_or(0) % 1000) as f64 / 2000.0;
+        self.cancel.sleep(pause.mul_f64(share));
+        (2 * pause).min(if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX })
     }
 
     pub(super) fn url(&self) -> &str {
@@ -125,7 +147,7 @@ impl Upstream {
     }
 
     pub(super) fn get(&mut self, path: &str) -> Result<Answer, FollowError> {
-        let client = self.kept_client()?;
+        let client = self.log_client()?;
         self.send(client.get(&format!("{}{path}", self.url())).attempts(1))
     }
 
@@ -137,7 +159,7 @@ impl Upstream {
         body: Option<&[u8]>,
     ) -> Result<Answer, FollowError> {
         let Some(body) = body else { return self.get(path) };
-        let client = self.kept_client()?;
+        let client = self.log_client()?;
         let request = client.post(&format!("{}{path}", self.url())).body(body);
         match self.send(request.repeatable().attempts(1)) {
             Err(FollowError::Stopped(_)) => self.get(path),
@@ -145,12 +167,14 @@ impl Upstream {
         }
     }
 
-    fn kept_client(&mut self) -> Result<Client, FollowError> {
+    fn log_client(&mut self) -> Result<Client, FollowError> {
+        self.kept_client(pace(self.is_metered).0 + SILENCE_MAX)
+    }
+
+    pub(super) fn kept_client(&mut self, silence_max: Duration) -> Result<Client, FollowError> {
         let client = match self.client.clone() {
             Some(client) => client,
-            None => {
-                self.connect(pace(self.is_metered).0 + SILENCE_MAX).map_err(FollowError::Stopped)?
-            }
+            None => self.connect(silence_max).map_err(FollowError::Stopped)?,
         };
         Ok(self.client.insert(client).clone())
     }
@@ -161,11 +185,17 @@ impl Upstream {
         self.send(request.repeatable().attempts(SCAN_ATTEMPTS))
     }
 
-    fn send(&self, request: client::Request<'_>) -> Result<Answer, FollowError> {
-        let request = match self.credentials().map_err(FollowError::Stopped)? {
+    pub(super) fn authorize<'a>(
+        &self,
+        request: client::Request<'a>,
+    ) -> Result<client::Request<'a>, FollowError> {
+        Ok(match self.credentials().map_err(FollowError::Stopped)? {
             Some((user, password)) => request.basic(&user, &password),
             None => request,
-        };
-        Ok(request.timeout(TIME_MAX).answer_bytes_max(u64::MAX).send()?.ok()?)
+        })
+    }
+
+    fn send(&self, request: client::Request<'_>) -> Result<Answer, FollowError> {
+        Ok(self.authorize(request)?.timeout(TIME_MAX).answer_bytes_max(u64::MAX).send()?.ok()?)
     }
 }

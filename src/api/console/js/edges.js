@@ -8,7 +8,8 @@ import { poll } from "./watch.js";
 /**
  * @typedef {{ name: string, version: string, source: string, connected: boolean,
  *   lag_entries: number, last_contact_seconds: number, state?: string, cluster?: string,
- *   alarms?: { name: string, detail: string }[], followers?: Edge[] }} Edge
+ *   alarms?: { name: string, detail: string }[], followers?: Edge[],
+ *   outbox?: { waiting: number, rejected: number } }} Edge
  * @typedef {{ edges: Edge[], unreachable?: string[] }} Fleet
  * @typedef {{ state: keyof typeof STATES, source: string, error: string | null,
  *   applied_index: number, source_index: number, age_seconds: number | null,
@@ -19,7 +20,7 @@ import { poll } from "./watch.js";
 const FLEET_PERIOD_MS = 5000;
 /** The search finds the others. */
 const ROWS_MAX = 100;
-const HEADINGS = ["Name", "Version", "Source", "State", "Lag", "Last contact", "Alarms"];
+const HEADINGS = ["Name", "Version", "Source", "State", "Lag", "Last contact", "Outbox", "Alarms"];
 const NAME_ORDER = new Intl.Collator("en", { numeric: true });
 const STATES = {
   following: ["good", "follows its source."],
@@ -44,11 +45,7 @@ export function watchFleet(section) {
   const label = "Find an edge replica";
   const search = h("input", { type: "search", placeholder: label, "aria-label": label });
   const [summary, body, notes] = [h("p"), h("tbody"), h("div")];
-  const head = h(
-    "tr",
-    {},
-    HEADINGS.map((text) => h("th", { scope: "col" }, text)),
-  );
+  const head = h("tr");
   // Only the rows are replaced, so that the list keeps its focus and its scroll position.
   const grid = h(
     "div",
@@ -72,7 +69,11 @@ export function watchFleet(section) {
     summary.textContent =
       `${count(edges.length - away)} connected, ${count(away)} away.` +
       (troubled > 0 ? ` ${count(troubled)} stopped or with an alarm.` : "");
-    body.replaceChildren(...found.sort(worstFirst).slice(0, ROWS_MAX).map(rowOf));
+    const hasOutboxes = edges.some((edge) => edge.outbox);
+    const headings = HEADINGS.filter((text) => hasOutboxes || text !== "Outbox");
+    head.replaceChildren(...headings.map((text) => h("th", { scope: "col" }, text)));
+    const shown = found.sort(worstFirst).slice(0, ROWS_MAX);
+    body.replaceChildren(...shown.map((edge) => rowOf(edge, hasOutboxes)));
     notes.replaceChildren(
       ...[
         ...(found.length === 0 ? ["No edge replica matches."] : []),
@@ -125,7 +126,16 @@ function worstFirst(a, b) {
 }
 
 /** @param {Edge} edge */
-function rowOf(edge) {
+function outboxCell({ outbox }) {
+  const text = outbox ? `${count(outbox.waiting)} waiting, ${count(outbox.rejected)} rejected` : "";
+  return h("td", { class: outbox?.rejected ? "problem" : null }, text);
+}
+
+/**
+ * @param {Edge} edge
+ * @param {boolean} hasOutboxes whether the list has that column
+ */
+function rowOf(edge, hasOutboxes) {
   const { name, version, source, connected, lag_entries, last_contact_seconds } = edge;
   const { state = "following", alarms = [] } = edge;
   let shown = state === "following" ? "connected" : state;
@@ -138,6 +148,7 @@ function rowOf(edge) {
     h("td", { class: shown === "away" || shown === "stopped" ? "problem" : null }, shown),
     h("td", { class: "number" }, edge.cluster ? "other history" : entries(lag_entries)),
     h("td", {}, secondsAgo(last_contact_seconds)),
+    hasOutboxes ? [outboxCell(edge)] : [],
     h("td", { class: "problem", title: details }, details),
   );
 }

@@ -54,6 +54,13 @@ alarms! {
         "This edge replica has not been up to date for a minute, or for 15 minutes on a metered \
          link. It keeps serving its data."
         => "Check its network, its relays, and that the cluster has a leader.";
+    OutboxStuck("outbox_stuck", "outbox", None)
+        "The [outbox](replicas.md#write-while-offline) cannot use its file, is refused, or has \
+         delivered nothing for a minute (15 on a metered link). Its writes wait."
+        => "Do what the alarm says, or check the link.";
+    OutboxRejected("outbox_rejected", "outbox", None)
+        "Writes of the outbox have failed in the cluster, or were damaged on the device."
+        => "Read their errors at `GET /db/outbox`. Then retry or delete them.";
     Quarantine("quarantine", "store", None)
         "This replica differs from the others or is damaged. The node serves nothing from it until \
          it has a snapshot from the leader."

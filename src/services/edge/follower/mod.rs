@@ -8,18 +8,19 @@ use super::encoded::Encoded;
 use super::frame::{self, Heartbeat};
 use super::log_stream::pace;
 use super::marker::Marker;
+use super::outbox::Outbox;
 use super::progress::Progress;
 use super::report::{Edge, EdgeAlarm, FOLLOWING, STOPPED};
 use super::rivals::Rivals;
 use super::scout::Scout;
-use super::upstream::{FollowError, Upstream};
+use super::upstream::{FollowError, PAUSE_MIN, Upstream};
 use super::{LOG_PATH, Report, Source};
 use crate::backup::continuous::Segment;
 use crate::changes::Hub;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::build_info;
 use ferrolite_base::sys::cancel::Cancel;
-use ferrolite_base::sys::{budget, clock, random};
+use ferrolite_base::sys::{budget, clock};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::edge::{self, EdgeReplica};
@@ -35,10 +36,6 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// After all sources have failed. It doubles, and a random part spreads the return of a fleet.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
-const METERED_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// If a source has brought no news for so long, the next one may know more.
 const SOURCE_AGE_MAX: Duration = Duration::from_secs(5);
 /// If so many responses in a row break so deep within a segment, it is too large for the link. The
@@ -54,7 +51,8 @@ const HEARTBEATS_MAX: usize = 16;
 /// The running threads.
 pub struct Follower {
     cancel: Cancel,
-    threads: [JoinHandle<()>; 2],
+    threads: Vec<JoinHandle<()>>,
+    pub outbox: Option<Arc<Outbox>>,
 }
 
 impl Follower {
@@ -101,6 +99,7 @@ impl Follower {
             coordinator: Arc::downgrade(&coordinator.shared_self()),
             serve,
             progress,
+            outbox: None,
             replica,
             hash,
             heartbeats,
@@ -114,15 +113,27 @@ impl Follower {
             pause: PAUSE_MIN,
         };
         thread.open()?;
+        let Following { options, upstream, progress, rivals, .. } = &thread;
+        let started = Outbox::start(&options.data_dir, upstream, coordinator, progress, rivals);
+        let (outbox, sender) = started.map_err(|it| it.to_string())?.unzip();
+        thread.outbox.clone_from(&outbox);
         let follow = spawn_critical("follow", move || thread.run()).map_err(|it| it.to_string())?;
         let scout = spawn_critical("scout", move || scout.run()).map_err(|it| it.to_string())?;
-        Ok(Follower { cancel, threads: [follow, scout] })
+        Ok(Follower {
+            cancel,
+            threads: [follow, scout].into_iter().chain(sender).collect(),
+            outbox,
+        })
     }
 
     pub fn stop(self) {
         self.cancel.cancel();
         self.threads.into_iter().for_each(|thread| drop(thread.join()));
     }
+}
+
+pub(super) fn offline_max(is_metered: bool) -> Duration {
+    if is_metered { METERED_OFFLINE_MAX } else { OFFLINE_MAX }
 }
 
 fn watch_alarms(
@@ -132,7 +143,7 @@ fn watch_alarms(
     is_metered: bool,
 ) {
     let (progress, rivals, began) = (Arc::clone(progress), Arc::clone(rivals), clock::boot_now());
-    let span = if is_metered { METERED_OFFLINE_MAX } else { OFFLINE_MAX };
+    let span = offline_max(is_metered);
     let alarm_registry = coordinator.alarm_registry();
     alarm_registry
         .watch(Alarm::EdgeOffline, move || progress.offline(span, clock::boot_now() - began));
@@ -151,6 +162,7 @@ struct Following {
     coordinator: Weak<Coordinator>,
     serve: Box<dyn Fn(NodeHandle) + Send>,
     progress: Arc<Progress>,
+    outbox: Option<Arc<Outbox>>,
     replica: Option<EdgeReplica>,
     /// Of the last applied entry, if it is known.
     hash: Option<EntryHash>,
@@ -180,8 +192,11 @@ fn invalid() -> FollowError {
     broken("the answer is not that of a Ferrolite node")
 }
 
-fn is_troubled(Report { edge, .. }: &Report) -> bool {
-    edge.state == STOPPED || edge.alarms.iter().any(|it| it.name == Alarm::EdgeOffline.row().name)
+/// Counts the troubles that may end when the link is back.
+fn troubles(Report { edge, .. }: &Report) -> usize {
+    let has = |alarm: Alarm| edge.alarms.iter().any(|it| it.name == alarm.row().name);
+    let is_behind = edge.state == STOPPED || has(Alarm::EdgeOffline);
+    usize::from(is_behind) + usize::from(has(Alarm::OutboxStuck))
 }
 
 impl Following {
@@ -251,7 +266,7 @@ impl Following {
                 self.upstream.rotate();
                 failures += 1;
                 if failures % self.upstream.sources() == 0 {
-                    self.rest();
+                    self.pause = self.upstream.rest(self.pause);
                 }
             }
         }
@@ -298,16 +313,10 @@ impl Following {
             below: self.source.fleet.below(),
             state: if is_stopped { STOPPED } else { FOLLOWING }.to_owned(),
             alarms: alarms.collect(),
+            outbox: self.outbox.as_ref().map(|outbox| outbox.counts()),
             ..Edge::default()
         };
         Report { cluster, at, is_metered: self.is_metered, edge }
-    }
-
-    fn rest(&mut self) {
-        let share = 0.5 + (random::u64().unwrap_or(0) % 1000) as f64 / 2000.0;
-        self.upstream.cancel.sleep(self.pause.mul_f64(share));
-        self.pause =
-            (2 * self.pause).min(if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX });
     }
 
     fn next_frame(&self, response: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, FollowError> {
@@ -397,8 +406,8 @@ impl Following {
                 return Ok(());
             }
             // The next report of a metered link would come minutes later.
-            let may_have_recovered = is_fresh && self.is_metered && is_troubled(&report);
-            if may_have_recovered && !is_troubled(&self.own_report()) {
+            let may_have_recovered = is_fresh && self.is_metered && troubles(&report) > 0;
+            if may_have_recovered && troubles(&self.own_report()) < troubles(&report) {
                 return Ok(());
             }
         }
@@ -543,7 +552,7 @@ impl Following {
 }
 
 impl FollowError {
-    fn to_text(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         let (FollowError::Offline(text) | FollowError::Declined(text) | FollowError::Stopped(text)) =
             self;
         text.clone()

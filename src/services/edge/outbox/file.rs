@@ -1,0 +1,120 @@
+//! The SQLite file of the outbox: its statements and its durable transactions.
+//!
+//! It is tuned for flash. Pages are small, and a short WAL is overwritten in place. SQLite would
+//! sync that with `fsync`, which also writes the file system's journal, so this module syncs it
+//! with `fdatasync` instead.
+
+use super::OutboxError;
+use ferrolite_base::command::ValueRef;
+use ferrolite_sql::sqlite::{Access, Connection, PreparedStatement, SqliteError, Step, code};
+use ferrolite_sql::transfer::swap;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+pub(super) const FILE: &str = "outbox.sqlite";
+const PAGE_BYTES: u64 = 1024;
+
+/// The exclusive lock replaces the shared-memory file, for which a full disk would have no room.
+const SETTINGS: &str = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 256;
+    PRAGMA journal_size_limit = 524288; PRAGMA cache_size = 64; PRAGMA temp_store = MEMORY;
+    PRAGMA cell_size_check = ON";
+
+pub(super) struct OutboxFile {
+    statements: HashMap<&'static str, PreparedStatement>,
+    connection: Connection,
+    wal: File,
+    /// After a failed write or sync, nobody knows what the disk holds. So nothing more is written.
+    disk_failure: Option<String>,
+}
+
+impl OutboxFile {
+    /// Creates the file if it is missing.
+    pub fn open(dir: &Path) -> Result<OutboxFile, OutboxError> {
+        let path = dir.join(FILE);
+        // The file holds the secrets of streams. SQLite gives the WAL the same mode.
+        File::options().append(true).create(true).mode(0o600).open(&path)?;
+        let connection = Connection::open(&path, Access::ReadWrite, None)?;
+        connection.execute(&format!("PRAGMA page_size = {PAGE_BYTES}; {SETTINGS}"))?;
+        // The first read creates the WAL.
+        connection.query_integer("PRAGMA user_version")?;
+        let wal = File::open(swap::with_suffix(&path, "-wal"))?;
+        // A killed process may have left a commit that is not synced yet.
+        wal.sync_data()?;
+        swap::sync_dir(dir)?;
+        Ok(OutboxFile { statements: HashMap::new(), connection, wal, disk_failure: None })
+    }
+
+    /// Runs a statement, and returns what `read` makes of its first row.
+    pub fn row<T>(
+        &mut self,
+        sql: &'static str,
+        values: &[ValueRef<'_>],
+        read: impl FnOnce(&PreparedStatement) -> T,
+    ) -> Result<Option<T>, SqliteError> {
+        let statement = match self.statements.entry(sql) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(self.connection.prepare(sql)?.0.expect("it is SQL")),
+        };
+        for (index, value) in values.iter().enumerate() {
+            statement.bind(index + 1, *value)?;
+        }
+        let row = statement.step().map(|step| (step == Step::Row).then(|| read(statement)));
+        statement.reset();
+        statement.clear_bindings();
+        row
+    }
+
+    /// Returns the number of changed rows.
+    pub fn run(&mut self, sql: &'static str, values: &[ValueRef<'_>]) -> Result<u64, SqliteError> {
+        self.row(sql, values, |_| ())?;
+        Ok(self.connection.changes() as u64)
+    }
+
+    pub fn pragma(&mut self, sql: &'static str) -> Result<u64, SqliteError> {
+        Ok(self.row(sql, &[], first_integer)?.unwrap_or_default())
+    }
+
+    /// The size of the file without its free pages.
+    pub fn used_bytes(&mut self) -> Result<u64, SqliteError> {
+        let pages = self.pragma("PRAGMA page_count")?;
+        Ok(pages.saturating_sub(self.pragma("PRAGMA freelist_count")?) * PAGE_BYTES)
+    }
+
+    /// Returns when the changes of `work` are synced.
+    pub fn transaction(
+        &mut self,
+        work: impl FnOnce(&mut OutboxFile) -> Result<(), SqliteError>,
+    ) -> Result<(), OutboxError> {
+        if let Some(failure) = &self.disk_failure {
+            return Err(OutboxError::DiskFailed(failure.clone()));
+        }
+        self.run("BEGIN", &[])?;
+        let Err(error) = work(self).and_then(|()| self.run("COMMIT", &[])) else {
+            return self.wal.sync_data().map_err(|error| self.fail(&error));
+        };
+        let is_undone = self.connection.is_autocommit() || self.run("ROLLBACK", &[]).is_ok();
+        if !is_undone || error.primary() == code::SQLITE_IOERR {
+            return Err(self.fail(&error));
+        }
+        // On a full disk, a checkpoint may let the next transaction reuse the space of the WAL.
+        let _ = self.connection.checkpoint_passive();
+        Err(error.into())
+    }
+
+    fn fail(&mut self, cause: &dyn std::error::Error) -> OutboxError {
+        self.disk_failure = Some(cause.to_string());
+        OutboxError::DiskFailed(cause.to_string())
+    }
+}
+
+pub(super) fn integer(number: u64) -> ValueRef<'static> {
+    ValueRef::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+pub(super) fn first_integer(row: &PreparedStatement) -> u64 {
+    row.column_integer(0).unwrap_or_default() as u64
+}

@@ -1,0 +1,143 @@
+//! The thread `outbox`: posts the waiting writes to a member, one batch at a time. Only a receipt
+//! settles a write; after anything else it waits. While nothing waits, the thread sleeps.
+
+use super::batch::{Batch, RECORDS_MAX, Receipt, WRITES_PATH};
+use super::store::Store;
+use super::{Outbox, OutboxError};
+use crate::edge::upstream::{FollowError, PAUSE_MIN, Upstream};
+use crossbeam_channel::{Receiver, select};
+use ferrolite_transport::client::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A member is silent while it runs a batch.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The largest write takes a quarter of this at 10 kbit/s.
+const TIME_MAX: Duration = Duration::from_secs(3600);
+/// It holds the longest error for each record, with every byte escaped.
+const RECEIPT_BYTES_MAX: u64 = 2 << 20;
+
+pub(super) struct Sender {
+    outbox: Arc<Outbox>,
+    members: Upstream,
+    woken: Receiver<()>,
+    /// It shrinks when a batch may have been too large for the link, and grows with each receipt.
+    records_max: usize,
+    pause: Duration,
+}
+
+impl From<OutboxError> for FollowError {
+    fn from(error: OutboxError) -> FollowError {
+        FollowError::Stopped(error.to_string())
+    }
+}
+
+impl Sender {
+    pub fn new(outbox: Arc<Outbox>, members: Upstream, woken: Receiver<()>) -> Sender {
+        Sender { outbox, members, woken, records_max: RECORDS_MAX, pause: PAUSE_MIN }
+    }
+
+    pub fn run(mut self) {
+        loop {
+            let sent = self.send_next();
+            let saved = self.outbox.with_store(Store::save);
+            if self.members.cancel.is_cancelled() {
+                break;
+            }
+            let is_empty = self.outbox.counts().waiting == 0;
+            // A full disk must not slow the delivery, so it is a failure only afterwards.
+            let failure = sent.err().or(saved.err().filter(|_| is_empty).map(FollowError::from));
+            let has_failed = failure.is_some();
+            self.outbox.status.note_round(failure);
+            if has_failed {
+                self.pause = self.members.rest(self.pause);
+            } else if is_empty {
+                select! {
+                    recv(self.woken) -> _ => {}
+                    recv(self.members.cancel.closed()) -> _ => {}
+                }
+            }
+        }
+        // Closing moves the WAL into the file.
+        *self.outbox.store.lock() = None;
+    }
+
+    fn send_next(&mut self) -> Result<(), FollowError> {
+        let cluster = self.outbox.with_store(|store| self.outbox.destination(store))?;
+        if self.outbox.counts().waiting == 0 {
+            return Ok(());
+        }
+        let Some(cluster) = cluster else {
+            // Looking again costs no traffic.
+            self.pause = PAUSE_MIN;
+            return Err(FollowError::Offline("this replica has no snapshot yet".to_owned()));
+        };
+        let batch = self.outbox.with_store(|store| store.next_batch(cluster, self.records_max))?;
+        let Some(batch) = batch else { return Ok(()) };
+        let receipt = self.post_to_any(&batch)?;
+        self.pause = PAUSE_MIN;
+        self.records_max = RECORDS_MAX.min(2 * self.records_max);
+        if let Some(first) = receipt.rejected.first() {
+            log::warn!(target: "edge", "the cluster has rejected {} of the outbox's writes, first \
+                write {}: {:?}", receipt.rejected.len(), first.number, first.error);
+        }
+        self.outbox.with_store(|store| {
+            store.settle(receipt);
+            Ok(())
+        })?;
+        Ok(())
+    }
+
+    /// Tries each member once. The failure needs a person only if that of every member does.
+    fn post_to_any(&mut self, batch: &Batch) -> Result<Receipt, FollowError> {
+        let mut failures = Vec::new();
+        for _ in 0..self.members.sources() {
+            match self.post(batch) {
+                Ok(receipt) => return Ok(receipt),
+                Err(failure) => failures.push(failure),
+            }
+            self.members.rotate();
+        }
+        let mildest = failures.into_iter().min_by_key(|it| matches!(it, FollowError::Stopped(_)));
+        Err(mildest.expect("there is at least one member"))
+    }
+
+    fn post(&mut self, batch: &Batch) -> Result<Receipt, FollowError> {
+        let client = self.members.kept_client(SILENCE_MAX)?;
+        let url = format!("{}{WRITES_PATH}", self.members.url());
+        let body = batch.encode();
+        let request = client.post(&url).body(&body).repeatable().attempts(1);
+        let request = request.timeout(TIME_MAX).answer_bytes_max(RECEIPT_BYTES_MAX);
+        match self.members.authorize(request)?.send().and_then(|it| it.ok()?.bytes()) {
+            Ok(bytes) => Receipt::decode(&bytes, batch).ok_or_else(|| {
+                FollowError::Offline(format!("{url}: the response is not that of a Ferrolite node"))
+            }),
+            Err(error) => {
+                if may_be_too_large(&error) {
+                    self.records_max = batch.records.len().div_ceil(4);
+                }
+                Err(failure_of(&error))
+            }
+        }
+    }
+}
+
+fn may_be_too_large(error: &client::Error) -> bool {
+    use ErrorKind::{Broken, Status, Timeout};
+    matches!(error.kind(), Timeout | Broken | Status(408 | 413 | 502 | 504))
+}
+
+fn failure_of(error: &client::Error) -> FollowError {
+    match error.kind() {
+        ErrorKind::Status(401 | 403) => FollowError::Stopped(format!(
+            "{error}: the user of -follow-credentials needs \"replicate\" and a right to write"
+        )),
+        ErrorKind::Status(404) => FollowError::Offline(format!(
+            "{error}: the cluster needs an upgrade to feature level 7"
+        )),
+        ErrorKind::Status(409 | 421) | ErrorKind::Invalid | ErrorKind::Tls => {
+            FollowError::Stopped(error.to_string())
+        }
+        _ => FollowError::Offline(error.to_string()),
+    }
+}
