@@ -58,10 +58,10 @@ class Subject:
         self.node.stop()
         return while_running, self.written() - self.before
 
-    def insert(self, count: int, clients: int) -> None:
+    def insert(self, count: int, clients: int, path: str = "/db/execute") -> None:
         """Uses bare sockets, because a slow load generator would make the node's batches smaller."""
         body = json.dumps([rig.INSERT])
-        request = f"POST /db/execute HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        request = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
         with contextlib.ExitStack() as stack:
             selector = stack.enter_context(selectors.DefaultSelector())
             sent, goal = min(clients, count), self.inserts + count
@@ -97,7 +97,8 @@ def acknowledged(connection: socket.socket, received: bytearray) -> bool:
     head, end, body = received.partition(b"\r\n\r\n")
     if not end or len(body) < int(re.search(rb"(?i)content-length: *(\d+)", head)[1]):
         return False
-    if not head.startswith(b"HTTP/1.1 200") or b'"rows_affected":1' not in body:
+    is_committed = head.startswith(b"HTTP/1.1 200") and b'"rows_affected":1' in body
+    if not is_committed and not head.startswith(b"HTTP/1.1 202"):
         raise Failed(f"an insert failed: {bytes(received)!r}")
     received.clear()
     return True
