@@ -96,6 +96,11 @@ impl Shares {
         self.total_bytes / 2
     }
 
+    /// The most that one cache of prepared statements holds. A statement takes 2 to 10 kB.
+    pub fn statement_cache_bytes(&self) -> usize {
+        (self.total_bytes / 48).min(32 * MIB)
+    }
+
     /// The default shares of a machine with so much memory.
     #[cfg(any(test, feature = "testing"))]
     pub fn for_memory(bytes: u64) -> Shares {

@@ -26,9 +26,11 @@ use crate::policy::shadow::{self, Names};
 use crate::read::pool::Readers;
 use crate::session::kind;
 use crate::sqlite::{Connection, SchemaFingerprint, StatementCache};
+use ferrolite_base::sys::budget;
 use std::sync::Arc;
 
-const CACHED_STATEMENTS_MAX: usize = 128;
+/// A cache keeps so many statements besides the recurring ones.
+const RECENT_STATEMENTS_MAX: usize = 128;
 
 /// What is remembered of a client's prepared statement.
 #[derive(Clone, Copy, Debug)]
@@ -134,8 +136,9 @@ pub struct SchemaMemory {
 impl SchemaMemory {
     pub(crate) fn open(connection: &Connection, rules: Rules) -> Result<SchemaMemory, Fatal> {
         let names = Names::read(connection)?;
+        let cache_bytes = budget::get().statement_cache_bytes();
         Ok(SchemaMemory {
-            caches: [(); 2].map(|()| StatementCache::new(CACHED_STATEMENTS_MAX)),
+            caches: [(); 2].map(|()| StatementCache::growing(RECENT_STATEMENTS_MAX, cache_bytes)),
             session_settings: PragmaSettings::default(),
             rules,
             has_temporary: false,

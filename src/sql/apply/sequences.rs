@@ -20,7 +20,7 @@ use ferrolite_base::command::{Outcome, Reservation, ValueRef};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-const QUERIES_MAX: usize = 64;
+const QUERIES_MAX: usize = 512;
 
 /// By table, the largest rowid of a row that was inserted or updated.
 pub(crate) type LargestRowids = BTreeMap<String, i64>;

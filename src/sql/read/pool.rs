@@ -651,10 +651,13 @@ impl Readers {
         let mut lease = Lease { readers: self, id, reader: None, is_kept: true };
         // Read before the database is opened, so that a change in between is noticed later.
         let statistics = self.statistics.load(Ordering::Acquire);
+        // Only a few connections have full caches, but there may be hundreds of others.
+        let divisor = if cache_kib == self.options.cache_kib { 1 } else { 8 };
         let options = ConnectionOptions {
             extensions: self.extensions(),
             foreign_keys: self.foreign_keys.load(Ordering::Acquire),
             cache_kib,
+            statement_bytes: budget::get().statement_cache_bytes() / divisor,
         };
         let mut reader = Reader::open(&self.path, &options).map_err(ReadError::Open)?;
         reader.statistics = statistics;

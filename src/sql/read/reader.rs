@@ -53,8 +53,8 @@ const TEXT_BUSY: &str =
 const STEPS_PER_CHECK: i32 = 1000;
 /// Rows between two checks of the clock. This is for rows that take long but need few steps.
 const ROWS_PER_CHECK: u64 = 64;
-/// Prepared statements kept by a connection. A statement takes some kilobytes.
-const CACHED_STATEMENTS_MAX: usize = 64;
+/// A connection keeps so many prepared statements besides the recurring ones.
+const RECENT_STATEMENTS_MAX: usize = 64;
 /// Most statements in one string: all are prepared before the first runs, and only one of them
 /// gives rows.
 const STATEMENTS_PER_STRING_MAX: usize = 1000;
@@ -71,6 +71,8 @@ pub struct ConnectionOptions {
     pub foreign_keys: bool,
     /// Page cache, KiB.
     pub cache_kib: u32,
+    /// The size of the cache of prepared statements.
+    pub statement_bytes: usize,
     pub extensions: Arc<Extensions>,
 }
 
@@ -210,7 +212,7 @@ impl Reader {
         connection.set_progress_handler(STEPS_PER_CHECK, |_| must_stop());
         let snapshot =
             policy::without_client_policy(|| connection.prepare_internal(HOLD_SNAPSHOT))?;
-        let cache = StatementCache::new(CACHED_STATEMENTS_MAX);
+        let cache = StatementCache::growing(RECENT_STATEMENTS_MAX, options.statement_bytes);
         Ok(Reader {
             cache,
             snapshot,

@@ -3,11 +3,15 @@
 //!
 //! A statement is removed from the cache while it runs and put back afterwards, so that it cannot
 //! run twice at the same time.
+//!
+//! Many texts have literals and never come again, so only the latest few are kept. A text that
+//! returns after its eviction is *recurring*. Only bytes limit those, as in the 2Q algorithm.
 
 use super::{Connection, PreparedStatement, SqliteError, connection::nul_in_sql};
 use crate::language::tokens::{self, Leading};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// Longer strings (bulk inserts with literals) are rarely repeated and would use much memory.
 const CACHED_SQL_BYTES_MAX: usize = 4096;
@@ -15,6 +19,9 @@ const CACHED_SQL_BYTES_MAX: usize = 4096;
 /// A larger compiled statement is not cached. A short text may use views that compile into
 /// megabytes.
 const CACHED_STATEMENT_BYTES_MAX: usize = 64 * 1024;
+
+/// A cache remembers so many evicted texts, in 20 kB.
+const EVICTED_MAX: usize = 3500;
 
 /// A statement, and what its owner remembers about it. Return it with [`StatementCache::put`], or
 /// drop it.
@@ -27,6 +34,7 @@ pub struct Cached<M> {
     used: usize,
     /// Its memory in the cache.
     bytes: usize,
+    is_recurring: bool,
     pub meta: M,
 }
 
@@ -78,7 +86,14 @@ impl<'a> Script<'a> {
 /// Prepared statements by their SQL text. It holds a limited number of statements.
 pub struct StatementCache<M> {
     slots: HashMap<Box<str>, Slot<M>>,
+    /// The number of statements that are not recurring, and its limit.
+    recent: usize,
     capacity: usize,
+    /// The memory of all statements, and its limit.
+    bytes: usize,
+    bytes_max: usize,
+    /// The hashes of evicted texts. `None`: no statement becomes recurring.
+    evicted: Option<HashSet<u32>>,
     clock: u64,
 }
 
@@ -87,12 +102,26 @@ struct Slot<M> {
     statement: PreparedStatement,
     used: usize,
     bytes: usize,
+    is_recurring: bool,
     meta: M,
 }
 
 impl<M> StatementCache<M> {
     pub fn new(capacity: usize) -> StatementCache<M> {
-        StatementCache { slots: HashMap::new(), capacity, clock: 0 }
+        StatementCache {
+            slots: HashMap::new(),
+            recent: 0,
+            capacity,
+            bytes: 0,
+            bytes_max: usize::MAX,
+            evicted: None,
+            clock: 0,
+        }
+    }
+
+    /// A cache of at most `bytes_max`, which keeps recurring statements beyond its `capacity`.
+    pub(crate) fn growing(capacity: usize, bytes_max: usize) -> StatementCache<M> {
+        StatementCache { bytes_max, evicted: Some(HashSet::new()), ..StatementCache::new(capacity) }
     }
 
     /// The next statement of the script, from the cache or newly prepared. `describe` makes what is
@@ -115,8 +144,16 @@ impl<M> StatementCache<M> {
             }
             if worth_keeping && let Some((key, slot)) = self.slots.remove_entry(rest) {
                 script.at += slot.used;
-                let Slot { statement, used, bytes, meta, .. } = slot;
-                return Ok(Some(Cached { key: Some(key), statement, used, bytes, meta }));
+                self.uncount(&slot);
+                let Slot { statement, used, bytes, is_recurring, meta, .. } = slot;
+                return Ok(Some(Cached {
+                    key: Some(key),
+                    statement,
+                    used,
+                    bytes,
+                    is_recurring,
+                    meta,
+                }));
             }
             let (statement, used) =
                 connection.prepare_nul_terminated(script.rest_nul_terminated()?, worth_keeping)?;
@@ -127,7 +164,9 @@ impl<M> StatementCache<M> {
                     .then(|| statement.kept_bytes())
                     .filter(|bytes| *bytes <= CACHED_STATEMENT_BYTES_MAX);
                 let (key, bytes) = (bytes.map(|_| rest.into()), bytes.unwrap_or(0) + rest.len());
-                return Ok(Some(Cached { key, statement, used, bytes, meta }));
+                let is_recurring = worth_keeping
+                    && self.evicted.as_mut().is_some_and(|all| all.remove(&hash(rest)));
+                return Ok(Some(Cached { key, statement, used, bytes, is_recurring, meta }));
             }
             // This was a comment or a single semicolon. SQLite has consumed it, and more may
             // follow.
@@ -139,35 +178,63 @@ impl<M> StatementCache<M> {
 
     /// Puts a statement back into the cache. It is reset, and its bindings are cleared.
     pub fn put(&mut self, cached: Cached<M>) {
-        let Cached { key, mut statement, used, bytes, meta } = cached;
+        let Cached { key, mut statement, used, bytes, is_recurring, meta } = cached;
         let Some(key) = key else { return };
         statement.reset();
         statement.clear_bindings();
-        if self.slots.len() >= self.capacity && !self.slots.contains_key(&key) {
-            self.evict_oldest();
-        }
         self.clock += 1;
-        self.slots.insert(key, Slot { used_at: self.clock, statement, used, bytes, meta });
+        self.recent += usize::from(!is_recurring);
+        self.bytes += bytes;
+        let slot = Slot { used_at: self.clock, statement, used, bytes, is_recurring, meta };
+        if let Some(replaced) = self.slots.insert(key, slot) {
+            self.uncount(&replaced);
+        }
+        if self.recent > self.capacity {
+            self.evict_oldest(|slot| !slot.is_recurring);
+        }
+        while self.bytes > self.bytes_max {
+            self.evict_oldest(|_| true);
+        }
+    }
+
+    fn uncount(&mut self, slot: &Slot<M>) {
+        self.recent -= usize::from(!slot.is_recurring);
+        self.bytes -= slot.bytes;
     }
 
     /// The approximate memory of its statements.
     pub(crate) fn bytes(&self) -> usize {
-        self.slots.values().map(|slot| slot.bytes).sum()
+        self.bytes
     }
 
     /// Finalises all statements.
     pub fn clear(&mut self) {
-        self.slots.clear();
+        self.slots = HashMap::new();
+        self.recent = 0;
+        self.bytes = 0;
     }
 
-    /// Removes an eighth at once, so that not every new statement costs a scan.
-    fn evict_oldest(&mut self) {
-        let mut times: Vec<u64> = self.slots.values().map(|slot| slot.used_at).collect();
+    /// Removes an eighth of the candidates at once, so that not every new statement costs a scan.
+    fn evict_oldest(&mut self, is_candidate: impl Fn(&Slot<M>) -> bool) {
+        let candidates = self.slots.values().filter(|slot| is_candidate(slot));
+        let mut times: Vec<u64> = candidates.map(|slot| slot.used_at).collect();
         times.sort_unstable();
-        if let Some(&limit) = times.get(self.capacity / 8) {
-            self.slots.retain(|_, slot| slot.used_at > limit);
+        let Some(&limit) = times.get(times.len() / 8) else { return };
+        let oldest = self.slots.extract_if(|_, slot| slot.used_at <= limit && is_candidate(slot));
+        for (text, slot) in oldest.collect::<Vec<_>>() {
+            self.uncount(&slot);
+            if let Some(evicted) = &mut self.evicted {
+                if evicted.len() == EVICTED_MAX {
+                    evicted.clear();
+                }
+                evicted.insert(hash(&text));
+            }
         }
     }
+}
+
+fn hash(text: &str) -> u32 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(text) as u32
 }
 
 /// Whether the statement can be used again after a change of the schema. SQLite prepares most
@@ -193,5 +260,27 @@ mod tests {
             }
         }
         assert_eq!(prepared, 101);
+    }
+
+    #[test]
+    fn a_cache_grows_only_for_recurring_statements_and_within_its_bytes() {
+        let connection = Connection::in_memory().unwrap();
+        let mut cache = StatementCache::growing(16, 1 << 20);
+        let mut run = |numbers: std::ops::Range<u32>| {
+            let mut prepared = 0;
+            for sql in numbers.map(|number| format!("SELECT {number}")) {
+                let next = cache.next(&connection, &mut Script::new(&sql), |_| prepared += 1);
+                cache.put(next.unwrap().unwrap());
+            }
+            assert_eq!(cache.bytes(), cache.slots.values().map(|slot| slot.bytes).sum::<usize>());
+            assert!(cache.bytes() <= 1 << 20);
+            (prepared, cache.slots.len())
+        };
+        run(0..300);
+        assert!(run(1000..2000).1 <= 16);
+        run(0..300);
+        assert!(run(2000..7000).1 <= 316);
+        assert_eq!(run(0..300).0, 0);
+        assert!(run(5000..7000).1 > 316);
     }
 }

@@ -86,6 +86,7 @@ fn survives_on_half_the_stack(mut node: Node, writes: &[String], reads: &[String
     let path = node.scratch.file();
     on_half(WORKER_STACK_BYTES, || {
         let options = ConnectionOptions {
+            statement_bytes: 1 << 20,
             foreign_keys: node.foreign_keys,
             cache_kib: 1000,
             extensions: Arc::default(),
@@ -522,8 +523,12 @@ fn statements_that_need_gigabytes_fail_without_ending_the_process() {
         assert_eq!(show(&together[3]), ["1/1"]);
     }
     assert_eq!(node.integer("SELECT x FROM t"), 9);
-    let options =
-        ConnectionOptions { foreign_keys: false, cache_kib: 1000, extensions: Arc::default() };
+    let options = ConnectionOptions {
+        foreign_keys: false,
+        cache_kib: 1000,
+        statement_bytes: 1 << 20,
+        extensions: Arc::default(),
+    };
     let mut reader = Reader::open(&node.scratch.file(), &options).unwrap();
     for sql in ["SELECT x FROM v40", &wide[wide.find("SELECT").expect("it is in there")..]] {
         let mut errors = Errors(Vec::new());
