@@ -35,6 +35,8 @@ use std::time::{Duration, Instant};
 const IDLE_KEPT: usize = 4;
 /// Other connections are closed after they were idle for this time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
+/// Those with a full cache have their share of the memory budget, and stay for this time.
+const CACHED_IDLE_TIME_MAX: Duration = Duration::from_secs(300);
 /// How often reads that delay [`Readers::close`] are interrupted again: an interrupt ends only one
 /// statement.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
@@ -499,9 +501,10 @@ impl Readers {
         pool.is_closed || pool.held_since.is_some_and(|since| clock::since(since) > wait_max)
     }
 
-    /// Closes one connection that has been idle for too long. Each read that ends does the same. A
-    /// timer must call this for the time after the last read.
+    /// Closes the connections and overlays that have been idle for too long. A timer must call
+    /// this for the time after the last read or validation.
     pub fn close_surplus(&self) {
+        self.overlays().close_spares(clock::now());
         let now = Instant::now();
         loop {
             // The lock is released before the connection closes.
@@ -757,7 +760,9 @@ impl Pool {
     /// Removes the connection that has been idle longest, if that is too long.
     fn take_surplus(&mut self, now: Instant) -> Option<Reader> {
         let oldest = self.idle.front()?;
-        if self.idle.len() <= IDLE_KEPT || now.duration_since(oldest.since) < IDLE_TIME_MAX {
+        let has_cache = self.with_cache.contains(&oldest.id);
+        let time_max = if has_cache { CACHED_IDLE_TIME_MAX } else { IDLE_TIME_MAX };
+        if self.idle.len() <= IDLE_KEPT || now.duration_since(oldest.since) < time_max {
             return None;
         }
         let surplus = self.idle.pop_front().expect("there is an oldest one");

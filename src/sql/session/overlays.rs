@@ -43,10 +43,11 @@ const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
 /// From feature level 7 on, a shorter pause between two statements does not count: the client is at
 /// work. Drivers that only keep a transaction alive pause for longer.
 const SHORT_PAUSE: Duration = Duration::from_millis(250);
-/// An overlay that nobody has used for this time is closed.
-pub const SPARE_TIME: Duration = Duration::from_secs(5);
-/// The last one stays longer, so that a quiet application does not parse the schema each time.
-const LAST_SPARE_TIME: Duration = Duration::from_secs(300);
+/// An overlay that nobody has used for this time is closed, if overlays take much memory.
+pub(super) const SPARE_TIME: Duration = Duration::from_secs(5);
+/// Otherwise it stays for this time, so that a quiet application does not parse the schema and its
+/// statements again. The last overlay always does.
+const LONG_SPARE_TIME: Duration = Duration::from_secs(300);
 /// The timer closes no more overlays at a time: with a large schema, each takes a millisecond.
 const CLOSED_AT_ONCE_MAX: usize = 128;
 /// An interrupt ends only one statement, so it is repeated.
@@ -94,14 +95,6 @@ impl Pool {
         };
         let flag = if open_max < *OPEN_LIMITS.end() { " (-memory-budget)" } else { "" };
         Err(rolled_back(Code::LIMIT, &(why + flag)))
-    }
-
-    /// Closes the overlay that has been spare longest, if that is too long.
-    fn close_spare(&mut self, now: Instant) -> bool {
-        // Without the timer, nobody would come back for the last one.
-        let is_kept = self.spare.len() == 1 && self.is_watched;
-        let time = if is_kept { LAST_SPARE_TIME } else { SPARE_TIME };
-        self.spare.pop_front_if(|(_, since)| now - *since >= time).is_some()
     }
 }
 
@@ -252,13 +245,13 @@ impl Overlays {
             };
             self.end(&slot, rolled_back(Code::TIMEOUT, &why), Duration::ZERO);
         }
-        let _ = (0..CLOSED_AT_ONCE_MAX).all(|_| self.pool.lock().close_spare(now));
+        let has_more_to_close = (0..CLOSED_AT_ONCE_MAX).all(|_| self.close_spare(now));
         let mut pool = self.pool.lock();
         pool.lent.retain(|slot| slot.is_in_use());
         pool.is_watched = !pool.lent.is_empty() || !pool.spare.is_empty();
         let is_watched = pool.is_watched;
         let is_quiet = pool.lent.is_empty()
-            && pool.spare.len() <= 1
+            && !has_more_to_close
             && pool.spare.iter().all(|(_, since)| now - *since >= SPARE_TIME);
         let trims = is_quiet && std::mem::take(&mut pool.is_untrimmed);
         drop(pool);
@@ -269,9 +262,19 @@ impl Overlays {
     }
 
     /// Closes the overlays that have been spare for too long.
-    pub fn close_spares(&self, now: Instant) {
+    pub(crate) fn close_spares(&self, now: Instant) {
         // The lock is free in between, for transactions that begin.
-        while self.pool.lock().close_spare(now) {}
+        while self.close_spare(now) {}
+    }
+
+    /// Closes the overlay that has been spare longest, if that is too long.
+    fn close_spare(&self, now: Instant) -> bool {
+        let Some(spill) = self.spill.get() else { return false };
+        let mut pool = self.pool.lock();
+        // The account comes on top of the budget's shares, so a quiet node keeps only a part.
+        let is_kept = pool.spare.len() == 1 || spill.overlays.used() <= spill.overlays.max() / 4;
+        let time = if is_kept { LONG_SPARE_TIME } else { SPARE_TIME };
+        pool.spare.pop_front_if(|(_, since)| now - *since >= time).is_some()
     }
 
     /// Counts a new transaction, and gives it a spare overlay if there is one. A validation has no

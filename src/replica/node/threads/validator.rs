@@ -12,7 +12,7 @@ use ferrolite_base::command::{Code, Commit, Rejection, RequestId, SqlError};
 use ferrolite_base::sys::{cancel, clock};
 use ferrolite_sql::Readers;
 use ferrolite_sql::Restriction;
-use ferrolite_sql::session::overlays::{SPARE_TIME, cancelled, timed_out};
+use ferrolite_sql::session::overlays::{cancelled, timed_out};
 use ferrolite_sql::session::validation::Validation;
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -48,13 +48,8 @@ pub(in crate::node) fn run(
 ) {
     NODE.with(|node| drop(node.set(Arc::clone(&state))));
     cancel::let_work_end(is_unwanted);
-    let mut next = groups.recv().ok();
-    while let Some(group) = next {
+    while let Ok(group) = groups.recv() {
         let _ = raft_tx.send(RaftInput::Validated(validate(&state, readers, group)));
-        next = groups.recv_timeout(SPARE_TIME).ok().or_else(|| {
-            readers.overlays().close_spares(clock::now());
-            groups.recv().ok()
-        });
     }
 }
 

@@ -92,14 +92,18 @@ fn an_overlay_that_has_spilled_serves_the_next_transaction_with_its_snapshot() {
 }
 
 #[test]
-fn the_last_spare_overlay_stays_for_minutes() {
+fn spare_overlays_stay_for_minutes_in_a_quarter_of_their_account_and_hold_no_snapshot() {
     let (db, spill) = machine(80 * MIB, 0);
     let overlays = db.readers.overlays();
-    drop([db.begin(), db.begin(), db.begin()]);
-    let (three, ended) = (spill.overlays.used(), Instant::now());
+    drop([(); 100].map(|()| db.begin()));
+    let (each, ended) = (spill.overlays.used() / 100, Instant::now());
+    for seconds in [6, 200] {
+        overlays.close_spares(ended + Duration::from_secs(seconds));
+        assert_eq!(spill.overlays.used() / each, spill.overlays.max() / 4 / each);
+    }
+    assert_eq!(db.node.integer("PRAGMA wal_checkpoint(TRUNCATE)"), 0, "it is not busy");
     assert!(overlays.needs_watching());
-    assert!(overlays.enforce_limits(ended + Duration::from_secs(6)));
-    assert_eq!(spill.overlays.used(), three / 3);
+    assert!(overlays.enforce_limits(ended + Duration::from_secs(200)));
     assert!(!overlays.enforce_limits(ended + Duration::from_secs(301)));
     assert_eq!(spill.overlays.used(), 0);
 }
