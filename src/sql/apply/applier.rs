@@ -463,7 +463,15 @@ impl Applier {
         let failed = |error| Fatal::sqlite("switching a PRAGMA", &error);
         self.pragmas.foreign_keys =
             settings.foreign_keys.unwrap_or(self.pragmas.foreign_keys_usually);
-        self.connection.set_foreign_keys(self.pragmas.foreign_keys).map_err(failed)?;
+        // A client's statement is only used under the flags with which it was compiled, and ours
+        // write only our own table. An extension may keep any statement.
+        let keeps_statements = self.rules.is_reproducible
+            && !self.own_table_is_parent
+            && self.extensions.in_force.extensions.is_empty();
+        match keeps_statements {
+            true => self.connection.switch_foreign_keys(self.pragmas.foreign_keys),
+            false => self.connection.set_foreign_keys(self.pragmas.foreign_keys).map_err(failed)?,
+        }
         for (number, (name, usually_on)) in FLAGS.iter().enumerate() {
             let is_unusual = |settings: PragmaSettings| settings.unusual >> number & 1 != 0;
             if is_unusual(settings) != is_unusual(self.pragmas.settings) {

@@ -80,6 +80,8 @@ pub(crate) struct Rules {
     pub plans_with_values: bool,
     /// The scheduled `PRAGMA optimize` preserves the statistics of ANALYZE.
     pub preserves_statistics: bool,
+    /// A CREATE or DROP that finds nothing to do is not a change of the schema.
+    pub detects_no_ops: bool,
     /// A value that has left a window leaves no trace in its variance.
     pub has_exact_variance: bool,
 }
@@ -121,6 +123,7 @@ impl Rules {
             reports_copied_names: seventh,
             plans_with_values: seventh,
             preserves_statistics: seventh,
+            detects_no_ops: seventh,
             has_exact_variance: seventh,
         }
     }

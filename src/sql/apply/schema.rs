@@ -8,7 +8,8 @@
 //!
 //! 1. Merely compiling a statement may change the schema in memory, and no rollback undoes that. So
 //!    all but DML, queries, transaction control and PRAGMAs *taint* it, even if they fail or never
-//!    run. Their entry is alone, and the schema is reloaded when the transaction ends.
+//!    run. Their entry is alone, and the schema is reloaded when the transaction ends. From level
+//!    7 on, a CREATE or DROP that finds nothing to do leaves no taint.
 //! 2. Before each statement, the virtual tables that were used are connected anew, unless they hold
 //!    uncommitted writes. So neither the end of a group nor a read that is not logged shows.
 //!
@@ -41,6 +42,8 @@ pub struct StatementInfo {
     pub readonly: bool,
     /// Changes the schema, or may.
     pub ddl: bool,
+    /// It is a `CREATE ... IF NOT EXISTS` or `DROP ... IF EXISTS` that has nothing to do.
+    pub is_no_op: bool,
     /// The statement must not run, for this reason.
     pub refusal: Option<&'static str>,
     pub facts: StatementFacts,
@@ -125,6 +128,8 @@ pub struct SchemaMemory {
     pub(super) has_set_option: bool,
     /// A statement that may change the schema in memory has been compiled.
     is_tainted: bool,
+    /// The same before the last statement.
+    was_tainted: bool,
     /// In debug builds: the schema in memory before the last statement.
     fingerprint: Option<SchemaFingerprint>,
     /// The schema must be read again before the next entry that is applied alone.
@@ -150,6 +155,7 @@ impl SchemaMemory {
             has_new_statistics: false,
             has_set_option: false,
             is_tainted: false,
+            was_tainted: false,
             fingerprint: None,
             wants_reload: false,
             readers: None,
@@ -166,8 +172,10 @@ impl SchemaMemory {
     }
 
     /// With other PRAGMAs a statement may do other things than were found when it was compiled.
+    /// From level 5 on, [`StatementInfo::flags`] shows that for each statement.
     pub fn use_session_settings(&mut self, settings: PragmaSettings) {
-        if std::mem::replace(&mut self.session_settings, settings) != settings {
+        let before = std::mem::replace(&mut self.session_settings, settings);
+        if before != settings && !self.rules.is_reproducible {
             self.cache(true).clear();
         }
     }
@@ -204,8 +212,14 @@ impl SchemaMemory {
         if cfg!(debug_assertions) {
             self.assert_no_drift(connection);
         }
+        self.was_tainted = self.is_tainted;
         self.is_tainted |= taints;
         Ok(true)
+    }
+
+    /// Takes back the taint of the last statement, for which SQLite has only looked up a name.
+    pub(super) fn note_no_op(&mut self) {
+        self.is_tainted = self.was_tainted;
     }
 
     fn assert_no_drift(&mut self, connection: &Connection) {

@@ -130,6 +130,10 @@ pub(crate) fn taints_schema(sql: &str) -> bool {
     verb.is_some() && !is(verb.as_ref(), &HARMLESS)
 }
 
+pub(crate) fn creates_or_drops(sql: &str) -> bool {
+    is(verb(sql).as_ref(), &["create", "drop"])
+}
+
 /// Whether the first statement is `ALTER TABLE`, or explains one.
 pub(crate) fn alters(sql: &str) -> bool {
     is(compiled_verb(sql).as_ref(), &["alter"])

@@ -244,6 +244,15 @@ u64 ferrolite_flags(sqlite3 *db) {
     return db->flags;
 }
 
+// Full-text tables and R-trees compile their writes with SQLITE_PREPARE_NO_VTAB.
+void ferrolite_switch_foreign_keys(sqlite3 *db, int on) {
+    if (on == ((db->flags & SQLITE_ForeignKeys) != 0)) return;
+    db->flags ^= SQLITE_ForeignKeys;
+    for (Vdbe *it = db->pVdbe; it; it = it->pVNext) {
+        if (it->prepFlags & SQLITE_PREPARE_NO_VTAB && !it->readOnly) it->expired = 1;
+    }
+}
+
 u32 ferrolite_page_writes(sqlite3 *db) {
     Btree *temp = db->aDb[1].pBt;
     return sqlite3BtreePager(db->aDb[0].pBt)->nFerroliteWrite
@@ -287,6 +296,17 @@ void ferrolite_reparse_temporary(sqlite3 *db) {
 
 int ferrolite_counts_changes(Vdbe *statement) {
     return statement->changeCntOn;
+}
+
+int ferrolite_does_nothing(Vdbe *statement) {
+    for (Op *op = statement->aOp; op < statement->aOp + statement->nOp; op++) {
+        int is_frame = op->opcode == OP_Init || op->opcode == OP_Goto || op->opcode == OP_Halt;
+        int checks_schema = op->opcode == OP_Transaction && op->p2 == 0;
+        // SQLite adds this only so that the statement counts as a write.
+        int is_mark = op->opcode == OP_JournalMode && op->p3 == PAGER_JOURNALMODE_QUERY;
+        if (!is_frame && !checks_schema && !is_mark) return 0;
+    }
+    return 1;
 }
 
 // It follows the cases of sqlite3VdbeHalt().

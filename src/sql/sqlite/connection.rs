@@ -43,6 +43,9 @@ pub enum Limit {
 /// when the last of them is dropped.
 pub struct Connection {
     pub(super) db: *mut ffi::sqlite3,
+    /// How many statements we have prepared on it.
+    #[cfg(test)]
+    pub(crate) prepared: std::cell::Cell<usize>,
     interrupt: Arc<InterruptTarget>,
 }
 
@@ -103,7 +106,12 @@ impl Connection {
             also: parking_lot::Mutex::new(None),
             is_for_space: AtomicBool::new(false),
         });
-        Connection { db, interrupt }
+        Connection {
+            db,
+            #[cfg(test)]
+            prepared: 0.into(),
+            interrupt,
+        }
     }
 
     /// Lends the connection of a callback to `work`.
@@ -172,6 +180,8 @@ impl Connection {
     ) -> Result<(Option<PreparedStatement>, usize), SqliteError> {
         let mut raw = ptr::null_mut();
         let mut tail = ptr::null();
+        #[cfg(test)]
+        self.prepared.set(self.prepared.get() + 1);
         let flags = if long_lived { ffi::SQLITE_PREPARE_PERSISTENT } else { 0 };
         // SAFETY: `sql` ends with NUL, so the length -1 is correct (and SQLite need not copy the
         // text). `raw` and `tail` can be written. On success `tail` points into `sql`.

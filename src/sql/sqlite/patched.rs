@@ -13,6 +13,7 @@ unsafe extern "C" {
     fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32, c_int) -> c_int);
     fn ferrolite_correct_secure_delete(db: *mut sqlite3);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
+    fn ferrolite_switch_foreign_keys(db: *mut sqlite3, on: c_int);
     fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
     pub(super) fn ferrolite_changed_pages(db: *mut sqlite3) -> u32;
     fn ferrolite_writes_virtual(db: *mut sqlite3) -> c_int;
@@ -25,6 +26,7 @@ unsafe extern "C" {
     fn ferrolite_check_plan(statement: *mut sqlite3_stmt) -> c_int;
     fn ferrolite_replan(statement: *mut sqlite3_stmt) -> c_int;
     fn ferrolite_aftermath(statement: *mut sqlite3_stmt) -> c_int;
+    fn ferrolite_does_nothing(statement: *mut sqlite3_stmt) -> c_int;
     fn ferrolite_counts_changes(statement: *mut sqlite3_stmt) -> c_int;
     fn sqlite3_expired(statement: *mut sqlite3_stmt) -> c_int;
 }
@@ -81,6 +83,13 @@ impl Connection {
     pub(crate) fn flags(&self) -> u64 {
         // SAFETY: `db` is open.
         unsafe { ferrolite_flags(self.db) }
+    }
+
+    /// As [`Connection::set_foreign_keys`], but only the writes of SQLite's virtual tables expire.
+    /// All other statements keep the setting with which they were compiled.
+    pub(crate) fn switch_foreign_keys(&self, on: bool) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_switch_foreign_keys(self.db, on.into()) }
     }
 
     /// A number that changes whenever a page of `main` or `temp` does.
@@ -155,6 +164,12 @@ impl PreparedStatement {
             1 => Aftermath::Kept,
             _ => Aftermath::Unjournaled,
         }
+    }
+
+    /// Its program only checks the version of the schema.
+    pub(crate) fn does_nothing(&self) -> bool {
+        // SAFETY: the statement is open.
+        unsafe { ferrolite_does_nothing(self.raw()) != 0 }
     }
 
     /// It sets `changes()`. So does a DROP TABLE that deletes rows for their foreign keys.

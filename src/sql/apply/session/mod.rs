@@ -179,7 +179,7 @@ impl SessionRun {
     }
 
     /// Takes them back. Foreign keys stay as they are until an entry needs them otherwise, because
-    /// SQLite compiles all statements again after each change.
+    /// each change makes SQLite compile some statements again.
     pub fn leave(&self, db: &mut Applier) -> Result<(), Fatal> {
         if self.state.defers_foreign_keys {
             db.defer_foreign_keys(false)?;

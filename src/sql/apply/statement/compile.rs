@@ -26,7 +26,19 @@ impl Core<'_> {
             script.resume(start);
             return Err(refusal);
         }
+        if !compiled.meta.was_cached && self.is_no_op(&compiled) {
+            compiled.meta.is_no_op = true;
+            self.db.observers.schema.note_no_op();
+        }
         Ok(Some(compiled))
+    }
+
+    fn is_no_op(&self, compiled: &Compiled) -> bool {
+        self.db.rules.detects_no_ops
+            && compiled.statement.does_nothing()
+            && kind::creates_or_drops(compiled.statement.sql())
+            // A temporary object that it has found may end before it runs.
+            && !self.db.observers.schema.has_temporary
     }
 
     /// The checks that the authorizer cannot make.
@@ -53,7 +65,7 @@ impl Core<'_> {
         grants::judge(grants, &self.db.connection, statement, &mut meta.allowed)
     }
 
-    fn compile_for_schema(
+    pub(super) fn compile_for_schema(
         &mut self,
         script: &mut Script<'_>,
     ) -> Result<Option<Compiled>, SqliteError> {
@@ -77,7 +89,7 @@ impl Core<'_> {
         }
     }
 
-    pub(super) fn take(
+    fn take(
         &mut self,
         script: &mut Script<'_>,
         shows_pages: bool,
@@ -165,7 +177,7 @@ impl Core<'_> {
         // With samples of the data, SQLite evaluates `ts > datetime('now')` to choose a plan. A
         // cached statement would keep the plan of an earlier time, and so perhaps another order.
         let is_dated = facts.asks_clock && facts.reads && schema.has_statistics;
-        if !policy.is_script() && !compiled.meta.ddl && !is_dated {
+        if !policy.is_script() && !compiled.meta.ddl && !compiled.meta.is_no_op && !is_dated {
             compiled.meta.was_cached = true;
             schema.cache(policy.is_session()).put(compiled);
         }
@@ -197,6 +209,7 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
         dml,
         readonly,
         ddl,
+        is_no_op: false,
         refusal: if ddl { authorizer::ddl_refusal(statement.sql()) } else { None },
         facts,
     }

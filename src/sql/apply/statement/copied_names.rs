@@ -163,7 +163,7 @@ impl Core<'_> {
         if done == 0 {
             return Ok(None);
         }
-        match self.take(&mut Script::new(&(strict + &sql[done..])), false) {
+        match self.compile_for_schema(&mut Script::new(&(strict + &sql[done..]))) {
             Err(SqliteError { code: code::SQLITE_ERROR, text }) => Ok(Some(text)),
             other => other.map(|_| None),
         }

@@ -54,9 +54,10 @@ impl Core<'_> {
     /// Runs the bound statement that was admitted last.
     pub(super) fn execute(&mut self, compiled: &mut Compiled) -> Result<Executed, Fatal> {
         let (meta, rules) = (compiled.meta, self.db.rules);
+        let is_ddl = meta.ddl && !meta.is_no_op;
         let marked = match meta.readonly || !rules.reserves_rowids {
             true => MarkedTables::new(),
-            false => self.db.observers.sequences.prepare(&self.db.connection, meta.ddl)?,
+            false => self.db.observers.sequences.prepare(&self.db.connection, is_ddl)?,
         };
         let own_table = catalogue::hide(&self.db.connection, &meta.facts, meta.ddl)?;
         let limit = self.limit_steps(compiled);
@@ -66,7 +67,7 @@ impl Core<'_> {
         let inputs =
             StatementInputs { sql, number, may_be_long, random_position: Some(number), limit };
         let mut guard = StatementGuard::enter(self, inputs);
-        if may_be_long && rules.cancels_all_work && meta.changes_schema() {
+        if may_be_long && rules.cancels_all_work && meta.changes_schema() && !meta.is_no_op {
             step_budget::estimate(schema_steps());
         }
         let total_before = self.db.connection.total_changes();
@@ -80,7 +81,7 @@ impl Core<'_> {
         let db = &mut *self.db;
         // SQLite may have compiled the statement again while it ran, for other tables.
         let written = authorizer::facts().writes;
-        db.observers.written.add(if meta.ddl { TableSet::ALL } else { written });
+        db.observers.written.add(if is_ddl { TableSet::ALL } else { written });
         // Virtual tables write rows of their own when they are created.
         if meta.dml || db.connection.total_changes() != total_before {
             db.record.rows_affected = db.connection.changes();
@@ -106,7 +107,8 @@ impl Core<'_> {
             rules,
         )?;
         catalogue::show(&db.connection, own_table)?;
-        if meta.ddl {
+        debug_assert!(!meta.is_no_op || compiled.statement.does_nothing(), "it is still a no-op");
+        if is_ddl {
             db.observers.schema.note_change();
             // A failed statement may have left a schema that cannot be read. It is undone later.
             if executed.stepped.is_ok() {

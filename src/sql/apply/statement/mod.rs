@@ -190,7 +190,7 @@ impl Core<'_> {
 
     fn run_alone(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         let meta = &{ compiled.meta };
-        if meta.changes_schema() {
+        if meta.changes_schema() && !meta.is_no_op {
             self.announce_schema_change(meta)?;
         }
         let (before, rowid_before) = (self.db.save_counters(), self.scope.last_insert_rowid);

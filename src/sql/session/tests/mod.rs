@@ -2,6 +2,7 @@
 //! commits only if its results still hold.
 
 mod capacity;
+mod compilations;
 mod rebuilds;
 mod results;
 mod spilling;
