@@ -20,6 +20,8 @@ pub const CONTENT_TYPE_OPTIONS: &str = "X-Content-Type-Options";
 pub const SERVED_BY: &str = "X-Rqlite-Served-By";
 /// Why there is no leader. For operators; added to the error `leader not found`.
 pub const REASON: &str = "X-Ferrolite-Reason";
+/// `leader` or `follower`, in a member's responses of Hrana. Drivers find the leader by it.
+pub(crate) const ROLE: &str = "X-Ferrolite-Role";
 const VERSION: &str = "X-Rqlite-Version";
 const ALLOW_ORIGIN: &str = "Access-Control-Allow-Origin";
 const ALLOW_METHODS: &str = "Access-Control-Allow-Methods";

@@ -93,7 +93,9 @@ class Connection:
         user, password = user or user_in_url, password or password_in_url or ""
         headers = f"Authorization: Bearer {base64.b64encode(f'{user}:{password}'.encode()).decode()}\r\n" if user else ""
         files = (os.fspath(path) if path else None for path in (ca_file, cert_file, key_file))
-        self._session = Session(_nodes.cluster(addresses, ssl_context, *files), headers, level, timeout)
+        # These levels ask for reads from the nearest replica.
+        cluster = _nodes.cluster(addresses, ssl_context, *files, prefers_leader=level not in ("none", "auto"))
+        self._session = Session(cluster, headers, level, timeout)
         self._detect_types, self._is_closed = detect_types, False
         self._total_changes = 0
         self._trace_callback: Callable[[str], object] | None = None

@@ -12,12 +12,16 @@ import weakref
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
-from ._link import PART_BYTES, Link, NoAnswerError, on_network
+from ._heartbeat import start
+from ._link import CONNECT_S, PART_BYTES, Link, NoAnswerError, on_network
 from ._process import reraise_interruption
 
 T = TypeVar("T")
 
 IDLE_SOCKETS_MAX = 32
+# The leader may be missing from the list, so searches have this distance. One also waits so long after a failure.
+SEARCH_INTERVAL_S = 3
+ROLE = b"x-ferrolite-role"
 
 
 class NotSentError(NoAnswerError):
@@ -186,20 +190,39 @@ def number(digits: bytes, base: int) -> int:
 
 
 class Cluster:
-    def __init__(self, addresses: tuple[Address, ...], tls: ssl.SSLContext | None) -> None:
+    def __init__(self, addresses: tuple[Address, ...], tls: ssl.SSLContext | None, *, prefers_leader: bool) -> None:
         self.nodes = [Node(address, tls if address.is_tls else None) for address in addresses]
         self.current = self.nodes[0]
         self.sqlite_version: tuple[int, ...] | None = None
+        self.prefers_leader = prefers_leader
+        self.next_search = 0.0
+
+    def seek_leader(self, follower: Node, headers: str) -> None:
+        """Each other node is asked on a thread of its own, so that a silent one delays neither a statement nor the search."""
+        if self.prefers_leader and self.current is follower and time.monotonic() >= self.next_search:
+            self.next_search = time.monotonic() + SEARCH_INTERVAL_S
+            for node in self.nodes:
+                if node is not follower:
+                    start(functools.partial(self.move_if_leader, follower, node, headers))
+
+    def move_if_leader(self, follower: Node, node: Node, headers: str) -> None:
+        body = b'{"baton":null,"requests":[{"type":"close"}]}'
+        with contextlib.suppress(NoAnswerError):
+            role = node.post("/v3/pipeline", headers, body, time.monotonic() + CONNECT_S, lambda response: response.headers.get(ROLE))
+            if role == b"leader" and self.current is follower:
+                self.current = node
 
     def leave(self, node: Node) -> None:
         """Goes on to the next node, unless another thread has done so."""
+        self.next_search = time.monotonic() + SEARCH_INTERVAL_S
         if self.current is node:
             self.current = self.nodes[(self.nodes.index(node) + 1) % len(self.nodes)]
         close_all(node.idle)
 
 
 @functools.lru_cache(maxsize=64)
-def cluster(addresses: tuple[Address, ...], tls: ssl.SSLContext | None, ca_file: str | None, cert_file: str | None, key_file: str | None) -> Cluster:
+def cluster(addresses: tuple[Address, ...], tls: ssl.SSLContext | None, ca_file: str | None, cert_file: str | None, key_file: str | None,
+            *, prefers_leader: bool) -> Cluster:
     has_files = ca_file or cert_file or key_file
     if (tls or has_files) and not all(address.is_tls for address in addresses):
         raise sqlite3.InterfaceError("the options for TLS need URLs with https://")
@@ -213,7 +236,7 @@ def cluster(addresses: tuple[Address, ...], tls: ssl.SSLContext | None, ca_file:
         except OSError as error:
             reraise_interruption(error)
             raise sqlite3.InterfaceError(f"cannot load ca_file, cert_file or key_file: {error}") from error
-    return Cluster(addresses, tls)
+    return Cluster(addresses, tls, prefers_leader=prefers_leader)
 
 
 def pop(idle: collections.deque[Link]) -> Link | None:

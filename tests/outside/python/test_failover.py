@@ -170,12 +170,32 @@ def test_a_transaction_that_only_reads_survives_the_loss_of_its_last_response(co
 
 def test_a_frozen_node_is_left(cluster, connect):
     frozen = next(node for node in cluster.nodes if node is not cluster.leader())
-    db = connect([frozen.url, cluster.leader().url], isolation_level=None)
+    db = connect([frozen.url, cluster.leader().url], isolation_level=None, level="none")
     db.execute("CREATE TABLE t(id INTEGER PRIMARY KEY, a)")
     with frozen.paused():
         db.execute("INSERT INTO t(a) VALUES(1)")
     cluster.settle()
     assert stored(db) == [1]
+
+
+def test_the_driver_follows_the_leader_unless_it_reads_locally(cluster, connect):
+    def port_of(db):
+        db.execute("SELECT 1")
+        return db._session.holder.address.port
+
+    leader = cluster.leader()
+    first, frozen = (node for node in cluster.nodes if node is not leader)
+    # No other test has this list, so the driver has not chosen a node yet.
+    urls = [first.url, frozen.url, leader.url, first.url]
+    db, local, begun = connect(urls), connect(urls, level="none"), connect(urls)
+    with frozen.paused():
+        begun.execute("BEGIN")
+        assert port_of(begun) == port_of(local) == first.port
+        wait("the move to the leader", lambda: port_of(db) == leader.port)
+    assert port_of(begun) == port_of(local) == first.port
+    cluster.settle()
+    assert leader.call("POST", "/leader?wait")[0] == 200
+    wait("the move to its successor", lambda: port_of(db) == cluster.leader().port != leader.port)
 
 
 def test_a_stream_outlives_its_node(cluster, connect):

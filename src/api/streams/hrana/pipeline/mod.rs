@@ -8,10 +8,10 @@ use super::decode::{self, Request, Sql, SqlRequest};
 use super::encode::{Encoder, JSON, write_optional};
 use super::{HranaError, Shape, SqlStore, Task, first_state};
 use crate::engine::Response;
-use crate::reply;
 use crate::streams::registry::{Lease, Refusal, Stream};
 use crate::streams::ticket::{Kind, Ticket};
 use crate::streams::{ReplyTo, StreamRequest, Streams, relay, when_done};
+use crate::{headers, reply};
 pub(in crate::streams) use cursor::Cursor;
 use ferrolite_base::auth::Credentials;
 use ferrolite_base::command::request_id::commit_key;
@@ -359,10 +359,14 @@ impl Pipeline {
         }
         let (form, results) = (self.form, std::mem::take(&mut self.results));
         let stream = stream.filter(|_| !matches!(form, Form::Single(_)));
-        match stream.map(|session| self.keep(session)).transpose() {
+        let member = self.streams.coordinator.replica.member();
+        let role = member.map(|node| if node.is_leader() { "leader" } else { "follower" });
+        let mut response = match stream.map(|session| self.keep(session)).transpose() {
             Ok(baton) => form.envelope(baton.as_deref(), &results),
             Err(fault) => fault.response(503),
-        }
+        };
+        response.headers.extend(role.map(|role| (headers::ROLE, role.to_owned())));
+        response
     }
 
     /// Keeps the stream if it has something to lose, and returns the next baton.
