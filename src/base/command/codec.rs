@@ -552,6 +552,7 @@ mod tests {
             follows: Some(Index(11)),
             is_resent: true,
             row_hash: Some(u64::MAX - 2),
+            witnesses: vec![LogId { term: Term(3), index: Index(9) }],
             steps: request.statements.iter().zip(7..).map(step).collect(),
             ..Commit::default()
         };

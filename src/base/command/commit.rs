@@ -5,9 +5,10 @@
 //!
 //! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `batch_codec`):
 //! seed u64, time i64, base u64, follows u64 (0: nothing), flags u8 (1 resent, 2 asked for the
-//! lock, 4 concurrent, 8 a row hash follows), row hash u64, state 21 bytes, vm_steps_max u64, steps
-//! len, each: flags u8 (1 read, 2 failed, 4 rowids follow, 8 rows ignored), number u32, digest
-//! u128, statement, rowids as in `reservation`.
+//! lock, 4 concurrent, 8 a row hash follows, 16 witnesses follow), row hash u64, witnesses len,
+//! each: term u64, index u64; state 21 bytes, vm_steps_max u64, steps len, each: flags u8 (1 read,
+//! 2 failed, 4 rowids follow, 8 rows ignored), number u32, digest u128, statement, rowids as in
+//! `reservation`.
 
 use super::batch_codec::decode_state;
 use super::bytes::{Input, encode_length};
@@ -15,9 +16,10 @@ use super::{
     BatchResult, CommitSteps, DecodeError, Outcome, RowidRange, SessionState, SqlError, Statement,
     StatementResult, StepResult, StepRows,
 };
-use raft::Index;
+use raft::{Index, LogId, Term};
 
 const BYTES_BEFORE_FLAGS: usize = 32;
+const WITNESS_BYTES: usize = 16;
 
 /// An interactive transaction from its BEGIN to its COMMIT. Without steps, it records under its
 /// request id that the transaction was not committed.
@@ -40,6 +42,9 @@ pub struct Commit {
     /// From feature level 6 on: the hash of the rows that its last run has written. That is its
     /// validation, if it had one. The applier must write the same.
     pub row_hash: Option<u64>,
+    /// From feature level 7 on: its rowids were in order only if these entries are committed. The
+    /// leader checks that, and does not log them.
+    pub witnesses: Vec<LogId>,
     /// Before the first step.
     pub state: SessionState,
     /// As in [`super::Request`].
@@ -99,7 +104,7 @@ impl Commit {
     /// The log entry of a transaction that commits.
     pub fn without_reads(mut self, follows: Option<Index>) -> Commit {
         self.steps.remove_reads();
-        Commit { follows, ..self }
+        Commit { follows, witnesses: Vec::new(), ..self }
     }
 
     /// The outcome of a commit: the result of its last step.
@@ -125,9 +130,17 @@ impl Commit {
             "the flags are found without decoding"
         );
         let Commit { is_resent, has_asked_for_lock, is_concurrent, row_hash, .. } = *self;
-        out.push(encode_flags([is_resent, has_asked_for_lock, is_concurrent, row_hash.is_some()]));
+        let has_witnesses = !self.witnesses.is_empty();
+        let flags =
+            [is_resent, has_asked_for_lock, is_concurrent, row_hash.is_some(), has_witnesses];
+        out.push(encode_flags(flags));
         if let Some(hash) = row_hash {
             out.extend_from_slice(&hash.to_le_bytes());
+        }
+        if has_witnesses {
+            encode_length(out, self.witnesses.len());
+            let numbers = self.witnesses.iter().flat_map(|id| [id.term.0, id.index.0]);
+            out.extend(numbers.flat_map(u64::to_le_bytes));
         }
         out.extend_from_slice(&self.state.encode());
         out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
@@ -138,7 +151,7 @@ impl Commit {
     pub(super) fn begins_as_concurrent(mut input: Input<'_>) -> bool {
         matches!(
             input.take(BYTES_BEFORE_FLAGS).map(drop).and_then(|()| decode_flags(&mut input)),
-            Ok([_, _, true, _])
+            Ok([_, _, true, _, _])
         )
     }
 
@@ -146,8 +159,10 @@ impl Commit {
     pub(super) fn decode_head(input: &mut Input<'_>) -> Result<Commit, DecodeError> {
         let (seed, time_us, base) = (input.u64()?, input.i64()?, Index(input.u64()?));
         let follows = Some(Index(input.u64()?)).filter(|index| *index > Index(0));
-        let [is_resent, has_asked_for_lock, is_concurrent, has_row_hash] = decode_flags(input)?;
+        let [is_resent, has_asked_for_lock, is_concurrent, has_row_hash, has_witnesses] =
+            decode_flags(input)?;
         let row_hash = has_row_hash.then(|| input.u64()).transpose()?;
+        let witnesses = if has_witnesses { decode_witnesses(input)? } else { Vec::new() };
         let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
         Ok(Commit {
             seed,
@@ -158,11 +173,21 @@ impl Commit {
             has_asked_for_lock,
             is_concurrent,
             row_hash,
+            witnesses,
             state,
             vm_steps_max,
             steps: CommitSteps::default(),
         })
     }
+}
+
+fn decode_witnesses(input: &mut Input<'_>) -> Result<Vec<LogId>, DecodeError> {
+    let count = input.count(WITNESS_BYTES)?;
+    // A commit has only one encoding.
+    if count == 0 {
+        return Err(DecodeError::Tag(0));
+    }
+    (0..count).map(|_| Ok(LogId { term: Term(input.u64()?), index: Index(input.u64()?) })).collect()
 }
 
 pub(super) fn encode_flags<const N: usize>(flags: [bool; N]) -> u8 {

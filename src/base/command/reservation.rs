@@ -6,6 +6,7 @@
 
 use super::bytes::{Input, encode_bytes, encode_length};
 use super::{DecodeError, Outcome, StatementResult};
+use raft::{Index, LogId, Term};
 
 const RANGE_BYTES_MIN: usize = 16;
 
@@ -52,6 +53,21 @@ impl Reservation {
         let result =
             |first| StatementResult::Write { last_insert_id: first, rows_affected: 0, time: 0.0 };
         Outcome { results: firsts.into_iter().map(result).collect(), ..Outcome::default() }
+    }
+
+    /// The same with an item for `Commit::witnesses`, whose term and index follow the rowids.
+    pub fn outcome_with_witness(firsts: Vec<i64>, witness: Option<LogId>) -> Outcome {
+        let numbers = witness.into_iter().flat_map(|id| [id.term.0 as i64, id.index.0 as i64]);
+        Reservation::outcome(firsts.into_iter().chain(numbers))
+    }
+
+    /// The witness in the results of this reservation.
+    pub fn witness(&self, results: &[StatementResult]) -> Option<LogId> {
+        let number = |at: usize| match *results.get(self.wanted.len() + at)? {
+            StatementResult::Write { last_insert_id, .. } => Some(last_insert_id as u64),
+            _ => None,
+        };
+        Some(LogId { term: Term(number(0)?), index: Index(number(1)?) })
     }
 
     /// The ranges that the results of this reservation grant. `None`: it was refused.

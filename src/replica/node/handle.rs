@@ -67,7 +67,7 @@ pub struct AppliedEntry {
     pub outcome: Outcome,
 }
 
-/// Called on the applier's thread or the raft thread. It must return at once and never block.
+/// Called on any thread. It must return at once and never block.
 pub type ApplyDone = Box<dyn FnOnce(Result<AppliedEntry, NodeError>) + Send>;
 /// Called with the index up to which everything was committed before the question.
 pub type ReadDone = Box<dyn FnOnce(Result<Index, NodeError>) + Send>;
@@ -206,6 +206,11 @@ impl NodeHandle {
     fn propose_payload(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some(why) = self.state.damage_refusal() {
             return done(Err(NodeError::NoSpace(why)));
+        }
+        if codec::is_reservation(&payload)
+            && let Some(reserved) = self.state.reserve_at_once(&payload, clock::now())
+        {
+            return done(Ok(reserved));
         }
         // Later levels decide at its position in the log.
         if self.level() < FeatureLevel::SIXTH

@@ -19,7 +19,7 @@ use crate::apply::row_journal::Journaling;
 use crate::apply::rowids::{self, FullTables};
 use crate::apply::rules::Rules;
 use crate::apply::schema::SchemaMemory;
-use crate::apply::sequences::{self, LargestRowids};
+use crate::apply::sequences;
 use crate::apply::statement_metrics::StatementMetrics;
 use crate::apply::step_budget;
 use crate::apply::wal_frames;
@@ -60,8 +60,6 @@ pub struct Applier {
     pub deviation: Option<Index>,
     /// See [`Writer::digests`](crate::Writer::digests).
     pub(crate) digests: Vec<(LogId, Digest)>,
-    /// See [`Writer::move_largest_rowids`](crate::Writer::move_largest_rowids).
-    pub(crate) largest_rowids: LargestRowids,
     /// See [`Writer::expect_wait`](crate::Writer::expect_wait).
     pub(crate) expects_wait: bool,
     /// The entry ends as by a crash once so many of its statements are committed.
@@ -314,7 +312,6 @@ impl Applier {
             extensions,
             deviation: None,
             digests: Vec::new(),
-            largest_rowids: Default::default(),
             expects_wait: false,
             statements_max: None,
             needs_alone: None,

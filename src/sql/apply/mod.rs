@@ -77,7 +77,7 @@ pub(crate) mod row_journal;
 pub mod rowids;
 pub(crate) mod rules;
 mod schema;
-mod sequences;
+pub(crate) mod sequences;
 pub mod session;
 pub mod statement;
 mod statement_metrics;

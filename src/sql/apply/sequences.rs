@@ -23,34 +23,30 @@ use std::collections::BTreeMap;
 const QUERIES_MAX: usize = 512;
 
 /// By table, the largest rowid of a row that was inserted or updated.
-pub(crate) type LargestRowids = BTreeMap<String, i64>;
+type LargestRowids = BTreeMap<String, i64>;
 
 thread_local! {
     static LARGEST: RefCell<Option<LargestRowids>> = const { RefCell::new(None) };
 }
 
-/// Runs `work`, and adds the rows that it writes to [`Applier::largest_rowids`].
-pub(super) fn noting_rowids<T>(db: &mut Applier, work: impl FnOnce(&mut Applier) -> T) -> T {
-    let largest = Scoped::set(&LARGEST, Some(std::mem::take(&mut db.largest_rowids)));
-    let result = work(db);
-    db.largest_rowids = largest.take().unwrap_or_default();
-    result
+/// Runs `work`. If `is_wanted`, also gives the rows that it has written on this thread, even those
+/// that it has rolled back. A change of the schema counts as a row of `sqlite_schema`.
+pub fn noting_rowids<T>(is_wanted: bool, work: impl FnOnce() -> T) -> (T, LargestRowids) {
+    let largest = Scoped::set(&LARGEST, is_wanted.then(LargestRowids::new));
+    let result = work();
+    (result, largest.take().unwrap_or_default())
 }
 
 /// The write hook from feature level 5 on.
 pub(super) fn note_rowid(table: &[u8], rowid: i64) {
     LARGEST.with_borrow_mut(|all| {
-        if let Some(all) = all {
-            raise(all, str::from_utf8(table).unwrap_or(""), rowid);
+        let Some(all) = all else { return };
+        let table = str::from_utf8(table).unwrap_or("");
+        match all.get_mut(table) {
+            Some(largest) => *largest = rowid.max(*largest),
+            None => _ = all.insert(table.to_owned(), rowid),
         }
     });
-}
-
-pub(super) fn raise(all: &mut LargestRowids, table: &str, rowid: i64) {
-    match all.get_mut(table) {
-        Some(largest) => *largest = rowid.max(*largest),
-        None => _ = all.insert(table.to_owned(), rowid),
-    }
 }
 
 /// The allocator of rowids. It reads and prepares nothing before it has to.
@@ -158,6 +154,7 @@ impl Sequences {
         is_ddl: bool,
     ) -> Result<MarkedTables, Fatal> {
         if is_ddl {
+            note_rowid(b"sqlite_schema", 0);
             self.queries.clear();
         } else if self.supply.is_some() {
             return Ok(MarkedTables::new());

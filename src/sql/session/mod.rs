@@ -17,6 +17,7 @@
 
 pub use crate::apply::assigned_rowids::rowids_in_order;
 pub use crate::apply::reserved_rowids::RowidPool;
+pub use crate::apply::sequences::noting_rowids;
 
 pub mod kind;
 pub mod nesting;

@@ -8,6 +8,7 @@
 use ferrolite_base::command::{Reservation, RowidRange, StatementResult};
 use ferrolite_sql::session::RowidPool;
 use parking_lot::Mutex;
+use raft::LogId;
 use std::collections::BTreeMap;
 
 /// A write that still lacks rowids after so many reservations takes the write lock instead.
@@ -58,9 +59,15 @@ pub struct Rowids {
     guess: Option<String>,
     /// How many rowids of each table the request has used.
     used: BTreeMap<String, u32>,
+    /// The last witness of each term, for the whole transaction (`node::consensus::rowid_cache`).
+    pub witnesses: Vec<LogId>,
 }
 
 impl Rowids {
+    pub fn begin_request(&mut self) {
+        *self = Rowids { witnesses: std::mem::take(&mut self.witnesses), ..Rowids::default() };
+    }
+
     pub fn supply(&self) -> RowidPool {
         let mut supply = RowidPool::new(self.spare.clone());
         supply.is_guessed = self.guess.is_some();
@@ -128,6 +135,10 @@ impl Rowids {
 
     /// Takes the results of that reservation.
     pub fn receive(&mut self, results: &[StatementResult]) {
+        if let Some(witness) = self.wanted.witness(results) {
+            self.witnesses.retain(|earlier| earlier.term != witness.term);
+            self.witnesses.push(witness);
+        }
         match std::mem::take(&mut self.wanted).granted(results) {
             Some(ranges) => self.spare.extend(ranges),
             None if self.guess.is_some() => {}

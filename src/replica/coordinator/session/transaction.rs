@@ -503,6 +503,7 @@ impl Transaction {
             has_asked_for_lock: self.write_lock.is_some(),
             is_concurrent: self.reserves_rowids(),
             row_hash: self.row_hash,
+            witnesses: self.rowids.witnesses.clone(),
             state,
             vm_steps_max,
             steps,

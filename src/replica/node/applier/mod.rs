@@ -28,6 +28,7 @@ use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::{metrics, vars};
 use ferrolite_sql::monitor::applying::Next;
+use ferrolite_sql::session::noting_rowids;
 use ferrolite_sql::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
 use raft::{Index, LogId};
 use schedule::Batch;
@@ -260,7 +261,11 @@ impl Applier {
         pace(!self.state.raft.is_leader.load(Ordering::Acquire));
         self.writer.expect_wait(!self.state.gate.is_open());
         let supervised = Supervised::by(&self.state.applying);
-        let outcomes = self.writer.apply_batch_when(items, await_log);
+        let before = self.writer.applied().id;
+        let has_runs = self.state.rowid_cache.lock().has_runs();
+        let (outcomes, written) =
+            noting_rowids(has_runs, || self.writer.apply_batch_when(items, await_log));
+        self.state.rowid_cache.lock().note_written(written);
         drop(supervised);
         let outcomes = outcomes?;
         let Some((last, item)) = items[..outcomes.len()].last() else { return Ok(outcomes) };
@@ -278,7 +283,8 @@ impl Applier {
                 log::warn!(target: "sql", "{text}");
             }
         }
-        self.writer.move_largest_rowids(&self.state.largest_rowids);
+        let applied = items[..outcomes.len()].iter().map(|(id, _)| *id);
+        self.state.rowid_cache.lock().note_applied([before].into_iter().chain(applied));
         self.publish(*last);
         metrics::APPLY_ENTRIES.record(outcomes.len() as u64);
         self.effects.push(Effect::Took(Work::Batch));

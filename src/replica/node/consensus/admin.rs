@@ -27,6 +27,7 @@ impl Consensus {
     }
 
     pub(super) fn transfer(&mut self, target: Option<NodeId>, done: TransferDone) {
+        self.close_rowid_cache();
         match self.replica.transfer(target.as_ref()) {
             Ok(to) => {
                 log::info!(target: "store", "transferring leadership to node {to}");

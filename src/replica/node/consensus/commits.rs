@@ -16,13 +16,18 @@
 use super::proposals::Held;
 use super::{Consensus, Effect, Effects};
 use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
-use ferrolite_base::command::{Action, Command, Commit, Payload, Rejection, RequestId, codec};
+use ferrolite_base::command::{
+    Action, Code, Command, Commit, Payload, Rejection, RequestId, SqlError, codec,
+};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_sql::session::validation::Verdict;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
+
+const TEXT_NO_WITNESS: &str = "database is locked: the leader that gave this transaction its \
+                               rowids has failed. It is rolled back: run it again";
 
 #[derive(Default)]
 pub(super) struct Commits {
@@ -194,7 +199,7 @@ impl Consensus {
         let is_restricted = candidate.request.as_ref().is_some_and(|id| id.sender.grants.is_some());
         let holds = current.contains(&candidate.commit.base) && !is_restricted
             || mutant!("commit_without_validation");
-        if self.commits.is_window_open() || !holds {
+        if self.commits.is_window_open() || !holds || !self.has_witnesses(&candidate.commit) {
             self.commits.waiting.push_back(candidate);
             return Ok(());
         }
@@ -217,8 +222,13 @@ impl Consensus {
         };
         let mut follows = None;
         while base == self.last_write()
-            && let Some((candidate, verdict)) = judged.pop_front()
+            && let Some((candidate, mut verdict)) = judged.pop_front()
         {
+            if verdict.is_ok() && !self.has_witnesses(&candidate.commit) {
+                verdict = Err(SqlError::new(Code::BUSY, TEXT_NO_WITNESS).into());
+                // The later verdicts rest on its writes.
+                self.commits.wait_again(judged.drain(..).map(|(candidate, _)| candidate));
+            }
             if let (Err(rejection), false) = (&verdict, candidate.commit.is_resent) {
                 let lost = AppliedEntry { id: base, outcome: rejection.clone().outcome() };
                 self.effects.respond(candidate.done, Ok(lost));

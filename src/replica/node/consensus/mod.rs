@@ -37,6 +37,7 @@ pub(crate) use effects::{Effect, Effects, Wait};
 pub(crate) use input::{Links, Now};
 pub use input::{RaftInput, ReceivedSnapshot};
 pub(crate) use proposals::CROWDED_WAIT_MAX;
+pub(crate) use rowid_cache::RowidCache;
 pub use skips::Skips;
 
 use super::applier::ApplierInput;
@@ -85,7 +86,6 @@ pub(crate) struct Consensus {
     reads: reads::Reads,
     write_lock: write_lock::WriteLock,
     commits: commits::Commits,
-    rowid_cache: rowid_cache::RowidCache,
     peers: peers::Peers,
     pauses: pauses::Pauses,
     blockage: blockage::Blockage,
@@ -135,7 +135,6 @@ impl Consensus {
             reads: Default::default(),
             write_lock: Default::default(),
             commits: Default::default(),
-            rowid_cache: Default::default(),
             peers: peers::Peers::new(started, retires_when_removed),
             pauses: Default::default(),
             blockage: Default::default(),
@@ -197,10 +196,12 @@ impl Consensus {
         self.expire_write_lock();
         self.decide();
         self.propose_held();
+        self.log_overdue_witness();
         self.follow_replica();
         self.grant_write_lock();
         self.pending.expire(now.at, &mut self.effects);
         self.poll_contacts(links);
+        self.publish_witness();
         debug_assert!(self.replica.term() >= term, "the term never goes back");
         debug_assert!(self.replica.commit() >= commit, "what is committed stays committed");
         let wait = self.wait();
@@ -236,6 +237,7 @@ impl Consensus {
     /// Takes the last inputs, proposes nothing more, and responds to everybody who still waits.
     pub fn stop(&mut self, inputs: impl Iterator<Item = RaftInput>, links: &dyn Links) {
         inputs.for_each(|input| self.take(input, links));
+        self.state.rowid_cache.lock().end_all_runs();
         let stopped = NodeError::Stopped;
         self.state.applying.give_up(Index(u64::MAX));
         // Others may have these entries, and will apply them.

@@ -364,7 +364,7 @@ impl Consensus {
                     self.state.activity.logged(label, id);
                 }
                 self.commits.note_proposal(id, &entry);
-                self.rowid_cache.note_proposal(&entry);
+                self.end_runs_for(&entry);
                 let batch = self.proposals.batch.take().filter(|batch| batch.sent == now);
                 // The client of a concurrent transaction does not write again at once.
                 let returns =

@@ -1,46 +1,64 @@
 //! Rowids that the leader has reserved ahead, so that most reservations need no log entry.
 //!
 //! Ids must rise in the order of acknowledgement, and other inserts get theirs above all that are
-//! reserved. So the cache serves only a *run*: a time in one term in which nothing is proposed but
-//! reservations and concurrent commits, and no commit writes a rowid in or above the cache.
-//! A response from it waits for a quorum, like a linearizable read, because a newer leader may have
-//! given out larger ids. What is left after a run is a gap.
+//! reserved. So the cache serves a table only for a *run*, which ends when a write puts a row in or
+//! above its spare rowids. All runs end with the term, with a change of the schema, and when
+//! somebody gets the write lock. What is left after a run is a gap.
+//!
+//! A deposed leader's rowids are unique, but its successor may have given out larger ones. From
+//! feature level 7 on, the leader responds at once nevertheless, and names a *witness*: its next
+//! log entry, which it has not sent yet. If that entry is ever committed, all that later leaders
+//! have committed follows it, so the rowids were in order. Otherwise the transaction conflicts. At
+//! lower levels, the response waits for a quorum like a linearizable read.
 
 use super::Consensus;
+use super::proposals::Held;
 use crate::node::handle::{AppliedEntry, ApplyDone};
-use ferrolite_base::command::{Action, Command, FeatureLevel, Reservation, RowidRange, codec};
-use parking_lot::Mutex;
-use raft::{LogId, Term};
+use crate::node::state::shared::SharedState;
+use ferrolite_base::command::{
+    Action, Command, Commit, FeatureLevel, Reservation, RowidRange, Tag, codec,
+};
+use ferrolite_base::sys::mutant::mutant;
+use raft::{Index, LogId, Term};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// A table gets as many rowids ahead as it has had reservations in the run, within these limits.
 /// So a short run leaves no gap, and a long one wastes at most half.
 const AHEAD_MIN: u32 = 16;
 const AHEAD_MAX: u32 = 1024;
 
-#[derive(Default)]
-pub(super) struct RowidCache {
-    term: Term,
-    is_in_run: bool,
-    /// The applier's thread fills it, in the order of the log.
-    shared: Arc<Mutex<Cache>>,
-}
+/// If no write has become the witness after this time, the leader logs a barrier.
+const WITNESS_WAIT_MAX: Duration = Duration::from_millis(100);
+/// A transaction that outlives more leaders conflicts.
+const TERMS_MAX: usize = 64;
 
+/// The applier's thread fills it in the order of the log, and any thread takes from it.
 #[derive(Default)]
-struct Cache {
-    run: u64,
+pub(crate) struct RowidCache {
+    term: Term,
+    /// It rises whenever a run ends.
+    generation: u64,
     tables: BTreeMap<String, Table>,
+    /// The only voter needs no witness.
+    witness: Option<LogId>,
+    /// When a response has first named this witness.
+    named_at: Option<Instant>,
+    /// By term, the last entry that this node has applied.
+    term_ends: BTreeMap<Term, Index>,
 }
 
 #[derive(Default)]
 struct Table {
+    /// The generation in which its run began.
+    since: u64,
     /// The end of the last reservation that was applied.
     spare: Range<i64>,
     reservations: u32,
     is_filling: bool,
-    /// The largest rowid that a commit has written in the run.
+    /// The largest rowid that was written in the run.
     largest: i64,
 }
 
@@ -49,21 +67,45 @@ impl Table {
         let first = self.spare.start.max(wanted.first);
         (first.saturating_add(wanted.count.into()) <= self.spare.end).then_some(first)
     }
+
+    fn is_overtaken(&self) -> bool {
+        self.spare.end > 0 && self.largest >= self.spare.start
+    }
 }
 
-impl Cache {
-    fn end_run(&mut self) {
-        self.run += 1;
+impl RowidCache {
+    pub(super) fn end_all_runs(&mut self) {
+        self.generation += 1;
         self.tables.clear();
     }
 
-    /// Accounts for the commits that were applied. Their clients may have chosen rowids themselves.
-    fn follow(&mut self, written: &Mutex<BTreeMap<String, i64>>) {
-        for (name, rowid) in std::mem::take(&mut *written.lock()) {
-            self.tables.entry(name).and_modify(|table| table.largest = rowid.max(table.largest));
+    fn end_run_if_overtaken(&mut self, name: &str) {
+        if self.tables.get(name).is_some_and(Table::is_overtaken) {
+            self.generation += 1;
+            self.tables.remove(name);
         }
-        if self.tables.values().any(|it| !it.spare.is_empty() && it.largest >= it.spare.start) {
-            self.end_run();
+    }
+
+    pub(in crate::node) fn has_runs(&self) -> bool {
+        !self.tables.is_empty()
+    }
+
+    /// Takes the largest rowid that a batch has written to each table, before it is acknowledged.
+    pub(in crate::node) fn note_written(&mut self, written: BTreeMap<String, i64>) {
+        for (name, rowid) in written {
+            if matches!(name.as_str(), "sqlite_schema" | "sqlite_sequence") {
+                self.end_all_runs();
+            } else if let Some(table) = self.tables.get_mut(&name) {
+                table.largest = rowid.max(table.largest);
+                self.end_run_if_overtaken(&name);
+            }
+        }
+    }
+
+    pub(in crate::node) fn note_applied(&mut self, entries: impl Iterator<Item = LogId>) {
+        self.term_ends.extend(entries.map(|id| (id.term, id.index)));
+        while self.term_ends.len() > TERMS_MAX {
+            self.term_ends.pop_first();
         }
     }
 
@@ -85,18 +127,20 @@ impl Cache {
 
     /// What the log is asked for instead.
     fn enlarge(&mut self, wanted: &RowidRange) -> RowidRange {
-        let table = self.tables.entry(wanted.table.clone()).or_default();
+        let new = Table { since: self.generation, ..Table::default() };
+        let table = self.tables.entry(wanted.table.clone()).or_insert(new);
         let fills = table.reservations >= AHEAD_MIN && !table.is_filling;
         let ahead = if fills { table.reservations.min(AHEAD_MAX) } else { 0 };
         table.is_filling |= fills;
         RowidRange { count: wanted.count.saturating_add(ahead), ..wanted.clone() }
     }
 
-    /// Adds what the log has granted to a reservation of `run`.
-    fn fill(&mut self, run: u64, granted: &[RowidRange], wanted: &[RowidRange]) {
+    /// Adds what the log has granted to a reservation of that generation, and gives the first rowid
+    /// of each range for its client.
+    fn fill(&mut self, generation: u64, granted: &[RowidRange], wanted: &[RowidRange]) -> Vec<i64> {
         for (granted, wanted) in granted.iter().zip(wanted) {
             let Some(table) = self.tables.get_mut(&granted.table) else { continue };
-            if run != self.run {
+            if generation < table.since {
                 // Its client gets larger ids than these.
                 table.spare = 0..0;
                 continue;
@@ -105,26 +149,115 @@ impl Cache {
             table.spare =
                 if is_adjacent { table.spare.start } else { granted.first }..granted.end();
             table.is_filling &= granted.count == wanted.count;
+            // A later write of the same batch has been noted already.
+            self.end_run_if_overtaken(&granted.table);
         }
+        if let Some(firsts) = self.take(wanted) {
+            return firsts;
+        }
+        // The run of one table has ended, so the client gets the granted rowids of all.
+        for (granted, wanted) in granted.iter().zip(wanted) {
+            if let Some(table) = self.tables.get_mut(&granted.table).filter(|it| it.spare.end > 0) {
+                table.spare.start = granted.first + i64::from(wanted.count);
+            }
+        }
+        granted.iter().map(|range| range.first).collect()
     }
 }
 
-impl RowidCache {
-    /// Call it with everything that is proposed.
-    pub(super) fn note_proposal(&mut self, payload: &[u8]) {
-        let keeps_order = || codec::is_reservation(payload) || codec::is_concurrent_commit(payload);
-        if self.is_in_run && codec::is_write(payload) && !keeps_order() {
-            self.end_run();
+impl SharedState {
+    /// What the payload asks for, if it is a reservation and the cluster has this level.
+    fn wanted_rowids(&self, payload: &[u8], level: FeatureLevel) -> Option<Vec<RowidRange>> {
+        if !codec::is_reservation(payload) || self.upgrade.level() < level {
+            return None;
+        }
+        match Command::decode(payload).ok()?.action {
+            Action::Reserve(reservation) => Some(reservation.wanted),
+            _ => None,
         }
     }
 
-    fn end_run(&mut self) {
-        self.is_in_run = false;
-        self.shared.lock().end_run();
+    /// The response to a proposal, if it is a reservation that need not wait for a quorum.
+    pub(in crate::node) fn reserve_at_once(
+        &self,
+        payload: &[u8],
+        now: Instant,
+    ) -> Option<AppliedEntry> {
+        let wanted = self.wanted_rowids(payload, FeatureLevel::SEVENTH)?;
+        // An empty reservation asks for a read index. A leader that was paused is likely deposed.
+        if wanted.is_empty() || self.unconfirmed_lead_age().is_some() {
+            return None;
+        }
+        let mut cache = self.rowid_cache.lock();
+        let firsts = cache.take(&wanted)?;
+        if cache.witness.is_some() {
+            cache.named_at.get_or_insert(now);
+        }
+        let outcome = Reservation::outcome_with_witness(firsts, cache.witness);
+        drop(cache);
+        Some(AppliedEntry { id: self.applied_id(), outcome })
     }
 }
 
 impl Consensus {
+    /// Call it with everything that is proposed.
+    pub(super) fn end_runs_for(&self, payload: &[u8]) {
+        let keeps_runs = match Tag::peek(payload) {
+            // The applier reports their rows before any client learns of them.
+            Some(Tag::Execute | Tag::Request | Tag::Batch | Tag::Reserve) => true,
+            Some(Tag::Commit) => codec::is_concurrent_commit(payload),
+            _ => !codec::is_write(payload),
+        };
+        if !keeps_runs {
+            self.state.rowid_cache.lock().end_all_runs();
+        }
+    }
+
+    /// Call it last in a round, so that no entry is sent while it is still named as the witness.
+    pub(super) fn publish_witness(&self) {
+        let mut cache = self.state.rowid_cache.lock();
+        let next = LogId { term: self.replica.term(), index: self.replica.last().index.next() };
+        if !self.replica.is_leader() || cache.term != next.term {
+            cache.end_all_runs();
+        }
+        if cache.witness != Some(next) {
+            cache.named_at = None;
+        }
+        let is_needed = cache.named_at.is_some() || cache.has_runs() && !self.is_sole_voter();
+        cache.witness = is_needed.then_some(next);
+    }
+
+    /// Lets the open transactions of a quiet cluster survive a failover.
+    pub(super) fn log_overdue_witness(&mut self) {
+        let named_at = self.state.rowid_cache.lock().named_at;
+        if named_at.is_some_and(|at| self.now.at >= at + WITNESS_WAIT_MAX) {
+            self.log_witness();
+        }
+    }
+
+    /// Call it before a transfer of the leadership, which then makes no transaction conflict.
+    pub(super) fn close_rowid_cache(&mut self) {
+        self.state.rowid_cache.lock().end_all_runs();
+        if self.state.rowid_cache.lock().named_at.is_some() {
+            self.log_witness();
+        }
+    }
+
+    fn log_witness(&mut self) {
+        let payload = Command::encode_unstamped(&Action::Barrier, None);
+        // If it is refused, the next round tries again.
+        let _ = self.try_propose(Held { payload, done: Box::new(drop), since: self.now.at });
+    }
+
+    /// Whether the rowids of the transaction were in order, as far as the applied entries tell.
+    /// A witness of this term is committed with the transaction at the latest.
+    pub(super) fn has_witnesses(&self, commit: &Commit) -> bool {
+        let is_applied =
+            |id: &LogId| self.state.rowid_cache.lock().term_ends.get(&id.term) >= Some(&id.index);
+        commit.witnesses.iter().all(|id| id.term == self.replica.term() || is_applied(id))
+            || mutant!("rowids_without_a_witness")
+    }
+
     /// Responds to a reservation from the cache, or gives what must be proposed for it. Any other
     /// proposal comes back as it is.
     pub(super) fn reserve_from_cache(
@@ -132,25 +265,15 @@ impl Consensus {
         payload: Vec<u8>,
         done: ApplyDone,
     ) -> Option<(Vec<u8>, ApplyDone)> {
-        let is_served =
-            codec::is_reservation(&payload) && self.state.upgrade.level() >= FeatureLevel::FIFTH;
-        if !is_served {
-            return Some((payload, done));
-        }
-        let Ok(Command { action: Action::Reserve(Reservation { wanted }), .. }) =
-            Command::decode(&payload)
-        else {
+        let Some(wanted) = self.state.wanted_rowids(&payload, FeatureLevel::FIFTH) else {
             return Some((payload, done));
         };
-        let (term, rowids) = (self.replica.term(), &mut self.rowid_cache);
-        // The holder of the write lock takes its rowids from above the cache.
-        if std::mem::replace(&mut rowids.term, term) != term || self.write_lock.is_taken() {
-            rowids.end_run();
+        let term = self.replica.term();
+        let state = Arc::clone(&self.state);
+        let mut cache = state.rowid_cache.lock();
+        if std::mem::replace(&mut cache.term, term) != term {
+            cache.end_all_runs();
         }
-        rowids.is_in_run = true;
-        let shared = Arc::clone(&rowids.shared);
-        let (mut cache, state) = (shared.lock(), Arc::clone(&self.state));
-        cache.follow(&state.largest_rowids);
         if let Some(firsts) = cache.take(&wanted) {
             let outcome = Reservation::outcome(firsts);
             self.read_index(Box::new(move |index| {
@@ -159,7 +282,7 @@ impl Consensus {
             return None;
         }
         let asked = Reservation { wanted: wanted.iter().map(|it| cache.enlarge(it)).collect() };
-        let run = cache.run;
+        let generation = cache.generation;
         drop(cache);
         // Without its request id: a repetition must not get the stored rowids, which go to others.
         let mut enlarged = Command::encode_unstamped(&Action::Reserve(asked.clone()), None);
@@ -168,15 +291,11 @@ impl Consensus {
         }
         codec::set_label(&mut enlarged, codec::label(&payload));
         let filled: ApplyDone = Box::new(move |mut applied| {
-            let mut cache = shared.lock();
+            let mut cache = state.rowid_cache.lock();
             match applied.as_mut().map(|it| (asked.granted(&it.outcome.results), it)) {
                 Ok((Some(granted), entry)) => {
-                    cache.fill(run, &granted, &wanted);
-                    cache.follow(&state.largest_rowids);
-                    if run == cache.run {
-                        let firsts = cache.take(&wanted).unwrap_or_default();
-                        entry.outcome.results = Reservation::outcome(firsts).results;
-                    }
+                    let firsts = cache.fill(generation, &granted, &wanted);
+                    entry.outcome.results = Reservation::outcome(firsts).results;
                 }
                 _ => cache.tables.values_mut().for_each(|table| table.is_filling = false),
             }
@@ -197,12 +316,11 @@ mod tests {
 
     #[test]
     fn reservations_that_overlap_share_one_filling_and_get_rising_rowids() {
-        let (mut cache, one) = (Cache::default(), [range(1, 1)]);
+        let (mut cache, one) = (RowidCache::default(), [range(1, 1)]);
         cache.tables.insert("t".to_owned(), Table { reservations: 20, ..Table::default() });
         assert_eq!([(); 2].map(|()| cache.enlarge(&one[0]).count), [21, 1]);
         for (granted, first) in [(range(101, 21), 101), (range(122, 1), 102)] {
-            cache.fill(0, &[granted], &one);
-            assert_eq!(cache.take(&one), Some(vec![first]));
+            assert_eq!(cache.fill(0, &[granted], &one), [first]);
         }
         assert_eq!(cache.take(&[range(110, 2)]), Some(vec![110]), "above an explicit rowid");
         assert_eq!(cache.take(&[range(1, 12)]), None);
@@ -211,8 +329,18 @@ mod tests {
             None
         );
         assert_eq!(cache.take(&one), Some(vec![112]));
-        cache.run += 1;
+        cache.tables.get_mut("t").unwrap().since = 1;
         cache.fill(0, &[range(123, 1)], &one);
         assert_eq!(cache.take(&one), None, "a larger rowid was given out");
+    }
+
+    #[test]
+    fn a_write_in_the_batch_of_a_reservation_ends_only_the_run_of_its_table() {
+        let mut cache = RowidCache::default();
+        let wanted = [range(1, 1), RowidRange { table: "u".into(), ..range(1, 1) }];
+        let granted = wanted.each_ref().map(|it| RowidRange { count: 9, ..cache.enlarge(it) });
+        cache.note_written([("u".to_owned(), 10)].into());
+        assert_eq!(cache.fill(0, &granted, &wanted), [1, 1]);
+        assert_eq!(wanted.map(|it| cache.take(&[it])), [Some(vec![2]), None]);
     }
 }

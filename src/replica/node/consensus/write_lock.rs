@@ -154,6 +154,8 @@ impl Consensus {
                 self.resume_holder(done);
                 continue;
             }
+            // The holder takes its rowids from above the cache.
+            self.state.rowid_cache.lock().end_all_runs();
             self.write_lock.current =
                 Some(Grant { id, done: Some(done), after: None, lease_ends, is_migration: false });
             return;

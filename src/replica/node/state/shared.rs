@@ -4,6 +4,7 @@ use super::NodeState;
 use super::freshness::Freshness;
 use super::role::RoleCheck;
 use crate::activity::Registry;
+use crate::node::consensus::RowidCache;
 use crate::node::history::change_list::ChangeList;
 use crate::node::leadership::Leadership;
 use crate::node::repair::crash_note::Suspect;
@@ -49,8 +50,7 @@ pub struct SharedState {
     pub advanced_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// The last entry that was made durable in the database file, and the bytes of the file then.
     pub database_size: Mutex<(Index, u64)>,
-    /// By table, the largest rowid that commits have written. `consensus::rowid_cache` empties it.
-    pub largest_rowids: Mutex<BTreeMap<String, i64>>,
+    pub(crate) rowid_cache: Mutex<RowidCache>,
     pub gate: Gate,
     /// The raft thread writes it.
     pub freshness: Freshness,

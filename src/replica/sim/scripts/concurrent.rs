@@ -2,10 +2,12 @@
 
 use super::kit::{cluster, is_conflict};
 use crate::coordinator::Consistency;
-use crate::sim::client::{Stream, integers, options};
-use crate::sim::secs;
+use crate::sim::client::{Reply, Stream, integers, options};
+use crate::sim::history::{Operation, Outcome, check_rowids};
 use crate::sim::world::{Setup, World};
-use ferrolite_base::command::FeatureLevel;
+use crate::sim::{ms, secs};
+use ferrolite_base::command::{FeatureLevel, StepResult};
+use ferrolite_base::sys::mutant::CHOSEN;
 
 const BEGIN: &str = "BEGIN CONCURRENT";
 const INSERT: &str = "INSERT INTO t VALUES(0)";
@@ -22,6 +24,27 @@ impl World {
         let reply = self.execute(at, &[sql], options(Consistency::Weak));
         self.rowid(reply)
     }
+
+    /// Cuts `side` off. The others see their connections end, and so elect a successor before the
+    /// leader misses its quorum.
+    fn depose(&mut self, leader: usize, side: &[usize]) {
+        self.isolate(side);
+        for at in (0..self.hosts.len()).filter(|at| !side.contains(at)) {
+            let id = self.member(leader).id;
+            self.on(at, ms(2), move |world| world.node(at).unwrap().lost_contact(id));
+        }
+    }
+}
+
+/// As [`cluster`], with a leader that has the rowids of `t` from 36 to 67 in its cache.
+fn busy_cluster(setup: Setup) -> (World, usize, usize) {
+    let (mut world, leader, follower) = cluster(setup);
+    world.write(leader, "CREATE TABLE other(n); CREATE TABLE fires(n)");
+    world.write(leader, &format!("CREATE TRIGGER f AFTER INSERT ON fires BEGIN {INSERT}; END"));
+    let (stream, _) = world.begin_with(leader, INSERT);
+    world.run_all(stream, &[INSERT; 34]);
+    world.run_all(stream, &["COMMIT"]);
+    (world, leader, follower)
 }
 
 #[test]
@@ -122,9 +145,9 @@ fn a_rowid_that_was_reserved_on_a_wrong_guess_does_no_harm() {
     world.write(node, "CREATE TABLE source AS SELECT 0 AS n");
     let copy = "INSERT INTO t SELECT n + 1 FROM source";
     let stream = world.open_stream(node);
-    // A plain write keeps the leader from reserving ahead, so only guesses leave gaps.
+    // A change of the schema keeps the leader from reserving ahead, so only guesses leave gaps.
     let last_after = |world: &mut World, before: &str| {
-        world.write(node, "DELETE FROM t WHERE 0");
+        world.write(node, "CREATE TABLE other(n); DROP TABLE other");
         world.run_all(stream, &[BEGIN, before]);
         let last = world.run(stream, copy).unwrap().last_insert_rowid.unwrap();
         world.run_all(stream, &["COMMIT"]);
@@ -160,6 +183,7 @@ fn a_busy_table_needs_few_entries_for_its_rowids_which_rise_nevertheless() {
     assert!((1..=40).all(|n| insert(&mut world, n) == plain + n as i64));
 
     // A leader that was replaced without knowing it gives out nothing of what it has left.
+    world.run_for(ms(500));
     world.pause(leader, secs(5));
     world.run_for(secs(3));
     let above = insert(&mut world, 1);
@@ -266,4 +290,161 @@ fn an_insert_on_an_old_snapshot_gets_a_rowid_above_one_that_another_client_has_c
         assert!(world.run(old, INSERT).unwrap().last_insert_rowid > Some(chosen));
         world.run_all(old, &["COMMIT"]);
     }
+}
+
+#[test]
+fn from_level_7_on_an_insert_waits_for_no_quorum() {
+    for (level, expected) in [
+        (FeatureLevel::SIXTH, [[1, 1, 1, 1], [2, 2, 2, 2]]),
+        (FeatureLevel::SEVENTH, [[1, 0, 0, 1], [2, 1, 1, 2]]),
+    ] {
+        let (mut world, leader, follower) = busy_cluster(Setup { level, ..Setup::voters(3) });
+        (0..3).for_each(|at| world.set_link(at, (at + 1) % 3, None, ms(100)));
+        let round_trips = [leader, follower].map(|at| {
+            let stream = world.open_stream(at);
+            world.run_all(stream, &[BEGIN]);
+            ["SELECT 1", INSERT, INSERT, "COMMIT"].map(|sql| {
+                let began = world.now;
+                world.run_all(stream, &[sql]);
+                (world.now - began).as_millis() / 200
+            })
+        });
+        assert_eq!(round_trips, expected);
+    }
+}
+
+#[test]
+fn a_plain_write_costs_a_log_entry_for_rowids_only_if_it_overtakes_the_cache() {
+    for (write, rowid, entries) in [
+        ("INSERT INTO other(rowid) VALUES(500)", 36, 0),
+        ("UPDATE t SET n = 1", 36, 0),
+        (INSERT, 69, 1),
+        ("INSERT INTO t(rowid) VALUES(40)", 68, 1),
+        ("UPDATE t SET rowid = 500 WHERE rowid = 1", 501, 1),
+        ("INSERT INTO other VALUES(0); INSERT INTO t SELECT * FROM other", 69, 1),
+        ("DROP TABLE t; CREATE TABLE t(n)", 36, 1),
+        ("INSERT INTO fires VALUES(0)", 69, 1),
+        ("ALTER TABLE other RENAME TO renamed", 68, 1),
+    ] {
+        let (mut world, leader, follower) = busy_cluster(Setup::voters(3));
+        // It has written, so it keeps its snapshot, and only the leader knows of the plain write.
+        let old = world.open_stream(follower);
+        world.run_all(old, &[BEGIN, "DELETE FROM other"]);
+        let before = world.write(leader, write).raft_index.0;
+        let got = world.run(old, "INSERT INTO t VALUES(1)").unwrap().last_insert_rowid.unwrap();
+        assert_eq!((got, world.last_log_index(leader) - before), (rowid, entries), "{write}");
+    }
+}
+
+#[test]
+fn the_cache_has_no_rowid_below_those_of_a_holder_of_the_write_lock() {
+    let (mut world, leader, follower) = busy_cluster(Setup::voters(3));
+    let silent = world.open_stream(follower);
+    world.run_all(silent, &["BEGIN IMMEDIATE", INSERT]);
+    assert_eq!(world.begin_with(leader, INSERT).1, 69);
+    world.run_all(silent, &["COMMIT"]);
+}
+
+#[test]
+fn a_transfer_of_the_leadership_keeps_cached_rowids_valid() {
+    let (mut world, leader, follower) = busy_cluster(Setup::voters(3));
+    let streams = [follower, leader].map(|at| world.begin_with(at, INSERT).0);
+    world
+        .on(leader, ms(0), move |world| world.node(leader).unwrap().transfer(None, Box::new(drop)));
+    world.until("a successor", |world| world.leader().filter(|it| *it != leader));
+    streams.into_iter().for_each(|stream| world.run_all(stream, &[INSERT, "COMMIT"]));
+}
+
+#[test]
+fn a_rowid_of_a_deposed_leader_is_committed_only_by_a_mutant() {
+    for (mutant, expected) in [("", &[36, 68][..]), ("rowids_without_a_witness", &[36, 37, 38, 68])]
+    {
+        CHOSEN.set(mutant);
+        let (mut world, leader, follower) = busy_cluster(Setup::voters(5));
+        let (earlier, _) = world.begin_with(follower, INSERT);
+        let late = [leader, follower].map(|at| world.open_stream(at));
+        late.into_iter().for_each(|stream| world.run_all(stream, &[BEGIN, "SELECT 1"]));
+        world.run_for(ms(500));
+        world.depose(leader, &[leader, follower]);
+        let next = world.until("a successor", |world| world.leader().filter(|it| *it != leader));
+        assert_eq!(world.insert(next, INSERT), 68);
+        let rowids = late.map(|stream| world.run(stream, INSERT).unwrap().last_insert_rowid);
+        assert_eq!(rowids, [Some(37), Some(38)]);
+        world.network.heal();
+        world.run_for(secs(2));
+        let commits = [late[0], late[1], earlier]
+            .map(|stream| world.pipeline(stream, &["COMMIT"], options(Consistency::Weak)));
+        for commit in commits {
+            assert!(world.wait(commit)[0].as_ref().err().is_none_or(is_conflict));
+        }
+        let stored = world.read(next, Consistency::Strong, "SELECT rowid FROM t WHERE rowid > 35");
+        CHOSEN.set("");
+        assert_eq!(stored, expected);
+    }
+}
+
+/// Inserts overlap on all nodes while leaders are deposed. Each statement is an operation.
+fn check_inserts_in_failovers(seed: u64) -> Result<(), String> {
+    const STEPS: [&str; 5] = [BEGIN, "SELECT 1", INSERT, "COMMIT", "ROLLBACK"];
+    #[derive(Default)]
+    struct Inserter {
+        step: usize,
+        reply: Option<Reply<Vec<StepResult>>>,
+        insert: Operation,
+    }
+    let mut world = World::new(seed, Setup::voters(3));
+    let first = world.await_leader();
+    world.write(first, "CREATE TABLE t(n)");
+    world.await_replicas();
+    let mut clients: Vec<_> =
+        (0..36).map(|n| (world.open_stream(n % 3), Inserter::default())).collect();
+    let mut history = Vec::new();
+    for tick in 1..2000 {
+        match (tick % 1000, world.leader()) {
+            (400, Some(leader)) => world.depose(leader, &[leader]),
+            (700, _) => world.network.heal(),
+            (150, Some(leader)) => _ = world.execute(leader, &[INSERT], options(Consistency::Weak)),
+            _ => {}
+        }
+        world.run_for(ms(3));
+        for (stream, client) in &mut clients {
+            let Some(reply) = &client.reply else {
+                if world.rng.percent(2) {
+                    let sql = STEPS[client.step];
+                    if sql == INSERT {
+                        client.insert = Operation { began: world.serial(), ..Operation::default() };
+                    }
+                    client.reply =
+                        Some(world.pipeline(*stream, &[sql], options(Consistency::Weak)));
+                }
+                continue;
+            };
+            let Some(results) = reply.take(&world) else { continue };
+            match (STEPS[client.step], results.unwrap().remove(0)) {
+                (INSERT, Ok(rows)) => {
+                    client.insert.ended = world.serial();
+                    client.insert.ids.push((rows.last_insert_rowid.unwrap(), 0));
+                }
+                ("COMMIT", Ok(_)) => {
+                    history.push(Operation { outcome: Outcome::Succeeded, ..client.insert.clone() })
+                }
+                _ => {}
+            }
+            client.reply = None;
+            client.step = (client.step + 1) % STEPS.len();
+        }
+    }
+    assert!(history.len() > 100, "only {} commits", history.len());
+    let stored = world.read(first, Consistency::Strong, "SELECT rowid FROM t");
+    check_rowids(&history, &Vec::from_iter(stored.into_iter().map(|rowid| (rowid, 0))))
+}
+
+#[test]
+fn rowids_rise_in_random_failovers_but_not_without_witnesses() {
+    CHOSEN.set("rowids_without_a_witness");
+    let found = (0..8).find_map(|seed| Some((seed, check_inserts_in_failovers(seed).err()?)));
+    CHOSEN.set("");
+    let (seed, violation) = found.expect("a seed finds the mutant");
+    assert!(violation.starts_with("rowids: an id is below"), "{violation}");
+    assert_eq!(check_inserts_in_failovers(seed), Ok(()));
 }

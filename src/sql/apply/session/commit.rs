@@ -8,12 +8,10 @@ use super::{SessionRun, Stepped, begin_entry};
 use crate::apply::applier::Applier;
 use crate::apply::reserved_rowids::RowidPool;
 use crate::apply::result::Applied;
-use crate::apply::sequences::{self, LargestRowids};
 use crate::fatal::Fatal;
 use crate::session::statement::{conflict, has_digest};
 use crate::writer::Writer;
 use ferrolite_base::command::{Code, Commit, SqlError};
-use parking_lot::Mutex;
 use raft::Index;
 
 const TEXT_DEVIATES: &str = "outcome unknown: the transaction is in the log, but not all of its \
@@ -52,7 +50,7 @@ pub(crate) fn apply(
     let mut session = SessionRun::new(commit.state, 0, commit.seed, steps_max, is_alone);
     session.scope.used.bytes = session.scope.used.bytes.with_extra(u64::MAX);
     session.enter(db)?;
-    let agreement = sequences::noting_rowids(db, |db| session.run_commit(db, commit))?;
+    let agreement = session.run_commit(db, commit)?;
     session.leave(db)?;
     let Some(agreement) = agreement else { return Ok(None) };
     let agreement = match agreement {
@@ -120,14 +118,6 @@ impl SessionRun {
 }
 
 impl Writer {
-    /// Adds the rows that commits have written since the previous call.
-    #[doc(hidden)]
-    pub fn move_largest_rowids(&mut self, to: &Mutex<LargestRowids>) {
-        for (table, rowid) in std::mem::take(&mut self.applier.largest_rowids) {
-            sequences::raise(&mut to.lock(), &table, rowid);
-        }
-    }
-
     /// The last entry since the previous call in which a write of a transaction had another result
     /// than its client has observed.
     #[doc(hidden)]

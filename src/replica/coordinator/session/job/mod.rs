@@ -136,7 +136,7 @@ impl Job {
         });
         job.claims_of_request().for_each(Claim::begin_request);
         if let Stage::Open(transaction) = &mut job.session.stage {
-            transaction.rowids = Default::default();
+            transaction.rowids.begin_request();
         }
         let depth = Condition::DEPTH_MAX;
         if !job.steps.iter().flat_map(|step| &step.condition).all(|it| it.is_within(depth)) {
