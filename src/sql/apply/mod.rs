@@ -66,7 +66,7 @@ mod maintenance;
 mod marks;
 mod observer;
 mod observers;
-mod outbox;
+pub(crate) mod outbox;
 mod partial_results;
 pub(crate) mod request;
 pub mod request_ids;

@@ -26,7 +26,8 @@ use raft::LogId;
 use raft::bytes::Reader;
 use std::ops::Range;
 
-pub(super) const ROWS: Range<i64> = 1 << 59..1 << 60;
+pub(crate) const VALUE_BYTES_MIN: usize = 41;
+pub(crate) const ROWS: Range<i64> = 1 << 59..1 << 60;
 
 /// The slot of a stream's last span. The slot of an earlier one is its position.
 const SLOT_LAST: u64 = u64::MAX;
@@ -125,7 +126,11 @@ impl Streams {
                 return Ok(None);
             }
             let middle = positions.start.midpoint(positions.end);
-            span = self.slot(&id.stream, middle)?.span.ok_or_else(unreadable)?;
+            match self.slot(&id.stream, middle)?.span {
+                Some(found) if found.position == middle => span = found,
+                // Only a loaded file can have such rows, and it must not stop the nodes.
+                _ => return Ok(None),
+            }
         }
         Ok(Some(span))
     }
@@ -147,7 +152,7 @@ impl Streams {
             Some(last) => {
                 let earlier = self.slot(&id.stream, last.position)?;
                 self.write(&earlier, last)?;
-                span.position = last.position + 1;
+                span.position = last.position.saturating_add(1);
             }
             None => {}
         }

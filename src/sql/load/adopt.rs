@@ -3,7 +3,7 @@
 
 use super::assemble::{FILE, remove};
 use super::error::LoadError;
-use super::{LoadSource, Upload, dump_file};
+use super::{LoadSource, Upload, dump_file, outbox_streams};
 use crate::sqlite::{Access, Connection};
 use crate::transfer::swap::{dir_of, settle};
 use crate::transfer::writer::Incoming;
@@ -47,6 +47,8 @@ impl Writer {
         if self.settings().level < ferrolite_base::command::FeatureLevel::SIXTH {
             own_table::lost_indexes::add(&connection, &self.lost_indexes()?)?;
         }
+        // A new store has not reached the feature level at which a load does this.
+        outbox_streams::import(&connection)?;
         connection.checkpoint_truncate()?;
         drop(connection);
         settle(&path)?;

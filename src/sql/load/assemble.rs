@@ -140,6 +140,9 @@ impl Writer {
             &membership,
         )?;
         request_ids::copy(self.connection(), &connection)?;
+        if record.level >= FeatureLevel::SEVENTH {
+            super::outbox_streams::import(&connection).map_err(failed)?;
+        }
         self.applier.observers.changes.carry_over(
             self.connection(),
             &connection,

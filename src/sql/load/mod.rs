@@ -26,6 +26,7 @@ mod assemble;
 mod curl_damage;
 mod dump_file;
 mod error;
+pub mod outbox_streams;
 mod schema;
 mod sections;
 mod staging;

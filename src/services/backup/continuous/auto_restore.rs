@@ -18,7 +18,7 @@ use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_replica::node::history::epoch::Forks;
 use ferrolite_replica::node::startup::open::DATABASE_FILE;
 use ferrolite_sql::changes::ForkPoint;
-use ferrolite_sql::load::adopted_file;
+use ferrolite_sql::load::{adopted_file, outbox_streams};
 use raft::{ClusterId, Index};
 use std::fs::File;
 use std::path::Path;
@@ -139,6 +139,7 @@ fn replayed(
     let index = replay.applied().index;
     drop(replay);
     let path = work.path.join(DATABASE_FILE);
+    outbox_streams::export(&path)?;
     let fetched = open(&path)?;
     // The work directory frees the blocks of every file that it still holds.
     match purpose {
