@@ -9,6 +9,7 @@ mod forms;
 mod grants;
 mod guards;
 mod hash;
+mod outbox;
 mod plans;
 mod poison;
 mod request_ids;
