@@ -16,14 +16,13 @@
 //! the first eight values; by those counts a statement is hot after three conflicts and starves
 //! after nine.
 
+use super::texts::{TextCache, TextHashes, hash, split_literals};
 use ferrolite_base::command::Statement;
-use ferrolite_sql::language::tokens::{Token, Tokens, pieces};
 use ferrolite_sql::monitor::slow::without_values;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::{Duration, Instant};
 
 /// A loss adds this to a score, and a commit takes 1 away.
@@ -46,16 +45,21 @@ const WINS_MIN: u32 = 100;
 
 const STREAKS_MAX: usize = 1024;
 const SHAPES_MAX: usize = 50;
-const SHAPE_BYTES_MAX: usize = 256;
 
 #[derive(Default)]
-pub(crate) struct Conflicts(Mutex<State>);
+pub(crate) struct Conflicts {
+    state: Mutex<State>,
+    texts: TextCache,
+}
 
 #[derive(Default)]
 struct State {
     /// By the hashes of [`Keys`].
     streaks: BTreeMap<u64, Streak>,
-    shapes: BTreeMap<String, Shape>,
+    /// The shapes that are listed, by their hashes.
+    shapes: BTreeMap<u64, Shape>,
+    /// When the last streak of each shape ends. Statements of other shapes need no [`Keys`].
+    shape_hot_until: BTreeMap<u64, Instant>,
     /// Later, there is no streak.
     hot_until: Option<Instant>,
     /// Commits since the last loss.
@@ -106,17 +110,14 @@ impl Attempt<'_> {
 }
 
 struct Shape {
+    sql: String,
     conflicts: u64,
     last: Instant,
-    /// Until then it is hot with some values, or with all.
-    hot_until: Instant,
 }
 
 /// What a statement is counted under.
 #[derive(Clone)]
 pub(crate) struct Keys {
-    /// The start of its text, without comments, and with `?` for each literal.
-    shape: String,
     /// Its text without comments, with all parameters. Nodes that hash differently only miss each
     /// other's locks.
     pub lock: u64,
@@ -125,70 +126,30 @@ pub(crate) struct Keys {
     /// Its shape, and its shape with each of its first values, in its context.
     partial: Vec<u64>,
     /// Its shape in any context. The context may differ in each retry: a numbered savepoint.
-    anywhere: u64,
-}
-
-fn hash(value: impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+    shape: u64,
 }
 
 impl Keys {
-    /// The context of the statements of a transaction that begins with `first`.
-    pub fn context(first: &Statement) -> u64 {
-        hash(split_literals(&first.sql).0)
-    }
-
-    fn of(statement: &Statement, context: u64) -> Keys {
+    fn of(statement: &Statement, text: &TextHashes, context: u64) -> Keys {
         use ferrolite_base::command::Value::{Blob, Integer, Null, Real, Text};
-        let (shape, literals) = split_literals(&statement.sql);
         let parameters = statement.parameters.iter().map(|parameter| match &parameter.value {
             Null => 0,
             Integer(number) => *number as u64,
             Real(number) => number.to_bits(),
             Text(bytes) | Blob(bytes) => hash(bytes),
         });
-        let values: Vec<u64> = parameters.chain(literals.into_iter().map(hash)).collect();
-        let of_shape = hash((&shape, context));
+        let values: Vec<u64> = parameters.chain(text.literals.iter().copied()).collect();
+        let of_shape = hash((text.shape, context));
         let of_values = values.iter().take(SCORED_VALUES_MAX).enumerate();
         let partial = [of_shape].into_iter().chain(of_values.map(|it| hash((of_shape, it))));
-        let (partial, anywhere) = (partial.collect(), hash(&shape));
-        let words = pieces(&statement.sql).filter_map(|(token, text)| token.map(|_| text));
-        let lock = words.fold(hash(&values), |lock, word| hash((lock, word)));
-        Keys { shape, lock, exact: hash((lock, context)), partial, anywhere }
+        let lock = hash((text.tokens(&statement.sql), &values));
+        Keys { lock, exact: hash((lock, context)), partial: partial.collect(), shape: text.shape }
     }
 
     fn all(&self) -> impl Iterator<Item = (u64, Limits)> {
-        let partial = self.partial.iter().chain([&self.anywhere]).map(|key| (*key, PARTIAL));
+        let partial = self.partial.iter().chain([&self.shape]).map(|key| (*key, PARTIAL));
         [(self.exact, EXACT)].into_iter().chain(partial)
     }
-}
-
-/// The shape of a text, and its literals.
-fn split_literals(sql: &str) -> (String, Vec<&str>) {
-    let (mut tokens, mut literals) = (Tokens::new(sql), Vec::new());
-    let mut shape = String::with_capacity(sql.len().min(SHAPE_BYTES_MAX));
-    let mut start = sql;
-    while shape.len() < SHAPE_BYTES_MAX
-        && let Some(token) = tokens.next()
-    {
-        let text = &start[..start.len() - tokens.rest().len()];
-        start = tokens.rest();
-        let begin = match token {
-            Token::Word(word) => text.len() - word.len(),
-            // Counted from the start, because the closing quote may be missing.
-            Token::Quoted(inner) => inner.as_ptr().addr() - text.as_ptr().addr() - 1,
-            Token::Symbol(symbol) => text.len() - symbol.len_utf8(),
-        };
-        if begin > 0 && !shape.is_empty() {
-            shape.push(' ');
-        }
-        let text = &text[begin..];
-        let is_literal = text.starts_with(|first: char| first == '\'' || first.is_ascii_digit());
-        literals.extend(is_literal.then_some(text));
-        shape.push_str(if is_literal { "?" } else { text });
-    }
-    shape.truncate(shape.floor_char_boundary(SHAPE_BYTES_MAX));
-    (shape, literals)
 }
 
 /// Removes the entry that ends first if the map has no capacity for `key`.
@@ -219,27 +180,38 @@ impl State {
         streak
     }
 
-    fn note_hot(&mut self, shape: &str, until: Instant) {
+    fn note_hot(&mut self, shape: u64, until: Instant) {
         self.hot_until = self.hot_until.max(Some(until));
-        if let Some(shape) = self.shapes.get_mut(shape) {
-            shape.hot_until = shape.hot_until.max(until);
-        }
+        evict(&mut self.shape_hot_until, &shape, STREAKS_MAX, |until| *until);
+        let latest = self.shape_hot_until.entry(shape).or_insert(until);
+        *latest = until.max(*latest);
+    }
+
+    /// Whether statements of this shape are hot with some values, or with all.
+    fn is_hot(&self, shape: u64, now: Instant) -> bool {
+        self.shape_hot_until.get(&shape).is_some_and(|until| now < *until)
     }
 }
 
 impl Conflicts {
+    /// The context of the statements of a transaction that begins with `first`.
+    pub fn context(&self, first: &Statement) -> u64 {
+        self.texts.hashes(&first.sql).shape
+    }
+
     /// A transaction has lost over this statement. With `needs_write_lock`, nothing else can help.
     pub fn lose(&self, statement: &Statement, needs_write_lock: bool, attempt: &Attempt<'_>) {
-        let (keys, now) = (Keys::of(statement, attempt.context), attempt.now);
+        let keys = Keys::of(statement, &self.texts.hashes(&statement.sql), attempt.context);
+        let now = attempt.now;
         let (until, was_locked) =
             (now + attempt.hot_time(), attempt.asked.contains_key(&keys.lock));
-        let state = &mut *self.0.lock();
+        let state = &mut *self.state.lock();
         state.wins = 0;
         evict(&mut state.shapes, &keys.shape, SHAPES_MAX, |it| it.last);
-        let new = Shape { conflicts: 0, last: now, hot_until: now };
-        let shape = state.shapes.entry(keys.shape.clone()).or_insert(new);
+        let new = || Shape { sql: split_literals(&statement.sql).0, conflicts: 0, last: now };
+        let shape = state.shapes.entry(keys.shape).or_insert_with(new);
         (shape.conflicts, shape.last) = (shape.conflicts + 1, now);
-        state.note_hot(&keys.shape, until);
+        state.note_hot(keys.shape, until);
         // One hot row must not make the statement hot for all other rows, nor one context for all.
         let scored = match [keys.exact, keys.partial[0]].map(|it| state.streak(it, now).is_some()) {
             [is_known, _] if is_known || needs_write_lock => 1,
@@ -257,7 +229,7 @@ impl Conflicts {
                 // Afterwards the statement's own lock gets another chance.
                 (streak.score, streak.starves_until) = (limits.hot, until);
                 state.extend(key, now, until + PAUSE);
-                state.note_hot(&keys.shape, until + PAUSE);
+                state.note_hot(keys.shape, until + PAUSE);
             }
         }
     }
@@ -265,12 +237,12 @@ impl Conflicts {
     /// Whether so many transactions in a row have committed that it does not pay to look for a
     /// conflict before the commit.
     pub fn are_rare(&self) -> bool {
-        self.0.lock().wins >= WINS_MIN
+        self.state.lock().wins >= WINS_MIN
     }
 
     /// A transaction with these statements has committed without the write lock.
     pub fn win<'a>(&self, statements: impl Iterator<Item = &'a Keys>, attempt: &Attempt<'_>) {
-        let (state, now) = (&mut *self.0.lock(), attempt.now);
+        let (state, now) = (&mut *self.state.lock(), attempt.now);
         state.wins = state.wins.saturating_add(1);
         for keys in statements {
             // The lock has prevented a conflict, so what made the statement hot must last.
@@ -282,7 +254,7 @@ impl Conflicts {
                 streak.score -= u32::from(streak.score != 0 && streak.score != limits.hot);
                 if is_hot && was_contended && (key == keys.exact || !is_known) {
                     state.extend(key, now, now + attempt.hot_time());
-                    state.note_hot(&keys.shape, now + attempt.hot_time());
+                    state.note_hot(keys.shape, now + attempt.hot_time());
                 }
             }
         }
@@ -290,10 +262,15 @@ impl Conflicts {
 
     /// `None`: the statement has no streak, so [`Conflicts::win`] need not hear of it.
     pub fn heat(&self, statement: &Statement, context: u64, now: Instant) -> Option<ConflictStats> {
-        if self.0.lock().hot_until <= Some(now) {
+        if self.state.lock().hot_until <= Some(now) {
             return None;
         }
-        let (keys, mut state) = (Keys::of(statement, context), self.0.lock());
+        let text = self.texts.hashes(&statement.sql);
+        if !self.state.lock().is_hot(text.shape, now) {
+            return None;
+        }
+        let keys = Keys::of(statement, &text, context);
+        let mut state = self.state.lock();
         let streaks = keys.all().filter_map(|(key, limits)| {
             let streak = state.streak(key, now)?;
             let is_hot = streak.score >= limits.hot && !streak.is_suspended;
@@ -306,7 +283,7 @@ impl Conflicts {
 
     /// A transaction has taken the locks of these statements, and has only read.
     pub fn suspend(&self, statements: &[Keys], now: Instant) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         for (key, _) in statements.iter().flat_map(Keys::all) {
             if let Some(streak) = state.streak(key, now) {
                 streak.is_suspended = true;
@@ -315,7 +292,7 @@ impl Conflicts {
     }
 
     pub fn is_suspended(&self, keys: &Keys, now: Instant) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let hot = keys.all().filter_map(|(key, limits)| {
             state.streak(key, now).filter(|it| it.score >= limits.hot).map(|it| it.is_suspended)
         });
@@ -324,8 +301,12 @@ impl Conflicts {
 
     /// The shapes that have conflicted last, as `/db/activity` lists them.
     pub fn list(&self, now: Instant) -> Vec<Value> {
-        let row = |(sql, shape): (&String, &Shape)| json!({"sql": sql, "count": shape.conflicts, "takes_lock": now < shape.hot_until});
-        self.0.lock().shapes.iter().map(row).collect()
+        let state = self.state.lock();
+        let row = |(key, shape): (&u64, &Shape)| {
+            let takes_lock = state.is_hot(*key, now);
+            json!({"sql": shape.sql, "count": shape.conflicts, "takes_lock": takes_lock})
+        };
+        state.shapes.iter().map(row).collect()
     }
 
     /// The same for monitors. A text in double quotes is a value unless it is one of the `names` of
@@ -357,19 +338,14 @@ mod tests {
         Statement { sql: format!("SELECT n FROM t WHERE id = {id}"), parameters: Vec::new() }
     }
 
-    #[test]
-    fn a_shape_has_no_values() {
-        let shape = |sql: &str| split_literals(sql).0;
-        let sql = "/* secret */ UPDATE \"t 1\"\n SET a = 'it''s', b=x'0f', c = -1.5e3 -- secret\n WHERE [d2] = :e";
-        assert_eq!(shape(sql), "UPDATE \"t 1\" SET a = ?, b=x?, c = -?.? WHERE [d2] = :e");
-        assert_eq!(shape("SELECT 1,'never closed ä"), "SELECT ?,?");
-        assert_eq!(shape(&"ä".repeat(999)).len(), SHAPE_BYTES_MAX);
+    fn keys(statement: &Statement) -> Keys {
+        Keys::of(statement, &TextCache::default().hashes(&statement.sql), 0)
     }
 
     #[test]
     fn a_comment_does_not_change_the_lock() {
         let traced = Statement { sql: format!("{} /* trace=7 */", read(1).sql), ..read(1) };
-        let [plain, traced, other] = [read(1), traced, read(2)].map(|it| Keys::of(&it, 0).lock);
+        let [plain, traced, other] = [read(1), traced, read(2)].map(|it| keys(&it).lock);
         assert!(plain == traced && plain != other);
     }
 
@@ -391,7 +367,7 @@ mod tests {
         }
 
         fn end(&self, statement: &Statement, was_contended: bool, end: impl Fn(&Attempt<'_>)) {
-            let lock = self.heat(statement).map(|_| Keys::of(statement, 0).lock);
+            let lock = self.heat(statement).map(|_| keys(statement).lock);
             let asked = lock.map(|lock| (lock, was_contended)).into_iter().collect();
             end(&Attempt { context: 0, asked: &asked, duration: Duration::ZERO, now: self.now });
         }
@@ -401,7 +377,7 @@ mod tests {
         }
 
         fn win(&self, statement: &Statement, was_contended: bool) {
-            let keys = [Keys::of(statement, 0)];
+            let keys = [keys(statement)];
             self.end(statement, was_contended, |attempt| self.conflicts.win(keys.iter(), attempt));
         }
     }
@@ -484,7 +460,7 @@ mod tests {
         for context in 0..9 {
             let heat = node.conflicts.heat(&statement, context, node.now).and_then(|it| it.grace);
             assert_eq!(heat.is_some(), context >= 3);
-            let asked = &heat.map(|_| (Keys::of(&statement, 0).lock, false)).into_iter().collect();
+            let asked = &heat.map(|_| (keys(&statement).lock, false)).into_iter().collect();
             let attempt = Attempt { context, asked, duration: Duration::ZERO, now: node.now };
             node.conflicts.lose(&statement, false, &attempt);
         }
@@ -513,6 +489,15 @@ mod tests {
             assert_eq!(node.heat(&statement), Some(true));
         }
         assert_eq!(node.conflicts.list(node.now).len(), SHAPES_MAX);
-        assert_eq!(node.conflicts.0.lock().streaks.len(), STREAKS_MAX);
+        assert_eq!(node.conflicts.state.lock().streaks.len(), STREAKS_MAX);
+        assert_eq!(node.conflicts.state.lock().shape_hot_until.len(), STREAKS_MAX);
+        for id in 100..1100 {
+            let statement = Statement { sql: format!("DELETE FROM t{id}"), parameters: Vec::new() };
+            assert_eq!(
+                node.heat(&statement),
+                Some(true),
+                "a shape is hot although it is not listed"
+            );
+        }
     }
 }

@@ -3,3 +3,4 @@
 pub(super) mod conflicts;
 pub(super) mod lock_queue;
 pub(super) mod statement_locks;
+mod texts;

@@ -38,7 +38,7 @@ pub struct HotLocks {
     asked: BTreeMap<u64, bool>,
     /// Its statements that have a streak, by the keys of their locks.
     watched: BTreeMap<u64, Keys>,
-    /// What [`Keys::context`] gives for its first statement.
+    /// What `Conflicts::context` gives for its first statement.
     context: u64,
     /// When it began, moved by the time that it has waited for locks.
     began: Instant,
@@ -94,8 +94,8 @@ impl HotLocks {
         }
     }
 
-    pub fn begin_with(&mut self, first: &Statement) {
-        self.context = Keys::context(first);
+    pub fn begin_with(&mut self, coordinator: &Coordinator, first: &Statement) {
+        self.context = coordinator.contention.conflicts.context(first);
     }
 
     pub fn wanted(

@@ -221,7 +221,7 @@ impl Transaction {
             return None;
         }
         if self.mode == Mode::Concurrent && self.is_empty() {
-            self.hot.begin_with(statement);
+            self.hot.begin_with(coordinator, statement);
         }
         let needs_write_lock = match self.mode {
             Mode::Immediate => true,
