@@ -179,7 +179,10 @@ impl Read {
         match (self.level, check_ready(node)) {
             (ReadLevel::Strong, _) => Step::Barrier,
             (_, Err(error)) => Step::Finish(Err(error)),
-            (ReadLevel::Linearizable, _) => Step::Confirm,
+            (ReadLevel::Linearizable, _) => match *node.freshness.sole_voter_commit.lock() {
+                Some(commit) => self.await_index(commit, None, ReadPermit::default()),
+                None => Step::Confirm,
+            },
             (ReadLevel::Weak, _) if node.unconfirmed_lead_age().is_some() => Step::Confirm,
             (ReadLevel::Weak, _) if is_current => Step::Finish(Ok(ReadPermit::default())),
             // A new leader may not have applied yet what the one before it has acknowledged.

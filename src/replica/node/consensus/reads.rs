@@ -39,7 +39,16 @@ impl Consensus {
         token
     }
 
+    /// The commit index, if this leader is a quorum by itself and has committed in its term.
+    fn sole_voter_commit(&self) -> Option<Index> {
+        let commit = self.replica.commit();
+        let (changed_at, membership) = self.replica.membership()?;
+        let is_quorum = membership.voters().map(|voter| &voter.id).eq([self.replica.id()]);
+        (is_quorum && changed_at.max(self.replica.term_start()?) <= commit).then_some(commit)
+    }
+
     pub(super) fn complete_reads(&mut self, asked: &raft::Effects) {
+        *self.state.freshness.sole_voter_commit.lock() = self.sole_voter_commit();
         for (token, index) in &asked.readable {
             self.pauses.read_confirmed(*token);
             let index = self.readable(*index);

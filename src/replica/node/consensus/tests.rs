@@ -190,6 +190,17 @@ fn the_lock_is_granted_when_the_writes_before_it_are_committed_and_holds_later_o
 }
 
 #[test]
+fn the_only_voter_publishes_its_commit_index_for_reads() {
+    let mut bench = Bench::new();
+    let published = |bench: &Bench| *bench.consensus.state.freshness.sole_voter_commit.lock();
+    let before = bench.last();
+    bench.propose(&write());
+    assert_eq!(published(&bench), Some(before));
+    bench.sync();
+    assert_eq!(published(&bench), Some(before.next()));
+}
+
+#[test]
 fn no_concurrent_commit_overtakes_the_lock_holder_while_a_batch_is_gathered() {
     let mut bench = Bench::new();
     let base = bench.ask_for_lock(7).try_recv().unwrap().unwrap();

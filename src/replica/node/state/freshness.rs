@@ -7,7 +7,7 @@ use super::NodeState;
 use super::shared::SharedState;
 use ferrolite_base::sys::clock;
 use parking_lot::Mutex;
-use raft::LogId;
+use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -22,6 +22,9 @@ pub struct Freshness {
     led_ms: AtomicU64,
     /// Its raft thread is overdue from then on, so another node may lead. 0: no other node can.
     leads_until_ms: AtomicU64,
+    /// The commit index, while this node leads as the only voter. A linearizable read needs no
+    /// confirmation then. It is written before any effect of its round is carried out.
+    pub(crate) sole_voter_commit: Mutex<Option<Index>>,
 }
 
 impl Freshness {

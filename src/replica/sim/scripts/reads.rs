@@ -74,3 +74,13 @@ fn a_read_replica_without_voters_gives_up_a_weak_read_long_before_its_timeout() 
     assert_eq!(world.wait(read), Err(Error::LeaderNotFound));
     assert!(world.now - began < secs(12), "{:?}", world.now - began);
 }
+
+#[test]
+fn a_founder_needs_a_quorum_for_linearizable_reads_once_other_voters_have_joined() {
+    let mut world = super::membership::joined(&[]);
+    assert_eq!(world.await_leader(), 0);
+    world.kill(1);
+    world.kill(2);
+    let read = world.query(0, COUNT, options(Consistency::Linearizable));
+    assert!(world.wait(read).is_err());
+}
