@@ -66,6 +66,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a string.
+    #[inline]
     pub fn string(&mut self) -> Result<Cow<'a, str>, Malformed> {
         self.take(b'"')?;
         let start = self.at;

@@ -144,7 +144,7 @@ pub fn parse(bytes: &[u8], body_bytes_max: u64) -> Result<Head, Refusal> {
 /// Whether the version is HTTP/1.0 and not HTTP/1.1. Checked first, because an unknown version must
 /// get 505, even if the rest of the head is not valid either.
 fn version(bytes: &[u8]) -> Result<bool, Refusal> {
-    let end = bytes.iter().position(|&b| b == b'\r').ok_or(BAD)?;
+    let end = memchr::memchr(b'\r', bytes).ok_or(BAD)?;
     let line = &bytes[..end];
     let at = line.iter().rposition(|&b| b == b' ').ok_or(BAD)?;
     match &line[at + 1..] {

@@ -97,10 +97,8 @@ pub fn encode_head(response: &Response, mode: ReplyMode, date: &mut DateCache, o
 fn push_value(out: &mut Vec<u8>, value: &str) {
     let start = out.len();
     out.extend_from_slice(value.as_bytes());
-    for byte in &mut out[start..] {
-        if matches!(byte, b'\r' | b'\n' | 0) {
-            *byte = b' ';
-        }
+    for at in memchr::memchr3_iter(b'\r', b'\n', 0, value.as_bytes()) {
+        out[start + at] = b' ';
     }
 }
 

@@ -6,7 +6,7 @@ use ferrolite_base::auth::Credentials;
 use ferrolite_replica::coordinator::Session;
 use ferrolite_replica::coordinator::timer::TimerHandle;
 use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, hash_map};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -167,16 +167,18 @@ impl Registry {
     ) -> Result<(), Full> {
         let is_known = lease.is_some_and(|mut lease| lease.registry.take().is_some());
         let mut state = self.state.lock();
+        let is_full = state.held.len() >= STREAMS_MAX;
+        let slot = state.held.entry(ticket.id);
         // It was abandoned while its request ran.
-        if is_known && !state.held.contains_key(&ticket.id) {
+        if is_known && matches!(slot, hash_map::Entry::Vacant(_)) {
             return Ok(());
         }
-        if !is_known && state.held.len() >= STREAMS_MAX {
+        if !is_known && is_full {
             return Err(Full);
         }
         let (user, sequence, expires) =
             (user.clone(), ticket.sequence, Instant::now() + self.silence_max);
-        state.held.insert(ticket.id, Entry { user, sequence, expires, stream: Some(stream) });
+        slot.insert_entry(Entry { user, sequence, expires, stream: Some(stream) });
         debug_assert!(state.held.len() <= STREAMS_MAX, "the open streams are bounded");
         self.keep_sweeping(&mut state);
         Ok(())

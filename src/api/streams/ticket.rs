@@ -21,6 +21,7 @@ use raft::Index;
 pub(super) type StreamId = [u8; 16];
 
 const CHECK_BYTES: usize = 8;
+const BYTES_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -53,7 +54,7 @@ impl Ticket {
     }
 
     pub fn encode(&self, user: &Credentials) -> String {
-        let mut bytes = Vec::with_capacity(64);
+        let mut bytes = Vec::with_capacity(BYTES_MAX);
         bytes.push(self.kind as u8);
         bytes.extend_from_slice(&self.holder);
         bytes.extend_from_slice(&self.id);
@@ -73,8 +74,9 @@ impl Ticket {
 
     /// `None`: no node has given this to `user`.
     pub fn decode(text: &str, user: &Credentials) -> Option<Ticket> {
-        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (content, claimed) = bytes.split_last_chunk::<CHECK_BYTES>()?;
+        let mut bytes = [0; BYTES_MAX];
+        let length = URL_SAFE_NO_PAD.decode_slice(text, &mut bytes).ok()?;
+        let (content, claimed) = bytes[..length].split_last_chunk::<CHECK_BYTES>()?;
         if *claimed != check(content, user) {
             return None;
         }

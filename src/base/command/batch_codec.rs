@@ -165,8 +165,12 @@ fn encode_step_result(out: &mut Vec<u8>, result: &super::StepResult, bytes_max: 
         Ok(StepRows { columns, rows, rows_affected, last_insert_rowid }) => {
             let count = rows_affected.map_or(0, |_| WITH_COUNT);
             out.push(RESULT_ROWS | count | last_insert_rowid.map_or(0, |_| WITH_ROWID));
-            out.extend(rows_affected.iter().flat_map(|count| count.to_le_bytes()));
-            out.extend(last_insert_rowid.iter().flat_map(|rowid| rowid.to_le_bytes()));
+            if let Some(count) = rows_affected {
+                out.extend_from_slice(&count.to_le_bytes());
+            }
+            if let Some(rowid) = last_insert_rowid {
+                out.extend_from_slice(&rowid.to_le_bytes());
+            }
             encode_table(out, columns, rows, bytes_max);
         }
     }
@@ -176,7 +180,7 @@ impl Observed {
     /// The first 128 bits of the BLAKE3 of the encoded result.
     #[doc(hidden)]
     pub fn digest(result: &super::StepResult) -> u128 {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(512);
         encode_step_result(&mut bytes, result, usize::MAX);
         let hash = blake3::hash(&bytes);
         LE::read_u128(hash.as_bytes())

@@ -482,8 +482,10 @@ fn decode_request(input: &mut Input<'_>) -> Result<Request, DecodeError> {
 
 pub(super) fn decode_statement(input: &mut Input<'_>) -> Result<Statement, DecodeError> {
     let sql = input.text()?;
-    let mut parameters = Vec::new();
-    for _ in 0..input.count(PARAMETER_BYTES_MIN)? {
+    let count = input.count(PARAMETER_BYTES_MIN)?;
+    // A damaged count must not take much memory.
+    let mut parameters = Vec::with_capacity(count.min(64));
+    for _ in 0..count {
         parameters.push(decode_parameter(input)?);
     }
     Ok(Statement { sql, parameters })

@@ -10,6 +10,8 @@ use super::{CommitStep, DecodeError, RowidRange};
 use std::sync::Arc;
 
 const STEP_BYTES_MIN: usize = 29;
+/// A short commit fits with its head, so that its buffer never moves.
+const CAPACITY_MIN: usize = 1000;
 const CHECKED: &str = "steps are checked before they are kept";
 
 /// The bytes of a command.
@@ -84,7 +86,8 @@ impl CommitSteps {
     pub fn push(&mut self, step: &CommitStep) {
         let start = self.start();
         let out = self.payload.to_mut();
-        out.reserve(2 * STEP_BYTES_MIN + step.statement.sql.len());
+        let needed = 2 * STEP_BYTES_MIN + step.statement.sql.len();
+        out.reserve(needed.max(CAPACITY_MIN.saturating_sub(out.len())));
         let has_rowids = step.rowids.is_some();
         out.push(encode_flags([step.is_read, step.has_failed, has_rowids, step.ignores_rows]));
         out.extend_from_slice(&step.number.to_le_bytes());

@@ -17,6 +17,7 @@ pub enum Token<'a> {
 impl Token<'_> {
     /// Whether it is this keyword, in upper or lower case and without quotes.
     #[doc(hidden)]
+    #[inline]
     pub fn is(&self, keyword: &str) -> bool {
         matches!(self, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
     }
@@ -55,6 +56,7 @@ impl<'a> Tokens<'a> {
         self.has_open_comment
     }
 
+    #[inline]
     fn skip_blanks(&mut self) {
         loop {
             self.rest = match self.rest.as_bytes() {
@@ -158,8 +160,23 @@ pub fn statement_tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
 }
 
 /// Whether the first statement begins with one of these keywords.
+#[inline]
 pub fn begins_with(sql: &str, keywords: &[&str]) -> bool {
-    statement_tokens(sql).next().is_some_and(|first| keywords.iter().any(|it| first.is(it)))
+    // Each run of a statement asks this many times, and most texts begin with their first word.
+    let Some(letter) = sql.bytes().next().filter(u8::is_ascii_alphabetic) else {
+        let first = statement_tokens(sql).next();
+        return first.is_some_and(|first| keywords.iter().any(|it| first.is(it)));
+    };
+    keywords.iter().any(|keyword| {
+        keyword.bytes().next().is_some_and(|first| first.eq_ignore_ascii_case(&letter))
+            && is_first_word(sql.as_bytes(), keyword.as_bytes())
+    })
+}
+
+fn is_first_word(sql: &[u8], word: &[u8]) -> bool {
+    let Some((start, rest)) = sql.split_at_checked(word.len()) else { return false };
+    rest.first().is_none_or(|next| !IS_WORD_BYTE[usize::from(*next)])
+        && start.eq_ignore_ascii_case(word)
 }
 
 /// The word that says what the first statement does: its first, or the one behind WITH and its
@@ -259,10 +276,15 @@ pub fn last_name(sql: &str) -> String {
 /// Whether the word occurs anywhere in the text, even as a part of another word.
 pub fn mentions(sql: &str, word: &str) -> bool {
     let (sql, word) = (sql.as_bytes(), word.as_bytes());
-    let Some(first) = word.first() else { return true };
+    // Each hit costs as much as searching a long text, so the search is for a rare letter.
+    let is_rare = |letter: &u8| matches!(letter, b'g' | b'k' | b'q' | b'w' | b'x' | b'z');
+    let offset = word.iter().position(is_rare).unwrap_or(0);
+    let Some(letter) = word.get(offset) else { return true };
+    let shifted = sql.get(offset..).unwrap_or_default();
     let is_at =
         |at: usize| sql.get(at..at + word.len()).is_some_and(|w| w.eq_ignore_ascii_case(word));
-    memchr::memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), sql).any(is_at)
+    memchr::memchr2_iter(letter.to_ascii_lowercase(), letter.to_ascii_uppercase(), shifted)
+        .any(is_at)
 }
 
 #[cfg(test)]
@@ -322,6 +344,29 @@ mod tests {
             "BEGIN; SAVEPOINT a; END",
         ] {
             assert!(!ends_what_it_begins([text].into_iter()), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_whole_keyword_begins_a_statement() {
+        for before in ["", " ", "; /* drop */"] {
+            let drops = |sql: &str| begins_with(&format!("{before}{sql}"), &["delete", "drop"]);
+            assert!(["DROP", "dRop t", "drop/**/t", "drop\"t\""].into_iter().all(drops));
+            assert!(
+                !["", "dro", "drops", "drop$", "dropé", "droé", "'drop'"].into_iter().any(drops)
+            );
+        }
+    }
+
+    #[test]
+    fn a_word_is_mentioned_at_any_offset_and_in_any_case() {
+        let text = "z OptimiZe(q) é SQLite_temp";
+        for (at, _) in text.char_indices() {
+            for sql in [&text[..at], &text[at..]] {
+                for word in ["optimize", "sqlite_", "temp", "analyze", ""] {
+                    assert_eq!(mentions(sql, word), sql.to_lowercase().contains(word), "{sql}");
+                }
+            }
         }
     }
 

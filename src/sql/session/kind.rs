@@ -50,6 +50,13 @@ impl Kind {
             "insert", "update", "delete", "replace", "create", "drop", "alter", "reindex",
             "analyze",
         ];
+        // Most steps are told by their first word, without the lexer.
+        if tokens::begins_with(sql, &WRITING) {
+            return Kind::Write;
+        }
+        if tokens::begins_with(sql, &["select"]) && memchr::memchr(b'(', sql.as_bytes()).is_none() {
+            return Kind::Read;
+        }
         let verb = verb(sql);
         let verb = verb.as_ref();
         if is(verb, &WRITING) {
@@ -126,6 +133,9 @@ pub(crate) fn taints_schema(sql: &str) -> bool {
         "release",
         "pragma",
     ];
+    if tokens::begins_with(sql, &HARMLESS) {
+        return false;
+    }
     let verb = compiled_verb(sql);
     verb.is_some() && !is(verb.as_ref(), &HARMLESS)
 }
@@ -224,11 +234,10 @@ pub enum Determinism {
 }
 
 pub fn determinism(sql: &str) -> Determinism {
-    let first = statement_tokens(sql).next();
-    if is(first.as_ref(), &["explain"]) {
+    if tokens::begins_with(sql, &["explain"]) {
         return Determinism::Nothing;
     }
-    if !is(first.as_ref(), &["pragma"]) {
+    if !tokens::begins_with(sql, &["pragma"]) {
         return Determinism::All;
     }
     let (name, has_value) = pragma_name(sql);

@@ -17,8 +17,9 @@ impl From<SqliteError> for SqlError {
 
 /// Fails unless the text is exactly one statement.
 pub fn check_single(sql: &str) -> Result<(), SqlError> {
-    let statements = match sql.contains(';') {
+    let statements = match memchr::memchr(b';', sql.as_bytes()).is_some() {
         true => split::statements(sql).len(),
+        false if sql.starts_with(|first: char| first.is_ascii_alphabetic()) => 1,
         false => Tokens::new(sql).take(1).count(),
     };
     match statements {
@@ -78,6 +79,13 @@ fn bind_values(
         || invalid(format!("the statement has {wanted} parameters, got {}", parameters.len()));
     if parameters.len() > wanted {
         return Err(miscounted());
+    }
+    // SQLite searches a list for each name, which positional values do not need.
+    if parameters.len() == wanted && parameters.iter().all(|parameter| parameter.name.is_none()) {
+        for (number, parameter) in (1..).zip(parameters) {
+            statement.bind(number, parameter.value.as_ref())?;
+        }
+        return Ok(());
     }
     let mut is_used = vec![false; parameters.len()];
     for number in 1..=wanted {
@@ -166,6 +174,9 @@ pub fn matches_observed(sql: &str, result: &StepResult, observed: u128) -> bool 
 /// tells equal column names apart: from the sixth on they are random.
 pub fn digest_of_data(sql: &str, result: &StepResult) -> u128 {
     fn stem(name: &str) -> Option<&str> {
+        if !name.ends_with(|last: char| last.is_ascii_digit()) {
+            return None;
+        }
         name.rsplit_once(':').filter(|(_, number)| number.parse::<u32>().is_ok()).map(|it| it.0)
     }
     match result {

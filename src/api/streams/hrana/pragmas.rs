@@ -1,7 +1,7 @@
 //! Accepts the PRAGMAs with which programs open SQLite, if a node gives what they ask for or more.
 //! They are replaced before they run or reach the log, so that `/db/*` keeps refusing them.
 
-use ferrolite_sql::language::tokens::{Token, statement_tokens};
+use ferrolite_sql::language::tokens::{Token, begins_with, statement_tokens};
 
 /// Has no effect, and no result.
 const NOTHING: &str = "PRAGMA fullfsync = 0";
@@ -14,9 +14,10 @@ pub(super) fn replace_needless(sql: &mut String) {
 }
 
 fn replacement(sql: &str) -> Option<&'static str> {
-    let mut tokens = statement_tokens(sql);
-    tokens.next().filter(|first| first.is("pragma"))?;
-    let mut tokens: Vec<_> = tokens.collect();
+    if !begins_with(sql, &["pragma"]) {
+        return None;
+    }
+    let mut tokens: Vec<_> = statement_tokens(sql).skip(1).collect();
     while tokens.pop_if(|last| *last == Token::Symbol(';')).is_some() {}
     let tokens = match &tokens[..] {
         [schema, Token::Symbol('.'), rest @ ..] if schema.name().eq_ignore_ascii_case("main") => {

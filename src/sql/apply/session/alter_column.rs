@@ -13,7 +13,7 @@ use crate::apply::statement::{Core, TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
 use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
 use crate::language::quote::{identifier, literal};
-use crate::language::tokens::{self, Token, Tokens};
+use crate::language::tokens::{self, Token, Tokens, begins_with};
 use crate::own_table::{self, catalogue};
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{authorizer, shadow};
@@ -36,6 +36,9 @@ pub struct AlterColumn<'a> {
 impl<'a> AlterColumn<'a> {
     /// `None`: it is another statement.
     pub fn parse(sql: &'a str) -> Option<AlterColumn<'a>> {
+        if !begins_with(sql, &["alter"]) {
+            return None;
+        }
         let name = |token: Token<'_>| (!matches!(token, Token::Symbol(_))).then(|| token.name());
         let mut tokens = Tokens::new(sql);
         let first = tokens.find(|token| *token != Token::Symbol(';'))?;

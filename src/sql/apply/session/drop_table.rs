@@ -19,7 +19,7 @@ use super::violations::{ExistingViolations, Reference, has_column, has_table, re
 use crate::apply::applier::Applier;
 use crate::apply::statement::{Core, TEXT_FOREIGN_KEY};
 use crate::language::quote::identifier;
-use crate::language::tokens::{Token, Tokens};
+use crate::language::tokens::{Token, Tokens, begins_with};
 use crate::sqlite::SqliteError;
 use crate::table_info;
 use ferrolite_base::command::Code;
@@ -40,6 +40,9 @@ pub struct DropTable {
 impl DropTable {
     /// `None`: it is another statement.
     pub fn parse(sql: &str) -> Option<DropTable> {
+        if !begins_with(sql, &["drop"]) {
+            return None;
+        }
         let mut tokens = Tokens::new(sql).filter(|token| *token != Token::Symbol(';'));
         if !tokens.next()?.is("drop") || !tokens.next()?.is("table") {
             return None;
