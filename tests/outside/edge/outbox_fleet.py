@@ -4,6 +4,7 @@ A negative reading violates a constraint, so the oracle knows which ones must be
 """
 
 import contextlib
+import itertools
 import json
 import os
 import random
@@ -205,11 +206,18 @@ class Campaign:
         self.cut_power(*self.world.members)
 
     @contextlib.contextmanager
-    def full_disks(self, *servers: Server) -> Iterator[None]:
+    def full_disks(self, servers: list[Server], effect: str, has_effect: Callable[[], bool]) -> Iterator[None]:
+        """Also takes the space that becomes free while it waits for the effect."""
         fillers = [Path(self.volumes[server.name].point, "filler") for server in servers]
-        for filler in fillers:
-            with filler.open("wb") as file, contextlib.suppress(OSError):
-                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(filler).total)
+
+        def fill() -> bool:
+            for filler, piece_bytes in itertools.product(fillers, (1 << 20, 4096)):
+                with contextlib.suppress(OSError), filler.open("ab") as file:
+                    while True:
+                        os.posix_fallocate(file.fileno(), filler.stat().st_size, piece_bytes)
+            return has_effect()
+
+        wait(effect, fill)
         yield
         for filler in fillers:
             filler.unlink()
@@ -217,15 +225,14 @@ class Campaign:
     def fill_the_card(self, sensor: Sensor) -> None:
         refusals = sensor.refusals
         sensor.uplink.cut()
-        with self.full_disks(sensor):
-            wait(f"{sensor.name} responds with 507", lambda: sensor.refusals > refusals)
+        with self.full_disks([sensor], f"{sensor.name} responds with 507", lambda: sensor.refusals > refusals):
             sensor.uplink.allow()
             last = next(it for it in reversed(sensor.accepted) if it[1] > 0)
             wait("a full card delivers", lambda: last in self.table())
 
     def fill_the_cluster(self, sensor: Sensor) -> None:
-        with self.full_disks(*self.world.members):
-            wait("readings pile up", lambda: sensor.ask("/status?key=outbox")["waiting"] > 60)
+        with self.full_disks(self.world.members, "readings pile up", lambda: sensor.ask("/status?key=outbox")["waiting"] > 60):
+            sensor.writes_on()
 
     def run(self, *faults: Callable[[Sensor], None]) -> None:
         for fault in faults:
