@@ -46,7 +46,16 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 /// and the linker takes nothing from the other.
 fn main() {
     println!("cargo:rerun-if-changed=sqlite/patches");
-    for file in ["additions", "plans", "resets", "row_watch", "seeks", "statistics", "written"] {
+    for file in [
+        "additions",
+        "plans",
+        "resets",
+        "row_watch",
+        "seeks",
+        "statistics",
+        "transactions",
+        "written",
+    ] {
         println!("cargo:rerun-if-changed=sqlite/{file}.c");
     }
     println!("cargo:rerun-if-env-changed=FERROLITE_SQLITE_DIR");

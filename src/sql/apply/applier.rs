@@ -44,6 +44,10 @@ use raft::{ClusterId, Index, LogId};
 /// fills only as far as it is used.
 const CACHE_KIB: u32 = 4096;
 
+/// A transaction of a session copies each page that it changes to the journal of savepoints. Up to
+/// this size, that takes no temporary file.
+const JOURNAL_MEMORY_BYTES: i32 = 512 * 1024;
+
 const CHECKS: &str =
     "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON; PRAGMA cell_size_check = ON";
 
@@ -205,6 +209,9 @@ impl Applier {
         };
         let mut applier = Applier::on(connection, record, extensions, foreign_keys, true)?;
         applier.resize_cache(budget::get().writer_cache_bytes)?;
+        if applier.rules.counts_occupied_pages {
+            applier.connection.set_journal_memory(JOURNAL_MEMORY_BYTES);
+        }
         Ok(applier)
     }
 
@@ -275,6 +282,9 @@ impl Applier {
         }
         if rules.corrects_secure_delete {
             connection.correct_secure_delete();
+        }
+        if rules.ignores_flushes {
+            connection.ignore_flushes();
         }
         if rules.cancels_all_work {
             connection.meter_functions(work::charge_for_sqlite);
@@ -379,7 +389,7 @@ impl Applier {
 
     /// Has virtual tables write the rest of their data, so that the stored digest covers it. Gives
     /// SQLite's message if one fails.
-    fn sync_virtual_tables(&mut self, doing: &str) -> Result<Option<String>, Fatal> {
+    pub(crate) fn sync_virtual_tables(&mut self, doing: &str) -> Result<Option<String>, Fatal> {
         if !self.rules.digests_values || !self.connection.writes_virtual() {
             return Ok(None);
         }

@@ -82,6 +82,8 @@ pub(crate) struct Rules {
     pub preserves_statistics: bool,
     /// A CREATE or DROP that finds nothing to do is not a change of the schema.
     pub detects_no_ops: bool,
+    /// A savepoint after a write to FTS3 or FTS4 does not count as a change of its options.
+    pub ignores_flushes: bool,
     /// A value that has left a window leaves no trace in its variance.
     pub has_exact_variance: bool,
 }
@@ -124,6 +126,7 @@ impl Rules {
             plans_with_values: seventh,
             preserves_statistics: seventh,
             detects_no_ops: seventh,
+            ignores_flushes: seventh,
             has_exact_variance: seventh,
         }
     }

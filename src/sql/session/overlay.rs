@@ -34,8 +34,6 @@ const CACHE_BYTES_MIN: usize = 88 * 1024;
 const OWN_BYTES: usize = 208 * 1024;
 /// An overlay keeps no more prepared statements than this if the memory for overlays is scarce.
 const SCARCE_STATEMENT_BYTES: usize = 48 * 1024;
-/// An overlay that has spilled is closed rather than play a longer journal back.
-const ROLLBACK_BYTES_MAX: u64 = 1024 * 1024;
 /// `-disk-min-free` leaves the space for a smaller commit.
 const LARGE_COMMIT_BYTES: u64 = 8 * 1024 * 1024;
 
@@ -56,7 +54,8 @@ pub struct Start {
 pub struct SessionOverlay {
     /// The first field: statements must be closed before their connection.
     read_record: PreparedStatement,
-    applier: Applier,
+    /// It has kilobytes, and an overlay is moved several times in each transaction.
+    applier: Box<Applier>,
     file: Overlay,
     /// The file reads from it.
     source: Arc<Mutex<PageReader>>,
@@ -92,6 +91,9 @@ impl SessionOverlay {
         // From now on the file counts its own changes.
         file.reset(snapshot.pages).map_err(failed)?;
         let connection = file.connect().map_err(failed)?;
+        // SAFETY: the connection's file owns a reference to the source. Both belong to this
+        // overlay, which one thread uses at a time.
+        unsafe { connection.set_source(&source.lock()) };
         limits::set_all(&connection, 1);
         // Not a journal in memory, which would keep those of savepoints there too.
         let settings = format!("PRAGMA synchronous = OFF; {}", cache_size(CACHE_BYTES));
@@ -106,7 +108,7 @@ impl SessionOverlay {
         applier.connection.release_memory();
         let mut overlay = SessionOverlay {
             read_record,
-            applier,
+            applier: Box::new(applier),
             file,
             source,
             schema_version: snapshot.schema_version,
@@ -165,23 +167,19 @@ impl SessionOverlay {
 
     /// Ends the transaction and gives the snapshot up. `None`: the overlay is not worth keeping.
     pub fn end(mut self) -> Option<SessionOverlay> {
-        let is_plain = !self.applier.observers.schema.is_changed()
-            && !self.applier.connection.is_autocommit()
-            && (!self.file.is_changed() || self.file.journal_bytes() <= ROLLBACK_BYTES_MAX);
-        if !is_plain {
+        if self.applier.observers.schema.is_changed() || self.applier.connection.is_autocommit() {
             return None;
         }
+        // The changed pages are discarded. The reset makes SQLite drop those in its cache too.
+        self.applier.connection.empty_journal().ok()?;
+        self.file.reset(self.file.source_pages()).ok()?;
         let session = &self.session;
         let ended = self.applier.in_context(|applier| {
             session.leave(applier)?;
             applier.roll_back()
         });
-        // SQLite does not report it if the journal could not be played back.
-        if self.file.spill_failure().is_some() {
+        if self.file.spill_failure().is_some() || self.file.is_changed() {
             return None;
-        }
-        if self.file.is_changed() {
-            self.file.reset(self.file.pages()).ok()?;
         }
         self.source.lock().release().ok()?;
         self.count_memory();
@@ -287,12 +285,13 @@ impl SessionOverlay {
         Ok(())
     }
 
-    /// Fails if this node's disk cannot take the commit. The applier needs what the file has,
-    /// for its WAL and its journals, and the new pages once more in the database file. A commit
-    /// that adds no page is not refused: deletes are the way out of a full disk.
+    /// Fails if this node's disk cannot take the commit. The applier needs what the file has for
+    /// its WAL, the old pages in its journal, and the new ones once more in the database file. A
+    /// commit that adds no page is not refused: deletes are the way out of a full disk.
     pub fn check_space_for_commit(&self) -> Result<(), SqlError> {
         let growth = self.file.growth_bytes();
-        let more = self.file.memory_bytes() as u64 + growth;
+        let overwritten = self.applier.connection.overwritten_bytes();
+        let more = self.file.memory_bytes() as u64 + overwritten + growth;
         if more >= LARGE_COMMIT_BYTES && growth > 0 {
             self.spill.check_free(more)?;
         }
@@ -316,22 +315,33 @@ impl SessionOverlay {
         SqlError::new(Code::UNAVAILABLE, text)
     }
 
-    /// Begins another transaction on the effects of the last one, which has ended. False: the
-    /// applier would commit or reload something between the two.
-    pub fn begin_next(&mut self, start: Start) -> bool {
-        let Applier { observers, connection, rules, .. } = &self.applier;
+    /// Begins another transaction on the effects of the last one, which has committed or
+    /// rolled back. False: the overlay cannot do what the applier would do between the two.
+    pub fn begin_next(&mut self, start: Start, has_committed: bool) -> bool {
+        let Applier { observers, connection, rules, .. } = &*self.applier;
+        let ends_virtual = rules.resets_connection && connection.writes_virtual();
         if observers.schema.is_changed()
             || observers.schema.has_temporary
-            || rules.resets_connection && connection.writes_virtual()
+            // Such a table is not connected anew, so it could remember a commit that never happens.
+            || ends_virtual && connection.writes_extension_table()
             || connection.is_autocommit()
         {
             return false;
         }
+        let _guard = ends_virtual.then(|| self.enter_step());
         let last = std::mem::replace(&mut self.session, session_of(start));
         self.time_us = start.time_us;
         let next = &self.session;
         let switch = |applier: &mut Applier| {
             last.leave(applier)?;
+            // The applier commits such an entry alone, and its tables flush and merge then. A loser
+            // never gets there, so it must cause no merge.
+            if ends_virtual {
+                if has_committed && let Some(text) = applier.sync_virtual_tables("validating")? {
+                    return Err(Fatal::new(text));
+                }
+                applier.connection.end_virtual_transaction();
+            }
             next.enter(applier)
         };
         self.file.with_temporary_files(|| self.applier.in_context(switch)).is_ok()

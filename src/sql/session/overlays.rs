@@ -439,8 +439,8 @@ impl OpenOverlay {
     }
 
     /// See `SessionOverlay::begin_next`.
-    pub fn begin_next(&mut self, start: Start) -> bool {
-        self.with(|held| Ok(held.overlay.begin_next(start))) == Ok(true)
+    pub fn begin_next(&mut self, start: Start, has_committed: bool) -> bool {
+        self.with(|held| Ok(held.overlay.begin_next(start, has_committed))) == Ok(true)
     }
 
     /// Runs a step, and gives what its commit must know of it. After the outer error the

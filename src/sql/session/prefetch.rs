@@ -164,7 +164,7 @@ fn try_entry(readers: &Arc<Readers>, overlay: &mut Option<OpenOverlay>, payload:
     let state = SessionState { is_native: true, ..SessionState::default() };
     let start =
         Start { state, seed, vm_steps_max: STEPS_MAX, time_us: unix_time_us, is_new: false };
-    if !overlay.as_mut().is_some_and(|overlay| overlay.begin_next(start)) {
+    if !overlay.as_mut().is_some_and(|overlay| overlay.begin_next(start, true)) {
         *overlay = OpenOverlay::begin_validation(readers, start).ok();
     }
     let Some(overlay) = overlay else { return 0 };

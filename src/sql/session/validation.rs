@@ -26,7 +26,10 @@ pub struct Validation<'a> {
 
 enum Stage {
     New,
-    Open(Box<OpenOverlay>),
+    Open {
+        overlay: Box<OpenOverlay>,
+        has_last_won: bool,
+    },
     /// The overlay does not hold what the next transaction would find in the log.
     Closed,
 }
@@ -46,8 +49,8 @@ impl<'a> Validation<'a> {
                 Ok(overlay) => (Box::new(overlay), true),
                 Err(error) => return Some(Err(error.into())),
             },
-            Stage::Open(mut overlay) => {
-                if !overlay.begin_next(start) {
+            Stage::Open { mut overlay, has_last_won } => {
+                if !overlay.begin_next(start, has_last_won) {
                     return None;
                 }
                 (overlay, false)
@@ -63,7 +66,7 @@ impl<'a> Validation<'a> {
             Err(error) => (Err(error.into()), false),
         };
         if is_sound {
-            self.stage = Stage::Open(overlay);
+            self.stage = Stage::Open { overlay, has_last_won: verdict.is_ok() };
         }
         Some(verdict)
     }

@@ -7,6 +7,7 @@
 #include "seeks.c"
 #include "plans.c"
 #include "statistics.c"
+#include "transactions.c"
 
 // The next five functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
 typedef struct {

@@ -33,6 +33,7 @@ mod rowid_hook;
 mod statement;
 mod table_function;
 mod temp_dir;
+mod transactions;
 pub mod version;
 mod vfs;
 pub(crate) mod wal;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 const BUSY_TIMEOUT_MS: i32 = 5000;
 
 /// A connection that reads raw pages. The database must be in WAL mode.
-pub(crate) struct PageReader(Connection);
+pub(crate) struct PageReader(pub(super) Connection);
 
 /// What a snapshot holds. `additions.c` has the same struct.
 #[derive(Default)]

@@ -87,6 +87,32 @@ fn a_transaction_that_spills_does_what_sqlite_does() {
 }
 
 #[test]
+fn a_malformed_version_of_a_checked_page_fails_every_transaction() {
+    let (mut db, _) = with_budget(3, 16 * MIB, 0);
+    db.node.one(Action::Configure(Settings::new(FeatureLevel::NEWEST, false)));
+    let count = || db.begin().overlay.run(&statement("SELECT count(*) FROM t")).and_then(|it| it);
+    assert_eq!([show(&count()), show(&count())], ["3", "3"]);
+    // The first cell now begins in the header. The page has a valid checksum all the same.
+    let damage = "UPDATE sqlite_dbpage
+                  SET data = unhex(hex(substr(data, 1, 8)) || '0004' || hex(substr(data, 11)))
+                  WHERE pgno = (SELECT rootpage FROM sqlite_schema WHERE name = 't')";
+    db.node.writer.connection().allow_catalogue_writes(true).unwrap();
+    db.node.writer.connection().execute(damage).unwrap();
+    for result in [count(), count()] {
+        assert!(show(&result).contains("malformed"), "{result:?}");
+    }
+}
+
+#[test]
+fn the_applier_needs_no_temporary_file_for_a_commit_of_a_hundred_pages() {
+    let (mut db, _) = with_budget(400, 16 * MIB, 0);
+    let commit = commit_of(&db, &["UPDATE t SET n = 1"]);
+    let before = sqlite::bytes_written();
+    assert!(Commit::has_succeeded(&db.node.one(Action::Commit(commit))));
+    assert!(sqlite::bytes_written() - before < 120 * 4096, "only the WAL is written");
+}
+
+#[test]
 fn small_transactions_need_no_file_beside_a_large_one_and_idle_caches_are_given_up() {
     let (db, spill) = with_budget(5000, 16 * MIB, 0);
     let small = |_| {

@@ -2,6 +2,7 @@
 
 use crate::integrity::hash;
 use crate::policy::random::Random;
+use crate::rng::Rng;
 use crate::session::RowidPool;
 use crate::session::kind::Kind;
 use crate::session::overlays::{OpenOverlay, Start};
@@ -202,6 +203,45 @@ fn every_winner_writes_the_rows_of_its_validation() {
         let (winners, _, followers) = run_random_groups(FeatureLevel::NEWEST, reserves_rowids);
         assert!(winners > 200 && followers > 40, "{winners} {followers}");
     }
+}
+
+#[test]
+fn writes_to_virtual_tables_share_a_group_and_leave_the_same_shadow_tables_as_in_the_applier() {
+    let mut leader = Leader::on(replica_at(FeatureLevel::NEWEST));
+    leader.node.execute(&[
+        "CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)",
+        "INSERT INTO old_words(old_words) VALUES ('automerge=2')",
+    ]);
+    let writes = [
+        "REPLACE INTO words(rowid, text) VALUES (#, 'common ' || hex(randomblob(#00)))",
+        "DELETE FROM words WHERE rowid = #",
+        "INSERT INTO old_words(rowid, text) VALUES (random(), hex(randomblob(#000)))",
+        "REPLACE INTO boxes VALUES (#, 0, abs(random()))",
+        "SELECT bm25(words) FROM words('common') WHERE rowid = #",
+        "UPDATE account SET n = n + 1 WHERE id = 1 RETURNING n",
+    ];
+    // The applier compares the hash of this row with that of the validation.
+    let witness = "REPLACE INTO log(rowid, what) SELECT 1, concat(
+        (SELECT group_concat(id || hex(block)) FROM words_data),
+        (SELECT group_concat(level || end_block || length(root)) FROM old_words_segdir),
+        (SELECT group_concat(hex(data)) FROM boxes_node))";
+    let (mut rng, mut losers) = (Rng::new(1), 0);
+    for _ in 0..20 {
+        let mut group = [(); 8].map(|()| {
+            let mut one = || rng.pick(&writes).replace('#', &(1 + rng.index(9)).to_string());
+            leader.commit(&[witness, &one(), &one()])
+        });
+        let verdicts = leader.validate(&mut group);
+        assert_eq!(verdicts.len(), group.len(), "{:#?}", texts(&group));
+        losers += verdicts.iter().filter(|verdict| verdict.is_err()).count();
+        let won = group.iter().zip(&verdicts).filter(|(_, verdict)| verdict.is_ok());
+        for entry in leader.entries(won.map(|(commit, _)| commit)) {
+            let outcome = leader.node.one(Action::Commit(entry));
+            let found = (verdict(&outcome), leader.node.writer.take_deviation());
+            assert_eq!(found, (Ok(()), None), "{:#?}", texts(&group));
+        }
+    }
+    assert!((10..100).contains(&losers), "{losers}");
 }
 
 #[test]

@@ -151,7 +151,9 @@ impl SpillFile {
             self.memory.insert(block, piece.into());
         } else {
             let mut bytes = vec![0; self.block_bytes].into_boxed_slice();
-            self.read_block(block, 0, &mut bytes)?;
+            if self.is_written(block) {
+                self.read_block(block, 0, &mut bytes)?;
+            }
             bytes[from..from + piece.len()].copy_from_slice(piece);
             self.memory.insert(block, bytes);
         }

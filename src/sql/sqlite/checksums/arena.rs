@@ -32,6 +32,8 @@ struct Label {
     page: AtomicU32,
     /// No other page has wanted the slot since this one was last read.
     is_used: AtomicBool,
+    /// SQLite has found that all cells of this content lie within the page.
+    is_checked: AtomicBool,
     /// The times at which the page has this content.
     from: AtomicU64,
     until: AtomicU64,
@@ -279,6 +281,15 @@ unsafe fn label_of<'a>(content: *mut u8) -> &'a Label {
     unsafe { &*content.cast::<Label>().sub(1) }
 }
 
+/// The address of `Label::is_checked`, for atomic use by `transactions.c`.
+///
+/// # Safety
+/// `content` comes from [`Arena::get`], and stays pinned while the flag is used.
+pub(crate) unsafe extern "C" fn checked_flag(content: *mut u8) -> *mut bool {
+    // SAFETY: see above.
+    unsafe { label_of(content) }.is_checked.as_ptr()
+}
+
 /// The one thread that may change an arena.
 pub(super) struct Editor<'a> {
     arena: &'a Arena,
@@ -342,6 +353,7 @@ impl Editor<'_> {
         // SAFETY: the slot has this size. No reader holds it, and none accepts it without a page.
         unsafe { content.copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
         label.is_used.store(true, Relaxed);
+        label.is_checked.store(false, Relaxed);
         label.from.store(times.start, Relaxed);
         label.until.store(times.end, Relaxed);
         label.page.store(page, SeqCst);

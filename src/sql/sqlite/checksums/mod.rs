@@ -23,6 +23,7 @@ pub(super) mod vfs;
 pub(crate) mod wal_file;
 
 use super::wal_index::{Header, Index};
+pub(super) use arena::checked_flag;
 use cache::Cache;
 pub(crate) use cached_reads::without_cache;
 use parking_lot::{Mutex, RwLock};

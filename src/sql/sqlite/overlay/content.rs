@@ -24,7 +24,7 @@ pub(super) struct Content {
     page_bytes: usize,
     pub pages: u32,
     /// The number of pages of the source.
-    source_pages: u32,
+    pub source_pages: u32,
     source: ReadPage,
     /// The changed pages, at their offsets in the database.
     changed: SpillFile,
@@ -77,10 +77,6 @@ impl Content {
         self.temporary.iter().flatten().chain([&self.changed]).map(SpillFile::memory_bytes).sum()
     }
 
-    pub fn journal_bytes(&self) -> u64 {
-        self.temporary.iter().flatten().map(SpillFile::len).sum()
-    }
-
     pub fn growth_bytes(&self) -> u64 {
         u64::from(self.pages.saturating_sub(self.source_pages)) * self.page_bytes as u64
     }
@@ -100,6 +96,11 @@ impl Content {
             let offset = block * self.page_bytes as u64;
             return self.on_file(FileId::Database, |file| file.read(offset, out));
         }
+        self.read_original(page, out)
+    }
+
+    /// Reads a page as it was before all changes.
+    pub fn read_original(&mut self, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
         (self.source)(page, out).inspect_err(|error| self.failure = Some(error.clone()))?;
         if page == 1 {
             out[JOURNAL_BYTES].fill(JOURNAL_DELETE);

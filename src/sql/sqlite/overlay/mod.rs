@@ -75,9 +75,9 @@ impl Overlay {
         self.content.lock().memory_bytes()
     }
 
-    /// The length of its journals and other temporary files.
-    pub(crate) fn journal_bytes(&self) -> u64 {
-        self.content.lock().journal_bytes()
+    /// The number of pages without the changes.
+    pub(crate) fn source_pages(&self) -> u32 {
+        self.content.lock().source_pages
     }
 
     /// How much larger than the source it is.
@@ -96,7 +96,7 @@ impl Overlay {
     }
 
     /// Makes all further reads and writes of SQLite fail. So a connection that closes does not
-    /// play its journal back, which may have gigabytes.
+    /// restore its changed pages, which may be gigabytes.
     pub(crate) fn discard(&self) {
         self.content.lock().is_discarded = true;
     }

@@ -314,12 +314,34 @@ unsafe extern "C" fn check_reserved_lock(_file: *mut ffi::sqlite3_file, out: *mu
     ffi::SQLITE_OK
 }
 
+/// With this file control, a rollback asks for a page of the source. See `transactions.c`.
+const READ_ORIGINAL: c_int = 1000;
+
+#[repr(C)]
+struct ReadOriginal {
+    page: u32,
+    out: *mut u8,
+    bytes: usize,
+}
+
 unsafe extern "C" fn file_control(
-    _file: *mut ffi::sqlite3_file,
-    _operation: c_int,
-    _argument: *mut c_void,
+    file: *mut ffi::sqlite3_file,
+    operation: c_int,
+    argument: *mut c_void,
 ) -> c_int {
-    ffi::SQLITE_NOTFOUND
+    if operation != READ_ORIGINAL {
+        return ffi::SQLITE_NOTFOUND;
+    }
+    // SAFETY: this is one of our files. The operation has this argument, with a valid buffer.
+    unsafe {
+        let ReadOriginal { page, out, bytes } = argument.cast::<ReadOriginal>().read();
+        operate(file, ffi::SQLITE_IOERR_READ, |content, _| {
+            let read = content.read_original(page, slice::from_raw_parts_mut(out, bytes));
+            // Nothing may go on after half of a rollback.
+            content.is_discarded = read.is_err();
+            read.map(|()| ffi::SQLITE_OK)
+        })
+    }
 }
 
 /// The header of a journal takes one sector.

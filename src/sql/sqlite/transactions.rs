@@ -1,0 +1,70 @@
+//! Saves work for each transaction, on overlays and in the applier (`transactions.c`).
+
+use super::checksums::checked_flag;
+use super::error::checked;
+use super::pages::PageReader;
+use super::{Connection, SqliteError};
+use rusqlite::ffi::sqlite3;
+use std::ffi::c_int;
+
+type CheckedFlag = unsafe extern "C" fn(*mut u8) -> *mut bool;
+
+unsafe extern "C" {
+    fn ferrolite_set_source(db: *mut sqlite3, source: *mut sqlite3, flag: CheckedFlag);
+    fn ferrolite_overwritten_bytes(db: *mut sqlite3) -> u64;
+    fn ferrolite_empty_journal(db: *mut sqlite3) -> c_int;
+    fn ferrolite_set_journal_memory(db: *mut sqlite3, bytes: c_int);
+    fn ferrolite_ignore_flushes(db: *mut sqlite3);
+    fn ferrolite_writes_extension(db: *mut sqlite3) -> c_int;
+    fn ferrolite_end_virtual(db: *mut sqlite3);
+}
+
+impl Connection {
+    /// Tells the new connection of an overlay which reader holds its snapshot. It must never
+    /// commit: its journal then lists only page numbers, and a rollback reads the snapshot again.
+    /// All such connections together check the cells of a page in the shared cache only once.
+    ///
+    /// # Safety
+    /// `source` outlives the connection, and no other thread uses it while the connection runs.
+    pub(crate) unsafe fn set_source(&self, source: &PageReader) {
+        // SAFETY: both connections are open.
+        unsafe { ferrolite_set_source(self.db, source.0.db, checked_flag) }
+    }
+
+    /// The size of the snapshot's pages that the transaction of an overlay has changed.
+    pub(crate) fn overwritten_bytes(&self) -> u64 {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_overwritten_bytes(self.db) }
+    }
+
+    /// Leaves the next ROLLBACK nothing to restore. The overlay must be reset instead.
+    pub(crate) fn empty_journal(&self) -> Result<(), SqliteError> {
+        // SAFETY: `db` is open.
+        checked(unsafe { ferrolite_empty_journal(self.db) })
+    }
+
+    /// The journal of savepoints gets a temporary file beyond this size, instead of 64 KiB.
+    pub(crate) fn set_journal_memory(&self, bytes: c_int) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_set_journal_memory(self.db, bytes) }
+    }
+
+    /// [`Connection::take_full_text_command`] ignores the `flush` that FTS4 sends itself.
+    pub(crate) fn ignore_flushes(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_ignore_flushes(self.db) }
+    }
+
+    /// The open transaction writes a virtual table that is neither full-text nor an R-tree.
+    pub(crate) fn writes_extension_table(&self) -> bool {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_writes_extension(self.db) != 0 }
+    }
+
+    /// Ends the transaction for virtual tables only. They hear of a commit after
+    /// [`Connection::sync_virtual_tables`], and otherwise of a rollback.
+    pub(crate) fn end_virtual_transaction(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_end_virtual(self.db) }
+    }
+}
