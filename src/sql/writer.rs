@@ -436,7 +436,12 @@ impl Writer {
     /// The machine failed; the process must stop.
     #[doc(hidden)]
     pub fn squash_wal(&mut self, may_begin: impl FnOnce() -> bool) -> Result<(), Fatal> {
-        if self.applier.observers.checkpoints.background.is_running() {
+        let background = &self.applier.observers.checkpoints.background;
+        if background.is_running() {
+            // Nothing is squashed during a checkpoint, so its pauses would wear the disk.
+            if self.squashing.would_save_writes() {
+                background.throttle.lift();
+            }
             return Ok(());
         }
         let readers = self.readers();

@@ -1,45 +1,55 @@
 //! Runs one checkpoint on a thread and a connection of its own, while the applier goes on.
 
 use crate::fatal::Fatal;
+use crate::sqlite::checkpoint_throttle::Throttle;
 use crate::sqlite::{self, Access, Connection, SqliteError, code};
 use std::cell::RefCell;
 use std::path::Path;
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
 /// At most one checkpoint runs. Dropping the value waits for it.
 #[derive(Default)]
-pub struct Checkpointer(RefCell<Option<JoinHandle<Result<(), SqliteError>>>>);
+pub struct Checkpointer {
+    thread: RefCell<Option<JoinHandle<Result<(), SqliteError>>>>,
+    /// That of the latest checkpoint.
+    pub(crate) throttle: Arc<Throttle>,
+}
 
 impl Checkpointer {
     /// False: there is no thread for it. The one before must be finished.
-    pub fn start(&self, path: &Path) -> bool {
+    pub fn start(&mut self, path: &Path) -> bool {
         let (path, is_paced) = (path.to_owned(), sqlite::is_paced());
+        self.throttle = Arc::default();
+        let throttle = Arc::clone(&self.throttle);
         let work = move || {
             sqlite::pace(is_paced);
             // Without a connection nothing is moved, and the applier's own checkpoint does it.
             let Ok(connection) = connect(&path) else { return Ok(()) };
+            connection.throttle_checkpoints(throttle);
             connection.checkpoint_passive()?;
             // Otherwise the applier's checkpoint of the last pages would wait for all of them.
             connection.sync_database()
         };
         let thread = Builder::new().name("checkpoint".into()).spawn(work).ok();
         let is_started = thread.is_some();
-        assert!(self.0.replace(thread).is_none(), "no failure may go unnoticed");
+        assert!(self.thread.replace(thread).is_none(), "no failure may go unnoticed");
         is_started
     }
 
     pub fn is_running(&self) -> bool {
-        self.0.borrow().as_ref().is_some_and(|thread| !thread.is_finished())
+        self.thread.borrow().as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
     /// No checkpoint runs, and the result of the last one was taken.
     pub fn is_finished(&self) -> bool {
-        self.0.borrow().is_none()
+        self.thread.borrow().is_none()
     }
 
     /// Waits for the checkpoint. Call it before any other, which could hide a failed sync.
     pub fn finish(&self) -> Result<(), Fatal> {
-        let Some(thread) = self.0.take() else { return Ok(()) };
+        let Some(thread) = self.thread.take() else { return Ok(()) };
+        self.throttle.lift();
         match thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
             // The applier meets a full disk itself, and then waits for space.
             Err(error) if error.primary() != code::SQLITE_FULL => {
@@ -52,7 +62,8 @@ impl Checkpointer {
 
 impl Drop for Checkpointer {
     fn drop(&mut self) {
-        self.0.take().map(JoinHandle::join);
+        self.throttle.lift();
+        self.thread.take().map(JoinHandle::join);
     }
 }
 

@@ -45,6 +45,8 @@ const MOVE_INTERVAL_PAGES: u32 = 1000;
 const RESTART_PAGES: u32 = 2 * MOVE_PAGES;
 /// From this number of pages on, writes wait for the other thread and for slow reads: 49 MB.
 const FORCE_PAGES: u32 = 3 * MOVE_PAGES;
+/// So many pages before writes would wait, the other thread stops pausing.
+const HURRY_PAGES: u32 = MOVE_PAGES / 2;
 /// The applier moves so many pages itself, or the second number if passes get no shorter. The WAL
 /// can start again only if none is added meanwhile.
 const LAST_PAGES: u32 = 64;
@@ -92,6 +94,8 @@ pub struct Checkpoints {
     /// A snapshot transfer, a backup or a hash is running. Its read takes too long to wait for it.
     is_pinned: bool,
     pub background: Checkpointer,
+    /// The size in pages when the other thread began its latest pass.
+    started_at: u32,
     /// The size in pages at the last look at the disk.
     space_checked_at: u32,
     /// Reads have prevented a truncation, so writes do not wait for the next before this time.
@@ -166,6 +170,7 @@ impl Checkpoints {
             attempts: Attempts::default(),
             is_pinned: false,
             background: Checkpointer::default(),
+            started_at: 0,
             space_checked_at: 0,
             truncate_at: None,
         }
@@ -321,6 +326,7 @@ impl Checkpoints {
             readers.slow.defer();
         }
         if self.background.is_running() && !is_forced {
+            self.adjust_throttle(pages);
             return Ok(());
         }
         self.background.finish()?;
@@ -351,9 +357,19 @@ impl Checkpoints {
             self.attempts.move_at = pages.saturating_add(MOVE_INTERVAL_PAGES);
             self.attempts.pass = is_ready.then_some((moved, left));
             let is_started = !clock::is_simulated() && self.background.start(readers.path());
+            self.started_at = pages;
+            self.adjust_throttle(pages);
             if is_started { Ok(()) } else { checkpoint(connection) }
         } else {
             Ok(())
+        }
+    }
+
+    fn adjust_throttle(&self, pages: u32) {
+        let throttle = &self.background.throttle;
+        throttle.note_growth(u64::from(pages.saturating_sub(self.started_at)) * PAGE_BYTES);
+        if pages.saturating_add(HURRY_PAGES) >= self.attempts.force_at {
+            throttle.lift();
         }
     }
 

@@ -32,11 +32,13 @@ pub struct WalSquasher {
     kept: Option<WalPosition>,
     kept_at: Instant,
     window_pages: u32,
+    /// The latest commits were squashed, or too few for that.
+    is_effective: bool,
 }
 
 impl WalSquasher {
     pub fn new() -> WalSquasher {
-        WalSquasher { kept: None, kept_at: clock::now(), window_pages: 0 }
+        WalSquasher { kept: None, kept_at: clock::now(), window_pages: 0, is_effective: false }
     }
 
     /// What is committed by now must survive a crash.
@@ -56,6 +58,10 @@ impl WalSquasher {
         // With fewer pages than before, the WAL has started again.
         let added = pages.checked_sub(kept_pages).unwrap_or(u32::MAX);
         added >= self.window_pages || added >= SLOW_PAGES && clock::since(self.kept_at) >= SLOW_TIME
+    }
+
+    pub fn would_save_writes(&self) -> bool {
+        self.is_effective && self.is_due()
     }
 
     /// See [`Writer::squash_wal`](crate::Writer::squash_wal).
@@ -90,6 +96,7 @@ impl WalSquasher {
             }
             _ => false,
         };
+        self.is_effective = goes_on;
         // What will not be squashed goes to the disk early, so that no sync has much to wait for.
         wal.delay_writeback(if goes_on { TAIL_BYTES_MAX } else { 0 }).map_err(failed)?;
         wal_frames::set(wal.frames());

@@ -25,6 +25,7 @@ impl Writer {
     #[doc(hidden)]
     pub fn is_wal_broken(&self) -> bool {
         // The remedy depends on which pages a checkpoint has copied.
+        self.applier.observers.checkpoints.background.throttle.lift();
         while self.applier.observers.checkpoints.background.is_running() {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }

@@ -8,6 +8,7 @@
 mod ballast;
 mod cache;
 mod calls;
+pub(crate) mod checkpoint_throttle;
 pub(crate) mod checksums;
 mod connection;
 mod definitions;

@@ -303,7 +303,7 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
     // SAFETY: as in `write`.
     unsafe {
         resize_temporary(written(file), 0);
-        written(file).window = Window::EMPTY;
+        *written(file) = Written::UNWATCHED;
         original(file).xClose.expect("it was replaced")(file)
     }
 }

@@ -8,8 +8,10 @@
 //!
 //! A thread that writes much, and for which no client waits, can also be slowed down with [`pace`].
 //! It waits until the disk has each portion. Then it pauses for longer than the write took, so that
-//! others can use the disk.
+//! others can use the disk. A [`Throttle`] does the same to a checkpoint while that has time.
 
+use super::Connection;
+use super::checkpoint_throttle::Throttle;
 use super::checksums::appends::GATHERED_BYTES;
 use super::journal_window::Window;
 use ferrolite_base::sys::machine::writeback::{PORTION_BYTES, begin, rest};
@@ -17,6 +19,7 @@ use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{CStr, c_int};
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// If a portion takes longer than this (less than 16 MiB/s), the thread is slow enough already.
@@ -36,8 +39,18 @@ pub(crate) fn is_paced() -> bool {
     PACED.get()
 }
 
+impl Connection {
+    /// Slows down the writes to the database file. The connection must use our VFS.
+    pub(crate) fn throttle_checkpoints(&self, throttle: Arc<Throttle>) {
+        if let Some(file) = self.file(ffi::SQLITE_FCNTL_FILE_POINTER) {
+            // SAFETY: our VFS has opened the file, and only this thread uses it.
+            unsafe { super::vfs::written(file) }.throttle = Some(throttle);
+        }
+    }
+}
+
 /// What was written to an open file since the last hint.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct Written {
     /// None: no hints for this file.
     pub descriptor: Option<c_int>,
@@ -55,6 +68,7 @@ pub(super) struct Written {
     pub allocated: (u64, u64),
     /// The size of the database after the last commit. 0: there was none.
     pub committed: u64,
+    throttle: Option<Arc<Throttle>>,
     first: i64,
     end: i64,
     /// Below 0 while hints are delayed.
@@ -72,6 +86,7 @@ impl Written {
         temporary_bytes: 0,
         allocated: (0, 0),
         committed: 0,
+        throttle: None,
         first: i64::MAX,
         end: 0,
         bytes: 0,
@@ -106,10 +121,16 @@ impl Written {
         }
         debug_assert!(!self.is_subjournal, "its window would be lost");
         let Written { first, end, is_database, .. } = *self;
-        *self = Written { descriptor: self.descriptor, is_database, ..Written::UNWATCHED };
+        let throttle = self.throttle.take();
+        if let Some(throttle) = &throttle {
+            throttle.note_copied(self.bytes.unsigned_abs());
+        }
+        let has_time = throttle.as_deref().is_some_and(Throttle::may_pause);
+        *self =
+            Written { descriptor: self.descriptor, is_database, throttle, ..Written::UNWATCHED };
         // The last frames of the portion before may not have been in the file at its hint.
         let first = if is_database { first } else { (first - GATHERED_BYTES as i64).max(0) };
-        hand_over(descriptor, first, end - first)
+        hand_over(descriptor, first, end - first, has_time)
     }
 
     /// What was written after `end` is not needed any more. The next `bytes` bytes get no hint.
@@ -155,10 +176,10 @@ pub(super) unsafe fn descriptor(
     ((open.st_dev, open.st_ino) == (there.st_dev, there.st_ino)).then_some(descriptor)
 }
 
-fn hand_over(descriptor: c_int, offset: i64, bytes: i64) -> io::Result<()> {
+fn hand_over(descriptor: c_int, offset: i64, bytes: i64, has_time: bool) -> io::Result<()> {
     let now = Instant::now();
     let since = LAST_PORTION.replace(Some(now)).map(|last| now - last);
-    let waits = PACED.get() && since.is_some_and(|since| since < PORTION_TIME);
+    let waits = has_time || PACED.get() && since.is_some_and(|since| since < PORTION_TIME);
     begin(descriptor, offset, bytes, waits)?;
     if waits {
         rest(now.elapsed());
@@ -181,13 +202,25 @@ mod tests {
         assert_eq!((written.first, written.end, written.bytes), (0, 5096, 1100));
         written.add(8192, PORTION_BYTES as c_int).unwrap();
         assert_eq!(
-            written,
-            Written { descriptor: Some(-1), ..Written::UNWATCHED },
+            format!("{written:?}"),
+            format!("{:?}", Written { descriptor: Some(-1), ..Written::UNWATCHED }),
             "a hint that cannot be given means nothing"
         );
         let mut written = Written::UNWATCHED;
         written.add(0, 100).unwrap();
-        assert_eq!(written, Written::UNWATCHED);
+        assert_eq!(format!("{written:?}"), format!("{:?}", Written::UNWATCHED));
+    }
+
+    #[test]
+    fn a_checkpoint_that_is_behind_catches_up_before_it_pauses() {
+        let throttle = Arc::new(Throttle::default());
+        let mut written = Written { descriptor: Some(-1), ..Written::UNWATCHED };
+        written.throttle = Some(Arc::clone(&throttle));
+        throttle.note_growth(PORTION_BYTES.into());
+        for pauses in [false, false, false, true] {
+            written.add(0, PORTION_BYTES as c_int).unwrap();
+            assert_eq!(throttle.may_pause(), pauses);
+        }
     }
 
     /// If this fails, the bundled SQLite has changed and its files have another layout: see

@@ -79,6 +79,28 @@ fn the_applier_never_copies_a_whole_checkpoint() {
 }
 
 #[test]
+fn a_checkpoint_pauses_only_while_it_gains_on_the_writes() {
+    let (mut node, _readers) = started();
+    for _ in 0..3 {
+        node.execute(&["INSERT INTO t VALUES(zeroblob(6000000))"]);
+    }
+    node.writer.tidy_up(false).unwrap();
+    let background = &node.writer.applier.observers.checkpoints.background;
+    let deadline = Instant::now() + Duration::from_secs(90);
+    while background.is_running() {
+        assert!(Instant::now() < deadline, "the checkpoint never ends");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let throttle = &background.throttle;
+    assert_eq!(Arc::strong_count(throttle), 1, "the closed file has released it");
+    throttle.note_growth(5_000_000);
+    assert!(throttle.may_pause(), "it has copied 18 MB");
+    background.finish().unwrap();
+    throttle.note_growth(5_000_000);
+    assert!(!throttle.may_pause(), "it never pauses once the applier waits for it");
+}
+
+#[test]
 fn writes_wait_for_a_large_wal_from_before_the_start() {
     let mut node = Node::new();
     node.execute(&["CREATE TABLE t(x)", "CREATE TABLE small AS SELECT 1"]);
