@@ -109,11 +109,14 @@ def flash(stack: contextlib.ExitStack, options: argparse.Namespace) -> Rows:
 
 def memory(stack: contextlib.ExitStack, options: argparse.Namespace) -> Rows:
     van = offline(stack, options.server, stack.enter_context(folder_in_memory()))[2]
-    for writes in sorted((1000, options.backlog)):
+    # The middle size tells growth from the warming up of workers and caches.
+    for writes in sorted({1000, options.backlog // 10, options.backlog}):
+        fill(van, writes)
+        busy = van.data_bytes()
         van.stop()
         van.start()
-        fill(van, writes)
-        yield [f"memory with {writes:,} waiting", f"{van.data_bytes() / 1e6:.1f} MB", "equal"]
+        rig.wait("the device has tried to send", lambda: van.ask("/status?key=outbox")["error"] or not waiting(van))
+        yield [f"memory with {writes:,} waiting (after a restart)", f"{busy / 1e6:.1f} MB ({van.data_bytes() / 1e6:.1f})", "equal"]
 
 
 def main() -> None:
