@@ -15,7 +15,18 @@ from pathlib import Path
 from link import Link
 from pynode import Json, login
 from pyscript import expect, output
-from world import REFUSAL, VAN, Device, LeftOut, Server, World, long_story, need, story, wait
+from world import (
+    REFUSAL,
+    VAN,
+    Device,
+    LeftOut,
+    Server,
+    World,
+    long_story,
+    need,
+    story,
+    wait,
+)
 
 TABLE = "CREATE TABLE readings (value CHECK (value >= 0), at DEFAULT (unixepoch('subsec')))"
 INSERT = "INSERT INTO readings(value) VALUES(?)"
