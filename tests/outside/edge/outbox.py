@@ -167,6 +167,7 @@ def an_outbox_believes_only_receipts(world: World) -> None:
     # The sender pauses only when all of its URLs have failed.
     van = world.device("van", hub.url, "-outbox=1MiB", "-outbox-to", ",".join([proxy.url] * 8))
     accept(van, range(40))
+    wait("a batch has all writes", lambda: 40 in proxy.sizes)
     responses = [(404, b""), (200, b"<h1>Hotel</h1>"), (200, b'{"through":99,"rejected":[]}'), (400, b"FOREIGN KEY constraint failed"), (507, b"")]
 
     def respond(batch: bytes) -> Response | None:
@@ -201,6 +202,32 @@ def the_clones_of_an_outbox_lose_and_repeat_nothing(world: World) -> None:
     accept(clone, [5, 6])
     same(delivered(clone, hub), [1, 2, 3, 4, 5, 6])
     same([[write["id"] for write in it.ask("/db/outbox")["writes"]] for it in (van, clone)], [[2], [2]])
+    for device in (van, clone):
+        same([device.ask("/db/outbox/retry", b""), len(delivered(device, hub))], [{"queued": 1}, 6])
+        same([write["id"] for write in device.ask("/db/outbox")["writes"]], [6])
+    hub.write("DROP TABLE readings", "CREATE TABLE readings (value)")
+    for device in (van, clone):
+        same([device.ask("/db/outbox/retry", b""), delivered(device, hub), device.ask("/db/outbox")["writes"]], [{"queued": 1}, [-1], []])
+
+
+@story
+def an_outbox_fits_its_batches_to_proxies_and_refusals(world: World) -> None:
+    hub, link, van = offline(world, "4MiB")
+    largest = "x" * (1_048_515 - len(json.dumps([[INSERT, ""]])))
+    same(post(van, largest + "x")[0], 413)
+    values = ["x" * 5000] * 4 + [largest]
+    accept(van, values)
+    van.terminate()
+    proxy = Proxy(hub)
+    van.flags += ["-outbox-to", proxy.url]
+    link.allow()
+    van.start()
+    wait("a refused batch is sent again", lambda: proxy.sizes[1:])
+    same(proxy.sizes[:2], [4, 1])
+    proxy.respond = lambda _: (413, b"")
+    is_stuck(van, "a proxy must allow")
+    proxy.respond = lambda batch: proxy.forward(batch) if len(batch) <= 2**20 else (413, b"")
+    same(delivered(van, hub), values)
 
 
 @story
@@ -256,6 +283,13 @@ def an_outbox_reaches_no_unrelated_cluster(world: World) -> None:
     stranger.start()
     same(delivered(other, stranger), [1])
     wait("the alarm ends", lambda: "outbox_stuck" not in other.alarms())
+    # Rejected writes belong to their cluster too.
+    accept(other, [-1])
+    same(delivered(other, stranger), [1])
+    other.terminate()
+    shutil.copy(Path(other.data, "outbox.sqlite"), van.data)
+    van.start()
+    same([van.call("POST", "/db/outbox/retry", b"")[0], van.call("DELETE", "/db/outbox/2")[0], post(van, 2)[0]], [503, 200, 202])
 
 
 @story
@@ -279,6 +313,22 @@ def an_outbox_sends_nothing_damaged(world: World) -> None:
     same(delivered(van, hub), [1, 3])
     same(van.ask("/db/outbox/retry", b""), {"queued": 0})
     same([(write["id"], "damaged" in write["error"]) for write in van.ask("/db/outbox")["writes"]], [(2, True)])
+
+
+@story
+def a_damaged_page_does_not_keep_an_outbox_full(world: World) -> None:
+    hub, link, van = offline(world, "64KiB")
+    values = [f"{number:800}" for number in range(70)]
+    taken = [post(van, value)[0] for value in values].count(202)
+    van.terminate()
+    file = Path(van.data, "outbox.sqlite")
+    intact = file.read_bytes()
+    page = intact.index(values[30].encode()) // 1024 * 1024
+    file.write_bytes(intact[:page] + bytes(1024) + intact[page + 1024:])
+    link.allow()
+    van.start()
+    same(delivered(van, hub), values[:30] + values[31:taken])
+    wait("there is room again", lambda: post(van, "x" * 45_000)[0] == 202)
 
 
 @story

@@ -55,7 +55,7 @@ fn refusal(error: OutboxError) -> Response {
 
 fn accept(outbox: &Outbox, call: &mut ApiCall) -> Result<Response, Response> {
     if call.request.body.len() > BODY_BYTES_MAX as u64 {
-        return Err(reply::text_error(413, "a write for the outbox may have 1 MiB"));
+        return Err(reply::text_error(413, body::BadBody::TooLarge));
     }
     let json = if handlers::is_plain_text(call) {
         let script = handlers::json_or_plain_statements(call)?;

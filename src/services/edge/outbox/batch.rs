@@ -24,13 +24,17 @@ use serde::{Deserialize, Serialize};
 
 pub const WRITES_PATH: &str = "/db/edge/writes";
 pub const RECORDS_MAX: usize = 500;
-/// Most bytes of one body, and of all bodies of a batch together.
-pub const BODY_BYTES_MAX: usize = 1 << 20;
+/// Most bytes of one body, and of all bodies of a batch together. The largest write makes a batch
+/// of 1 MiB, which nginx allows by default.
+pub const BODY_BYTES_MAX: usize = (1 << 20) - RECORD_HEAD_BYTES - ENVELOPE_BYTES;
 /// Most bytes of an encoded batch.
-pub const BATCH_BYTES_MAX: usize = BODY_BYTES_MAX + RECORDS_MAX * RECORD_HEAD_BYTES + 64;
+pub const BATCH_BYTES_MAX: usize =
+    BODY_BYTES_MAX + RECORDS_MAX * RECORD_HEAD_BYTES + ENVELOPE_BYTES;
 
 const VERSION: u8 = 1;
 const RECORD_HEAD_BYTES: usize = 20;
+/// What a batch has besides its records.
+const ENVELOPE_BYTES: usize = 41;
 
 /// Names a stream, which is the writes that a device accepts between a start and a stop. Whoever
 /// knows it can write in the stream's name, so the log has only its hash.

@@ -21,7 +21,7 @@ pub enum OutboxError {
     #[error("this write is not rejected, and the cluster may already have it")]
     StillWaiting,
     #[error(
-        "the waiting writes are for cluster {0}, and this node follows an unrelated one: start \
+        "the outbox's writes are for cluster {0}, and this node follows an unrelated one: start \
          its members with -adopt-edges {0}, or stop this node and move {FILE} away"
     )]
     OtherCluster(ClusterId),
@@ -29,7 +29,10 @@ pub enum OutboxError {
     DiskFull,
     #[error("{FILE} cannot be written until the node restarts, because its disk has failed: {0}")]
     DiskFailed(String),
-    #[error("{FILE} is damaged: stop this node, and move the file away to begin an empty outbox")]
+    #[error(
+        "{FILE} is damaged: wait until /status counts no waiting write, then stop this node, and \
+         move the file away to begin an empty outbox. Keep it: it may hold undelivered writes"
+    )]
     Damaged,
     #[error("{FILE} has format {0}, which needs a later release")]
     LaterFormat(u64),

@@ -16,6 +16,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const TIME_MAX: Duration = Duration::from_secs(3600);
 /// It holds the longest error for each record, with every byte escaped.
 const RECEIPT_BYTES_MAX: u64 = 2 << 20;
+/// A refused batch shrinks to this size, because a refusal can last for weeks on a metered link.
+const REFUSED_BYTES_MAX: usize = 4096;
 
 pub(super) struct Sender {
     outbox: Arc<Outbox>,
@@ -79,10 +81,10 @@ impl Sender {
         self.records_max = RECORDS_MAX.min(2 * self.records_max);
         if let Some(first) = receipt.rejected.first() {
             log::warn!(target: "edge", "the cluster has rejected {} of the outbox's writes, first \
-                write {}: {:?}", receipt.rejected.len(), first.number, first.error);
+                with {:?}", receipt.rejected.len(), first.error);
         }
         self.outbox.with_store(|store| {
-            store.settle(receipt);
+            store.settle(&batch, &receipt);
             Ok(())
         })?;
         Ok(())
@@ -113,21 +115,25 @@ impl Sender {
                 FollowError::Offline(format!("{url}: the response is not that of a Ferrolite node"))
             }),
             Err(error) => {
-                if may_be_too_large(&error) {
+                if may_be_too_large(&error, body.len()) {
                     self.records_max = batch.records.len().div_ceil(4);
                 }
-                Err(failure_of(&error))
+                Err(failure_of(&error, batch))
             }
         }
     }
 }
 
-fn may_be_too_large(error: &client::Error) -> bool {
+fn may_be_too_large(error: &client::Error, bytes: usize) -> bool {
     use ErrorKind::{Broken, Status, Timeout};
-    matches!(error.kind(), Timeout | Broken | Status(408 | 413 | 502 | 504))
+    match error.kind() {
+        Timeout | Broken | Status(408 | 413 | 502 | 504) => true,
+        Status(_) => bytes > REFUSED_BYTES_MAX,
+        _ => false,
+    }
 }
 
-fn failure_of(error: &client::Error) -> FollowError {
+fn failure_of(error: &client::Error, batch: &Batch) -> FollowError {
     match error.kind() {
         ErrorKind::Status(401 | 403) => FollowError::Stopped(format!(
             "{error}: the user of -follow-credentials needs \"replicate\" and a right to write"
@@ -135,6 +141,9 @@ fn failure_of(error: &client::Error) -> FollowError {
         ErrorKind::Status(404) => FollowError::Offline(format!(
             "{error}: the cluster needs an upgrade to feature level 7"
         )),
+        ErrorKind::Status(413) if batch.records.len() == 1 => {
+            FollowError::Stopped(format!("{error}: a proxy must allow bodies of 1 MiB"))
+        }
         ErrorKind::Status(409 | 421) | ErrorKind::Invalid | ErrorKind::Tls => {
             FollowError::Stopped(error.to_string())
         }

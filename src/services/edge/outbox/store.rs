@@ -1,10 +1,9 @@
 //! What the outbox keeps in `outbox.sqlite`. Its format has version 1, in `user_version`.
 //!
-//! Writes have consecutive ids, which are also their numbers in their streams. Those up to
-//! `State::settled` are delivered or rejected, and the others wait. So a missing row is noticed,
-//! and neither a start nor a count reads the backlog.
+//! Writes have consecutive ids. Those up to `State::settled` are delivered or rejected, and the
+//! others wait. So a missing row is noticed, and neither a start nor a count reads the backlog.
 //!
-//! A record is: checksum u32, secret, time i64 and body. Integers are little-endian.
+//! A record is: checksum u32, secret, number u64, time i64 and body. Integers are little-endian.
 
 use super::batch::{BODY_BYTES_MAX, Batch, RECORDS_MAX, Receipt, Record, Secret};
 use super::file::{OutboxFile, first_integer, integer};
@@ -51,6 +50,8 @@ pub struct StoredWrite {
     /// `None`: it waits.
     pub error: Option<String>,
     secret: Secret,
+    /// Its place in its stream: the id with which it was first accepted.
+    number: u64,
     is_intact: bool,
 }
 
@@ -79,6 +80,13 @@ fn verified(id: u64, record: &[u8]) -> Option<&[u8]> {
     (*stored == checksum(id, content)).then_some(content)
 }
 
+/// The stream in which the rejected writes of a stream are retried. All clones of a disk derive the
+/// same one, so a write runs once even if each of them retries it.
+fn retry_secret(secret: &Secret) -> Secret {
+    let key = blake3::derive_key("ferrolite outbox retry", secret);
+    *key.first_chunk().expect("a key has 32 bytes")
+}
+
 impl StoredWrite {
     /// Reads as much as a damaged record still has, for the person who must judge it.
     fn decode(id: u64, record: &[u8]) -> StoredWrite {
@@ -86,6 +94,7 @@ impl StoredWrite {
         StoredWrite {
             id,
             secret: input.array().unwrap_or_default(),
+            number: input.u64().unwrap_or_default(),
             time_us: input.i64().unwrap_or_default(),
             body: input.rest().to_vec(),
             error: None,
@@ -113,14 +122,20 @@ struct RejectedRow {
 struct Change<'a> {
     file: &'a mut OutboxFile,
     state: &'a mut State,
-    secret: Secret,
 }
 
 impl Change<'_> {
-    fn append(&mut self, time_us: i64, body: &[u8]) -> Result<(), SqliteError> {
+    fn append(
+        &mut self,
+        secret: &Secret,
+        number: u64,
+        time_us: i64,
+        body: &[u8],
+    ) -> Result<(), SqliteError> {
         self.state.last_id += 1;
         let id = self.state.last_id;
-        let record = with_checksum(id, &[&self.secret[..], &time_us.to_le_bytes(), body].concat());
+        let content = [&secret[..], &number.to_le_bytes(), &time_us.to_le_bytes(), body].concat();
+        let record = with_checksum(id, &content);
         self.file.run("INSERT INTO waiting VALUES (?, ?)", &[integer(id), Blob(&record)]).map(drop)
     }
 
@@ -143,6 +158,11 @@ impl Change<'_> {
         }
         self.state.settled = through;
         Ok(())
+    }
+
+    fn delete_waiting(&mut self, first: u64, last: u64) -> Result<(), SqliteError> {
+        let sql = "DELETE FROM waiting WHERE id BETWEEN ? AND ?";
+        self.file.run(sql, &[integer(first), integer(last)]).map(drop)
     }
 
     fn delete_rejected(&mut self, id: u64) -> Result<(), SqliteError> {
@@ -182,7 +202,7 @@ impl Store {
     ) -> Result<(), OutboxError> {
         let mut state = self.state;
         self.file.transaction(|file| {
-            work(&mut Change { file, state: &mut state, secret: self.secret })?;
+            work(&mut Change { file, state: &mut state })?;
             state.write_bytes = file.used_bytes()?.saturating_sub(state.key_bytes);
             let json = serde_json::to_vec(&state).expect("numbers can be encoded");
             let record = with_checksum(0, &json);
@@ -205,7 +225,7 @@ impl Store {
         self.settled
     }
 
-    /// Makes `cluster` the destination, unless writes wait for one that it does not succeed.
+    /// Makes `cluster` the destination, unless writes are kept for one that it does not succeed.
     pub fn bind(
         &mut self,
         cluster: ClusterId,
@@ -213,7 +233,7 @@ impl Store {
     ) -> Result<(), OutboxError> {
         match self.state.cluster.map(ClusterId) {
             Some(bound) if bound == cluster => {}
-            Some(bound) if self.counts().waiting > 0 && !succeeds(bound) => {
+            Some(bound) if self.counts() != Counts::default() && !succeeds(bound) => {
                 return Err(OutboxError::OtherCluster(bound));
             }
             _ => {
@@ -242,8 +262,9 @@ impl Store {
         body: &[u8],
         key: Option<&IdempotencyKey>,
     ) -> Result<u64, OutboxError> {
+        let secret = self.secret;
         self.change(|change| {
-            change.append(time_us, body)?;
+            change.append(&secret, change.state.last_id + 1, time_us, body)?;
             key.map_or(Ok(()), |key| change.remember(key))
         })?;
         Ok(self.state.last_id)
@@ -272,20 +293,26 @@ impl Store {
                 continue;
             }
             bytes += write.body.len();
-            if batch.records.is_empty() {
-                batch.secret = write.secret;
-            } else if !write.is_intact || write.secret != batch.secret || bytes > BODY_BYTES_MAX {
+            let StoredWrite { secret, number, time_us, body, is_intact, .. } = write;
+            let follows =
+                |last: &Record| is_intact && secret == batch.secret && number > last.number;
+            if batch.records.last().is_some_and(|last| !follows(last) || bytes > BODY_BYTES_MAX) {
                 break;
             }
-            batch.records.push(Record { number: id, time_us: write.time_us, body: write.body });
+            batch.secret = secret;
+            batch.records.push(Record { number, time_us, body });
         }
         Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
     }
 
     /// Notes the receipt of the last batch in memory. [`Store::save`] makes it last.
-    pub fn settle(&mut self, receipt: Receipt) {
-        self.settled = receipt.through;
-        self.unsaved_errors.extend(receipt.rejected.into_iter().map(|it| (it.number, it.error)));
+    pub fn settle(&mut self, batch: &Batch, receipt: &Receipt) {
+        for record in batch.records.iter().take_while(|it| it.number <= receipt.through) {
+            self.settled += 1;
+            if let Some(rejection) = receipt.rejected.iter().find(|it| it.number == record.number) {
+                self.unsaved_errors.insert(self.settled, rejection.error.clone());
+            }
+        }
     }
 
     /// Deletes the delivered writes, and sets the rejected ones aside. If a crash comes first, they
@@ -308,12 +335,17 @@ impl Store {
             }
             let saved = self.change(|change| {
                 change.settle(through, &rejected)?;
-                let sql = "DELETE FROM waiting WHERE id BETWEEN ? AND ?";
-                change.file.run(sql, &[integer(first), integer(through)]).map(drop)
+                change.delete_waiting(first, through)
             });
             match saved {
-                // Rows on a damaged page cannot be deleted. They stay, and are never read again.
-                Err(OutboxError::Damaged) => self.change(|it| it.settle(through, &rejected))?,
+                Err(OutboxError::Damaged) => {
+                    self.change(|change| change.settle(through, &rejected))?;
+                    // Rows on or beside the damaged page stay, and are never read again. The others
+                    // must go, or they could fill the outbox for ever.
+                    for id in first..=through {
+                        let _ = self.change(|change| change.delete_waiting(id, id));
+                    }
+                }
                 saved => saved?,
             }
             self.unsaved_errors = self.unsaved_errors.split_off(&(through + 1));
@@ -362,7 +394,8 @@ impl Store {
         self.change(|change| {
             for write in rejected.iter().filter(|write| write.is_intact) {
                 change.delete_rejected(write.id)?;
-                change.append(write.time_us, &write.body)?;
+                let secret = retry_secret(&write.secret);
+                change.append(&secret, write.number, write.time_us, &write.body)?;
             }
             Ok(())
         })?;
@@ -392,7 +425,8 @@ mod tests {
         while store.counts().waiting > 0 {
             if let Some(batch) = store.next_batch(ClusterId(1), RECORDS_MAX).unwrap() {
                 let numbers: Vec<_> = batch.records.iter().map(|it| it.number).collect();
-                store.settle(Receipt { through: *numbers.last().unwrap(), rejected: Vec::new() });
+                let through = *numbers.last().unwrap();
+                store.settle(&batch, &Receipt { through, rejected: Vec::new() });
                 batches.push(numbers);
             }
             store.save().unwrap();
@@ -435,7 +469,8 @@ mod tests {
             store.append(0, b"body", None).unwrap();
         }
         let rejected = vec![Rejection { number: 2, error: "no".into() }];
-        store.settle(Receipt { through: 3, rejected });
+        let batch = store.next_batch(ClusterId(1), RECORDS_MAX).unwrap().unwrap();
+        store.settle(&batch, &Receipt { through: 3, rejected });
         let listed = store.list(0).unwrap().into_iter().map(|it| (it.id, it.error));
         assert_eq!(Vec::from_iter(listed), [(2, Some("no".into())), (4, None)]);
         drop(store);
