@@ -39,6 +39,8 @@ static int ferrolite_optimize_table(Parse *parse, Table *table, int cursor) {
     }
     if (!parse->db->ferrolite.bPreservesStats || !has_histogram) return 0;
     Vdbe *program = parse->pVdbe;
+    // ANALYZE would drop the histogram of an empty table, such as a drained queue, for good.
+    int if_empty = sqlite3VdbeAddOp1(program, OP_Rewind, cursor);
     int if_current = sqlite3VdbeAddOp4Int(
         program, OP_IfSizeBetween, cursor, 0, MAX(most - growth, -1), fewest + growth);
     ferrolite_add_analyze(parse, table->zName);
@@ -48,6 +50,7 @@ static int ferrolite_optimize_table(Parse *parse, Table *table, int cursor) {
         if (!index->hasStat1) ferrolite_add_analyze(parse, index->zName);
     }
     sqlite3VdbeJumpHere(program, to_end);
+    sqlite3VdbeJumpHere(program, if_empty);
     return 1;
 }
 

@@ -71,7 +71,10 @@ fn scheduled_maintenance_keeps_statistics_until_they_are_stale_and_then_estimate
     assert_eq!(optimize(&mut old)[0], "3001 2001");
     assert_eq!(optimize(&mut node), ["3000 3000", "3001 50 1"]);
 
-    node.execute(&["DELETE FROM t", &fill(100_000)]);
+    node.execute(&["DELETE FROM t"]);
+    assert_eq!(optimize(&mut node), ["3000 3000", "3001 50 1"], "an empty table keeps them");
+
+    node.execute(&[&fill(100_000)]);
     let statistics = optimize(&mut node);
     assert_eq!(statistics[0], "100000 100000");
     assert!((35..70).any(|rows| statistics[1] == format!("100000 {rows} 1")), "{statistics:?}");
