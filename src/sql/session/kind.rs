@@ -141,7 +141,7 @@ pub(crate) fn taints_schema(sql: &str) -> bool {
 }
 
 pub(crate) fn creates_or_drops(sql: &str) -> bool {
-    is(verb(sql).as_ref(), &["create", "drop"])
+    tokens::begins_with(sql, &["create", "drop"])
 }
 
 /// Whether the first statement is `ALTER TABLE`, or explains one.

@@ -4,7 +4,7 @@
 //! reached, or before the database is replaced.
 
 use super::RowidPool;
-use super::kind::{Control, Kind, taints_schema};
+use super::kind::{Control, Kind, creates_or_drops, taints_schema};
 use super::overlay::SessionOverlay;
 pub use super::overlay::Start;
 use super::size::Size;
@@ -350,6 +350,8 @@ pub struct OpenOverlay {
     pub is_autocommit: bool,
     pub has_written: bool,
     pub has_changed_schema: bool,
+    /// It has run DDL, even without effect: a migration may find that its table exists already.
+    pub is_migration: bool,
     pub row_hash: Option<u64>,
 }
 
@@ -394,6 +396,7 @@ impl OpenOverlay {
                 is_autocommit: true,
                 has_written: false,
                 has_changed_schema: false,
+                is_migration: false,
                 row_hash: None,
             };
             let begin = || -> Result<SessionOverlay, Fatal> {
@@ -527,6 +530,7 @@ impl OpenOverlay {
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
         self.has_written |= self.has_just_written;
         (self.has_changed_schema, self.row_hash) = (has_changed_schema, row_hash);
+        self.is_migration |= has_changed_schema || creates_or_drops(&step.sql) && result.is_ok();
         // A step that lacks rowids runs again, and is counted then.
         if supply.as_ref().is_none_or(|supply| supply.missing.is_empty()) {
             self.size = size;

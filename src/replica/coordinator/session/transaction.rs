@@ -363,7 +363,7 @@ impl Transaction {
         let began = clock::now();
         let mut assigned = None;
         let (result, mut step) = match self.write_lock.as_ref().filter(|_| kind.writes()) {
-            Some(write_lock) => write_lock.timing(overlay.has_changed_schema, || {
+            Some(write_lock) => write_lock.timing(overlay.is_migration, || {
                 if !keeps_rowids || needs_supply {
                     return overlay.record(statement);
                 }

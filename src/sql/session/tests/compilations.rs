@@ -66,3 +66,16 @@ fn ddl_that_changes_nothing_does_not_reload_the_schema_from_level_7() {
         assert_eq!(compilations(&mut db, |db| drop(db.node.execute(&tainted))), None);
     }
 }
+
+#[test]
+fn a_backfill_after_ddl_without_effect_is_a_migration() {
+    let db = at_level(FeatureLevel::SEVENTH);
+    for ddl in ["CREATE TABLE IF NOT EXISTS parent(n)", "/* again */ DROP TABLE IF EXISTS old"] {
+        let mut open = db.begin();
+        let backfill = "UPDATE parent SET n = 1";
+        for (sql, is_migration) in [(backfill, false), (ddl, true), (backfill, true)] {
+            open.run(sql).unwrap();
+            assert_eq!(open.overlay.is_migration, is_migration, "{sql}");
+        }
+    }
+}
