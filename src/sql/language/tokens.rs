@@ -167,8 +167,9 @@ pub fn begins_with(sql: &str, keywords: &[&str]) -> bool {
         let first = statement_tokens(sql).next();
         return first.is_some_and(|first| keywords.iter().any(|it| first.is(it)));
     };
+    const CASE_BIT: u8 = b'a' ^ b'A';
     keywords.iter().any(|keyword| {
-        keyword.bytes().next().is_some_and(|first| first.eq_ignore_ascii_case(&letter))
+        keyword.bytes().next().is_some_and(|first| first | CASE_BIT == letter | CASE_BIT)
             && is_first_word(sql.as_bytes(), keyword.as_bytes())
     })
 }

@@ -40,6 +40,14 @@ pub enum Mode {
     Concurrent,
 }
 
+/// How drivers begin and end their transactions.
+static USUAL: [(&str, Control); 4] = [
+    ("commit", Control::Commit),
+    ("begin", Control::Begin(Mode::Deferred)),
+    ("begin immediate", Control::Begin(Mode::Immediate)),
+    ("begin concurrent", Control::Begin(Mode::Concurrent)),
+];
+
 fn is(token: Option<&Token<'_>>, keywords: &[&str]) -> bool {
     token.is_some_and(|token| keywords.iter().any(|keyword| token.is(keyword)))
 }
@@ -56,6 +64,9 @@ impl Kind {
         }
         if tokens::begins_with(sql, &["select"]) && memchr::memchr(b'(', sql.as_bytes()).is_none() {
             return Kind::Read;
+        }
+        if let Some((_, control)) = USUAL.iter().find(|(text, _)| sql.eq_ignore_ascii_case(text)) {
+            return Kind::Control(control.clone());
         }
         let verb = verb(sql);
         let verb = verb.as_ref();

@@ -85,7 +85,8 @@ impl<'a> Script<'a> {
 
 /// Prepared statements by their SQL text. It holds a limited number of statements.
 pub struct StatementCache<M> {
-    slots: HashMap<Box<str>, Slot<M>>,
+    /// Each run hashes its text twice. The limits bound what collisions can cost.
+    slots: HashMap<Box<str>, Slot<M>, foldhash::fast::RandomState>,
     /// The number of statements that are not recurring, and its limit.
     recent: usize,
     capacity: usize,
@@ -109,7 +110,7 @@ struct Slot<M> {
 impl<M> StatementCache<M> {
     pub fn new(capacity: usize) -> StatementCache<M> {
         StatementCache {
-            slots: HashMap::new(),
+            slots: HashMap::default(),
             recent: 0,
             capacity,
             bytes: 0,
@@ -209,7 +210,7 @@ impl<M> StatementCache<M> {
 
     /// Finalises all statements.
     pub fn clear(&mut self) {
-        self.slots = HashMap::new();
+        self.slots = HashMap::default();
         self.recent = 0;
         self.bytes = 0;
     }

@@ -11,6 +11,8 @@ use std::sync::Arc;
 /// second field tells for which count the header is valid.
 const COUNTS: [Range<usize>; 2] = [24..28, 92..96];
 const TEMPORARY_BLOCK_BYTES: usize = 4096;
+/// Each transaction has a main journal, which lists only page numbers.
+const JOURNAL_BLOCK_BYTES: usize = 1024;
 
 /// One of the files.
 #[derive(Clone, Copy)]
@@ -29,6 +31,8 @@ pub(super) struct Content {
     /// The changed pages, at their offsets in the database.
     changed: SpillFile,
     temporary: Vec<Option<SpillFile>>,
+    /// A buffer for one page. Each transaction begins by reading a part of the first.
+    scratch: Vec<u8>,
     /// Replaces the change count of the source.
     count: Option<u32>,
     /// Why the source could not be read. SQLite would only report that a read failed.
@@ -47,6 +51,7 @@ impl Content {
             source,
             changed: SpillFile::new(spill, page_bytes),
             temporary: Vec::new(),
+            scratch: Vec::new(),
             count: None,
             failure: None,
             spill_failure: None,
@@ -111,12 +116,13 @@ impl Content {
         Ok(())
     }
 
-    pub fn open_temporary(&mut self) -> FileId {
+    pub fn open_temporary(&mut self, is_main_journal: bool) -> FileId {
         let at = self.temporary.iter().position(Option::is_none).unwrap_or_else(|| {
             self.temporary.push(None);
             self.temporary.len() - 1
         });
-        self.temporary[at] = Some(SpillFile::new(&self.spill, TEMPORARY_BLOCK_BYTES));
+        let block_bytes = if is_main_journal { JOURNAL_BLOCK_BYTES } else { TEMPORARY_BLOCK_BYTES };
+        self.temporary[at] = Some(SpillFile::new(&self.spill, block_bytes));
         FileId::Temporary(at)
     }
 
@@ -143,9 +149,11 @@ impl Content {
             if out.len() == self.page_bytes {
                 self.read_page(page, out)?;
             } else {
-                let mut whole = vec![0; self.page_bytes];
+                let mut whole = std::mem::take(&mut self.scratch);
+                whole.resize(self.page_bytes, 0);
                 self.read_page(page, &mut whole)?;
                 out.copy_from_slice(&whole[from..from + out.len()]);
+                self.scratch = whole;
             }
         }
         Ok(())

@@ -152,7 +152,11 @@ unsafe extern "C" fn open(
             return method(default_vfs(), name, file, flags, flags_out);
         };
         let is_database = !name.is_null() && flags & ffi::SQLITE_OPEN_MAIN_DB != 0;
-        let id = if is_database { FileId::Database } else { content.lock().open_temporary() };
+        let is_main_journal = flags & ffi::SQLITE_OPEN_MAIN_JOURNAL != 0;
+        let id = match is_database {
+            true => FileId::Database,
+            false => content.lock().open_temporary(is_main_journal),
+        };
         let base = ffi::sqlite3_file { pMethods: &METHODS };
         file.cast::<File>().write(File { base, content, id });
         if !flags_out.is_null() {

@@ -129,7 +129,8 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
             ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &reply_to)
         })
         .map(|ticket| relay::Request::of(streams, &asked, ticket));
-    let pipeline = Pipeline {
+    // Each step passes it on by value.
+    let pipeline = Box::new(Pipeline {
         streams: Arc::clone(streams),
         form,
         options: asked.options(),
@@ -142,7 +143,7 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
         results: Vec::with_capacity(512),
         fault: None,
         cursor: None,
-    };
+    });
     drop(asked.body);
     let Some(request) = elsewhere else { return pipeline.open(requests, reply_to) };
     relay::forward(streams, request, reply_to, move |why, reply_to| match why {
@@ -193,7 +194,7 @@ pub(super) fn actions(
 
 impl Pipeline {
     /// Finds the stream on this node, and runs the requests.
-    fn open(mut self, requests: Vec<Request>, reply_to: ReplyTo) {
+    fn open(mut self: Box<Self>, requests: Vec<Request>, reply_to: ReplyTo) {
         let registry = &self.streams.registry;
         let session = match self.ticket {
             None => Ok(self.streams.session(first_state())),
@@ -222,7 +223,7 @@ impl Pipeline {
         }
     }
 
-    fn start(mut self, mut session: Session, actions: Vec<Action>, reply_to: ReplyTo) {
+    fn start(mut self: Box<Self>, mut session: Session, actions: Vec<Action>, reply_to: ReplyTo) {
         session.keep_alive();
         if let Some(ticket) = self.ticket.filter(|ticket| ticket.has_own_verdict)
             && let Some(key) = &mut self.options.idempotency_key
@@ -242,7 +243,7 @@ impl Pipeline {
     }
 
     /// Runs actions until one has to wait. Without a session, the stream is closed.
-    fn advance(mut self, mut stream: Option<Session>, reply_to: ReplyTo) {
+    fn advance(mut self: Box<Self>, mut stream: Option<Session>, reply_to: ReplyTo) {
         while let Some(action) = self.actions.next() {
             let Some(session) = stream.take() else {
                 self.record(|_| Err(HranaError::protocol("the stream is closed")));

@@ -26,7 +26,7 @@ impl Pipeline {
     }
 
     /// Asks the log what has become of that COMMIT. If it is not there, it never will be.
-    pub(super) fn inquire(mut self, requests: Vec<Request>, reply_to: ReplyTo) {
+    pub(super) fn inquire(mut self: Box<Self>, requests: Vec<Request>, reply_to: ReplyTo) {
         let actions = match actions(requests, &mut self.texts) {
             Ok(actions) => actions,
             Err(fault) => return reply_to.send(fault.response(400)),
@@ -46,7 +46,7 @@ impl Pipeline {
     /// A client that has missed a response has only the baton that it has used, and some drivers go
     /// on with it. They get a new stream through requests that are harmless if they are repeated,
     /// and through a script outside of a transaction, before which they send no such request.
-    pub(super) fn continue_used(mut self, requests: Vec<Request>, reply_to: ReplyTo) {
+    pub(super) fn continue_used(mut self: Box<Self>, requests: Vec<Request>, reply_to: ReplyTo) {
         let is_script = is_script(&requests);
         let actions = actions(requests, &mut self.texts).unwrap_or_default();
         match self.ticket {
@@ -66,14 +66,24 @@ impl Pipeline {
     }
 
     /// The stream has expired, or its node is gone.
-    pub(super) fn continue_lost(mut self, requests: Vec<Request>, why: String, reply_to: ReplyTo) {
+    pub(super) fn continue_lost(
+        mut self: Box<Self>,
+        requests: Vec<Request>,
+        why: String,
+        reply_to: ReplyTo,
+    ) {
         let actions = actions(requests, &mut self.texts).unwrap_or_default();
         self.give_up(actions, HranaError::new("STREAM_EXPIRED", why).response(400), reply_to);
     }
 
     /// The rest of a lost transaction must not run in autocommit mode. But some drivers send the
     /// same baton for ever, so that a client that gives the transaction up gets a new stream.
-    fn give_up(mut self, mut actions: Vec<Action>, refusal: Response, reply_to: ReplyTo) {
+    fn give_up(
+        mut self: Box<Self>,
+        mut actions: Vec<Action>,
+        refusal: Response,
+        reply_to: ReplyTo,
+    ) {
         // Some drivers describe each statement first. The baton stays that of a lost stream.
         if let ([Action::Task(Task::Describe(sql))], Some(ticket)) = (&actions[..], self.ticket)
             && is_whole_rollback(sql)
@@ -97,7 +107,7 @@ impl Pipeline {
     }
 
     /// Runs the actions on a new stream that has the settings of the old one.
-    fn start_anew(mut self, actions: Vec<Action>, reply_to: ReplyTo) {
+    fn start_anew(mut self: Box<Self>, actions: Vec<Action>, reply_to: ReplyTo) {
         let state = self.ticket.take().map_or_else(first_state, |ticket| ticket.state);
         let session = self.streams.session(state);
         self.start(session, actions, reply_to);
