@@ -120,7 +120,8 @@ def measure_application(client: Client, series: Series) -> dict[str, int]:
         client.execute([rig.INSERT])
         transaction(number)
 
-    for number in range(TABLES // 10):
+    # A query stays in the cache once it has come twice.
+    for number in range(2 * TABLES // 10):
         in_turn(number)
     time.sleep(QUIET_S)
     return {f"transaction on {TABLES} tables, after a pause": series("quiet", transaction, TABLES // 10),
