@@ -129,7 +129,12 @@ fn requests_that_come_together_are_all_answered() {
     let all = request.repeat(COUNT);
     let (mut sent, mut answers, mut room) = (0, Vec::new(), [0; 10_000]);
     let until = Instant::now() + LIMIT;
-    while String::from_utf8_lossy(&answers).matches("HTTP/1.1 200 OK").count() < COUNT {
+    // A read may end inside the last response, which is as long as the first.
+    let are_complete = |answers: &str| {
+        let lengths: Vec<_> = answers.split("HTTP/1.1 200 OK").skip(1).map(str::len).collect();
+        lengths.len() == COUNT && lengths.first() == lengths.last()
+    };
+    while !are_complete(&String::from_utf8_lossy(&answers)) {
         assert!(Instant::now() < until, "{} bytes sent, {} received", sent, answers.len());
         for result in [
             connection.0.write(&all.as_bytes()[sent..]).map(|count| sent += count),
