@@ -317,7 +317,7 @@ pub const ROWS: &[Row] = &[
     row("otlp-key", Text(""), Services, Active, "Path of this node's PEM private key for the collector.").takes(FILE),
     row("otlp-no-verify", Bool(false), Services, Active, "Accept any certificate from the collector."),
     ours("outbox", Uint(0), Cluster,
-        "Disk space of an edge replica for writes that wait for the cluster, such as 256MiB; 0 means that it accepts none.").takes(SIZE),
+        "Bytes that an edge replica may use for writes that wait for the cluster, such as 256MiB; 0 means that it accepts none.").takes(SIZE),
     ours("outbox-to", List, Cluster, "Members that take the writes of -outbox, if -follow names relays.").takes("URL,..."),
     row("raft-addr", Text("localhost:4002"), Cluster, Active,
         "Address on which this node listens for other nodes, as host:port.").takes(ADDRESS).common(),
