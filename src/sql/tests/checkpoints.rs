@@ -196,12 +196,17 @@ fn the_wal_starts_again_beside_reports_that_overlap() {
         for round in 1.. {
             // The WAL must grow for as long as a report is starved.
             let deadline = Instant::now() + Duration::from_secs(90);
-            while reports.iter().any(|count| count.load(SeqCst) < round / 20) {
-                assert!(Instant::now() < deadline, "a report does not end");
+            while reports.iter().any(|count| count.load(SeqCst) < round / 20)
+                || node.writer.applier.observers.checkpoints.background.is_running()
+            {
+                assert!(Instant::now() < deadline, "a report or a checkpoint does not end");
                 std::thread::sleep(Duration::from_millis(1));
+                // Reports are deferred only while the applier is active.
+                node.writer.tidy_up(false).unwrap();
             }
             let before = frames(&node);
-            write(&mut node, 100, false);
+            node.execute(&["INSERT INTO t VALUES(zeroblob(100 * 4090))"]);
+            node.writer.tidy_up(false).unwrap();
             assert!(frames(&node) < 30_000);
             restarts += u32::from(frames(&node) < before);
             if restarts == 2 {
