@@ -118,6 +118,7 @@ def test_a_lost_transaction_fails_even_if_the_application_hides_the_error(both):
     assert not Event.objects.filter(id__gte=1000).exists()
 
 
+# Parallel workers share one pipe, so each prints its line as one string.
 APP_TESTS = """
 from django.contrib.auth.models import User
 from django.db import connection
@@ -128,7 +129,7 @@ class Tests(TestCase):
     def test_one(self):
         User.objects.create(username="a")
         self.assertEqual(User.objects.annotate(h=MD5("username")).get(date_joined__month__gt=0).h[:4], "0cc1")
-        print("connected by", type(connection.connection).__module__)
+        print(f"connected by {type(connection.connection).__module__}")
 
 class MoreTests(Tests):
     pass
