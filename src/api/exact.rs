@@ -73,7 +73,11 @@ struct Writer<'a> {
 impl<'a> Writer<'a> {
     fn new(out: &'a mut dyn Write, with_times: bool) -> Writer<'a> {
         let buffer = b"{\"results\":[".to_vec();
-        let (sent, start, statements, rows, failure) = (0, None, 0, None, None);
+        let sent = 0;
+        let start = None;
+        let statements = 0;
+        let rows = None;
+        let failure = None;
         Writer { out, buffer, sent, with_times, start, statements, rows, failure, raft_index: 0 }
     }
 

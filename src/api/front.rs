@@ -165,7 +165,8 @@ impl Front {
         let Some(route) = router::find_for(head, &path) else {
             return Err(without_route(reply::empty(404)));
         };
-        let (http, access) = (&self.api.config.http, &self.api.access);
+        let http = &self.api.config.http;
+        let access = &self.api.access;
         if let Some(reason) = sites::refusal(http, head.method, head.headers) {
             return Err(without_route(reply::text_error(403, reason)));
         }
@@ -252,7 +253,8 @@ impl Front {
 }
 
 fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
-    let (streams, coordinator) = (&services.streams, &services.streams.coordinator);
+    let streams = &services.streams;
+    let coordinator = &services.streams.coordinator;
     if let Some(refusal) = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect)) {
         match route.on_edge() {
             OnEdge::Served => {}
@@ -266,7 +268,8 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
             call.params.level = Consistency::None;
         }
     }
-    let (needs_leader, waited) = (call.params.level != Consistency::None, call.started.elapsed());
+    let needs_leader = call.params.level != Consistency::None;
+    let waited = call.started.elapsed();
     let is_driver = Streams::takes(route, &call);
     if coordinator.should_hold(needs_leader, is_driver, waited)
         && !route.is_for_monitoring()

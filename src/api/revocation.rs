@@ -37,7 +37,8 @@ pub fn start(
     if !access.is_on() {
         return Ok(());
     }
-    let (coordinator, mut seen) = (Arc::downgrade(coordinator), 0);
+    let coordinator = Arc::downgrade(coordinator);
+    let mut seen = 0;
     let run = move || {
         while let Some(coordinator) = coordinator.upgrade().filter(|_| !engine.has_stopped()) {
             audit::report_omitted();
@@ -115,8 +116,10 @@ impl Admission {
         streams_rows: bool,
     ) -> Arc<Admission> {
         let tables = streams_rows.then(|| readable(access, caller));
-        let (access, caller) = (Arc::clone(access), caller.clone());
-        let (version, is_revoked) = (version.into(), false.into());
+        let access = Arc::clone(access);
+        let caller = caller.clone();
+        let version = version.into();
+        let is_revoked = false.into();
         Arc::new(Admission { access, caller, needs, tables, version, is_revoked })
     }
 

@@ -152,7 +152,8 @@ impl Access {
         silence_max: Duration,
     ) -> Result<String> {
         let (Target { endpoint, credentials, .. }, prefix) = self.target(url)?;
-        let (base, tls) = (format!("{endpoint}{prefix}"), self.tls.clone());
+        let base = format!("{endpoint}{prefix}");
+        let tls = self.tls.clone();
         let client = Client::new(ClientSettings { tls, silence_max, ..ClientSettings::default() })?;
         let mut request =
             client.request(method, &format!("{base}{route}")).attempts(1).timeout(silence_max);
@@ -163,7 +164,8 @@ impl Access {
             request = request.header("Content-Type", "text/plain").stream(reader, Some(length));
         }
         let input = request.send()?;
-        let (status, text) = (input.status(), input.text()?);
+        let status = input.status();
+        let text = input.text()?;
         let advice = advice(status, credentials.is_some());
         ensure!(
             status == 200,

@@ -55,6 +55,7 @@ fn options(args: &ParsedArgs) -> Result<ImportOptions> {
         Some("snapshot") => Choice::Snapshot,
         Some(other) => bail!("-from must be newest, database or snapshot, not {other:?}"),
     };
-    let ([source, target], extensions) = (args.operands()?, args.extensions());
+    let [source, target] = args.operands()?;
+    let extensions = args.extensions();
     Ok(ImportOptions { from, extensions, source: source.into(), target: target.into() })
 }

@@ -45,9 +45,10 @@ fn main(args: &ParsedArgs) -> i32 {
     let since_us = args.value("since").map_or(Ok(i64::MIN), |text| moment_us("since", text));
     let options = since_us.and_then(|since_us| Ok((options(args)?, since_us)));
     args.run(options, |((source, [_]), since_us)| {
-        let (wanted, is_json) =
-            (in_one_line(args.value("match").unwrap_or("")).to_lowercase(), args.has("json"));
-        let (mut count, mut status) = (0, 0);
+        let wanted = in_one_line(args.value("match").unwrap_or("")).to_lowercase();
+        let is_json = args.has("json");
+        let mut count = 0;
+        let mut status = 0;
         let mut visit = |logged: LoggedWrite| {
             if !logged.statements().any(|it| matches(&it, &wanted)) {
                 return ControlFlow::Continue(());
@@ -61,12 +62,11 @@ fn main(args: &ParsedArgs) -> i32 {
             if status == 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         let end = read_log(&source, since_us, &|line| complain(line), &mut visit)?;
-        let (index, time) = (end.index, time::utc_us(end.time_us));
+        let index = end.index;
+        let time = time::utc_us(end.time_us);
         if is_json {
-            let (beginning, end) = (
-                if count == 0 { "{\"entries\": [" } else { "\n" },
-                json!({"index": index, "time": time}),
-            );
+            let beginning = if count == 0 { "{\"entries\": [" } else { "\n" };
+            let end = json!({"index": index, "time": time});
             return Ok(print(&format!("{beginning}], \"end\": {end}}}\n")));
         }
         let none = if count == 0 { "No write was found. " } else { "" };
@@ -83,7 +83,8 @@ fn matches(statement: &Statement, wanted: &str) -> bool {
 
 /// A line for each statement that has the `wanted` text.
 pub(super) fn as_text(logged: &LoggedWrite, wanted: &str) -> String {
-    let (index, time) = (logged.index, time::utc_us(logged.time_us / 1000 * 1000));
+    let index = logged.index;
+    let time = time::utc_us(logged.time_us / 1000 * 1000);
     let head =
         format!("{index}  {time:24}  {}", if logged.is_cancelled { "(cancelled) " } else { "" });
     let shown = logged.statements().filter(|it| matches(it, wanted)).take(STATEMENTS_MAX);

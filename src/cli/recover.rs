@@ -80,7 +80,8 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
     if let Action::PutBack(name) = &action {
         return Ok(print(&put_back(dir, &owner, name)?));
     }
-    let (listing, is_dry) = (list_aside(dir), matches!(action, Action::Show));
+    let listing = list_aside(dir);
+    let is_dry = matches!(action, Action::Show);
     if is_dry && !has_database() {
         return Ok(print(&format!("{:12}{owner}\n{:12}none\n{listing}", "node", "database")));
     }
@@ -134,7 +135,8 @@ fn put_back(dir: &Path, owner: &NodeId, name: &str) -> Result<String> {
         let held = inspect_aside(&source)?;
         let own = held.members.iter().find(|it| it.id == *owner && it.incarnation.0 != 0);
         let incarnation = own.map_or(Incarnation(random::u64()?.max(1)), |it| it.incarnation);
-        let (cluster, forming) = (Some(held.cluster), FormingRecord::default());
+        let cluster = Some(held.cluster);
+        let forming = FormingRecord::default();
         identity::write(&source, &Identity { node: owner.clone(), incarnation, cluster, forming })?;
     }
     let mut text = format!("The data of {} is back in place.\n", aside.name);
@@ -163,8 +165,8 @@ fn list_aside(dir: &Path) -> String {
         let path = dir.join(&aside.name);
         let held = match aside.has_log.then(|| inspect_aside(&path)) {
             Some(Ok(held)) => {
-                let (write, time) =
-                    (write_text(held.last_write.index), time_text(held.last_time_us));
+                let write = write_text(held.last_write.index);
+                let time = time_text(held.last_time_us);
                 format!("last write {write}{time}, cluster {}", held.cluster)
             }
             _ => match ferrolite_sql::last_write(&path.join(DATABASE_FILE)) {
@@ -209,7 +211,8 @@ fn describe(dir: &Path, owner: &NodeId, held: &Inventory) -> String {
         Some(Cause::Restore | Cause::AutoRestore) => ", restored from a backup".to_owned(),
         Some(Cause::Recovery { parent, .. }) => format!(", recovered from {parent}"),
     };
-    let (last_write, time) = (write_text(held.last_write.index), time_text(held.last_time_us));
+    let last_write = write_text(held.last_write.index);
+    let time = time_text(held.last_time_us);
     let bytes = std::fs::metadata(dir.join(DATABASE_FILE)).map_or(0, |file| file.len());
     let members: Vec<String> = held.members.iter().map(member).collect();
     [

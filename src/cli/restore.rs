@@ -127,7 +127,8 @@ pub(super) fn options<'a, const N: usize>(
         _ => Moment::Newest,
     };
     ensure!(args.value("identity") != Some(""), "-identity needs a file");
-    let (identity, extensions) = (args.value("identity").map(Into::into), args.extensions());
+    let identity = args.value("identity").map(Into::into);
+    let extensions = args.extensions();
     let operands: &[String; N] = args.operands()?;
     Ok((RestoreOptions { source: operands[0].clone(), identity, wanted, extensions }, operands))
 }

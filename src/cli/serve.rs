@@ -160,7 +160,8 @@ pub(super) fn warn_of_flags(raw: &RawFlags, config: &Config) {
 
 /// Writes the first lines of the log.
 fn announce(launch: &Launch) {
-    let (program, version) = (&launch.program, build_info::VERSION);
+    let program = &launch.program;
+    let version = build_info::VERSION;
     log::info!(
         target: logging::PROCESS,
         "{program} starting, version {version}, SQLite {}, commit {}, compiler (toolchain) {}, compiler (command) {}",

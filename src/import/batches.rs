@@ -159,7 +159,8 @@ impl Batch {
 
     fn statements(&self, rows_each: usize) -> impl Iterator<Item = Sql<'_>> {
         let Insert { head, tail, width, .. } = &*self.insert;
-        let (mut at, mut casts) = (0, self.casts.iter().peekable());
+        let mut at = 0;
+        let mut casts = self.casts.iter().peekable();
         self.values.chunks(rows_each * width).map(move |values| {
             let mut text = String::with_capacity(head.len() + 4 * values.len()) + head;
             for row in values.chunks(*width) {
@@ -337,7 +338,8 @@ fn write_each_row<T: Target>(
     target: &mut T,
     outcome: &mut Outcome,
 ) -> Result<(), Message> {
-    let (batches, stops) = (std::slice::from_ref(batch), !batch.insert.keeps_going);
+    let batches = std::slice::from_ref(batch);
+    let stops = !batch.insert.keeps_going;
     let results = send(batches, encode_with::<T>(batches, 1), stops, target, outcome)?;
     if stops
         && let Some((at, Err(error))) =
@@ -359,7 +361,8 @@ fn send<T: Target>(
     outcome: &mut Outcome,
 ) -> Result<Vec<Result<u64, Message>>, Message> {
     let mut results = target.write(request, is_transaction).map_err(|error| {
-        let (first, last) = (batches[0].span().0, batches[batches.len() - 1].span().1);
+        let first = batches[0].span().0;
+        let last = batches[batches.len() - 1].span().1;
         outcome.uncertain = error.may_have_run.then_some((first, last));
         Message::new(format!("lines {first} to {last}: {}", error.text))
     })?;

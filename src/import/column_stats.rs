@@ -223,7 +223,8 @@ impl NumberStats {
             && (text.starts_with('(') || text.ends_with('-'));
         self.is_decorated |= number.is_decorated;
         if number.ambiguity > self.ambiguity {
-            (self.ambiguity, self.most_ambiguous) = (number.ambiguity, Occurrences::default());
+            self.ambiguity = number.ambiguity;
+            self.most_ambiguous = Occurrences::default();
         }
         if number.ambiguity == self.ambiguity && number.ambiguity > Ambiguity::None {
             self.most_ambiguous.add(line, text);

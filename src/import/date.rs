@@ -88,7 +88,10 @@ impl<'a> Date<'a> {
     pub fn parse(text: &'a str) -> Option<Date<'a>> {
         // Most texts end here, before the search for names.
         text.bytes().filter(u8::is_ascii_digit).nth(2)?;
-        let (mut parts, mut gaps, mut rest, mut has_name) = ([""; 3], [""; 2], text, false);
+        let mut parts = [""; 3];
+        let mut gaps = [""; 2];
+        let mut rest = text;
+        let mut has_name = false;
         let (word, behind) = letters(text);
         if WEEKDAYS.iter().any(|day| abbreviates(word, day)) {
             rest = behind.trim_start_matches(['.', ',', ' ']);
@@ -102,7 +105,8 @@ impl<'a> Date<'a> {
             } else if let Some(behind) =
                 rest.strip_prefix([['年', '년'], ['月', '월'], ['日', '일']][at])
             {
-                (rest, has_name) = (behind, true);
+                rest = behind;
+                has_name = true;
             }
             if let Some(gap) = gaps.get_mut(at) {
                 let ends = ["st", "nd", "rd", "th", "er", " de "];
@@ -147,7 +151,8 @@ impl<'a> Date<'a> {
             _ => return None,
         };
         let short = |text: &str| text.parse::<u32>().ok().filter(|_| text.len() <= 2);
-        let (month, day) = (short(month).or_else(|| month_named(month))?, short(day)?);
+        let month = short(month).or_else(|| month_named(month))?;
+        let day = short(day)?;
         let exists = jiff::civil::Date::new(year as i16, month as i8, day as i8).is_ok();
         exists.then_some((year, month, day))
     }

@@ -76,7 +76,8 @@ pub fn revise(
 ) -> Result<bool, Message> {
     let has = |fault: fn(&Faults) -> bool| faults.is_some_and(fault);
     let is_broken = faults.is_none_or(|it| it.strays + it.ragged > 0);
-    let (old, is_open) = (reader.dialect, options.quote.is_none());
+    let old = reader.dialect;
+    let is_open = options.quote.is_none();
     let may_keep_backslashes = options.escapes.is_none() && !old.only_nulls;
     reader.dialect = match (old.quote, old.escapes) {
         (Quote::None, true) if is_open && (is_broken || has(|it| it.has_doubled_quotes)) => {
@@ -119,7 +120,8 @@ fn best_separator(
     options: &Options,
     has_columns: bool,
 ) -> Result<Option<u8>, Message> {
-    let (mut scores, mut exceeded) = (Vec::new(), None);
+    let mut scores = Vec::new();
+    let mut exceeded = None;
     for separator in SEPARATORS {
         let sample = try_separator(reader, options, Some(separator));
         match score(&sample, has_columns) {
@@ -337,7 +339,8 @@ fn unused_separator(sample: &Sample) -> Option<Message> {
         let has = |record: &&Record| {
             record.get(0).kind == Kind::Bare && contains(record) && !is_number(record.label())
         };
-        let (count, all) = (sample.from(0).filter(has).count(), sample.from(0).count());
+        let count = sample.from(0).filter(has).count();
+        let all = sample.from(0).count();
         let is_frequent = if is_usual { 2 * count >= all } else { count == all };
         let record = sample.from(0).find(has).filter(|_| is_frequent)?;
         let text = format!(

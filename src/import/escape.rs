@@ -43,7 +43,8 @@ pub fn unescape(engine: Engine, rest: &[u8], out: &mut Vec<u8>) -> usize {
 /// The value of a field that either database has written. `None`: its numeric escapes give no
 /// UTF-8.
 pub fn decoded(field: &str) -> Option<String> {
-    let (mut rest, mut value) = (field.as_bytes(), Vec::with_capacity(field.len()));
+    let mut rest = field.as_bytes();
+    let mut value = Vec::with_capacity(field.len());
     // A backslash at the very end stands for itself.
     while let Some(at) = memchr::memchr(b'\\', rest).filter(|at| at + 1 < rest.len()) {
         value.extend(&rest[..at]);

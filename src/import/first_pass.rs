@@ -182,7 +182,8 @@ impl<'a> FirstPass<'a> {
         is_new: bool,
         progress: &mut Progress,
     ) -> Result<FirstPass<'a>, Message> {
-        let (format, input) = (reader.format(), reader.input.clone());
+        let format = reader.format();
+        let input = reader.input.clone();
         let mut first_pass = FirstPass {
             layout,
             options,
@@ -206,7 +207,9 @@ impl<'a> FirstPass<'a> {
             notes: Vec::new(),
         };
         let mut role_of = roles(layout, options, format);
-        let (mut count, mut empty, mut is_set_off) = (0_u64, Occurrences::default(), false);
+        let mut count = 0_u64;
+        let mut empty = Occurrences::default();
+        let mut is_set_off = false;
         let mut filler = Occurrences::default();
         first_pass.keys = reader.read(&mut |record| {
             count += 1;
@@ -375,7 +378,8 @@ impl<'a> FirstPass<'a> {
     fn take(&mut self, record: &Record) {
         self.rows += 1;
         self.longest_row = self.longest_row.max(record.bytes());
-        let (found, line) = (record.len(), record.line);
+        let found = record.len();
+        let line = record.line;
         self.quoting.resize(self.quoting.len().max(found), Quoting::default());
         self.quoting.iter_mut().zip(record.cells()).for_each(|(column, cell)| column.add(cell));
         self.has_bare_null |= record.has_bare_null && found > 1;
@@ -422,7 +426,8 @@ impl<'a> FirstPass<'a> {
 
     fn sum_up(&mut self, empty: &Occurrences, filler: &Occurrences) {
         if self.ragged > NAMED_LINES_MAX as u64 {
-            let (many, few) = (self.too_wide.count, self.ragged - self.too_wide.count);
+            let many = self.too_wide.count;
+            let few = self.ragged - self.too_wide.count;
             self.notes.push(
                 Message::new(format!("in all, {many} rows have too many fields and {few} too few"))
                     .changing(),
@@ -441,7 +446,8 @@ impl<'a> FirstPass<'a> {
             ));
         }
         if filler.any() {
-            let (sample, lines) = (shown(&filler.sample), counted(filler.count, "line"));
+            let sample = shown(&filler.sample);
+            let lines = counted(filler.count, "line");
             let text =
                 format!("{sample} is left out as a ruler, comment or repeated header ({lines})");
             self.notes.push(Message::at(filler.line, text).changing().hint(
@@ -452,13 +458,15 @@ impl<'a> FirstPass<'a> {
         }
         if self.subtotals.any() {
             let Occurrences { count, line, sample } = &self.subtotals;
-            let (sample, rows) = (shown(sample), counted(*count, "row"));
+            let sample = shown(sample);
+            let rows = counted(*count, "row");
             let text = format!("{sample} is imported, so a sum may count values twice ({rows})");
             self.notes.push(Message::at(*line, text));
         }
         let Occurrences { count, line, sample } = &self.stray_quotes;
         if *count > 0 {
-            let (sample, rows) = (shown(sample), counted(*count, "row"));
+            let sample = shown(sample);
+            let rows = counted(*count, "row");
             let text = format!(
                 "the quotes in {sample} do not enclose the field, and stay in it ({rows}). Quotes \
                  around a whole field are removed"

@@ -28,7 +28,8 @@ impl Database for Sink {
 /// # Panics
 /// The second pass does not find the rows of the first.
 pub fn fuzz_file(bytes: &[u8]) {
-    let (input, options) = (Input::memory(bytes.to_vec()), Options::default());
+    let input = Input::memory(bytes.to_vec());
+    let options = Options::default();
     if let Ok(Some(mut dump)) = Dump::open(&input, "", &options) {
         let plan = dump.plan(None, &mut Sink, &mut |_, _| Ok(()));
         if let Some(plan) = plan.ok().filter(|plan| plan.obstacle.is_none()) {

@@ -168,10 +168,13 @@ fn votes<'a>(record: &'a Record, rows: &[&Record]) -> Vec<(Vote, &'a str)> {
 
 /// Whether the record at `top` names the columns. Words above words are taken for names.
 pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool {
-    let (record, rows) = (&sample.records[top], rows_below(sample, top));
+    let record = &sample.records[top];
+    let rows = rows_below(sample, top);
     let votes = votes(record, &rows);
     let count = |wanted| votes.iter().filter(|(vote, _)| *vote == wanted).count();
-    let (names, labels, years) = (count(Vote::Name), count(Vote::Label), count(Vote::Year));
+    let names = count(Vote::Name);
+    let labels = count(Vote::Label);
+    let years = count(Vote::Year);
     // No program writes NULL for a name.
     let nulls = record.cells().enumerate().filter(|(column, cell)| {
         cell.kind == Kind::Null && record.is_explicit

@@ -135,7 +135,8 @@ impl<'a> Inference<'a> {
         });
         let (marks, weights): (Vec<Mark>, Vec<u8>) = witnesses.unzip();
         let dates = columns.iter().filter(|seen| !seen.texts.any() && !seen.short_years.any());
-        let (mark, order) = (unanimous(marks.into_iter()), unanimous(dates.filter_map(own_order)));
+        let mark = unanimous(marks.into_iter());
+        let order = unanimous(dates.filter_map(own_order));
         let has_rare_minus = columns.iter().any(|seen| {
             [Mark::Point, Mark::Comma].iter().any(|mark| seen.reading(*mark).has_rare_minus)
         });
@@ -235,7 +236,8 @@ impl<'a> Inference<'a> {
 
     /// Names the values that the column stores as something else.
     fn check_storage(&mut self, column: &Column, seen: &ColumnStats, chosen: Option<Type>) {
-        let (name, type_name) = (&column.name, &column.type_name);
+        let name = &column.name;
+        let type_name = &column.type_name;
         if let Conversion::Number { mark, .. } = column.conversion
             && seen.reading(mark).wide.any()
             && ["REAL", "FLOA", "DOUB"].iter().any(|word| type_name.contains(word))
@@ -263,7 +265,8 @@ impl<'a> Inference<'a> {
             }
         }
         if seen.nulls.any() && column.is_required {
-            let (name, rows) = (shown(name), counted(seen.nulls.count, "row"));
+            let name = shown(name);
+            let rows = counted(seen.nulls.count, "row");
             let text = format!("column {name} is NOT NULL, and gets an empty text ({rows})");
             self.notes.push(Message::at(seen.nulls.line, text).changing());
         }
@@ -338,7 +341,8 @@ impl<'a> Inference<'a> {
             let real = number::parse(&amount, mark).unwrap_or_default().real;
             about(name, value, &format!("is read as {real}")).changing()
         };
-        let (reading, value) = (seen.reading(mark), &seen.ambiguous_marks);
+        let reading = seen.reading(mark);
+        let value = &seen.ambiguous_marks;
         let is_mixed =
             [Mark::Point, Mark::Comma].iter().all(|mark| seen.reading(*mark).proof.any());
         if !value.any() || own_mark(seen).is_some() && !is_mixed {
@@ -397,7 +401,8 @@ impl<'a> Inference<'a> {
 
     /// `None`: the column has no dates that are to be converted.
     fn date_order(&mut self, name: &str, seen: &ColumnStats) -> Option<Order> {
-        let (dates, all) = (&seen.dates, seen.dates.count + seen.iso_dates);
+        let dates = &seen.dates;
+        let all = seen.dates.count + seen.iso_dates;
         if all == seen.values
             && all > 0
             && !dates.any()

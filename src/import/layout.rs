@@ -97,7 +97,8 @@ impl Layout {
             layout.width = Some(table.len()).filter(|width| *width > 0);
             return Ok(layout);
         };
-        let (record, format) = (&sample.records[top], reader.format());
+        let record = &sample.records[top];
+        let format = reader.format();
         let notes = &mut reader.notes;
         let likeness = HeaderMatch::of(record, table);
         let is_by_position = !table.is_empty() && (options.like_sqlite3 || skip > 0);
@@ -116,7 +117,8 @@ impl Layout {
         if has_header || !is_by_position {
             layout.skip += top;
             if let Some(title) = sample.records[..top].iter().find(|record| !record.is_blank()) {
-                let (lines, label) = (counted(top as u64, "line"), shown(title.label()));
+                let lines = counted(top as u64, "line");
+                let label = shown(title.label());
                 let text = format!("the title {label} is left out ({lines} above the table)");
                 let note = Message::at(title.line, text).changing().hint(
                     "skip",
@@ -139,7 +141,8 @@ impl Layout {
             if options.header.is_none() && options.like_sqlite3 && is_plain {
                 let note = Message::new("the line with the names of the columns becomes a row");
                 notes.push(note.hint("skip", layout.skip + 1, "leaves it out"));
-                (layout.stores_header, names) = (true, None);
+                layout.stores_header = true;
+                names = None;
             } else if options.header.is_none() && sample.has_units(top + 1) {
                 let units = &sample.records[top + 1];
                 let text = format!("a line of units such as {} is left out", shown(units.label()));

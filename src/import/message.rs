@@ -125,7 +125,8 @@ impl Occurrences {
     #[inline]
     pub fn add(&mut self, line: u64, text: &str) {
         if self.count == 0 {
-            (self.line, self.sample) = (line, text.chars().take(2 * SAMPLE_CHARS_MAX).collect());
+            self.line = line;
+            self.sample = text.chars().take(2 * SAMPLE_CHARS_MAX).collect();
         }
         self.count += 1;
     }

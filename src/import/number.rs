@@ -96,7 +96,8 @@ pub fn parse(text: &str, mark: Mark) -> Option<Number> {
         return None;
     }
 
-    let (mut plain, mut length) = ([b'-'; BYTES_MAX + 1], usize::from(is_negative));
+    let mut plain = [b'-'; BYTES_MAX + 1];
+    let mut length = usize::from(is_negative);
     for byte in body.bytes().enumerate().filter_map(|(at, byte)| match byte {
         _ if at < whole.len() && is_grouping(byte) => None,
         _ if byte == point => Some(b'.'),

@@ -47,7 +47,8 @@ impl Plan {
         if reader.format() == Format::Csv {
             dialect::detect(reader, &options, options.like_sqlite3 && existing.len() > 1)?;
         }
-        let (mut notes, mut dialect) = (reader.notes.clone(), reader.dialect);
+        let mut notes = reader.notes.clone();
+        let mut dialect = reader.dialect;
         let mut plan = Plan::decide(reader, options.clone(), table, existing, progress);
         reader.notes = notes.clone();
         if reader.format() == Format::Csv
@@ -57,7 +58,8 @@ impl Plan {
             let revised = (reader.notes.clone(), reader.dialect);
             match Plan::decide(reader, options.clone(), table, existing, progress) {
                 Ok(other) if other.faults.strays + other.faults.ragged == 0 => {
-                    (plan, (notes, dialect)) = (Ok(other), revised);
+                    plan = Ok(other);
+                    (notes, dialect) = revised;
                 }
                 _ => reader.dialect = dialect,
             }
@@ -72,7 +74,8 @@ impl Plan {
                 "a quote here does not enclose its field, so all quotes are text",
             )
             .hint("quote", "double", "removes those around whole fields");
-            (reader.notes, reader.dialect.quote) = ([notes, vec![note]].concat(), Quote::None);
+            reader.notes = [notes, vec![note]].concat();
+            reader.dialect.quote = Quote::None;
             let bare = Plan::decide(reader, options, table, existing, progress).ok();
             match bare.filter(|bare| bare.faults.ragged <= plan.faults.ragged) {
                 Some(bare) if plan.faults.has_quotations => plan = bare,
@@ -205,8 +208,8 @@ impl Plan {
 
     /// Visits the records that are rows.
     pub(crate) fn read(&self, reader: &mut TableReader, visit: &mut Visit) -> Result<(), Message> {
-        let (mut role_of, mut left) =
-            (roles(&self.layout, &self.options, reader.format()), self.rows);
+        let mut role_of = roles(&self.layout, &self.options, reader.format());
+        let mut left = self.rows;
         reader.read(&mut |record| {
             if left > 0 && matches!(role_of(record), Role::Row | Role::StoredHeader) {
                 left = if visit(record)? { left - 1 } else { 0 };

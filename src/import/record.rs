@@ -62,8 +62,11 @@ pub type Visit<'a> = dyn FnMut(&Record) -> Result<bool, Message> + 'a;
 
 impl Record {
     pub fn reset(&mut self, line: u64) {
-        (self.line, self.has_stray_quote, self.has_padded_quote) = (line, false, false);
-        (self.is_explicit, self.has_bare_null) = (false, false);
+        self.line = line;
+        self.has_stray_quote = false;
+        self.has_padded_quote = false;
+        self.is_explicit = false;
+        self.has_bare_null = false;
         self.text.clear();
         self.cells.clear();
     }

@@ -35,7 +35,8 @@ impl LargeRows {
     }
 
     pub fn report(&self, options: &Options, notes: &mut Vec<Message>, stop: &mut Option<Message>) {
-        let (limit, rows) = (ROW_BYTES_MAX >> 20, counted(self.0.count, "row"));
+        let limit = ROW_BYTES_MAX >> 20;
+        let rows = counted(self.0.count, "row");
         let text = format!("the row exceeds the database's limit of {limit} MiB ({rows})");
         let message = Message::at(self.0.line, text);
         match (self.0.any(), options.keeps_going) {

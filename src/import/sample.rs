@@ -39,7 +39,8 @@ pub fn is_comment(record: &Record) -> bool {
 
 impl Sample {
     pub fn of(reader: &mut TableReader, mut skip: usize) -> Sample {
-        let (mut sample, mut bytes) = (Sample::default(), 0);
+        let mut sample = Sample::default();
+        let mut bytes = 0;
         let read = reader.read(&mut |record| {
             if skip == 0 {
                 bytes += record.bytes();
@@ -72,7 +73,8 @@ impl Sample {
 
     /// `filled` has the number of values of each record.
     fn is_below_title(&self, at: usize, filled: &[usize]) -> bool {
-        let (header, width) = (&self.records[at], filled[at]);
+        let header = &self.records[at];
+        let width = filled[at];
         let above = || self.records[..at].iter().zip(filled).filter(|(_, count)| **count > 0);
         // In "Sales, 2024" a space follows the comma, and in the header none does.
         let is_tight = header.get(1).kind == Kind::Bare && !header.get(1).text.starts_with(' ');

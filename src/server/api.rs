@@ -39,7 +39,8 @@ pub(super) fn coordinator(config: &Config, timer: &Timer, reloader: &Reloader) -
         node_id: config.node_id.clone(),
         version: build_info::VERSION.to_owned(),
     };
-    let (coordinator, files) = (Coordinator::new(settings, timer.handle()), reloader.clone());
+    let coordinator = Coordinator::new(settings, timer.handle());
+    let files = reloader.clone();
     coordinator.alarm_registry().watch(Alarm::Reload, move || files.rejections());
     coordinator
 }

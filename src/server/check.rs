@@ -91,7 +91,8 @@ fn scan(config: &Config) -> Result<()> {
     if !path.is_file() || is_running(config) || is_interrupted(&path) {
         return Ok(());
     }
-    let (shown, modified) = (path.display(), || path.metadata().and_then(|it| it.modified()).ok());
+    let shown = path.display();
+    let modified = || path.metadata().and_then(|it| it.modified()).ok();
     if checksums::has_unknown(&path) {
         log::warn!(
             "{shown} has pages without a checksum, which are not verified: the node computes them when it runs"
@@ -124,7 +125,8 @@ fn load_extensions(config: &Config) -> Result<()> {
 
 /// Whether the directory is that of this node.
 fn owner(config: &Config) -> Result<()> {
-    let (dir, name) = (&config.data_dir, NodeId(config.node_id.as_str().into()));
+    let dir = &config.data_dir;
+    let name = NodeId(config.node_id.as_str().into());
     // A recovery may rename the node.
     if peers_json::is_there(dir) {
         return Ok(peers_json::find(dir).map(drop)?);

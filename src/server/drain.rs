@@ -31,7 +31,8 @@ impl HttpApi {
         let Some(delay) = config.shutdown_delay else {
             return self.end_transactions(config, skip, hand_over);
         };
-        let (began, timeout) = (Instant::now(), config.http.shutdown_timeout);
+        let began = Instant::now();
+        let timeout = config.http.shutdown_timeout;
         self.engine.end_keep_alive();
         self.coordinator.restart.begin_drain();
         log::info!(

@@ -57,9 +57,11 @@ impl EdgeServer {
 
         let following = api::following()?;
         let source = Source::new(&coordinator, dir, &config.node_id, false);
-        let (slow_log, slow_limit) = (Arc::new(Mutex::new(None)), config.db.slow_limit);
-        let (serving, hub, slow) =
-            (Arc::clone(&coordinator), following.hub(), Arc::clone(&slow_log));
+        let slow_log = Arc::new(Mutex::new(None));
+        let slow_limit = config.db.slow_limit;
+        let serving = Arc::clone(&coordinator);
+        let hub = following.hub();
+        let slow = Arc::clone(&slow_log);
         let transaction_idle = config.transaction_idle;
         let serve = Box::new(move |node: NodeHandle| {
             node.readers().overlays().limit_idle_time(transaction_idle);

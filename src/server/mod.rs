@@ -248,7 +248,8 @@ impl Events {
     fn watch(mut signals: Signals, reloader: Reloader) -> io::Result<Events> {
         // One signal, and one claim by the node that runs.
         let (tx, rx) = bounded(2);
-        let (waiting, second_signal) = (Arc::default(), Cancel::default());
+        let waiting = Arc::default();
+        let second_signal = Cancel::default();
         let events = Events { tx: tx.clone(), rx, waiting, second_signal: second_signal.clone() };
         let waiting = Arc::clone(&events.waiting);
         Builder::new().name("signals".into()).stack_size(128 * 1024).spawn(move || {
@@ -396,7 +397,8 @@ fn credentials(config: &Config, reloader: &Reloader) -> Result<(Arc<AccessContro
         );
     }
     let user = OwnUser::new(user);
-    let (to_access, to_user) = (Arc::clone(&access), user.clone());
+    let to_access = Arc::clone(&access);
+    let to_user = user.clone();
     let files = vec![path.clone()];
     let reload = move || -> Result<()> {
         let (file, user) = read_credentials(&path, join_as.as_deref())?;

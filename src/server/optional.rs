@@ -44,7 +44,8 @@ impl<T: Send + 'static> Optional<T> {
         coordinator
             .services
             .watch_external(alarm, move || watched.lock().as_ref().err().map(shown));
-        let (started, cancel) = (Arc::clone(&service.started), service.cancel.clone());
+        let started = Arc::clone(&service.started);
+        let cancel = service.cancel.clone();
         let retry = move || {
             while started.lock().is_err() && !cancel.sleep(RETRY_INTERVAL) {
                 let attempt = start();

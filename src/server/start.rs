@@ -104,7 +104,8 @@ pub(super) fn start(
         node => node?,
     };
 
-    let (id, interval) = (config.node_id.clone(), config.cluster.verify_interval);
+    let id = config.node_id.clone();
+    let interval = config.cluster.verify_interval;
     let verifier = Verifier::start(node.handle(), net.handle(), id, interval)
         .context("failed to start the divergence check")?;
     coordinator.attach_verifier(verifier.handle());
@@ -279,8 +280,9 @@ impl Background {
         let slow_log = config.db.slow_limit.map(|limit| SlowLog::start(node.handle(), limit));
         let slow_log = slow_log.transpose().context("failed to log slow statements")?;
         let otlp = config.services.otlp.clone().map(|otlp| {
-            let (config, launch, watcher) =
-                (config.clone(), launch.clone(), Arc::clone(coordinator));
+            let config = config.clone();
+            let launch = launch.clone();
+            let watcher = Arc::clone(coordinator);
             Optional::start(Alarm::OtlpStart, coordinator, is_new, move || {
                 let otlp = start_otlp(&otlp, &config, &launch)
                     .context("failed to start OTLP metrics reporting")?;
@@ -298,8 +300,10 @@ impl Background {
         let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
             .context("failed to start maintenance")?;
         let sending = cdc_config(config).map(str::to_owned).map(|value| {
-            let (watcher, id) = (Arc::clone(coordinator), config.node_id.clone());
-            let (node, hub) = (node.handle(), core.api.following.hub());
+            let watcher = Arc::clone(coordinator);
+            let id = config.node_id.clone();
+            let node = node.handle();
+            let hub = core.api.following.hub();
             Optional::start(Alarm::CdcStart, coordinator, is_new, move || {
                 let cdc = cdc.take().map_or_else(|| read_cdc(&value), Ok)?;
                 cdc.start(&watcher, node.clone(), Arc::clone(&hub), &id)

@@ -115,7 +115,8 @@ impl Startup<'_> {
         {
             self.coordinator.restores();
             alone.run_alone(dir, &mut store, &self.cluster.canceller()).map_err(Error::msg)?;
-            (recovered, restore) = (store.recovered().context(FAILED)?, None);
+            recovered = store.recovered().context(FAILED)?;
+            restore = None;
         }
         if self.restore.is_none()
             && empty_start::is_recorded(dir)
@@ -158,7 +159,8 @@ impl Startup<'_> {
             .refuse_to_join_elsewhere(&node.handle(), &formation)
             .map_err(StartError::Cluster)?;
         upgrade.start(node.handle()).context(FAILED)?;
-        let (net, own_id) = (self.net.handle(), self.config.node_id.clone());
+        let net = self.net.handle();
+        let own_id = self.config.node_id.clone();
         let report = UpgradeReport { node: node.handle(), net, own_id };
         self.coordinator.services.show(Arc::new(report), Alarm::Settings);
         self.coordinator
@@ -217,7 +219,8 @@ impl Startup<'_> {
     /// The backups of a restored cluster must say that they replace older ones, whichever member
     /// makes the first.
     fn share_origin(&self, cluster: ClusterId) {
-        let (dir, net) = (self.config.data_dir.clone(), self.net.handle());
+        let dir = self.config.data_dir.clone();
+        let net = self.net.handle();
         if lineage::Origin::read(&dir, cluster).is_some() {
             return net.builds().tell_restored(cluster);
         }
@@ -232,7 +235,8 @@ impl Startup<'_> {
 
     /// Members that join later must not overwrite the backup that was not restored either.
     fn share_empty_start(&self, cluster: ClusterId) {
-        let (dir, net) = (self.config.data_dir.clone(), self.net.handle());
+        let dir = self.config.data_dir.clone();
+        let net = self.net.handle();
         if empty_start::is_recorded(&dir) {
             return net.builds().tell_started_empty(cluster);
         }
@@ -257,7 +261,8 @@ impl Startup<'_> {
 
     /// The first start after `ferrolite restore`: this node is the first member of a new cluster.
     fn begin_restored(&self, store: &mut Store) -> Result<()> {
-        let (dir, name) = (&self.config.data_dir, self.name());
+        let dir = &self.config.data_dir;
+        let name = self.name();
         let incarnation =
             identity::settle(dir, &name, store.cluster(), None, false).context(FAILED)?;
         let address = self.config.raft.adv_addr.as_str().into();

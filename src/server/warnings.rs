@@ -31,7 +31,8 @@ pub(super) fn warn(config: &Config) {
 
 /// Why these flags can never bring a new node into a cluster. A node with data does not need them.
 pub(crate) fn misuse(config: &Config) -> Option<String> {
-    let (dir, cluster) = (&config.data_dir, &config.cluster);
+    let dir = &config.data_dir;
+    let cluster = &config.cluster;
     // An unreadable directory may hold data, and has an error of its own.
     let is_new = !Node::exists(dir).unwrap_or_else(|it| it.kind() != std::io::ErrorKind::NotFound);
     if !is_new || peers_json::is_there(dir) || cluster.bootstrap_expect > 0 {

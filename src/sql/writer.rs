@@ -99,7 +99,8 @@ impl Writer {
         let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
             .map_err(within)?;
         let lack = extensions::lack(&applier.extensions.in_force.extensions);
-        let (path, squashing) = (path.to_owned(), WalSquasher::new());
+        let path = path.to_owned();
+        let squashing = WalSquasher::new();
         Ok(Writer { path, applier, lack, squashing, shortage: None, retried: None })
     }
 
@@ -215,7 +216,8 @@ impl Writer {
         entries: &[(LogId, Item)],
         await_durable: &dyn Fn(),
     ) -> Result<Vec<Outcome>, Fatal> {
-        let (mut outcomes, before) = (Vec::with_capacity(entries.len()), self.applied().id.index);
+        let mut outcomes = Vec::with_capacity(entries.len());
+        let before = self.applied().id.index;
         self.applier.digests.clear();
         for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
             if let (Some(lack), Some(entry)) = (&self.lack, first_needing_extensions(part)) {
@@ -277,7 +279,8 @@ impl Writer {
     fn reconnect(&mut self) -> Result<(), Fatal> {
         let within = |fatal: Fatal| fatal.within(&self.path);
         self.applier.observers.checkpoints.background.finish()?;
-        let (cluster, readers) = (self.applier.record.cluster, self.readers());
+        let cluster = self.applier.record.cluster;
+        let readers = self.readers();
         let connection = connect(&self.path).map_err(within)?;
         let found = Record::read(&connection, cluster).map_err(within)?;
         let foreign_keys = self.applier.pragmas.foreign_keys_usually;

@@ -52,7 +52,8 @@ impl Otlp {
         );
         let stopped = Cancel::default();
         let error = Arc::default();
-        let (ends, shown) = (stopped.clone(), Arc::clone(&error));
+        let ends = stopped.clone();
+        let shown = Arc::clone(&error);
         let join = Builder::new()
             .name("otlp".into())
             .stack_size(512 * 1024)
@@ -103,7 +104,8 @@ fn report(settings: &OtlpSettings, now: SystemTime) -> Value {
         time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().to_string()
     };
     // The clock may have been set back since the start.
-    let (began, now) = (nanos(settings.started_at.min(now)), nanos(now));
+    let began = nanos(settings.started_at.min(now));
+    let now = nanos(now);
     let metric = |name: String, unit: &str, is_gauge: bool, value: u64| {
         let point = json!({
             "startTimeUnixNano": began, "timeUnixNano": now, "asInt": value.to_string(),

@@ -182,7 +182,8 @@ impl Acceptor {
         };
         let mut conn =
             Box::new(Conn::new(Socket::Plain(stream), peer, token, Charge::none(&shared.memory)));
-        (conn.is_surplus, conn.descriptor) = (is_surplus, descriptor);
+        conn.is_surplus = is_surplus;
+        conn.descriptor = descriptor;
         conn.is_awaited = shared.drain.has_begun();
         let deadlines = &shared.config.deadlines;
         conn.deadline_ms =

@@ -59,7 +59,8 @@ impl BodySink {
                 return Ok(false);
             }
             let (file, descriptor) = scratch.file().map_err(|error| no_capacity(&error))?;
-            (self.file, self.descriptor) = (Some(file), Some(descriptor));
+            self.file = Some(file);
+            self.descriptor = Some(descriptor);
             moved = true;
         }
         // Only the disk bounds a file to load.

@@ -297,7 +297,8 @@ impl Conn {
             }
             // The bytes belong to pipelined requests, none of which has run.
             _ => {
-                (self.mode.keep_alive, self.refused) = (false, true);
+                self.mode.keep_alive = false;
+                self.refused = true;
                 step
             }
         }
@@ -326,7 +327,8 @@ impl Conn {
         }
         if worker.is_spare && !spare::may_be_probe(worker.input.filled()) {
             // The delay is not the client's fault.
-            (*since, self.deadline_ms) = (None, NEVER);
+            *since = None;
+            self.deadline_ms = NEVER;
             return self.defer(&worker.shared, 0);
         }
         match scan.advance(worker.input.filled()) {
@@ -485,7 +487,8 @@ impl Conn {
         count(&worker.shared.counters.deadlines_missed);
         count(&worker.shared.counters.bad_requests);
         let Deadlines { head_ms, window_bytes, window_ms, .. } = worker.shared.config.deadlines;
-        let (head_s, window_s) = (head_ms / 1000, window_ms / 1000);
+        let head_s = head_ms / 1000;
+        let window_s = window_ms / 1000;
         let limit = format!(
             "the fixed limits are {head_s} s for the headers, and {window_bytes} bytes of the body \
              in every {window_s} s"
@@ -498,7 +501,8 @@ impl Conn {
         let limit = if descriptors::used() >= descriptors::share() {
             Exhausted.to_string()
         } else {
-            let (most, files) = (worker.shared.config.connections_max, descriptors::limit());
+            let most = worker.shared.config.connections_max;
+            let files = descriptors::limit();
             format!("all {most} connections are in use (-http-max-conns; ulimit -n is {files})")
         };
         self.respond_and_close(worker, reply::at_limit(503, &limit))

@@ -160,7 +160,9 @@ impl Feeding {
             }
         }
         self.piece = Vec::new();
-        (self.sent, self.is_blocked, self.window) = (0, false, None);
+        self.sent = 0;
+        self.is_blocked = false;
+        self.window = None;
         self.charge = Charge::none(&self.memory);
         Ok(true)
     }

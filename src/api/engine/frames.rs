@@ -215,7 +215,9 @@ impl Write for Pipe<'_> {
 
 /// The messages in `bytes` if they arrive in pieces of this size, and how the connection ends.
 fn read_in_pieces(bytes: &[u8], piece: usize) -> (Vec<String>, Vec<u8>, Option<u16>) {
-    let (mut reader, mut texts, mut out) = (MessageReader::new(), Vec::new(), Vec::new());
+    let mut reader = MessageReader::new();
+    let mut texts = Vec::new();
+    let mut out = Vec::new();
     let mut used = 0;
     for end in (1..=bytes.len().div_ceil(piece)).map(|count| (count * piece).min(bytes.len())) {
         loop {

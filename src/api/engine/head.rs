@@ -63,7 +63,8 @@ impl HeadScan {
     /// within `HEAD_BYTES_MAX`.
     pub fn advance(&mut self, bytes: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
         while self.at < bytes.len() {
-            let (byte, rest) = (bytes[self.at], &bytes[self.at..]);
+            let byte = bytes[self.at];
+            let rest = &bytes[self.at..];
             let after_cr = self.at > 0 && bytes[self.at - 1] == b'\r';
             if !byte.is_ascii_control() {
                 if after_cr || byte == b' ' && self.at == self.line {

@@ -143,7 +143,8 @@ impl Conn {
             Err(refusal) => return self.refuse(worker, refusal),
         }
         if admission::COUNTED_BYTES.contains(&reading.sink.bytes()) {
-            let (shared, Reading { head, sink, admission, .. }) = (&worker.shared, &mut **reading);
+            let shared = &worker.shared;
+            let Reading { head, sink, admission, .. } = &mut **reading;
             let is_urgent = !has_waited
                 && shared
                     .is_urgent

@@ -104,7 +104,8 @@ impl Conn {
                 return NextStep::Again;
             }
             ResponseBody::Feed(feed) => {
-                let (head, chunked) = (worker.output.clone(), delimited == Delimited::Chunked);
+                let head = worker.output.clone();
+                let chunked = delimited == Delimited::Chunked;
                 let feeding = Feeding::new(feed, chunked, head, &worker.shared);
                 self.stage = ConnStage::Feeding(Box::new(feeding));
                 return NextStep::Again;
@@ -176,7 +177,8 @@ impl Conn {
         let QueuedStream { head, chunked, source } = *queued;
         worker.enter_handler();
         let shared = &worker.shared;
-        let (socket, slot) = (&mut self.socket, shared.slots.at(self.token.index()));
+        let socket = &mut self.socket;
+        let slot = shared.slots.at(self.token.index());
         let send = AssertUnwindSafe(|| {
             let mut writer = StreamWriter::new(socket, shared, slot, chunked, &head);
             source(&mut writer)?;

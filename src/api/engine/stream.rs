@@ -73,7 +73,9 @@ impl<'a> StreamWriter<'a> {
     }
 
     fn open_chunk(&mut self) {
-        (self.chunk, self.closed, self.sent) = (self.pending.len(), false, 0);
+        self.chunk = self.pending.len();
+        self.closed = false;
+        self.sent = 0;
         if self.chunked {
             self.pending.resize(self.chunk + SIZE_LINE_BYTES, 0);
         }

@@ -129,14 +129,16 @@ impl Engine {
             engine.servers.push(Arc::new(server));
         }
         for (number, server) in engine.servers.iter().enumerate() {
-            let (server, requests_tx, shared) =
-                (Arc::clone(server), requests_tx.clone(), Arc::clone(&engine.shared));
+            let server = Arc::clone(server);
+            let requests_tx = requests_tx.clone();
+            let shared = Arc::clone(&engine.shared);
             engine.threads.push(spawn(format!("http-intake-{number}"), move || {
                 forward_requests(&server, &requests_tx, &shared)
             })?);
         }
         for number in 1..=workers {
-            let (requests_rx, completions_rx) = (requests_rx.clone(), completions_rx.clone());
+            let requests_rx = requests_rx.clone();
+            let completions_rx = completions_rx.clone();
             let worker = Worker {
                 shared: Arc::clone(&engine.shared),
                 date: DateCache::default(),
@@ -295,7 +297,8 @@ impl Worker {
     fn read(&self, request: &mut tiny_http::Request) -> Result<HttpRequest, Refusal> {
         let method = request.method().as_str().to_owned();
         let (path, query) = head::target(&method, request.url())?;
-        let (path, query) = (path.to_owned(), query.to_owned());
+        let path = path.to_owned();
+        let query = query.to_owned();
         let headers = request.headers().iter();
         let headers = headers
             .map(|h| (h.field.as_str().as_str().to_owned(), h.value.as_str().as_bytes().to_vec()))
@@ -337,8 +340,8 @@ impl Worker {
         count(&self.shared.counters.requests);
         let token = ConnToken(self.shared.requests.fetch_add(1, Ordering::Relaxed));
         let held = Arc::new(parking_lot::Mutex::new(Some(request)));
-        let (held_elsewhere, completions_tx) =
-            (Arc::clone(&held), self.shared.completions_tx.clone());
+        let held_elsewhere = Arc::clone(&held);
+        let completions_tx = self.shared.completions_tx.clone();
         let responder = Responder::to_queue(token, move |completion| {
             if let Some(request) = held_elsewhere.lock().take() {
                 // If the workers have ended, the request is dropped, and the crate answers 500.

@@ -202,7 +202,8 @@ impl OpenWebSocket {
         }
         // The delay is not the client's fault.
         self.window = None;
-        let (now, wait_ms) = (shared.now_ms(), shared.config.deadlines.window_ms);
+        let now = shared.now_ms();
+        let wait_ms = shared.config.deadlines.window_ms;
         if now < *self.memory_wait_ends_ms.get_or_insert(now + wait_ms) {
             return Ok(false);
         }
@@ -241,7 +242,8 @@ impl OpenWebSocket {
         let progress = worker.write_kept(socket, output)?;
         self.moved += output.moved() - before;
         if progress == Progress::Done {
-            (self.output, self.window) = (None, None);
+            self.output = None;
+            self.window = None;
         }
         Ok(progress == Progress::Done)
     }
@@ -336,7 +338,8 @@ impl Conn {
         }
         if websocket.is_over {
             // The client may still be sending.
-            (self.mode.keep_alive, self.refused) = (false, true);
+            self.mode.keep_alive = false;
+            self.refused = true;
             return self.response_sent(worker);
         }
         worker.enter_handler();

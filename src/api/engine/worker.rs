@@ -134,7 +134,8 @@ impl Worker {
                 break;
             }
         }
-        (self.at_jobs, self.has_own_jobs) = (false, false);
+        self.at_jobs = false;
+        self.has_own_jobs = false;
         self.shared.leave_jobs();
     }
 

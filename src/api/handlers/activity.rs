@@ -62,7 +62,8 @@ fn list(coordinator: &Coordinator, call: ApiCall, reply: ApiReply) {
 
 /// The user `*` lets such a client in.
 fn has_wrong_password(call: &ApiCall) -> bool {
-    let (access, origin) = (&call.api.access, Origin::new(call.request.peer.ip()));
+    let access = &call.api.access;
+    let origin = Origin::new(call.request.peer.ip());
     access.is_on() && !call.caller.is_anonymous() && !access.knows(&call.caller, origin)
 }
 

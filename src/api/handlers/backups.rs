@@ -6,7 +6,8 @@ use crate::reply::{self, ApiReply};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
     let backend = call.api.backend.clone();
-    let (caller, timeout) = (call.caller.clone(), call.params.timeout);
+    let caller = call.caller.clone();
+    let timeout = call.params.timeout;
     let done = Box::new(move |index: Result<u64, _>| {
         reply.send_with(move || match index {
             Ok(index) => reply::json(format!("{{\"index\":{index}}}\n")),

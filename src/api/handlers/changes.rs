@@ -63,7 +63,8 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     if let Some(sql) = call.params.q.clone() {
         return reply.send(stream(LiveQuery::of(call, follower, sql), rights));
     }
-    let (api, timeout) = (Arc::clone(&call.api), call.params.timeout);
+    let api = Arc::clone(&call.api);
+    let timeout = call.params.timeout;
     let response = match Changes::of(call, follower, cursor.is_none()) {
         Ok(feed) => stream(feed, rights),
         Err(refusal) => return reply.send(refusal),
@@ -145,7 +146,8 @@ impl Rights {
             Some(_) => &[Permission::Changes, Permission::Query],
             None => &[Permission::Changes],
         };
-        let (api, caller) = (Arc::clone(&call.api), call.caller.clone());
+        let api = Arc::clone(&call.api);
+        let caller = call.caller.clone();
         let origin = Origin::new(call.request.peer.ip());
         Rights { api, caller, origin, needed, version: None, grants: None }
     }
@@ -225,7 +227,9 @@ impl Changes {
             (false, true) => Values::Exact,
             (false, false) => Values::Json,
         };
-        let (tables, heard, knows_cursor) = (call.params.tables.clone(), None, false);
+        let tables = call.params.tables.clone();
+        let heard = None;
+        let knows_cursor = false;
         Ok(Changes { follower, tables, values, is_new, is_list_coming, heard, knows_cursor })
     }
 
@@ -261,7 +265,8 @@ impl Source for Changes {
                         out.extend_from_slice(b"data: ");
                         write_change(out, listed, self.values);
                         out.extend_from_slice(b"\n\n");
-                        (self.heard, self.knows_cursor) = (Some(now), true);
+                        self.heard = Some(now);
+                        self.knows_cursor = true;
                     }
                 }
                 match self.follower.rest_after(changes.len()) {
@@ -276,7 +281,8 @@ impl Source for Changes {
                 if silent >= HEARTBEAT || !self.knows_cursor {
                     write_cursor(out, self.follower.cursor());
                     out.push(b'\n');
-                    (self.heard, self.knows_cursor) = (Some(now), true);
+                    self.heard = Some(now);
+                    self.knows_cursor = true;
                     return FeedStep::Wait(HEARTBEAT);
                 }
                 FeedStep::Wait(HEARTBEAT - silent)
@@ -376,7 +382,8 @@ impl Source for LiveQuery {
         self.last_run_at = now;
         let hash = blake3::hash(&body);
         if self.hash != Some(hash) {
-            (self.hash, self.heard) = (Some(hash), now);
+            self.hash = Some(hash);
+            self.heard = now;
             write_cursor(out, Cursor::behind(changed));
             // With `pretty` there are several lines.
             for line in body.split(|byte| *byte == b'\n') {

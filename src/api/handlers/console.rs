@@ -149,7 +149,8 @@ impl File {
         let written = gzip.write_all(plain.as_bytes()).and_then(|()| gzip.finish());
         let compressed = written.expect("writing to memory does not fail");
         let tag = format!("\"{}\"", fingerprint([plain]));
-        let (path, plain) = (path.to_owned(), plain.to_owned());
+        let path = path.to_owned();
+        let plain = plain.to_owned();
         File { path, content_type, plain, compressed, tag, caching: REVALIDATE }
     }
 

@@ -58,7 +58,8 @@ pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiR
             reply.send(frames_response(source.pages(from, report)))
         }
         Ok(EdgeRequest::Differences(key)) => {
-            let (own, body_bytes) = (Arc::clone(source), call.request.body.len());
+            let own = Arc::clone(source);
+            let body_bytes = call.request.body.len();
             let scan = move |permit| frames_response(differences(&own, permit, key, &call));
             let start = move |permit| reply.resume(move |reply| reply.send(scan(permit)));
             source.scans.enter(body_bytes, Box::new(start));

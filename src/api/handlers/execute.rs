@@ -64,7 +64,8 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
     if wait {
         vars::http::QUEUED_EXECUTIONS_WAIT.add(1);
     }
-    let (statements, timeout) = (to_request(&call, statements).statements, call.params.timeout);
+    let statements = to_request(&call, statements).statements;
+    let timeout = call.params.timeout;
     let caller = call.caller.clone();
     let done = Box::new(move |outcome| reply.send_with(move || queued(&call, outcome)));
     queue.enqueue(caller, statements, wait, timeout, done);

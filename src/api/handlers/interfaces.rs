@@ -44,7 +44,8 @@ fn describe(entry: &InterfaceAddress) -> Value {
 
 /// An address with the length of its network prefix, such as `127.0.0.1/8`.
 fn address(entry: &InterfaceAddress) -> Option<String> {
-    let (address, mask) = (entry.address.as_ref()?, entry.netmask.as_ref());
+    let address = entry.address.as_ref()?;
+    let mask = entry.netmask.as_ref();
     if let Some(address) = address.as_sockaddr_in() {
         let mask = mask.and_then(|mask| mask.as_sockaddr_in());
         let prefix = mask.map_or(32, |mask| mask.ip().to_bits().count_ones());

@@ -16,7 +16,8 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
 }
 
 fn show(call: ApiCall, reply: ApiReply) {
-    let (backend, timeout) = (call.api.backend.clone(), call.params.timeout);
+    let backend = call.api.backend.clone();
+    let timeout = call.params.timeout;
     let done = Box::new(move |report: Result<NodeReport, Error>| {
         reply.send_with(move || match report {
             Ok(report) => {
@@ -35,8 +36,9 @@ fn step_down(mut call: ApiCall, reply: ApiReply) {
         Ok(target) => target,
         Err(response) => return reply.send(response),
     };
-    let (backend, wait, options) =
-        (call.api.backend.clone(), call.params.has(Flag::Wait), admin_options(&call));
+    let backend = call.api.backend.clone();
+    let wait = call.params.has(Flag::Wait);
+    let options = admin_options(&call);
     let done = Box::new(move |outcome| reply.send_with(move || stepped_down(&call, outcome)));
     backend.step_down(target.as_deref(), wait, &options, done);
 }

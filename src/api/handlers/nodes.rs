@@ -13,7 +13,8 @@ use ferrolite_sql::json::{self, ObjectWriter};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
     let backend = call.api.backend.clone();
-    let (nonvoters, timeout) = (call.params.has(Flag::NonVoters), call.params.timeout);
+    let nonvoters = call.params.has(Flag::NonVoters);
+    let timeout = call.params.timeout;
     let done = Box::new(move |reports| reply.send_with(move || nodes(&call, reports)));
     backend.nodes(nonvoters, timeout, done);
 }

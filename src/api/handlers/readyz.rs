@@ -47,7 +47,8 @@ pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordin
     if coordinator.is_some_and(|it| it.restart.is_draining()) {
         return check.fail("node is stopping".to_owned());
     }
-    let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);
+    let backend = check.call.api.backend.clone();
+    let timeout = check.call.params.timeout;
     if check.call.params.has(Flag::Sync)
         && coordinator.is_some_and(|it| it.replica.is_stale_edge(timeout))
     {
@@ -111,7 +112,8 @@ impl ReadyCheck {
 
     /// Waits for `first`, and then for the rest of `time_left`.
     fn wait_like_a_read(mut self, index: Index, time_left: Duration, first: Duration) {
-        let (backend, wait) = (self.call.api.backend.clone(), first.min(time_left));
+        let backend = self.call.api.backend.clone();
+        let wait = first.min(time_left);
         let waited = move |applied| match applied {
             Ok(()) => {
                 self.pass("store ok");

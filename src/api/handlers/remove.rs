@@ -13,7 +13,8 @@ pub fn handle(mut call: ApiCall, mut reply: ApiReply) {
         return reply.send(reply::empty(400));
     };
     reply.audit.add("node", &id);
-    let (backend, options) = (call.api.backend.clone(), admin_options(&call));
+    let backend = call.api.backend.clone();
+    let options = admin_options(&call);
     let is_forced = params::is_on(&call.request.query, "force");
     let done = Box::new(move |outcome| reply.send_with(move || removed(&call, outcome)));
     match is_forced {

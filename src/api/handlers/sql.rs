@@ -64,8 +64,8 @@ fn rewrite(call: &ApiCall, sql: &str) -> String {
     let mut random = || RandomState::new().hash_one(0);
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let julian_day = UNIX_EPOCH_JULIAN_DAY + since_epoch.as_secs_f64() / DAY_S;
-    let (keep_random, keep_time) =
-        (call.params.has(Flag::NoRewriteRandom), call.params.has(Flag::NoRewriteTime));
+    let keep_random = call.params.has(Flag::NoRewriteRandom);
+    let keep_time = call.params.has(Flag::NoRewriteTime);
     rewrite::render(
         sql,
         Replacements {

@@ -108,7 +108,8 @@ fn build() -> Value {
 }
 
 fn http(api: &Api) -> Value {
-    let (config, queue) = (&api.config, &api.config.queue);
+    let config = &api.config;
+    let queue = &api.config.queue;
     let mut http = json!({
         "auth": if api.access.is_on() { "enabled" } else { "disabled" },
         "bind_addr": config.http.addr,

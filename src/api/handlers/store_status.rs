@@ -83,7 +83,8 @@ fn summary(api: &Api, status: &StoreStatus) -> Value {
 fn settings(api: &Api, status: &StoreStatus) -> Value {
     let in_force = status.db.pragmas_rw.iter().find(|(name, _)| name == "foreign_keys");
     let foreign_keys = in_force.map_or(api.config.db.foreign_keys, |(_, value)| value == "1");
-    let (config, timing) = (&api.config, &api.config.timing);
+    let config = &api.config;
+    let timing = &api.config.timing;
     json!({
         "apply_timeout": duration::format(config.raft.apply_timeout),
         "commit_timeout": duration::format(timing.commit_timeout),
@@ -177,7 +178,8 @@ fn raft(api: &Api, status: &StoreStatus) -> Value {
 
 /// Raft's configuration. Only in this object, durations are numbers of nanoseconds.
 fn raft_config(api: &Api) -> Value {
-    let (config, timing) = (&api.config, &api.config.timing);
+    let config = &api.config;
+    let timing = &api.config.timing;
     let ns = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
     json!({
         "CommitTimeout": ns(timing.commit_timeout),

@@ -8,7 +8,8 @@ use crate::reply::{self, ApiReply};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
     let backend = call.api.backend.clone();
-    let (caller, timeout) = (call.caller.clone(), call.params.timeout);
+    let caller = call.caller.clone();
+    let timeout = call.params.timeout;
     let done = Box::new(move |report: Result<String, _>| {
         reply.send_with(move || match report {
             Ok(report) => reply::json(finish(&call, report.into_bytes())),

@@ -245,7 +245,8 @@ pub(crate) fn refuse_replica(_: ApiCall, reply: ApiReply) {
 
 impl StreamRequest {
     fn options(&self) -> RequestOptions {
-        let (callers, idempotency_key) = (self.caller.clone().into(), self.key.clone());
+        let callers = self.caller.clone().into();
+        let idempotency_key = self.key.clone();
         RequestOptions { callers, idempotency_key, ..self.params.read_options() }
     }
 

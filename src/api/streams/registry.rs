@@ -176,8 +176,9 @@ impl Registry {
         if !is_known && is_full {
             return Err(Full);
         }
-        let (user, sequence, expires) =
-            (user.clone(), ticket.sequence, Instant::now() + self.silence_max);
+        let user = user.clone();
+        let sequence = ticket.sequence;
+        let expires = Instant::now() + self.silence_max;
         slot.insert_entry(Entry { user, sequence, expires, stream: Some(stream) });
         debug_assert!(state.held.len() <= STREAMS_MAX, "the open streams are bounded");
         self.keep_sweeping(&mut state);

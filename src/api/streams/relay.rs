@@ -49,7 +49,8 @@ pub(super) struct Request {
 impl Request {
     pub fn of(streams: &Streams, asked: &StreamRequest, ticket: Ticket) -> Request {
         let timeout = asked.params.timeout;
-        let (mut caller, mut bytes) = (asked.caller.clone(), encode(asked));
+        let mut caller = asked.caller.clone();
+        let mut bytes = encode(asked);
         if !caller.password().is_empty() && streams.coordinator.replica.withholds_passwords() {
             let proof = proof(&ticket.id, &caller);
             bytes.splice(..0, [&[VOUCHED][..], &ticket.id, proof.as_bytes()].concat());

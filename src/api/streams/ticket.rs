@@ -94,11 +94,14 @@ impl Ticket {
                 let (sequence, rest) = rest.split_first_chunk()?;
                 let (state, rest) = rest.split_first_chunk()?;
                 let index = if rest.is_empty() { [0; 8] } else { rest.try_into().ok()? };
-                let (sequence, index) = (u32::from_le_bytes(*sequence), u64::from_le_bytes(index));
+                let sequence = u32::from_le_bytes(*sequence);
+                let index = u64::from_le_bytes(index);
                 (sequence, SessionState::decode(*state), index, !rest.is_empty())
             }
         };
-        let (holder, id, began_after) = (*holder, *id, Index(index));
+        let holder = *holder;
+        let id = *id;
+        let began_after = Index(index);
         Some(Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict })
     }
 }

@@ -99,8 +99,11 @@ fn target(streams: &Streams, asked: &StreamRequest) -> Result<(Verb, Ticket), Re
     let rest = asked.path[router::TRANSACTIONS.len()..].trim_end_matches('/');
     if rest.is_empty() {
         let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
-        let (kind, holder, state) = (Kind::Transaction, streams.own, initial_state(&asked.query)?);
-        let (began_after, has_own_verdict) = (streams.coordinator.replica.applied_index(), false);
+        let kind = Kind::Transaction;
+        let holder = streams.own;
+        let state = initial_state(&asked.query)?;
+        let began_after = streams.coordinator.replica.applied_index();
+        let has_own_verdict = false;
         let ticket = Ticket { kind, holder, id, sequence: 0, state, began_after, has_own_verdict };
         return Ok((Verb::Begin, ticket));
     }

@@ -102,7 +102,8 @@ impl CredentialFile {
             entries: Vec::with_capacity(items.len()),
             warnings: repeated_keys(bytes),
         };
-        let (roles, mut seen) = (read_roles(&items)?, HashSet::new());
+        let roles = read_roles(&items)?;
+        let mut seen = HashSet::new();
         for (number, item) in (1..).zip(&items).filter(|(_, item)| Role::in_entry(item).is_none()) {
             let entry = read_entry(number, item, &roles, &mut file.warnings)?;
             if !seen.insert(entry.username.clone()) {

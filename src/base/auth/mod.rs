@@ -549,7 +549,8 @@ impl Users {
                 Password::Hashed(hash) => Secret::Hashed(hash.clone()),
             });
             let (mut permissions, grants) = resolve(&entry.role);
-            let (expires_us, transaction_mode) = (entry.expires_us, entry.transaction_mode);
+            let expires_us = entry.expires_us;
+            let transaction_mode = entry.transaction_mode;
             if expires_us.is_some() {
                 permissions = permissions.with(Permissions::EXPIRING);
             }

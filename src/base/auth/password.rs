@@ -104,7 +104,8 @@ impl PasswordHash {
             )));
         }
         let decode = |text| STANDARD_NO_PAD.decode(text).map_err(|_| damaged("it is not base64"));
-        let (salt, hash) = (decode(salt)?, decode(hash)?);
+        let salt = decode(salt)?;
+        let hash = decode(hash)?;
         if !(8..=SALT_BYTES_MAX).contains(&salt.len()) || !(16..=64).contains(&hash.len()) {
             return Err(damaged("its salt or its hash has a wrong length"));
         }
@@ -139,7 +140,8 @@ pub(super) fn hash_at_cost(password: &str, memory_kib: u32, passes: u32) -> io::
     Argon2::new(Algorithm::Argon2id, Version::V0x13, cost)
         .hash_password_into(password.as_bytes(), &salt, &mut hash)
         .map_err(io::Error::other)?;
-    let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
+    let salt = STANDARD_NO_PAD.encode(salt);
+    let hash = STANDARD_NO_PAD.encode(hash);
     Ok(format!("{PREFIX}v=19$m={memory_kib},t={passes},p=1${salt}${hash}"))
 }
 

@@ -53,7 +53,8 @@ impl Batch {
         if let Some(observed) = &mut observed {
             observed.time_us = input.i64()?;
         }
-        let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
+        let state = decode_state(input)?;
+        let vm_steps_max = input.u64()?;
         let mut steps = Vec::new();
         for _ in 0..input.count(STEP_BYTES_MIN)? {
             let condition = decode_condition(input, Condition::DEPTH_MAX)?;

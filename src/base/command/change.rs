@@ -254,7 +254,8 @@ impl<'a> Changes<'a> {
                 let mut state = |flag| {
                     (flags & flag != 0).then(|| decode_state(&mut input, &table)).transpose()
                 };
-                let (before, after) = (state(HAS_BEFORE)?, state(HAS_AFTER)?);
+                let before = state(HAS_BEFORE)?;
+                let after = state(HAS_AFTER)?;
                 Some(Change::Row(RowChange { table, before, after }))
             }
             TAG_SCHEMA => Some(Change::Schema(input.text()?)),

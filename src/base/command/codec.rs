@@ -424,7 +424,8 @@ fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> 
 }
 
 fn decode_load_chunk(input: &mut Input<'_>) -> Result<LoadChunk, DecodeError> {
-    let (load, number) = (u128::from_le_bytes(input.array()?), input.u32()?);
+    let load = u128::from_le_bytes(input.array()?);
+    let number = input.u32()?;
     let bytes = input.rest();
     match bytes.len() {
         1..=LOAD_CHUNK_BYTES => Ok(LoadChunk { load, number, bytes: bytes.to_vec() }),

@@ -157,13 +157,16 @@ impl Commit {
 
     /// Reads all that comes before the steps.
     pub(super) fn decode_head(input: &mut Input<'_>) -> Result<Commit, DecodeError> {
-        let (seed, time_us, base) = (input.u64()?, input.i64()?, Index(input.u64()?));
+        let seed = input.u64()?;
+        let time_us = input.i64()?;
+        let base = Index(input.u64()?);
         let follows = Some(Index(input.u64()?)).filter(|index| *index > Index(0));
         let [is_resent, has_asked_for_lock, is_concurrent, has_row_hash, has_witnesses] =
             decode_flags(input)?;
         let row_hash = has_row_hash.then(|| input.u64()).transpose()?;
         let witnesses = if has_witnesses { decode_witnesses(input)? } else { Vec::new() };
-        let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
+        let state = decode_state(input)?;
+        let vm_steps_max = input.u64()?;
         Ok(Commit {
             seed,
             time_us,

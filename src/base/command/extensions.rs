@@ -69,7 +69,8 @@ impl Extensions {
     pub(super) fn decode_from(input: &mut Input<'_>) -> Result<Extensions, DecodeError> {
         let mut extensions = Extensions::default();
         for _ in 0..input.count(LIBRARY_BYTES_MIN)? {
-            let (name, hash) = (input.text()?, input.array()?);
+            let name = input.text()?;
+            let hash = input.array()?;
             extensions.libraries.push(Extension { name, hash });
         }
         for _ in 0..input.count(NAME_BYTES_MIN)? {

@@ -151,7 +151,8 @@ impl Grants {
             bits if bits >> count == 0 => Ok(bits),
             bits => Err(DecodeError::Tag(bits)),
         };
-        let (flags, on_all) = (bits(input, 2)?, bits(input, 4)?);
+        let flags = bits(input, 2)?;
+        let on_all = bits(input, 4)?;
         let named =
             (0..input.count(TABLE_BYTES_MIN)?).map(|_| Ok((input.text()?, bits(input, 4)?)));
         let tables = TableRights { on_all, named: named.collect::<Result<_, DecodeError>>()? };

@@ -134,7 +134,9 @@ impl RequestId {
     }
 
     fn new(key: Vec<u8>, issued_after: Index, action: &Action) -> RequestId {
-        let (key, sender, fingerprint) = (key.into(), Sender::default(), fingerprint(action));
+        let key = key.into();
+        let sender = Sender::default();
+        let fingerprint = fingerprint(action);
         RequestId { key, issued_after, fingerprint, sender, is_short_lived: false }
     }
 
@@ -210,7 +212,8 @@ impl RequestId {
             KIND_OUTBOX if OutboxId::decode(&key[1..]).is_some() => {}
             kind => return Err(DecodeError::Tag(kind)),
         }
-        let (issued_after, fingerprint) = (Index(input.u64()?), input.u64()?);
+        let issued_after = Index(input.u64()?);
+        let fingerprint = input.u64()?;
         let owner = (flags & FLAG_OWNER != 0).then(|| input.u64()).transpose()?;
         let grants = (flags & FLAG_GRANTS != 0).then(|| Grants::decode(input)).transpose()?;
         let sender = Sender { owner, grants: grants.map(Arc::new) };

@@ -12,7 +12,8 @@ pub fn encode(values: &[Value], out: &mut Vec<u8>) {
 }
 
 pub fn decode(bytes: &[u8]) -> Result<Vec<Value>, DecodeError> {
-    let (mut input, mut values) = (Input::new(bytes), Vec::new());
+    let mut input = Input::new(bytes);
+    let mut values = Vec::new();
     while let Ok(kind) = input.u8() {
         values.push(decode_value(&mut input, kind)?);
     }

@@ -48,7 +48,8 @@ pub fn read<'a>(
     syntax: Syntax,
     find: impl Fn(&str) -> Option<(&'static str, bool)>,
 ) -> Line<'a> {
-    let (mut line, mut words) = (Line::default(), words.iter());
+    let mut line = Line::default();
+    let mut words = words.iter();
     while let Some(word) = words.next().filter(|word| *word != "--") {
         let flag = split_flag(word).map(|(name, inline)| match syntax {
             Syntax::Sql => (name.trim_start_matches('-'), inline),

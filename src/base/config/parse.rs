@@ -107,7 +107,8 @@ impl RawFlags {
         for &(flag, value) in &line.flags {
             let (Some(at), text) = (flags::find(flag), value.unwrap_or("true")) else { continue };
             let value = read_value(&ROWS[at], text).map_err(|reason| {
-                let (kind, value) = (FLAGS[at].kind, text.to_owned());
+                let kind = FLAGS[at].kind;
+                let value = text.to_owned();
                 ParseError::InvalidValue { flag, kind, value, reason }
             })?;
             raw.set(at, value, Source::Flag);
@@ -116,7 +117,8 @@ impl RawFlags {
     }
 
     pub(super) fn set(&mut self, at: usize, value: FlagValue, source: Source) {
-        (self.values[at], self.sources[at]) = (value, source);
+        self.values[at] = value;
+        self.sources[at] = source;
         self.given[at] += 1;
     }
 

@@ -102,7 +102,8 @@ fn tls_pairs(raw: &RawFlags) -> Check {
         )?;
     }
     for side in ["http", "node"] {
-        let (name, needs) = (format!("{side}-verify-common-name"), format!("{side}-verify-client"));
+        let name = format!("{side}-verify-common-name");
+        let needs = format!("{side}-verify-client");
         refuse_if(
             !raw.text(&name).is_empty() && !raw.bool(&needs),
             format!("-{name} requires -{needs}"),
@@ -112,8 +113,10 @@ fn tls_pairs(raw: &RawFlags) -> Check {
 }
 
 fn addresses(raw: &RawFlags) -> Check {
-    let (http, http_adv) = (resolve::http_addr(raw), resolve::http_adv_addr(raw));
-    let (bind, adv) = (resolve::raft_addr(raw), resolve::raft_adv_addr(raw));
+    let http = resolve::http_addr(raw);
+    let http_adv = resolve::http_adv_addr(raw);
+    let bind = resolve::raft_addr(raw);
+    let adv = resolve::raft_adv_addr(raw);
     let is_unroutable = |host: &str| is_unspecified(host) && !resolve::finds_itself(raw);
     refuse_if(http == bind, "HTTP and Raft addresses must differ")?;
     // rqlite refuses every name that begins with "http", even a correct host name. We refuse only a
@@ -313,11 +316,12 @@ fn raft_timing(raw: &RawFlags) -> Check {
         ("LeaderLeaseTimeout", timing.lease_ns, ELECTION_TIMEOUT_MIN_NS),
         ("SnapshotInterval", timing.snapshot_interval_ns, ELECTION_TIMEOUT_MIN_NS),
     ] {
-        let (is, least) = (duration::format_ns(ns), duration::format_ns(min_ns));
+        let is = duration::format_ns(ns);
+        let least = duration::format_ns(min_ns);
         refuse_if(ns < min_ns, format!("{name} ({is}) must be at least {least}"))?;
     }
-    let (election, heartbeat) =
-        (duration::format_ns(timing.election_ns), duration::format_ns(timing.heartbeat_ns));
+    let election = duration::format_ns(timing.election_ns);
+    let heartbeat = duration::format_ns(timing.heartbeat_ns);
     refuse_if(
         timing.election_ns < timing.heartbeat_ns,
         format!(
@@ -397,7 +401,8 @@ fn log_format(raw: &RawFlags) -> Check {
 }
 
 fn transaction_mode(raw: &RawFlags) -> Check {
-    let (name, names) = (raw.text("transaction-mode"), super::TransactionMode::NAMES);
+    let name = raw.text("transaction-mode");
+    let names = super::TransactionMode::NAMES;
     let is_valid = super::TransactionMode::from_name(name).is_some();
     refuse_if(!is_valid, format!("-transaction-mode must be {names}, not {name:?}"))
 }

@@ -36,7 +36,8 @@ pub fn find(raw: &RawFlags) -> Vec<String> {
             .push(format!("-raft-log-level {level:?} is taken as INFO; the levels are {known}"));
     }
     for flag in FLAGS.iter().filter(|flag| matches!(flag.kind, FlagKind::Text(_))) {
-        let (name, value) = (flag.name, raw.text(flag.name));
+        let name = flag.name;
+        let value = raw.text(flag.name);
         if let Some((other, _)) = split_flag(value).filter(|(it, _)| flags::find(it).is_some()) {
             warnings
                 .push(format!("-{name} has taken -{other} as its value: is the value missing?"));

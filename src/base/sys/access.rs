@@ -38,7 +38,8 @@ pub fn denial_to_create(dir: &Path) -> Option<String> {
     }
     let error =
         accessat(CWD, nearest, Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS).err()?;
-    let (own, error) = (user(geteuid().as_raw()), io::Error::from(error));
+    let own = user(geteuid().as_raw());
+    let error = io::Error::from(error);
     Some(format!(
         "{}: {error}. It belongs to user {}. User {own} needs a directory of its own, in a place that it can reach: install -d -o {own} {}",
         nearest.display(),
@@ -55,7 +56,9 @@ fn explain(path: &Path, needed: Access, tree: &Path) -> Option<String> {
     if errno != Errno::ACCESS {
         return (errno == Errno::ROFS).then_some(text);
     }
-    let (file, own, tree) = (path.metadata().ok()?, geteuid().as_raw(), tree.display());
+    let file = path.metadata().ok()?;
+    let own = geteuid().as_raw();
+    let tree = tree.display();
     Some(match file.uid() == own {
         true => format!("{text}. Its mode is {:o}: chmod -R u+rwX {tree}", file.mode() & 0o777),
         false => format!(
@@ -75,7 +78,8 @@ pub fn intended_user(dir: &Path) -> Option<String> {
 
 /// The name of a user, or its number if it has none.
 fn user(id: u32) -> String {
-    let (mut texts, mut found) = ([0; 4096], std::ptr::null_mut());
+    let mut texts = [0; 4096];
+    let mut found = std::ptr::null_mut();
     // SAFETY: all zeros is a valid `passwd`. The call writes only to it, to `texts` within its
     // length, and to `found`. If that is not null, `pw_name` is a C string in `texts`.
     unsafe {

@@ -41,7 +41,8 @@ impl Polling {
         if short.is_zero() {
             return sleep();
         }
-        let (began, short_waits) = (Instant::now(), self.short_waits.load(Ordering::Relaxed));
+        let began = Instant::now();
+        let short_waits = self.short_waits.load(Ordering::Relaxed);
         let mut found = None;
         while short_waits >= SHORT_WAITS_MIN && began.elapsed() < short {
             found = poll();

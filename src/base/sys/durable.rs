@@ -65,7 +65,8 @@ pub fn damaged_name(name: &str) -> String {
 /// One alarm for each of the files that are kept so.
 pub fn damage_alarms(dir: &Path) -> Vec<String> {
     let alarm = |entry: std::fs::DirEntry| {
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         let name = name.to_str()?.strip_suffix(DAMAGED_SUFFIX)?;
         Some(format!(
             "{name} was damaged, so this node's disk may be failing. Nothing is lost. To end this alarm, remove {}",

@@ -179,7 +179,8 @@ impl Shared {
                 pause = SETTLE_TIME;
                 continue;
             }
-            (part.read_at, part.changing) = (now, None);
+            part.read_at = now;
+            part.changing = None;
             let result = (part.read)();
             match &result {
                 Ok(()) => log::info!(target: "reload", "{} read again", part.name),

@@ -119,7 +119,8 @@ pub fn format_ns(duration_ns: i64) -> String {
         };
         return format!("{sign}{}{unit}", decimal(ns, unit_ns));
     }
-    let (hours, minutes) = (ns / HOUR_NS, ns % HOUR_NS / MINUTE_NS);
+    let hours = ns / HOUR_NS;
+    let minutes = ns % HOUR_NS / MINUTE_NS;
     let seconds = decimal(ns % MINUTE_NS, SECOND_NS);
     match (hours, minutes) {
         (0, 0) => format!("{sign}{seconds}s"),
@@ -146,7 +147,8 @@ pub(crate) fn format_setting_ns(duration_ns: i64) -> String {
 
 /// `value / unit` (a power of ten) as a decimal number without trailing zeros.
 fn decimal(value: u64, unit: u64) -> String {
-    let (whole, fraction) = (value / unit, value % unit);
+    let whole = value / unit;
+    let fraction = value % unit;
     if fraction == 0 {
         return whole.to_string();
     }

@@ -63,7 +63,8 @@ pub fn normalize_cr_lines(sql: &mut [u8]) {
             ([_, ..], rest) if rest.starts_with(end) => (b"", end.len()),
             _ => (end, 1),
         };
-        (end, at) = (next, at + step);
+        end = next;
+        at = at + step;
     }
 }
 

@@ -51,7 +51,8 @@ impl FirstToExpire {
 
     /// The text of the alarm, once it has expired.
     pub fn alarm(&self) -> Option<String> {
-        let (name, file) = (&self.name, self.file.display());
+        let name = &self.name;
+        let file = self.file.display();
         (self.days_left() < 0).then(|| format!("the certificate {name:?} in {file} has expired"))
     }
 }

@@ -56,7 +56,8 @@ impl Certificate {
     /// Reads the two files, which must belong together.
     pub(crate) fn load(files: &CertificateFiles) -> Result<Certificate, SetupError> {
         let chain = read_certificates(&files.certificate)?;
-        let (name, wrong) = (files.key.display(), |why| SetupError::content(&files.key, why));
+        let name = files.key.display();
+        let wrong = |why| SetupError::content(&files.key, why);
         let pem = clean(&read_file(&files.key)?);
         // Without a callback, OpenSSL would ask for the passphrase on the terminal.
         let mut is_locked = false;

@@ -181,7 +181,8 @@ impl NodeTls {
         }
         if let Credentials::Certificates(NodeCertificates { own, .. }) = &self.credentials {
             let CertificateFiles { certificate, key } = own;
-            let (certificate, key) = (certificate.display(), key.display());
+            let certificate = certificate.display();
+            let key = key.display();
             log::info!(target: "cert-reloader", "reloading certificate at {certificate} and key at {key}");
         }
         self.reminder.reset();
@@ -361,7 +362,8 @@ fn with_keys(path: &Path) -> Result<Contexts, SetupError> {
         note_key(ssl, name);
         Ok(secret.len())
     });
-    let (incoming, outgoing) = (incoming.build(), Outgoing::Keys(outgoing));
+    let incoming = incoming.build();
+    let outgoing = Outgoing::Keys(outgoing);
     Ok(Contexts { incoming, outgoing, end: None, callers: trust(), called: trust() })
 }
 

@@ -93,7 +93,8 @@ impl Session {
     }
 
     fn new(ssl: Ssl, socket: Arc<TcpStream>, state: SessionState) -> io::Result<Session> {
-        let (unsent, input) = (Vec::new(), Input::default());
+        let unsent = Vec::new();
+        let input = Input::default();
         let wire = Wire {
             socket,
             unsent,
@@ -176,7 +177,8 @@ impl Session {
     pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.handshake()?;
         let wire = self.stream.get_mut();
-        (wire.was_short, wire.is_drained) = (false, false);
+        wire.was_short = false;
+        wire.is_drained = false;
         let got = self.read_records(buffer);
         self.stream.get_mut().input.leave_thread();
         got
@@ -317,7 +319,8 @@ impl Input {
 
     /// An empty buffer for the next bytes.
     fn buffer(&mut self) -> &mut [u8] {
-        (self.start, self.end) = (0, 0);
+        self.start = 0;
+        self.end = 0;
         if self.bytes.len() < INPUT_BYTES {
             self.bytes = INPUT.take();
             self.bytes.resize(INPUT_BYTES, 0);
@@ -330,7 +333,8 @@ impl Input {
     fn leave_thread(&mut self) {
         if self.bytes.len() == INPUT_BYTES {
             let rest = self.rest().to_vec();
-            (self.start, self.end) = (0, rest.len());
+            self.start = 0;
+            self.end = rest.len();
             INPUT.set(std::mem::replace(&mut self.bytes, rest));
         }
     }

@@ -12,7 +12,8 @@ use std::path::Path;
 
 /// A warning if the certificate in `file` is not valid yet. `Reminder` watches its end.
 pub fn too_early(file: &Path) -> Option<String> {
-    let (chain, now) = (read_certificates(file).ok()?, Asn1Time::days_from_now(0).ok()?);
+    let chain = read_certificates(file).ok()?;
+    let now = Asn1Time::days_from_now(0).ok()?;
     let begin = chain.iter().map(|it| it.not_before()).find(|begin| *begin > now)?;
     Some(format!("the certificate in {} is not valid before {begin}", file.display()))
 }
@@ -55,7 +56,8 @@ fn verify(
         Err(_) if name.is_empty() => {}
         Err(_) => demands.set_host(name)?,
     }
-    let (mut store, mut others) = (X509StoreBuilder::new()?, Stack::new()?);
+    let mut store = X509StoreBuilder::new()?;
+    let mut others = Stack::new()?;
     store.set_param(&demands)?;
     match trusted {
         Some(trusted) => trusted.iter().try_for_each(|it| store.add_cert(it.clone()))?,

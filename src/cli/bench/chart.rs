@@ -49,7 +49,8 @@ pub fn draw(title: &str, lines: &[Line]) -> String {
         partial_escape(title)
     );
     for step in 0..=(longest - shortest) as i32 {
-        let (time, at) = (shortest + f64::from(step), y(shortest + f64::from(step)));
+        let time = shortest + f64::from(step);
+        let at = y(shortest + f64::from(step));
         let _ = writeln!(
             out,
             "<path class=\"grid\" d=\"M{LEFT} {at:.1}H{}\"/><text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{}</text>",

@@ -126,7 +126,9 @@ impl Load<'_> {
             // Nothing is sent. It closes when the last thread has ended.
             let (running, ended) = bounded::<()>(0);
             for (number, tally) in tallies.iter().enumerate() {
-                let (ready, started, running) = (ready.clone(), started.clone(), running.clone());
+                let ready = ready.clone();
+                let started = started.clone();
+                let running = running.clone();
                 let run = move || {
                     let _running = running;
                     let sender = Sender::new(self, number, threads);

@@ -65,9 +65,14 @@ pub struct Options {
 
 impl Options {
     pub(super) fn new(args: &ParsedArgs) -> Result<Options> {
-        let (access, mut sql, mut other) = (Access::of(args)?, SqlWork::default(), None);
-        let (mut load, mut get) = (LoadSettings::default(), None);
-        let (mut rounds, mut is_json, mut svg) = (None, false, None);
+        let access = Access::of(args)?;
+        let mut sql = SqlWork::default();
+        let mut other = None;
+        let mut load = LoadSettings::default();
+        let mut get = None;
+        let mut rounds = None;
+        let mut is_json = false;
+        let mut svg = None;
         for &(name, value) in &args.line.flags {
             let value = value.unwrap_or_default();
             match name {
@@ -144,7 +149,8 @@ fn time(name: &str, value: &str) -> Result<Duration> {
 }
 
 fn level(value: &str) -> Result<String> {
-    let (is_known, names) = (LEVELS.split('|').any(|it| it == value), LEVELS.replace('|', ", "));
+    let is_known = LEVELS.split('|').any(|it| it == value);
+    let names = LEVELS.replace('|', ", ");
     ensure!(is_known, "-level must be one of {names}, not {value:?}");
     Ok(value.to_owned())
 }

@@ -50,7 +50,8 @@ pub fn compared(tally: &Tally, settings: &LoadSettings) -> f64 {
 
 /// The state since the last line, for a person who waits.
 pub fn live_line(before: &Tally, now: &Tally) -> String {
-    let (all, earlier) = (now.all(), before.all());
+    let all = now.all();
+    let earlier = before.all();
     let period = now.elapsed.saturating_sub(before.elapsed);
     let times = all.times.since(&earlier.times);
     let responses = Series { responses: all.responses - earlier.responses, ..Series::default() };
@@ -170,7 +171,8 @@ impl Ratio {
     pub fn of(rounds: &[[f64; 2]]) -> Option<Ratio> {
         let mut ratios: Vec<f64> = rounds.iter().map(|[first, second]| first / second).collect();
         ratios.sort_by(f64::total_cmp);
-        let (min, max) = (*ratios.first()?, *ratios.last()?);
+        let min = *ratios.first()?;
+        let max = *ratios.last()?;
         let half = ratios.len() / 2;
         let median = (ratios[half] + ratios[(ratios.len() - 1) / 2]) / 2.0;
         max.is_finite().then_some(Ratio { median, min, max })

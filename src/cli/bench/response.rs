@@ -100,7 +100,8 @@ impl ResponseReader {
             self.head = bytes.to_vec();
             return Ok(None);
         };
-        let (head, body) = (&bytes[..end], &bytes[end + 4..]);
+        let head = &bytes[..end];
+        let body = &bytes[end + 4..];
         let (status, stage, closes) =
             parse_head(head).ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
         // An interim response, such as 100 Continue.

@@ -88,7 +88,10 @@ impl<'a> Sender<'a> {
         let cpu_before = thread_cpu_time();
         self.end = begin + self.load.settings.duration;
         self.pace.begin = begin;
-        let (mut events, mut swept, mut checked, mut is_over) = (Vec::new(), begin, begin, false);
+        let mut events = Vec::new();
+        let mut swept = begin;
+        let mut checked = begin;
+        let mut is_over = false;
         loop {
             let now = Instant::now();
             let is_stopped = self.load.stop.load(Ordering::Relaxed);
@@ -221,7 +224,8 @@ struct Pace {
 
 impl Pace {
     fn new(rate: Option<u32>, number: usize, threads: usize) -> Pace {
-        let (next, threads) = (number as u64, threads as u64);
+        let next = number as u64;
+        let threads = threads as u64;
         Pace { rate: rate.map(f64::from), begin: Instant::now(), next, threads }
     }
 

@@ -42,7 +42,10 @@ pub struct SqlWork {
 
 impl Default for SqlWork {
     fn default() -> SqlWork {
-        let (reads_percent, level, batch, is_queued) = (90, None, 1, false);
+        let reads_percent = 90;
+        let level = None;
+        let batch = 1;
+        let is_queued = false;
         SqlWork { reads_percent, level, batch, is_queued, read: None, write: None }
     }
 }
@@ -50,7 +53,8 @@ impl Default for SqlWork {
 impl SqlWork {
     /// Whether the table is necessary. The user's statements have theirs.
     pub fn needs_table(&self) -> bool {
-        let (reads, writes) = (self.reads_percent > 0, self.reads_percent < 100);
+        let reads = self.reads_percent > 0;
+        let writes = self.reads_percent < 100;
         (reads && self.read.is_none()) || (writes && self.write.is_none())
     }
 }
@@ -138,7 +142,8 @@ impl OwnTable<'_> {
         ])?;
         // Another node may lead, and reads at level `none` get what this one has. The statement
         // fails until the table has arrived.
-        let (probe, began) = (format!("SELECT 1 FROM {name} LIMIT 1"), Instant::now());
+        let probe = format!("SELECT 1 FROM {name} LIMIT 1");
+        let began = Instant::now();
         while server.query(&probe).is_err_and(|error| error.is::<StatementError>())
             && began.elapsed() < ARRIVAL_TIME_MAX
         {

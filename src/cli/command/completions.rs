@@ -45,7 +45,8 @@ fn arms(commands: &[Command], offer: fn(&str) -> String) -> String {
 }
 
 pub(crate) fn bash(commands: &[Command]) -> String {
-    let (names, arms) = (names(commands), arms(commands, |words| format!("words='{words}'")));
+    let names = names(commands);
+    let arms = arms(commands, |words| format!("words='{words}'"));
     format!(
         r#"_ferrolite() {{
     local words=

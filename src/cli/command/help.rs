@@ -110,7 +110,8 @@ pub(crate) fn of(command: &Command) -> String {
 /// Fills lines with the words of `text`, from column `indent` on. The first line begins with
 /// `start`, and all but the last end with `continued`.
 fn wrap(start: &str, text: &str, indent: usize, continued: &str) -> String {
-    let (mut out, mut line) = (String::new(), start.to_owned());
+    let mut out = String::new();
+    let mut line = start.to_owned();
     for word in text.split(' ') {
         if line.chars().count() + 1 + word.chars().count() + continued.len() > WIDTH {
             out += &format!("{}{continued}\n", std::mem::take(&mut line));

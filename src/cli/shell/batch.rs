@@ -19,7 +19,8 @@ pub fn commit(
     statements: &[Statement],
     end: &str,
 ) -> Result<()> {
-    let (prelude, texts) = (pragmas.prelude().unwrap_or_default(), texts(statements));
+    let prelude = pragmas.prelude().unwrap_or_default();
+    let texts = texts(statements);
     let first = Vec::from_iter(prelude.split_terminator(';').chain(["BEGIN EXCLUSIVE"]));
     let steps = first.iter().chain(&texts).chain(&["COMMIT"]).enumerate().map(|(at, sql)| {
         let condition = at.checked_sub(1).map(|step| json!({"type": "ok", "step": step}));

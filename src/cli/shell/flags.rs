@@ -133,7 +133,9 @@ pub fn parse(
         Some((_, word)) => bail!("unknown flag: {word}"),
         None => {}
     }
-    let (mut accepts_any, mut stops_at_error, mut mode) = (false, false, None);
+    let mut accepts_any = false;
+    let mut stops_at_error = false;
+    let mut mode = None;
     let mut with_header = true;
     for &(name, value) in &args.line.flags {
         let is_on = !matches!(value, Some("false" | "0"));

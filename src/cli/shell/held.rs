@@ -97,7 +97,8 @@ impl Held {
 
     /// Asks `question` about the writes. A user who may not read has only their text to go by.
     fn trace<T>(&self, session: &mut Session, question: impl FnOnce(Effects, &[&str]) -> T) -> T {
-        let (schema, writes) = (schema(session).unwrap_or_default(), Vec::from_iter(self.writes()));
+        let schema = schema(session).unwrap_or_default();
+        let writes = Vec::from_iter(self.writes());
         let definitions = schema.iter().map(String::as_str).chain(writes.iter().copied());
         question(Effects::new(definitions, self.has_foreign_keys(session).unwrap_or(true)), &writes)
     }
@@ -232,7 +233,8 @@ impl Held {
             _ => self.advance(session, false, false)?,
         }
         let Some(obstacle) = self.obstacle.clone() else { return Ok(()) };
-        let (has_query, writes) = (self.pending().iter().any(has_rows), self.writes().count() > 0);
+        let has_query = self.pending().iter().any(has_rows);
+        let writes = self.writes().count() > 0;
         if self.is_divisible && (has_query || need == Need::Command) {
             self.run_loads(session)?;
             return self.send(session);
@@ -275,7 +277,8 @@ impl Held {
                 session.pragmas = self.pragmas(session);
                 let later = self.statements.split_off(at - sent);
                 self.send(session)?;
-                (self.statements, sent) = (later, at);
+                self.statements = later;
+                sent = at;
             }
             self.has_committed_loads = true;
             match load(session) {
@@ -378,7 +381,8 @@ impl Held {
 
     /// Commits the statements with one request, and forgets them.
     fn send(&mut self, session: &mut Session) -> Result<()> {
-        let (end, pragmas) = (self.what_is_kept(), self.pragmas(session));
+        let end = self.what_is_kept();
+        let pragmas = self.pragmas(session);
         let is_rebuild = self.obstacle.is_some() && self.would_cascade(session);
         self.shown = self.shown.saturating_sub(self.statements.len());
         self.early_drops.clear();
@@ -404,7 +408,8 @@ impl Held {
             _ if self.pending().is_empty() => return Ok(()),
             _ => {
                 let statements = unanswered(self.with_cascades(session, 0, true));
-                let (options, pragmas) = (session.options(&statements), self.pragmas(session));
+                let options = session.options(&statements);
+                let pragmas = self.pragmas(session);
                 let nodes = &mut session.nodes;
                 match transaction::rehearse(nodes, &texts(&statements), &options, &pragmas) {
                     // Without a query, a script misses nothing if the node cannot rehearse it.

@@ -66,7 +66,8 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
             Ok(Action::Run(flags)) => flags,
             Ok(Action::Help) => return print(USAGE),
             Ok(Action::Version) => {
-                let (version, commit) = (build_info::VERSION, build_info::COMMIT);
+                let version = build_info::VERSION;
+                let commit = build_info::COMMIT;
                 let time = build_info::BUILD_TIME;
                 return print(&format!("Version {version}, commit {commit}, built on {time}\n"));
             }
@@ -123,7 +124,8 @@ fn greet(session: &mut Session) -> Result<()> {
         return Ok(());
     }
     session.nodes.ask(&Call::get("status?key=build"))?;
-    let (url, version) = (session.nodes.url().to_owned(), session.nodes.version().to_owned());
+    let url = session.nodes.url().to_owned();
+    let version = session.nodes.version().to_owned();
     session.print_message(if is_rqlite {
         "Welcome to the rqlite CLI."
     } else {

@@ -169,7 +169,8 @@ impl Nodes {
 
     fn clone_with(&self, cancel: Cancel) -> Result<Nodes> {
         let settings = ClientSettings { cancel, ..self.settings.clone() };
-        let (client, interrupt) = (Client::new(settings.clone())?, Interrupt::default());
+        let client = Client::new(settings.clone())?;
+        let interrupt = Interrupt::default();
         Ok(Nodes { client, settings, interrupt, last_sent: None, ..self.clone() })
     }
 
@@ -251,7 +252,8 @@ impl Nodes {
     }
 
     fn ask_each(&mut self, call: &Call) -> Result<Answer> {
-        let (mut failure, mut has_perhaps_run) = (None, false);
+        let mut failure = None;
+        let mut has_perhaps_run = false;
         for step in 0..self.urls.len() {
             let at = (self.at + step) % self.urls.len();
             // A write must not run twice.
@@ -296,9 +298,11 @@ impl Nodes {
     pub fn cancel_last(&mut self, is_brief: bool) -> Result<()> {
         let Some((at, key)) = self.last_sent.clone() else { return Ok(()) };
         let call = Call { key: Some(key), ..Call::new("DELETE", "db/activity", Body::None) };
-        let (call, nodes) = (if is_brief { call.brief() } else { call }, self.after_interrupt()?);
+        let call = if is_brief { call.brief() } else { call };
+        let nodes = self.after_interrupt()?;
         let response = nodes.follow(&self.urls[at], &call)?;
-        let (status, text) = (response.status(), response.text().unwrap_or_default());
+        let status = response.status();
+        let text = response.text().unwrap_or_default();
         match (status, text.trim()) {
             (200, _) => {
                 self.last_sent = None;

@@ -57,7 +57,8 @@ fn rebuilt_by(steps: &[Step], at: usize) -> Vec<String> {
     let is_refilled = |steps: &[Step], name: &str| {
         has(steps, &Action::Create, name) && steps.iter().any(|it| it.table == name && it.copies())
     };
-    let ((earlier, later), table) = (steps.split_at(at), &steps[at].table);
+    let (earlier, later) = steps.split_at(at);
+    let table = &steps[at].table;
     let returns = later.iter().any(|it| it.renames_to(table)) || is_refilled(later, table);
     // The original may have got another name first.
     let since = &earlier[earlier.iter().position(|it| it.renames_to(table)).unwrap_or(at)..];

@@ -97,7 +97,8 @@ pub(super) fn is_command(line: &str) -> bool {
 fn command(line: &str) -> Option<Input> {
     let line = line.trim_end_matches(';').trim_end();
     let (word, argument) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-    let (word, argument) = (word.to_ascii_lowercase(), argument.trim());
+    let word = word.to_ascii_lowercase();
+    let argument = argument.trim();
     let is_short = argument.is_empty();
     let known = match word.as_str() {
         "exit" | "quit" if is_short => ".quit",

@@ -660,7 +660,8 @@ impl Session {
             Some(SqlError::Syntax(word)) => closest(word, KEYWORDS.iter().copied())
                 .filter(|found| !found.eq_ignore_ascii_case(word)),
             Some(SqlError::TooLarge) if self.flavor == Flavor::Ferrolite => {
-                let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
+                let value = VALUE_BYTES_MAX >> 20;
+                let sql = SQL_BYTES_MAX >> 20;
                 let text = format!(
                     "{text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
                 );

@@ -34,9 +34,11 @@ impl Transaction {
         let text = accepted(response)?.text()?;
         let begun: Value = serde_json::from_str(&text).unwrap_or_default();
         let id = begun["transaction"].as_str().context("the node did not begin a transaction")?;
-        let (path, in_use) = (format!("{PATH}/{id}"), Arc::new(Mutex::new(())));
+        let path = format!("{PATH}/{id}");
+        let in_use = Arc::new(Mutex::new(()));
         let (alive, ended) = bounded(0);
-        let (mut nodes, lock) = (nodes.try_clone()?, Arc::clone(&in_use));
+        let mut nodes = nodes.try_clone()?;
+        let lock = Arc::clone(&in_use);
         let ping = Call::post(path.clone(), String::new()).brief();
         let keep_alive = move || {
             while ended.recv_timeout(KEEP_ALIVE_INTERVAL) == Err(RecvTimeoutError::Timeout) {

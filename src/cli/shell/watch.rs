@@ -118,7 +118,9 @@ fn follow(
     cursor: &mut Option<String>,
     is_json: bool,
 ) -> End {
-    let (mut id, mut event, mut data) = (None, String::new(), String::new());
+    let mut id = None;
+    let mut event = String::new();
+    let mut data = String::new();
     for line in BufReader::new(response).lines() {
         let Ok(line) = line else { return End::Gone };
         let (name, value) = line.split_once(": ").unwrap_or((&line, ""));
@@ -207,7 +209,8 @@ impl Change {
             "REPLACED" => parts.push("another database was loaded: read everything again".into()),
             _ => parts.push(shorten(&self.sql, chars_max.saturating_mul(4))),
         }
-        let (table, between) = (&self.table, if self.table.is_empty() { "" } else { ": " });
+        let table = &self.table;
+        let between = if self.table.is_empty() { "" } else { ": " };
         let _ = write!(line, " {table}{row}{between}{}", parts.join(", "));
         line
     }

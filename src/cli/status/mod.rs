@@ -67,7 +67,8 @@ fn main(args: &ParsedArgs) -> i32 {
                 say(format_args!("{:#}", json!({"ok": false, "error": format!("{error:#}")})));
             }
         })?;
-        let (report, mut text) = (Report::of(&survey), String::new());
+        let report = Report::of(&survey);
+        let mut text = String::new();
         match is_json {
             true => text = serde_json::to_string_pretty(&report)? + "\n",
             false => report.write(&mut text)?,

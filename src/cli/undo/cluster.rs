@@ -110,7 +110,8 @@ impl<'a> Cluster<'a> {
 
     /// `None`: the user may not ask for it.
     fn back_up(&self) -> Result<Option<u64>> {
-        let (began, mut attempts) = (Instant::now(), 1..ATTEMPTS);
+        let began = Instant::now();
+        let mut attempts = 1..ATTEMPTS;
         loop {
             match crate::cli::backup_now::ask(self.url, &self.access, REQUEST_TIME_MAX) {
                 Err(error) if matches!(error.downcast_ref(), Some(Unsuccessful(401 | 403, _))) => {
@@ -153,7 +154,8 @@ impl<'a> Cluster<'a> {
         let (running, ended) = bounded::<()>(0);
         std::thread::scope(|scope| {
             scope.spawn(move || {
-                let (mut meter, began) = (Meter::new(0), Instant::now());
+                let mut meter = Meter::new(0);
+                let began = Instant::now();
                 while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
                     meter.show(format_args!("{} s", began.elapsed().as_secs()));
                 }

@@ -28,7 +28,8 @@ pub(super) struct Progress {
 pub(super) fn listen() -> io::Result<Arc<Mutex<Progress>>> {
     let shared = Arc::<Mutex<Progress>>::default();
     if !is_ignored() {
-        let (mut signals, progress) = (Signals::new([SIGINT])?, Arc::clone(&shared));
+        let mut signals = Signals::new([SIGINT])?;
+        let progress = Arc::clone(&shared);
         // The lock keeps the script from being sent while the process ends.
         let listen = move || signals.forever().for_each(|_| interrupt(&mut progress.lock()));
         std::thread::Builder::new().name("ctrl-c".into()).spawn(listen)?;

@@ -182,7 +182,8 @@ fn plan(
     options: &Options,
     mut cluster: Option<&mut Cluster<'_>>,
 ) -> Result<Planned> {
-    let (entries, mut count) = (&options.entries, 0);
+    let entries = &options.entries;
+    let mut count = 0;
     if let Some(cluster) = &mut cluster {
         cluster.identify(undo)?;
         if !undo.reaches(entries.last()) {

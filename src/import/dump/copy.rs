@@ -34,7 +34,8 @@ fn positions(words: &mut Words, columns: &[String]) -> Option<Vec<Range<usize>>>
         return Some(std::iter::once(0..usize::MAX).collect());
     }
     let mut group = words.group();
-    let (names, mut found) = (group.as_mut().unwrap_or(words), Vec::new());
+    let names = group.as_mut().unwrap_or(words);
+    let mut found = Vec::new();
     while found.is_empty() || names.symbol(b',') {
         let name = names.identifier()?;
         found.push(columns.iter().position(|it| *it == name).map(|at| at..at + 1)?);
@@ -105,9 +106,11 @@ impl CopyFormat {
     ) -> Result<(), Message> {
         let delimiter = self.delimiter.unwrap_or(if self.is_csv { b',' } else { b'\t' });
         let null = self.null.as_deref().unwrap_or(if self.is_csv { b"" } else { b"\\N" });
-        let (mut at, mut field) = (0, 0);
+        let mut at = 0;
+        let mut field = 0;
         while at <= line.len() {
-            let (from, start) = (at, row.bytes.len());
+            let from = at;
+            let start = row.bytes.len();
             let mut is_quoted = false;
             at = match self.is_csv {
                 true => self.csv_field(line, at, delimiter, lexer, row, &mut is_quoted)?,
@@ -126,7 +129,8 @@ impl CopyFormat {
                 row.bytes.truncate(start);
             }
             row.end_field(literal)?;
-            (at, field) = (at + 1, field + 1);
+            at = at + 1;
+            field = field + 1;
         }
         Ok(())
     }
@@ -142,7 +146,8 @@ impl CopyFormat {
         is_quoted: &mut bool,
     ) -> Result<usize, Message> {
         let quote = self.quote.unwrap_or(b'"');
-        let (escape, mut is_inside) = (self.escape.unwrap_or(quote), false);
+        let escape = self.escape.unwrap_or(quote);
+        let mut is_inside = false;
         loop {
             match line[at..] {
                 [] if is_inside => {

@@ -65,7 +65,9 @@ impl Creator<'_> {
         // Rows without an id are numbered from where the counter stands at the first of them.
         let gaps = column.map_or(table.filled, |it| it.seen.gaps);
         let (from, to) = gaps.unwrap_or((u64::MAX, u64::MAX));
-        let (first, middle, last) = (last_at(from), last_at(to), last_at(u64::MAX));
+        let first = last_at(from);
+        let middle = last_at(to);
+        let last = last_at(u64::MAX);
         let name = literal(&destination.name);
         let raise = |last: i64| {
             format!(
@@ -107,7 +109,8 @@ impl Creator<'_> {
             self.leave_out(table.line, destination, "the primary key, which lacks a column".into());
             Vec::new()
         });
-        let (mut items, mut id) = (Vec::new(), None);
+        let mut items = Vec::new();
+        let mut id = None;
         for (column, target) in table.columns.iter().zip(&destination.columns) {
             let Some(target) = target else { continue };
             let is_key = key.iter().any(|part| part.name == target.name);
@@ -142,7 +145,8 @@ impl Creator<'_> {
             match self.foreign_key(table, destination, foreign) {
                 Ok(item) => items.push(item),
                 Err(why) => {
-                    let (columns, parent) = (foreign.columns.join(", "), &foreign.parent);
+                    let columns = foreign.columns.join(", ");
+                    let parent = &foreign.parent;
                     let what = format!("the foreign key ({columns}) to {parent}, because {why}");
                     self.leave_out(foreign.line, destination, what);
                 }
@@ -188,7 +192,8 @@ impl Creator<'_> {
         destination: &Destination,
         foreign: &ForeignKey,
     ) -> Result<String, &'static str> {
-        let (no_parent, no_column) = ("that table is not imported", "it lacks a column");
+        let no_parent = "that table is not imported";
+        let no_column = "it lacks a column";
         let at = self.found.schema.resolve(&foreign.parent).ok_or(no_parent)?;
         let parent = &self.found.schema.tables[at];
         let other = self.destinations[at].as_ref().ok_or(no_parent)?;
@@ -222,7 +227,8 @@ impl Creator<'_> {
         if !is_same(parent.primary_key.iter().collect()) && !keys.any(is_same) {
             return Err("its columns there are not unique");
         }
-        let (own, name) = (listed(&own), identifier(&other.name));
+        let own = listed(&own);
+        let name = identifier(&other.name);
         Ok(format!("FOREIGN KEY ({own}) REFERENCES {name}({theirs}){}", foreign.clauses))
     }
 }

@@ -62,7 +62,8 @@ impl Definitions {
         statement: &Statement,
         namespace: &Namespace,
     ) -> Result<(), Message> {
-        let (mut words, line) = (Words(&statement.tokens), statement.line);
+        let mut words = Words(&statement.tokens);
+        let line = statement.line;
         self.time += 1;
         if words.starts("with")
             && words.has("insert into")
@@ -101,7 +102,8 @@ impl Definitions {
         }
         let types = std::mem::take(&mut self.types);
         let context = Context { engine, line, namespace, types: &types };
-        let (mut new_type, verb) = (None, words);
+        let mut new_type = None;
+        let verb = words;
         let creations = ["create table", "create unlogged table", "create or replace table"];
         let is_followed = if words.eat_any(&creations).is_some() {
             if !statement.is_whole() {
@@ -118,7 +120,8 @@ impl Definitions {
             name.map(|name| self.sequences.insert(name, (line, before_start(words)))).is_some()
                 && steps_by_one(words)
         } else if words.eat_any(&["create domain", "create type"]).is_some() {
-            let (name, _) = (words.path().pop(), words.eat("as"));
+            let name = words.path().pop();
+            let _ = words.eat("as");
             new_type = name.zip(Some(context.type_of(words)));
             false
         } else if words.eat("select") {
@@ -341,7 +344,8 @@ impl Definitions {
             if has_default && old.seen.fields < table.rows {
                 return None;
             }
-            let (name, seen) = (std::mem::take(&mut old.name), std::mem::take(&mut old.seen));
+            let name = std::mem::take(&mut old.name);
+            let seen = std::mem::take(&mut old.seen);
             *old = Column { name, seen, ..column };
         } else {
             words.eat_any(&["alter column", "alter"])?;

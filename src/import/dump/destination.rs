@@ -185,7 +185,8 @@ impl Matcher<'_> {
     }
 
     fn existing_columns(&mut self, table: &Table, existing: &Existing) -> Vec<Option<Target>> {
-        let (name, all) = (&existing.name, &existing.columns);
+        let name = &existing.name;
+        let all = &existing.columns;
         let stored: Vec<usize> =
             (0..all.len()).filter(|at| !existing.generated.contains(at)).collect();
         let order = match table.columns.len() {
@@ -193,8 +194,8 @@ impl Matcher<'_> {
             count if count == stored.len() => stored.clone(),
             count if count == all.len() => (0..count).collect(),
             count => {
-                let (values, columns) =
-                    (counted(count as u64, "value"), counted(all.len() as u64, "column"));
+                let values = counted(count as u64, "value");
+                let columns = counted(all.len() as u64, "column");
                 let text =
                     format!("the rows have {values}, and {name} has {columns}. {}", self.naming());
                 self.refuse(Message::at(table.line, text));
@@ -289,8 +290,10 @@ impl Matcher<'_> {
         conversion: Type,
         type_name: &str,
     ) {
-        let (seen, affinity) = (&column.seen, Affinity::of(type_name));
-        let (of, engine) = (&column.type_name, self.engine.name());
+        let seen = &column.seen;
+        let affinity = Affinity::of(type_name);
+        let of = &column.type_name;
+        let engine = self.engine.name();
         let fate =
             format!("is stored as it is written, though {engine} would convert or refuse it");
         self.notes.extend(first(&seen.unconverted, path, &fate));

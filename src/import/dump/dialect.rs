@@ -89,9 +89,12 @@ pub struct Findings {
 
 impl Findings {
     pub fn of(script: impl BufRead, is_command: IsCommand) -> io::Result<Findings> {
-        let (mut found, checker) = (Findings::default(), SyntaxChecker::new());
-        let (mut statements, mut left) = (Statements::new(script, is_command), STATEMENTS_MAX);
-        let (mut has_dropped, mut head) = (false, None::<Vec<u8>>);
+        let mut found = Findings::default();
+        let checker = SyntaxChecker::new();
+        let mut statements = Statements::new(script, is_command);
+        let mut left = STATEMENTS_MAX;
+        let mut has_dropped = false;
+        let mut head = None::<Vec<u8>>;
         while let Some(statement) = statements.next()? {
             // Most of a large script repeats the head of an INSERT, and adds nothing but values.
             let rows = head.as_deref().and_then(|head| statement.text.strip_prefix(head));

@@ -188,7 +188,8 @@ impl<R: Read> Read for FirstEscape<R> {
         let count = self.content.read(buffer)?;
         let mut rest = &buffer[..count];
         if let (Escape::None, Some(at)) = (self.next, memchr::memchr(b'\\', rest)) {
-            (self.next, rest) = (Escape::Begun, &rest[at + 1..]);
+            self.next = Escape::Begun;
+            rest = &rest[at + 1..];
         }
         if let (Escape::Begun, [byte, ..]) = (self.next, rest) {
             self.next = Escape::Of(*byte);

@@ -17,7 +17,9 @@ pub fn scan(
     reader: &mut Reader,
     progress: &mut dyn FnMut() -> Result<(), Message>,
 ) -> Result<Definitions, Message> {
-    let (mut found, mut allowance, mut steps) = (Definitions::default(), NAMED_VALUES_MAX, 0u64);
+    let mut found = Definitions::default();
+    let mut allowance = NAMED_VALUES_MAX;
+    let mut steps = 0u64;
     let mut step = || {
         steps += 1;
         if steps % PROGRESS_STEPS == 1 { progress() } else { Ok(()) }
@@ -71,7 +73,8 @@ pub fn scan(
                 found.schema.refuse(&head, fault);
             }
             let table = &mut found.schema.tables[route.table];
-            (table.rows, table.is_copied) = (table.rows + 1, is_copied);
+            table.rows = table.rows + 1;
+            table.is_copied = is_copied;
             for (field, at) in row.fields().zip(&route.columns) {
                 let column = &mut table.columns[*at];
                 column.seen.add(column.declared, field, row.line, &mut allowance);

@@ -119,7 +119,8 @@ impl<'a> Lexer<'a> {
     ) -> Result<bool, Message> {
         loop {
             let rest = self.ahead(1)?;
-            let (found, has_ended) = (find(rest), rest.is_empty());
+            let found = find(rest);
+            let has_ended = rest.is_empty();
             let count = found.unwrap_or(rest.len());
             out.extend_from_slice(&rest[..count]);
             if out.len() > RECORD_BYTES_MAX {
@@ -160,7 +161,8 @@ impl<'a> Lexer<'a> {
 
     /// The bytes before the end of the line.
     fn line_of_text(&mut self) -> Result<Vec<u8>, Message> {
-        let (mut line, end) = (Vec::new(), if self.ends_at_cr { b'\r' } else { b'\n' });
+        let mut line = Vec::new();
+        let end = if self.ends_at_cr { b'\r' } else { b'\n' };
         self.take_until(&mut line, |rest| memchr::memchr2(b'\n', end, rest))?;
         line.pop_if(|last| *last == b'\r');
         Ok(line)
@@ -168,7 +170,8 @@ impl<'a> Lexer<'a> {
 
     /// Within a statement of MySQL, `--` begins a comment only before white space.
     fn skip_blanks(&mut self, is_between_statements: bool) -> Result<(), Message> {
-        let (is_mysql, mut is_inside) = (self.engine == Engine::Mysql, self.is_in_conditional);
+        let is_mysql = self.engine == Engine::Mysql;
+        let mut is_inside = self.is_in_conditional;
         loop {
             match self.ahead(4)? {
                 [byte, ..] if byte.is_ascii_whitespace() => self.advance(1),
@@ -227,7 +230,8 @@ impl<'a> Lexer<'a> {
     pub fn token(&mut self, out: &mut Vec<u8>) -> Result<Kind, Message> {
         self.skip_blanks(false)?;
         self.ahead(LOOKAHEAD_BYTES)?;
-        let (rest, is_mysql) = (&self.buffer[self.at..], self.engine == Engine::Mysql);
+        let rest = &self.buffer[self.at..];
+        let is_mysql = self.engine == Engine::Mysql;
         if rest.first() == self.delimiter.first() && rest.starts_with(&self.delimiter) {
             self.advance(self.delimiter.len());
             return Ok(Kind::End);
@@ -332,7 +336,8 @@ impl<'a> Lexer<'a> {
 
     /// `U&'d\0061t\+000061'`, perhaps with `UESCAPE '!'` behind it.
     fn unicode_quoted(&mut self, out: &mut Vec<u8>) -> Result<(), Message> {
-        let (mut text, mut escape) = (Vec::new(), Vec::new());
+        let mut text = Vec::new();
+        let mut escape = Vec::new();
         self.quoted(&mut text, false)?;
         self.skip_blanks(false)?;
         if self.ahead(7)?.get(..7).is_some_and(|it| it.eq_ignore_ascii_case(b"uescape")) {
@@ -340,7 +345,8 @@ impl<'a> Lexer<'a> {
             self.skip_blanks(false)?;
             self.quoted(&mut escape, false)?;
         }
-        let (escape, mut rest) = (escape.first().copied().unwrap_or(b'\\'), &text[..]);
+        let escape = escape.first().copied().unwrap_or(b'\\');
+        let mut rest = &text[..];
         while let Some(at) = memchr::memchr(escape, rest) {
             out.extend(&rest[..at]);
             rest = &rest[at..];

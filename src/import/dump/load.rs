@@ -46,7 +46,8 @@ impl Shape {
             names.push("_rowid_");
         }
         let mut insert = Insert::new(&destination.name, &names, keeps_going);
-        (insert.table, insert.ignores_foreign_keys) = (route.table, true);
+        insert.table = route.table;
+        insert.ignores_foreign_keys = true;
         match plan.schema.tables[route.table].on_conflict {
             OnConflict::Fail => {}
             OnConflict::Ignore => insert.tail = " ON CONFLICT DO NOTHING",
@@ -104,13 +105,15 @@ pub fn read_rows(
 pub fn check_foreign_keys(plan: &DumpPlan, database: &mut impl Database) -> Vec<Message> {
     let mut notes = Vec::new();
     for (_, table) in plan.tables().filter(|(_, table)| table.rows > 0) {
-        let (name, quoted) = (&table.name, literal(&table.name));
+        let name = &table.name;
+        let quoted = literal(&table.name);
         let sql = format!(
             "SELECT parent, CAST(count(*) AS TEXT) FROM pragma_foreign_key_check({quoted}) GROUP BY 1"
         );
         match database.query(&sql).or_else(|_| count_orphans(&quoted, database)) {
             Ok(rows) => notes.extend(rows.iter().filter_map(|row| {
-                let (parent, rows) = (row.first()?, counted(row.get(1)?.parse().ok()?, "row"));
+                let parent = row.first()?;
+                let rows = counted(row.get(1)?.parse().ok()?, "row");
                 Some(Message::new(format!(
                     "{name} has {rows} without a parent in {parent}: PRAGMA foreign_key_check({quoted}) lists them"
                 )))

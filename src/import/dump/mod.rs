@@ -159,7 +159,9 @@ impl Dump {
         database: &mut impl Database,
         progress: &mut Progress,
     ) -> Result<DumpPlan, Message> {
-        let (engine, input, mut notes) = (self.engine, self.input.clone(), self.notes.clone());
+        let engine = self.engine;
+        let input = self.input.clone();
+        let mut notes = self.notes.clone();
         let is_guessed = self.is_guessed;
         let mut reader = self.reader()?;
         let explained = |error: Message| {
@@ -206,7 +208,8 @@ impl Dump {
         progress: &mut Progress,
     ) -> Outcome {
         let mut outcome = Outcome::default();
-        let (engine, keeps_going) = (self.engine, self.options.keeps_going);
+        let engine = self.engine;
+        let keeps_going = self.options.keeps_going;
         let mut work = || {
             plan.obstacle.clone().map_or(Ok(()), Err)?;
             run_all(database, plan.statements.clone())?;

@@ -89,7 +89,9 @@ impl DumpPlan {
         notes.sort_by_key(|note| note.line);
         notes.extend(general_notes(&found, &destinations));
         let rows = destinations.iter().flatten().map(|destination| destination.rows).sum();
-        let (obstacle, refused, schema) = (matcher.obstacle, matcher.refused, found.schema);
+        let obstacle = matcher.obstacle;
+        let refused = matcher.refused;
+        let schema = found.schema;
         Ok(DumpPlan { rows, statements, closing, notes, obstacle, refused, schema, destinations })
     }
 
@@ -165,7 +167,8 @@ fn names(schema: &Schema) -> Vec<Option<String>> {
     let mut order: Vec<usize> = (0..schema.tables.len()).collect();
     order.retain(|at| is_imported(&schema.tables[*at]));
     order.sort_by_key(|at| schema.tables[*at].name.namespace.schema != "public");
-    let (mut names, mut taken) = (vec![None; schema.tables.len()], HashSet::new());
+    let mut names = vec![None; schema.tables.len()];
+    let mut taken = HashSet::new();
     order.retain(|at| {
         let bare = &schema.tables[*at].name.bare;
         let lower = bare.to_ascii_lowercase();

@@ -332,7 +332,8 @@ impl<'a> Reader<'a> {
         if ["into", "table", "stdin"].iter().any(|word| Words(rest).has(word)) {
             return Err(fault);
         }
-        (self.position, self.fault) = (Position::BetweenStatements, Some(fault));
+        self.position = Position::BetweenStatements;
+        self.fault = Some(fault);
         Ok(())
     }
 
@@ -340,9 +341,12 @@ impl<'a> Reader<'a> {
     fn statement(&mut self, stops_at_rows: bool) -> Result<Option<Statement>, Message> {
         let mut statement = Statement { line: self.lexer.line, tokens: Vec::new(), bytes: 0 };
         // The rules and functions of PostgreSQL have semicolons inside of parentheses and blocks.
-        let (mut parentheses, mut blocks, mut is_after_begin) = (0usize, 0usize, false);
+        let mut parentheses = 0usize;
+        let mut blocks = 0usize;
+        let mut is_after_begin = false;
         loop {
-            let (line, token) = (self.lexer.line, self.token()?);
+            let line = self.lexer.line;
+            let token = self.token()?;
             let is_nested = self.engine == Engine::Postgres && parentheses + blocks > 0;
             match token.kind {
                 Kind::EndOfFile if statement.bytes == 0 && stops_at_rows => return Ok(None),
@@ -386,7 +390,8 @@ impl<'a> Reader<'a> {
     /// the same. A cut leaves no line end there, though, and a script by hand has definitions and
     /// no header. `line` is that of the last token.
     fn end_without_semicolon(&mut self, line: u64) -> Result<(), Message> {
-        let (lexer, has_line_end) = (&self.lexer, self.lexer.line > line);
+        let lexer = &self.lexer;
+        let has_line_end = self.lexer.line > line;
         let is_whole = match lexer.lacks_trailer {
             // pg_dump breaks its statements into lines anywhere.
             true => has_line_end && self.engine == Engine::Mysql,
@@ -556,7 +561,8 @@ impl<'a> Reader<'a> {
                 self.row.end_field(Literal::Expression)?;
             }
         }
-        let (line, after) = (self.lexer.line, self.token()?);
+        let line = self.lexer.line;
+        let after = self.token()?;
         match after.kind {
             Kind::Symbol(b',') => return Ok(true),
             Kind::End => {}
@@ -583,7 +589,8 @@ impl<'a> Reader<'a> {
 
     /// Goes behind the type in `'{}'::jsonb`, and gives the next token. The column converts.
     fn skip_cast(&mut self) -> Result<Kind, Message> {
-        let (mut is_in_size, mut tokens) = (false, Vec::new());
+        let mut is_in_size = false;
+        let mut tokens = Vec::new();
         let next = loop {
             let token = self.token()?;
             match token.kind {
@@ -599,7 +606,8 @@ impl<'a> Reader<'a> {
             }
         };
         let size = tokens.iter().find_map(|it| it.text().parse::<usize>().ok());
-        let (field, last) = (self.row.ends.len() - 1, self.row.fields().last());
+        let field = self.row.ends.len() - 1;
+        let last = self.row.fields().last();
         let length = last.filter(|it| it.literal == Literal::Text).map(|it| it.bytes.len());
         if let Some((to, length)) = Type::declared(self.engine, Words(&tokens)).zip(length) {
             let is_text = matches!(to, Type::Text | Type::Padded);
@@ -668,7 +676,9 @@ impl<'a> Reader<'a> {
 
     /// The first tokens of a value from this one on, and the comma or parenthesis behind it.
     fn expression(&mut self, mut token: Token) -> Result<(Vec<Token>, Kind), Message> {
-        let (mut tokens, mut depth, mut bytes) = (Vec::new(), 0usize, 0usize);
+        let mut tokens = Vec::new();
+        let mut depth = 0usize;
+        let mut bytes = 0usize;
         loop {
             match token.kind {
                 Kind::Symbol(b',' | b')') if depth == 0 => return Ok((tokens, token.kind)),

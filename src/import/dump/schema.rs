@@ -253,7 +253,8 @@ impl Schema {
     pub fn route(&self, head: &Head, width: usize, line: u64) -> Result<Route, Message> {
         let changed = || Message::at(line, TEXT_CHANGED);
         let own = self.find(&head.table).ok_or_else(changed)?;
-        let (table, own) = (self.root(own), &self.tables[own]);
+        let table = self.root(own);
+        let own = &self.tables[own];
         // COPY writes an empty line for a row of a table without columns.
         if own.defined_columns == Some(0) && width == 1 {
             return Ok(Route { table, columns: Vec::new() });
@@ -266,8 +267,8 @@ impl Schema {
             }
         };
         if names.len() != width {
-            let (values, columns) =
-                (counted(width as u64, "value"), counted(names.len() as u64, "column"));
+            let values = counted(width as u64, "value");
+            let columns = counted(names.len() as u64, "column");
             return Err(Message::at(
                 line,
                 format!("a row of {} has {values} for {columns}", head.table),

@@ -31,7 +31,8 @@ pub fn shape(sql: &str) -> String {
 pub fn has(shape: &str, pattern: &str) -> bool {
     let (pattern, tail) = pattern.split_at(pattern.find(" ?").unwrap_or(pattern.len()));
     shape.match_indices(pattern).any(|(at, _)| {
-        let (before, behind) = (&shape[..at], &shape[at + pattern.len()..]);
+        let before = &shape[..at];
+        let behind = &shape[at + pattern.len()..];
         let is_name = (before.ends_with("( ") || before.ends_with(", "))
             && !pattern.ends_with(['\'', '.', '$', '[', '#']);
         let mut next = behind.split(' ');

@@ -76,7 +76,8 @@ pub(super) fn has_header(text: &str) -> bool {
 
 /// Counts those outside of double quotes and parentheses.
 fn separators(line: &str, separator: char) -> usize {
-    let (mut depth, mut count) = (0_usize, 0);
+    let mut depth = 0_usize;
+    let mut count = 0;
     for c in line.split('"').step_by(2).flat_map(str::chars) {
         match c {
             '(' => depth += 1,
@@ -89,7 +90,8 @@ fn separators(line: &str, separator: char) -> usize {
 
 /// Whether the text begins with a statement. It has no comments at its start.
 fn begins_with_statement(sql: &str) -> bool {
-    let (shape, line) = (start(sql), sql.lines().next().unwrap_or_default());
+    let shape = start(sql);
+    let line = sql.lines().next().unwrap_or_default();
     // In `Create table,Owner` and `Insert into;Count`, a separator follows the words.
     let words: Vec<&str> = shape.split(' ').skip(2).take(8).collect();
     let count = words.iter().take_while(|word| is_word(word)).count();
@@ -174,10 +176,12 @@ fn stores_later(sql: &str) -> bool {
     let first = sql.lines().next().unwrap_or_default();
     let may_be_table = first.trim_end_matches(';').contains(['\t', ',', ';', '|', '{', '"'])
         && !has_any(&shape(first), VERBS);
-    let (mut at, mut is_line_start) = (0, false);
+    let mut at = 0;
+    let mut is_line_start = false;
     let mut later = pieces(sql).take(2000).filter_map(|(token, text)| {
         let start = (token.is_some() && is_line_start).then_some(at);
-        (at, is_line_start) = (at + text.len(), token.is_none() && text.contains('\n'));
+        at = at + text.len();
+        is_line_start = token.is_none() && text.contains('\n');
         start
     });
     later.any(|at| {

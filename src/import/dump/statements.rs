@@ -72,7 +72,8 @@ impl<R: BufRead> Statements<R> {
             let rest = self.script.fill_buf()?;
             let found = find(rest);
             let passed = &rest[..found.map_or(rest.len(), |at| at + 1)];
-            let (count, last) = (passed.len(), passed.last().copied());
+            let count = passed.len();
+            let last = passed.last().copied();
             text.extend(&passed[..count.min(STATEMENT_BYTES_MAX.saturating_sub(text.len()))]);
             self.line += memchr::memchr_iter(b'\n', passed).count() as u64;
             self.script.consume(count);
@@ -101,7 +102,8 @@ impl<R: BufRead> Statements<R> {
     }
 
     pub fn next(&mut self) -> io::Result<Option<Statement>> {
-        let (mut text, mut hash_line) = (Vec::new(), None);
+        let mut text = Vec::new();
+        let mut hash_line = None;
         let is_start = |byte: &u8| byte.is_ascii_graphic() && *byte != b';';
         let is_special = |byte: &u8| b";'\"`[-/".contains(byte);
         let ends_head = |byte: &u8| is_special(byte) || *byte == b'\n';

@@ -99,9 +99,11 @@ impl Context<'_> {
     /// The keys that the definition of the column has are added to the table.
     pub fn column(&self, table: &mut Table, mut words: Words) -> Option<Column> {
         let name = words.identifier()?;
-        let (declared, declaration) = (self.type_of(words), phrase(&mut words));
+        let declared = self.type_of(words);
+        let declaration = phrase(&mut words);
         let is_serial = SERIALS.iter().any(|it| declaration.starts(it));
-        let (declared, type_name) = (Some(declared), declaration.to_string());
+        let declared = Some(declared);
+        let type_name = declaration.to_string();
         let mut column = Column { name, declared, type_name, is_serial, ..Column::default() };
         let unique = |name: &str| {
             let columns = vec![(name.to_owned(), false)];
@@ -119,7 +121,8 @@ impl Context<'_> {
             table.leave_out(self.line, what);
         }
         while !words.is_empty() {
-            let (before, own) = (words, || vec![column.name.clone()]);
+            let before = words;
+            let own = || vec![column.name.clone()];
             let is_carried = match words.eat_any(&OPTIONS) {
                 Some("not null") => {
                     column.is_required = true;
@@ -199,7 +202,8 @@ impl Context<'_> {
             *sql = "CURRENT_TIMESTAMP";
         }
         if let Some(DefaultValue::Sequence(name)) = &column.default {
-            (column.is_serial, column.sequence) = (true, Name::in_string(name, self.namespace));
+            column.is_serial = true;
+            column.sequence = Name::in_string(name, self.namespace);
         }
         column.default.is_some()
     }
@@ -218,7 +222,8 @@ impl Context<'_> {
         let mut group = words.group().unwrap_or(Words(&[]));
         words.eat_any(&["stored", "virtual", "persistent"]);
         column.last_id = before_start(group).filter(|_| is_identity);
-        (column.is_serial, column.is_generated) = (is_identity, !is_identity);
+        column.is_serial = is_identity;
+        column.is_generated = !is_identity;
         let is_plain = is_identity && steps_by_one(group);
         if is_identity && group.seek("sequence name") {
             column.sequence = group.name(self.namespace);
@@ -285,7 +290,8 @@ impl Context<'_> {
             words.eat_any(&["btree", "hash"])?;
         }
         words.eat_any(&["nulls not distinct", "nulls distinct"]);
-        let (mut has_prefix, mut has_options) = (false, false);
+        let mut has_prefix = false;
+        let mut has_options = false;
         let column = |mut item: Words| {
             let name = item.identifier().filter(|name| table.position(name).is_some())?;
             // MySQL can index the first characters of a column.
@@ -316,7 +322,8 @@ impl Context<'_> {
     /// Reads what follows `REFERENCES`. `None`: SQLite would not enforce the same.
     fn references(&self, table: &mut Table, columns: Vec<String>, words: &mut Words) -> Option<()> {
         let parent = words.name(self.namespace)?;
-        let (parent_columns, mut clauses) = (words.columns().unwrap_or_default(), String::new());
+        let parent_columns = words.columns().unwrap_or_default();
+        let mut clauses = String::new();
         if words.eat("match") && !words.take()?.is("simple") && columns.len() > 1 {
             table.leave_out(self.line, format_args!("MATCH in the foreign key to {}", parent.bare));
         }

@@ -41,7 +41,8 @@ pub struct Name {
 impl Name {
     /// `parts` are the identifiers between the dots.
     pub fn new(mut parts: Vec<String>, current: &Namespace) -> Option<Name> {
-        let (bare, mut namespace) = (parts.pop()?, current.clone());
+        let bare = parts.pop()?;
+        let mut namespace = current.clone();
         match parts.pop() {
             Some(database) if current.schema.is_empty() => namespace.database = database,
             Some(schema) => namespace.schema = schema,
@@ -146,7 +147,8 @@ impl<'a> Words<'a> {
 
     /// The tokens before the first position outside of parentheses at which `stops` holds.
     pub fn until(&mut self, stops: impl Fn(Words) -> bool) -> Words<'a> {
-        let (all, mut depth) = (self.0, 0usize);
+        let all = self.0;
+        let mut depth = 0usize;
         while let Some(token) = self.0.first().filter(|_| depth > 0 || !stops(*self)) {
             match token.kind {
                 Kind::Symbol(b'(' | b'[') => depth += 1,
@@ -188,7 +190,8 @@ impl<'a> Words<'a> {
 /// The start of the SQL, for a message.
 impl fmt::Display for Words<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut text, mut is_glued) = (String::new(), true);
+        let mut text = String::new();
+        let mut is_glued = true;
         for token in self.0 {
             let piece = match token.kind {
                 Kind::Symbol(byte) => char::from(byte).to_string(),

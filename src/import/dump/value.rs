@@ -82,7 +82,8 @@ impl Type {
             return Some(Type::Text);
         }
         let name = words.path().pop()?.to_ascii_lowercase();
-        let (mut modifiers, mut scale) = (Vec::new(), None);
+        let mut modifiers = Vec::new();
+        let mut scale = None;
         while !words.is_empty() {
             match words.group() {
                 Some(sizes) => scale = sizes.list().nth(1).and_then(|mut it| it.integer()),

@@ -42,7 +42,8 @@ pub struct Backslashes {
 impl Backslashes {
     /// Reads the whole file, because the first backslash may be in its last line.
     pub fn of(mut text: Text) -> io::Result<Backslashes> {
-        let (mut seen, mut at) = (Backslashes::default(), 0);
+        let mut seen = Backslashes::default();
+        let mut at = 0;
         loop {
             let rest = text.rest();
             let bytes = rest.as_bytes();

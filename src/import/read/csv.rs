@@ -35,7 +35,8 @@ pub fn declared_separator(text: &str) -> Option<(u8, usize)> {
 }
 
 pub fn read(mut text: Text, dialect: Dialect, visit: &mut Visit) -> Result<(), Message> {
-    let (mut record, mut line) = (Record::default(), 1);
+    let mut record = Record::default();
+    let mut line = 1;
     if let Some((_, bytes)) = declared_separator(text.rest()) {
         text.advance(bytes);
         line += 1;
@@ -84,18 +85,21 @@ impl Dialect {
         is_all: bool,
         record: &mut Record,
     ) -> Result<Option<(usize, u64)>, Message> {
-        let (bytes, separator) = (text.as_bytes(), self.separator.unwrap_or(b'\n'));
+        let bytes = text.as_bytes();
+        let separator = self.separator.unwrap_or(b'\n');
         let is_end = |byte: &u8| *byte == separator || *byte == b'\n' || *byte == b'\r';
         let behind_run =
             |at: usize| at + bytes[at..].iter().take_while(|byte| **byte == b' ').count();
         let behind_spaces = |at: usize| if separator == b' ' { at } else { behind_run(at) };
         let quote = if self.quote == Quote::Single { b'\'' } else { b'"' };
-        let (mut at, mut lines) = (0, 1);
+        let mut at = 0;
+        let mut lines = 1;
         while record.len() < FIELDS_MAX {
             if self.trims && separator == b' ' {
                 at = behind_run(at);
             }
-            let (open, mut end) = (behind_spaces(at), None);
+            let open = behind_spaces(at);
+            let mut end = None;
             if bytes.get(open) == Some(&quote) && self.quote != Quote::None {
                 match self.closing(bytes, open) {
                     Some((close, has_escapes)) => {
@@ -203,20 +207,25 @@ impl Dialect {
 
     /// Where the quote at `open` is closed, and whether there are escapes before.
     fn closing(self, bytes: &[u8], open: usize) -> Option<(usize, bool)> {
-        let (quote, mut at, mut has_escapes) = (bytes[open], open + 1, false);
+        let quote = bytes[open];
+        let mut at = open + 1;
+        let mut has_escapes = false;
         let escape = self.escape(quote);
         loop {
             at += memchr::memchr2(quote, escape, bytes.get(at..)?)?;
             if bytes[at] == quote && (escape != quote || bytes.get(at + 1) != Some(&quote)) {
                 return Some((at, has_escapes));
             }
-            (at, has_escapes) = (at + 2, true);
+            at = at + 2;
+            has_escapes = true;
         }
     }
 
     fn unescaped(self, inner: &str, quote: u8) -> String {
-        let (escape, quote) = (char::from(self.escape(quote)), char::from(quote));
-        let (mut text, mut chars) = (String::with_capacity(inner.len()), inner.chars().peekable());
+        let escape = char::from(self.escape(quote));
+        let quote = char::from(quote);
+        let mut text = String::with_capacity(inner.len());
+        let mut chars = inner.chars().peekable();
         while let Some(c) = chars.next() {
             text.push(
                 chars.next_if(|next| c == escape && [escape, quote].contains(next)).unwrap_or(c),

@@ -137,7 +137,8 @@ pub fn choose_member(
     archive: &mut ZipArchive<Input>,
     wanted: Option<&str>,
 ) -> Result<(Choice, usize), Message> {
-    let (mut names, mut ranks) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut ranks = Vec::new();
     for index in 0..archive.len() {
         let member = archive.by_index_raw(index).map_err(damaged)?;
         let name = member.name().map_err(damaged)?.into_owned();

@@ -50,12 +50,14 @@ impl Shape {
         key: Option<&str>,
         notes: &mut Vec<Message>,
     ) -> Result<(Shape, Option<Choice>), Message> {
-        let (mut tokens, mut shape) = (Tokens::new(text), Shape::default());
+        let mut tokens = Tokens::new(text);
+        let mut shape = Shape::default();
         if tokens.peek()? != Some(b'[') {
             shape.skipped_lines = skip as u64;
             shape.skip_lines(&mut tokens)?;
         }
-        let (mut arrays, mut depth) = (Vec::new(), 0);
+        let mut arrays = Vec::new();
+        let mut depth = 0;
         if tokens.take(b'[')? {
             shape.has_keys = tokens.peek()? == Some(b'{');
             if !matches!(tokens.peek()?, Some(b'{' | b'[')) {
@@ -81,7 +83,8 @@ impl Shape {
         let best = (0..arrays.len()).rev().max_by_key(|at| arrays[*at].items);
         let choice = Choice::new("key", names.collect(), key, best)?;
         if let Some(array) = arrays.into_iter().nth(choice.at) {
-            (shape.path, shape.has_keys) = (array.path, array.has_keys);
+            shape.path = array.path;
+            shape.has_keys = array.has_keys;
         }
         Ok((shape, Some(choice)))
     }
@@ -134,7 +137,8 @@ fn find_arrays(
 ) -> Result<usize, Message> {
     let mut depth = 1;
     if tokens.take(b'[')? {
-        let (first, items) = (tokens.peek()?, count_items(tokens)?);
+        let first = tokens.peek()?;
+        let items = count_items(tokens)?;
         if matches!(first, Some(b'{' | b'[')) {
             if path.iter().any(|key| key.len() > KEY_BYTES_MAX) {
                 return Err(long_key(tokens.line));
@@ -147,7 +151,8 @@ fn find_arrays(
             found.remove(shortest.unwrap_or(0));
         }
     } else if path.len() < PATH_KEYS_MAX && tokens.take(b'{')? {
-        let (mut count, mut key) = (0, String::new());
+        let mut count = 0;
+        let mut key = String::new();
         while tokens.next_item(b'}', &mut count)? {
             tokens.key(&mut key)?;
             path.push(key.chars().take(KEY_BYTES_MAX + 1).collect());
@@ -188,7 +193,8 @@ impl Rows {
         if !tokens.take(open)? {
             return Err(tokens.expected(what));
         }
-        let (mut count, mut wants_more) = (0, true);
+        let mut count = 0;
+        let mut wants_more = true;
         while wants_more && tokens.next_item(close, &mut count)? {
             let [wanted, rest @ ..] = path else {
                 wants_more = visit(self.row(tokens)?)?;
@@ -233,7 +239,8 @@ impl Rows {
 
     /// The position of the current key. `Name` is `name`, unless one object has both.
     fn position(&mut self, usual: usize) -> Result<usize, Message> {
-        let (key, line) = (&self.key, self.record.line);
+        let key = &self.key;
+        let line = self.record.line;
         let known = match self.names.get(usual) == Some(key) {
             true => Some(usual),
             false => self.positions.get(key).copied().or_else(|| {

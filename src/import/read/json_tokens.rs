@@ -124,7 +124,8 @@ impl<'a> Tokens<'a> {
     /// The bytes of the next string, with its quotes.
     fn string_bytes(&mut self) -> Result<usize, Message> {
         let end = self.seek(|rest| {
-            let (bytes, mut at) = (rest.as_bytes(), 1);
+            let bytes = rest.as_bytes();
+            let mut at = 1;
             loop {
                 match bytes.get(at)? {
                     b'"' | b'\n' => return Some(at),
@@ -189,7 +190,8 @@ impl<'a> Tokens<'a> {
         };
         self.take(open)?;
         out.push(char::from(open));
-        let (mut count, mut key) = (0, String::new());
+        let mut count = 0;
+        let mut key = String::new();
         while self.next_item(close, &mut count)? {
             if count > 1 {
                 out.push(',');

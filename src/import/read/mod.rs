@@ -128,7 +128,9 @@ pub struct TableReader {
 impl TableReader {
     /// `name` is that of the file, or empty. Where its ending says nothing, the content decides.
     pub fn open(input: Input, name: &str, options: &Options) -> Result<TableReader, Message> {
-        let (mut choices, mut notes, mut dialect) = (Vec::new(), Vec::new(), Dialect::default());
+        let mut choices = Vec::new();
+        let mut notes = Vec::new();
+        let mut dialect = Dialect::default();
         let reader = if let Some(mut content) = unpack(&input, options, &mut choices)? {
             refuse_foreign(&content.start()?, options)?;
             let encoding = text::encoding(&mut content, options.encoding, &mut notes)?;

@@ -59,7 +59,8 @@ impl<'a> Text<'a> {
             return Ok(false);
         }
         self.window.drain(..self.at);
-        (self.at, self.first_damaged) = (0, None);
+        self.at = 0;
+        self.first_damaged = None;
         self.piece.clear();
         let wanted = PIECE_BYTES.max(self.window.len() / 4);
         let count = self.input.by_ref().take(wanted as u64).read_to_end(&mut self.piece)?;
@@ -112,7 +113,9 @@ pub fn encoding(
     if known.is_none() && controls > 2 && controls * 50 > text.rest().len() {
         return Err(Message::new("this is a binary file, and not CSV, JSON or xlsx"));
     }
-    let (mut line, mut first, mut beyond_ascii) = (1, None, 0);
+    let mut line = 1;
+    let mut first = None;
+    let mut beyond_ascii = 0;
     loop {
         // A CR waits for its LF.
         let rest = text.rest().strip_suffix('\r').unwrap_or(text.rest());
@@ -148,8 +151,10 @@ pub fn encoding(
 /// The most likely encoding of the first lines that are not ASCII, and how many letters show it.
 fn guess(content: &mut Content) -> io::Result<(&'static Encoding, usize)> {
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    let (mut input, mut line) = (BufReader::new(content.open()?), Vec::new());
-    let (mut fed, mut letters) = (0, HashSet::<u8>::new());
+    let mut input = BufReader::new(content.open()?);
+    let mut line = Vec::new();
+    let mut fed = 0;
+    let mut letters = HashSet::<u8>::new();
     while fed < PIECE_BYTES
         && input.by_ref().take(PIECE_BYTES as u64).read_until(b'\n', &mut line)? > 0
     {

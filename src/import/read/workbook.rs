@@ -54,7 +54,8 @@ impl Workbook {
         let mut workbook = Workbook { book, sheet: String::new() };
         let mut ranks = Vec::new();
         for sheet in sheets.iter().filter(|_| wanted.is_none()) {
-            let (mut rows, mut wide_rows) = (0, 0);
+            let mut rows = 0;
+            let mut wide_rows = 0;
             workbook.sheet.clone_from(&sheet.name);
             workbook.read(&mut |record| {
                 rows += u32::from(!record.is_blank());
@@ -122,8 +123,8 @@ impl Workbook {
                 && kind == Kind::Number
                 && text.bytes().all(|byte| byte.is_ascii_digit())
             {
-                (kind, text) =
-                    (Kind::Quoted, format!("{}{text}", "0".repeat(digits - text.len())).into());
+                kind = Kind::Quoted;
+                text = format!("{}{text}", "0".repeat(digits - text.len())).into();
             }
             let (row, column) = cell.get_position();
             let line = u64::from(row) + 1;
@@ -156,7 +157,8 @@ fn padded_digits(style: &Style) -> usize {
 fn check_sizes(input: Input) -> io::Result<Features> {
     let mut features = Features::default();
     let mut archive = ZipArchive::new(input).map_err(damaged)?;
-    let (mut left, mut text) = (UNPACKED_BYTES_MAX, Vec::new());
+    let mut left = UNPACKED_BYTES_MAX;
+    let mut text = Vec::new();
     for index in 0..archive.len() {
         let part = archive.by_index(index).map_err(damaged)?;
         let name = part.name().map_err(damaged)?.to_lowercase();

@@ -167,7 +167,8 @@ impl Registry {
         client: Client<'_>,
         statements: impl IntoIterator<Item = &'a str>,
     ) -> Activity {
-        let (since, owner) = (Instant::now(), self.owner(client));
+        let since = Instant::now();
+        let owner = self.owner(client);
         let state = &mut *self.state.lock();
         let at = state.free.pop().unwrap_or_else(|| {
             state.slots.push(Slot::default());
@@ -175,8 +176,13 @@ impl Registry {
         });
         state.serial_last += 1;
         let slot = &mut state.slots[at];
-        (slot.serial, slot.since, slot.kind) = (state.serial_last, Some(since), kind);
-        (slot.owner, slot.write, slot.lock, slot.is_unwanted) = (owner, None, None, false);
+        slot.serial = state.serial_last;
+        slot.since = Some(since);
+        slot.kind = kind;
+        slot.owner = owner;
+        slot.write = None;
+        slot.lock = None;
+        slot.is_unwanted = false;
         slot.is_cancelled.store(false, Ordering::Relaxed);
         slot.user.clear();
         for caller in client.callers.as_slice() {
@@ -375,7 +381,8 @@ impl Activity {
     pub fn runs(&self, client: Client<'_>, sql: &str) {
         let owner = self.registry.owner(client);
         self.update(|slot| {
-            (slot.kind, slot.owner) = (Kind::Transaction, owner);
+            slot.kind = Kind::Transaction;
+            slot.owner = owner;
             // A WebSocket can change to a new password.
             client.caller().map_or("", Credentials::password).clone_into(&mut slot.password);
             slot.sql.clear();
@@ -391,7 +398,8 @@ impl Activity {
     /// The transaction asks for the write lock. Cancelling it calls `release`.
     pub fn locks(&self, id: u64, release: impl FnOnce() + Send + 'static) {
         self.update(|slot| {
-            (slot.kind, slot.lock) = (Kind::AwaitsLock, Some(id));
+            slot.kind = Kind::AwaitsLock;
+            slot.lock = Some(id);
             slot.releasers[0] = Some(Box::new(release));
         });
     }
@@ -418,10 +426,12 @@ impl Drop for Activity {
     fn drop(&mut self) {
         let state = &mut *self.registry.state.lock();
         let slot = &mut state.slots[self.at];
-        (slot.since, slot.releasers) = (None, [None, None]);
+        slot.since = None;
+        slot.releasers = [None, None];
         state.free.push(self.at);
         if state.free.len() > SLOTS_KEPT && state.free.len() == state.slots.len() {
-            (state.slots, state.free) = (Vec::new(), Vec::new());
+            state.slots = Vec::new();
+            state.free = Vec::new();
         }
     }
 }

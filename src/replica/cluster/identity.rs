@@ -323,9 +323,14 @@ fn parse(text: &str) -> Result<Identity, &'static str> {
     if !matches!(lines.next(), Some(HEADER | HEADER_1)) {
         return Err("the file is not a node identity in a supported format");
     }
-    let (mut node, mut incarnation, mut cluster, mut founder_id, mut founder_address) =
-        (None, None, None, None, None);
-    let (mut plans, mut founding, mut refused) = (Vec::new(), None, Vec::new());
+    let mut node = None;
+    let mut incarnation = None;
+    let mut cluster = None;
+    let mut founder_id = None;
+    let mut founder_address = None;
+    let mut plans = Vec::new();
+    let mut founding = None;
+    let mut refused = Vec::new();
     loop {
         let line = lines.next().ok_or("the file is truncated")?;
         if line == "end" {

@@ -158,7 +158,8 @@ impl Opener {
 
     /// The directory of another node is refused, unless it is from the first boot of an image.
     fn drops_unused_image(&self, cx: &Context) -> Result<bool, StartError> {
-        let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
+        let dir = &cx.settings.data_dir;
+        let name = &cx.settings.node;
         let is_foreign = matches!(identity::owner(dir), Ok(Some(owner)) if owner != *name);
         if !is_foreign || !cx.settings.seeks_peers() {
             return Ok(false);
@@ -324,7 +325,8 @@ impl Opener {
     fn stay_barred(self, cx: &Context, own: Own, superseded: Superseded) -> Step<Opened> {
         let addresses = [own.addresses(cx), vec![superseded.address.clone()]].concat();
         inquire_with_leaders(cx, addresses, ASK_TIMEOUT).then(cx, |cx, found| {
-            let (settings, dir) = (&cx.settings, &cx.settings.data_dir);
+            let settings = &cx.settings;
+            let dir = &cx.settings.data_dir;
             match decide(settings, &own, &found) {
                 Verdict::Resume => {
                     log::info!(target: "store", "the cluster of this node has kept its quorum: the node serves again");
@@ -429,7 +431,8 @@ impl Own {
     /// The history of a node that does not run yet.
     pub(super) fn of(files: &Inventory, data_dir: &Path) -> Own {
         let Inventory { cluster, epoch, members, is_unused, log_end, .. } = files.clone();
-        let (files, rivals) = (Some(files.clone()), conflicts::rivals(data_dir, cluster));
+        let files = Some(files.clone());
+        let rivals = conflicts::rivals(data_dir, cluster);
         Own {
             cluster,
             epoch,

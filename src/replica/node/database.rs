@@ -25,7 +25,8 @@ pub struct Database {
 impl Database {
     pub fn new(writer: Writer, options: WriterOptions) -> Self {
         let path = writer.path().to_owned();
-        let (writer, disk) = (Some(writer), Disk::default());
+        let writer = Some(writer);
+        let disk = Disk::default();
         Database { writer, path, options, disk, is_edge: false, is_vacating: false }
     }
 

@@ -111,11 +111,13 @@ impl EdgeReplica {
             }
             Some(Err(fatal)) => return Err(text(&fatal)),
         };
-        let (cluster, applied) = (database.options().cluster, database.applied().id);
+        let cluster = database.options().cluster;
+        let applied = database.applied().id;
         let state = shared_state(&database, Vec::new(), options, (cluster, applied, applied.term));
         let state = Arc::new(state.map_err(|error| text(&error))?);
         let mut status = state.raft.status.lock();
-        (status.state, status.voter) = ("Edge", false);
+        status.state = "Edge";
+        status.voter = false;
         drop(status);
         state.applier.caught_up.store(true, Ordering::Release);
         state.copy.hashes.begin_at(applied.index);
@@ -236,7 +238,8 @@ impl EdgeReplica {
                 self.exchange(incoming);
                 continue;
             }
-            let (ends_batch, action) = (item.ends_batch(), item.command().map(|it| &it.action));
+            let ends_batch = item.ends_batch();
+            let action = item.command().map(|it| &it.action);
             let is_hashed = matches!(action, Some(Action::Hash));
             if let Some(Action::Verdict { index, hash }) = action {
                 self.handle.state.on_verdict(*index, *hash);
@@ -322,7 +325,8 @@ impl EdgeReplica {
     }
 
     fn publish(&self) {
-        let (state, applied) = (&self.handle.state, self.applied());
+        let state = &self.handle.state;
+        let applied = self.applied();
         state.publish_setup(&self.database);
         state.publish_applied(&self.database);
         state.raft.term.store(applied.term.0, Ordering::Release);

@@ -87,7 +87,8 @@ impl Maintenance {
 }
 
 fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
-    let (started, mut sleep) = (Instant::now(), Duration::ZERO);
+    let started = Instant::now();
+    let mut sleep = Duration::ZERO;
     let mut jobs = [(Job::Vacuum, started), (Job::Optimize, started)];
     while stop_rx.recv_timeout(sleep) == Err(RecvTimeoutError::Timeout) {
         node.readers().close_surplus();
@@ -126,7 +127,8 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
 
 /// Only entries remove what has expired, and a leader that refuses writes logs none by itself.
 fn needs_trimming(node: &NodeHandle) -> bool {
-    let (state, readers) = (node.shared(), node.readers());
+    let state = node.shared();
+    let readers = node.readers();
     let time_us = time::after(state.applier.last_entry_time_us.load(Ordering::Relaxed), now_us());
     let has_ids =
         || node.level() >= FeatureLevel::SEVENTH && has_expired_ids(readers, time_us) == Ok(true);

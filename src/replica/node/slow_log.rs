@@ -36,14 +36,18 @@ impl SlowLog {
 }
 
 fn run(node: &NodeHandle, notes: &Receiver<SlowSql>) {
-    let (mut period, mut lines, mut left_out) = (Instant::now(), 0, 0);
+    let mut period = Instant::now();
+    let mut lines = 0;
+    let mut left_out = 0;
     for note in notes {
         if period.elapsed() >= PERIOD {
             left_out += slow::take_left_out();
             if left_out > 0 {
                 log::warn!(target: "sql", "{left_out} more slow statements were not logged");
             }
-            (period, lines, left_out) = (Instant::now(), 0, 0);
+            period = Instant::now();
+            lines = 0;
+            left_out = 0;
         }
         if lines == LINES_MAX {
             left_out += 1;

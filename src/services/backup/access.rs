@@ -66,7 +66,8 @@ impl Access {
         name: String,
         guard: Arc<MountGuard>,
     ) -> io::Result<()> {
-        let (access, Destination { storage, cancel, .. }) = (Arc::clone(self), destination);
+        let access = Arc::clone(self);
+        let Destination { storage, cancel, .. } = destination;
         let watch = move || {
             let mut failures = 0;
             // The probe of a new node came before the guard was armed.

@@ -38,7 +38,8 @@ fn small_jump_us() -> i64 {
 /// For each backup, whether it was stored at least `keep` before the last one. `stored` is in log
 /// order.
 pub fn expired(stored: &[SystemTime], keep: Duration) -> Vec<bool> {
-    let (mut expired, mut age_us) = (vec![false; stored.len()], -small_jump_us());
+    let mut expired = vec![false; stored.len()];
+    let mut age_us = -small_jump_us();
     for (at, pair) in stored.windows(2).enumerate().rev() {
         let gap_us = unix_us(pair[1]) - unix_us(pair[0]);
         age_us += if gap_us.abs() < JUMP_US { gap_us } else { 0 };

@@ -58,7 +58,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
     let backup = read("auto-backup", &config.services.auto_backup);
     let restore = read("auto-restore", &config.services.auto_restore);
     let mut found = warnings::find(backup.as_deref(), restore.as_deref(), &config.data_dir);
-    let (backup, restore) = (&config.services.auto_backup, &config.services.auto_restore);
+    let backup = &config.services.auto_backup;
+    let restore = &config.services.auto_restore;
     let restore = restore.as_ref().filter(|_| restore != backup);
     for (flag, file) in [("auto-backup", backup.as_ref()), ("auto-restore", restore)] {
         let warnings = file.into_iter().flat_map(|file| warnings::of_destination(file));

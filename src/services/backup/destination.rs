@@ -108,7 +108,8 @@ impl Destination {
     /// It is missing or larger than `bytes_max`, or the destination does not respond.
     pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RestoreError> {
         let read = || -> io::Result<Vec<u8>> {
-            let (input, mut content) = (self.storage.get(name, TRANSFER_TIME_MAX)?, Vec::new());
+            let input = self.storage.get(name, TRANSFER_TIME_MAX)?;
+            let mut content = Vec::new();
             input.take(bytes_max + 1).read_to_end(&mut content)?;
             Ok(content)
         };

@@ -128,7 +128,8 @@ impl Merged {
     fn apply(&self, wal: &File, index: &File) -> Result<Option<String>, BackupError> {
         let found = WalFile::read(wal).advise(". Move it away to continue without its commits")?;
         let Some(found) = found else { return Ok(None) };
-        let (readable, indexed) = (found.committed, found.committed_by(index));
+        let readable = found.committed;
+        let indexed = found.committed_by(index);
         if let Some(indexed) = indexed.filter(|indexed| *indexed > readable) {
             return Err(Failed(format!(
                 "only {readable} of its {indexed} committed frames can be read. Move the -shm file \
@@ -156,7 +157,8 @@ fn unlinked(path: &Path) -> io::Result<File> {
 
 /// Lets SQLite undo the transaction in the journal beside `copy`.
 pub(super) fn roll_back(copy: &Path) -> Result<(), BackupError> {
-    let (journal, mut end) = (File::open(with_suffix(copy, JOURNAL))?, [0; JOURNAL_MAGIC.len()]);
+    let journal = File::open(with_suffix(copy, JOURNAL))?;
+    let mut end = [0; JOURNAL_MAGIC.len()];
     journal
         .read_at(&mut end, journal.metadata()?.len().saturating_sub(JOURNAL_MAGIC.len() as u64))?;
     // SQLite would follow the path in it, and might delete the file there.

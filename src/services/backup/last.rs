@@ -35,7 +35,8 @@ pub struct LastBackup {
 impl LastBackup {
     /// Call it when this node takes no more writes, and still takes part in Raft.
     pub fn make(self, coordinator: &Arc<Coordinator>, node: NodeHandle) {
-        let (coordinator, cancel) = (Arc::clone(coordinator), self.cancel.clone());
+        let coordinator = Arc::clone(coordinator);
+        let cancel = self.cancel.clone();
         let started = task::spawn("backup-last", move || self.run(&coordinator, &node));
         let made = started.map_err(|error| error.to_string()).and_then(|ended| {
             select! {
@@ -59,7 +60,8 @@ impl LastBackup {
         let Some(mut quorum) = LastQuorum::find(coordinator) else { return Ok(()) };
         log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
         self.cancel.cancel_on_silence(SILENCE_MAX);
-        let (mut term, mut elected) = (node.term(), began);
+        let mut term = node.term();
+        let mut elected = began;
         loop {
             let left = TIME_MAX.saturating_sub(began.elapsed());
             let made = match self.is_continuous && node.is_leader() {
@@ -69,7 +71,8 @@ impl LastBackup {
             let Err(error) = made else { return Ok(()) };
             let is_reachable = quorum.is_reachable();
             if is_reachable && (!quorum.has_leader() || node.term() != term) {
-                (term, elected) = (node.term(), Instant::now());
+                term = node.term();
+                elected = Instant::now();
             }
             let gives_up = node.members().len() == 1
                 || elected.elapsed() >= RETRY_TIME

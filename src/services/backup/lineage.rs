@@ -145,7 +145,8 @@ impl Origin {
         let present = source.iter().rev().map(|it| (&it.cluster, &it.last_write));
         // The backups of an ancestor may lie elsewhere, and the new cluster may go back there.
         let ancestors = source.iter().rev().flat_map(|it| it.replaces.iter().flatten());
-        let (all, mut replaced) = (present.chain(ancestors), Replaced::new());
+        let all = present.chain(ancestors);
+        let mut replaced = Replaced::new();
         for (cluster, index) in all.clone() {
             if replaced.len() < REPLACED_MAX {
                 replaced.entry(cluster.clone()).or_insert(*index);

@@ -100,7 +100,8 @@ impl WalFile {
         let salt = [BE::read_u32(&header[16..]), BE::read_u32(&header[20..])];
         let mut found = WalFile { page_bytes, salt, committed: 0, pages: 0, end: End::Clean };
         let mut frame = vec![0; FRAME_HEADER_BYTES + page_bytes as usize];
-        let (mut number, mut broken) = (0, None);
+        let mut number = 0;
+        let mut broken = None;
         while fill(&mut reader, &mut frame).context(UNREAD)? {
             number += 1;
             let is_of_this_generation = frame[8..16] == header[16..24];

@@ -22,7 +22,8 @@ const COUNT_MAX: usize = 86_400;
 /// `backup`, `restore`: the texts of the files, with variables replaced. What is invalid in them is
 /// reported where they are parsed.
 pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec<String> {
-    let (backup_keys, restore_keys) = (backup.map(parse_keys), restore.map(parse_keys));
+    let backup_keys = backup.map(parse_keys);
+    let restore_keys = restore.map(parse_keys);
     let mut found = Vec::new();
     if let (Some(text), Some(Ok(keys))) = (backup, &backup_keys) {
         let mut warnings = of_any_file(text, keys);
@@ -111,7 +112,8 @@ fn is_set(keys: &Object, key: &str) -> bool {
 }
 
 fn too_short(keys: &Object, key: &str) -> Option<String> {
-    let (value, time) = (keys.get(key)?, time(keys, key)?);
+    let value = keys.get(key)?;
+    let time = time(keys, key)?;
     let shown = format(time);
     if value.is_number() && time < Duration::from_secs(1) {
         return Some(format!(
@@ -139,7 +141,8 @@ fn retention(keys: &Object) -> Option<String> {
         false => ("interval", time(keys, "interval")?),
     };
     let minutes = value.as_str()?.strip_suffix('m').and_then(|it| it.parse::<u32>().ok());
-    let (shown, every) = (format(kept), format(interval));
+    let shown = format(kept);
+    let every = format(interval);
     let is_long = interval >= MINUTE || too_short(keys, key).is_some();
     if let Some(minutes) = minutes.filter(|_| kept <= HOUR && is_long) {
         let days = 31 * minutes;

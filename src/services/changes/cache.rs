@@ -63,7 +63,8 @@ impl ChangeCache {
     pub fn begin_at(&mut self, cursor: Cursor) {
         if self.range.is_none() || self.followers.is_empty() && self.end() < cursor {
             self.changes.clear();
-            (self.range, self.bytes) = (Some((cursor, cursor)), 0);
+            self.range = Some((cursor, cursor));
+            self.bytes = 0;
         }
     }
 
@@ -96,7 +97,8 @@ impl ChangeCache {
     /// The list has ended, or is not complete any more.
     pub fn forget(&mut self) -> Vec<Wake> {
         self.changes.clear();
-        (self.range, self.bytes) = (None, 0);
+        self.range = None;
+        self.bytes = 0;
         self.take_followers()
     }
 

@@ -55,7 +55,8 @@ impl LeaderContact {
 
     fn ask(self: &Arc<Self>) {
         let Some(coordinator) = self.coordinator.upgrade() else { return };
-        let (contact, asked) = (Arc::clone(self), clock::boot_now());
+        let contact = Arc::clone(self);
+        let asked = clock::boot_now();
         let on_response = move |index: Result<Index, _>| {
             let mut state = contact.state.lock();
             *state = (index.ok().map(|index| (index, asked)).or(state.0), false);

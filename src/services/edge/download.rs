@@ -46,7 +46,8 @@ impl<'a> Download<'a> {
     /// Fails if a snapshot of so many bytes would leave the disk less than `free_min`.
     pub fn check_space(dir: &Path, bytes: u64, free_min: u64) -> Result<(), String> {
         let stored = std::fs::metadata(dir.join(INCOMING_FILE)).map_or(0, |it| it.len());
-        let (needed, disk) = (bytes.saturating_sub(stored), Disk::new(dir, free_min));
+        let needed = bytes.saturating_sub(stored);
+        let disk = Disk::new(dir, free_min);
         match disk.free_bytes().map(|free| free.saturating_sub(disk.min_bytes())) {
             Some(spare) if spare < needed => Err(format!(
                 "it needs {needed} more bytes, and the disk has {spare} to spare (-disk-min-free)"
@@ -69,7 +70,8 @@ impl<'a> Download<'a> {
 
     /// Stores the pages of a frame, and gives the number behind the last one.
     pub fn store(&self, frame: &[u8], pages_max: u64) -> io::Result<u64> {
-        let (pages, mut end) = (zstd::bulk::decompress(frame, FRAME_BYTES_MAX)?, 0);
+        let pages = zstd::bulk::decompress(frame, FRAME_BYTES_MAX)?;
+        let mut end = 0;
         for numbered in pages.chunks(4 + self.page_bytes as usize) {
             let fits = |(number, page): &(&[u8; 4], &[u8])| {
                 page.len() == self.page_bytes as usize
@@ -85,7 +87,8 @@ impl<'a> Download<'a> {
 
     /// Of the first pages, at most `pages_max`.
     pub fn hashes(&self, key: u128, pages_max: u64) -> io::Result<Vec<u8>> {
-        let (mut hashes, mut page) = (Vec::new(), vec![0; self.page_bytes as usize]);
+        let mut hashes = Vec::new();
+        let mut page = vec![0; self.page_bytes as usize];
         for number in 0..self.pages()?.min(pages_max) {
             self.file.read_exact_at(&mut page, number * u64::from(self.page_bytes))?;
             hashes.extend(delta::keyed_hash(key, &page));

@@ -43,7 +43,8 @@ fn spill(node: &NodeHandle, bytes: &[u8]) -> Option<File> {
 
 impl Encoded {
     pub fn new(node: &NodeHandle, name: &SegmentName, bytes: Vec<u8>) -> Arc<Encoded> {
-        let (len, last) = (bytes.len(), Mark { id: name.last, hash: Some(name.hash) });
+        let len = bytes.len();
+        let last = Mark { id: name.last, hash: Some(name.hash) };
         let is_full = BYTES_IN_MEMORY.load(Ordering::Relaxed) + len > 2 * kept_bytes_max();
         let file = if is_full && len >= SPILLED_BYTES_MIN { spill(node, &bytes) } else { None };
         let bytes: Box<[u8]> = if file.is_some() { Box::default() } else { bytes.into() };

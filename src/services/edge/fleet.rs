@@ -55,7 +55,8 @@ impl Drop for OpenResponse {
         if let Some(listed) = self.list.lock().get_mut(&self.key)
             && listed.open == Some(self.number)
         {
-            (listed.open, listed.closed) = (None, Instant::now());
+            listed.open = None;
+            listed.closed = Instant::now();
         }
     }
 }
@@ -69,11 +70,13 @@ impl Fleet {
     pub fn enter(&self, report: Report, cluster: ClusterId, applied: Index) -> OpenResponse {
         let mut edge = report.edge;
         let key = (edge.user.clone(), edge.id.clone(), edge.name.clone());
-        let (number, now) = (self.responses.fetch_add(1, Ordering::Relaxed), Instant::now());
+        let number = self.responses.fetch_add(1, Ordering::Relaxed);
+        let now = Instant::now();
         edge.source.clone_from(&self.node_id);
         edge.lag_entries = applied.0.saturating_sub(edge.applied_index);
         if report.cluster != cluster && report.cluster != ClusterId::default() {
-            (edge.cluster, edge.lag_entries) = (Some(report.cluster.to_string()), applied.0);
+            edge.cluster = Some(report.cluster.to_string());
+            edge.lag_entries = applied.0;
             // Release 0.4.0 reports no state.
             if edge.state == FOLLOWING {
                 STOPPED.clone_into(&mut edge.state);
@@ -112,8 +115,8 @@ impl Fleet {
         let mut list = self.list.lock();
         list.retain(|_, listed| listed.heard.elapsed() < FORGOTTEN_AFTER);
         let show = |listed: &Listed| {
-            let (connected, seconds) =
-                (listed.is_connected(), listed.heard.elapsed().as_millis() as f64 / 1000.0);
+            let connected = listed.is_connected();
+            let seconds = listed.heard.elapsed().as_millis() as f64 / 1000.0;
             let mut edge = Edge { connected, last_contact_seconds: seconds, ..listed.edge.clone() };
             edge.age_followers(seconds);
             edge

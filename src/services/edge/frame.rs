@@ -41,7 +41,9 @@ pub(super) fn put(out: &mut Vec<u8>, kind: u8, payload: &[u8]) {
 
 /// `None`: the input has ended between two frames.
 pub(super) fn read(input: &mut impl Read) -> io::Result<Option<(u8, Vec<u8>)>> {
-    let (mut kind, mut length, mut payload) = ([0], [0; 4], Vec::new());
+    let mut kind = [0];
+    let mut length = [0; 4];
+    let mut payload = Vec::new();
     if input.read(&mut kind)? == 0 {
         return Ok(None);
     }
@@ -89,7 +91,9 @@ impl Heartbeat {
 
     pub fn decode(bytes: &[u8]) -> Option<Heartbeat> {
         let mut input = Reader::<()>::new(bytes);
-        let (index, sent_after, age) = (input.u64().ok()?, input.u32().ok()?, input.u32().ok()?);
+        let index = input.u64().ok()?;
+        let sent_after = input.u32().ok()?;
+        let age = input.u32().ok()?;
         let time = |ms| Duration::from_millis(u64::from(ms));
         let age = (age != u32::MAX).then(|| time(age));
         Some(Heartbeat {

@@ -48,12 +48,14 @@ struct LogStream {
 
 impl Source {
     pub fn log(self: &Arc<Self>, report: Report) -> Result<Box<dyn Frames>, Unavailable> {
-        let (node, began) = (self.node()?, clock::boot_now());
+        let node = self.node()?;
+        let began = clock::boot_now();
         self.keep_segments(node);
         let Report { cluster, at, is_metered, .. } = report;
         let open_response = self.fleet.enter(report, self.cluster(), node.applied());
         let source = Arc::clone(self);
-        let (sending, beat_due) = (None, began);
+        let sending = None;
+        let beat_due = began;
         Ok(Box::new(LogStream {
             source,
             open_response,
@@ -87,7 +89,8 @@ impl Frames for LogStream {
                 &frame::encode_clusters(&std::mem::take(&mut self.adopted)),
             );
         }
-        let (now, (interval, duration)) = (clock::boot_now(), pace(self.is_metered));
+        let now = clock::boot_now();
+        let (interval, duration) = pace(self.is_metered);
         if now >= self.began + duration {
             return Step::End;
         }

@@ -40,7 +40,8 @@ impl Marker {
     pub fn open(dir: &Path) -> io::Result<Marker> {
         let text = durable::read_checksummed(dir, FILE, FILE_BYTES_MAX)?.unwrap_or_default();
         let value: Value = serde_json::from_str(&text).unwrap_or_default();
-        let (id, mut options) = (value["id"].as_str(), File::options());
+        let id = value["id"].as_str();
+        let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
         let marker = Marker {
             id: id.map_or(hex::encode(random::bytes::<8>()?), str::to_owned),
@@ -111,7 +112,9 @@ impl Marker {
 
     /// `None` before the first snapshot.
     pub fn own(&self) -> Option<OwnHistory> {
-        let (cluster, epoch, left) = (self.cluster?, Epoch::read_any(&self.dir), self.left.clone());
+        let cluster = self.cluster?;
+        let epoch = Epoch::read_any(&self.dir);
+        let left = self.left.clone();
         Some(OwnHistory {
             cluster,
             epoch,
@@ -148,7 +151,8 @@ pub fn is_directory(dir: &Path) -> bool {
 
 /// Why a node must not start on this directory, as an edge replica or as a member.
 pub fn refusal(dir: &Path, follows: bool) -> Option<String> {
-    let (is_edge, shown) = (is_directory(dir), dir.display());
+    let is_edge = is_directory(dir);
+    let shown = dir.display();
     let files = std::fs::read_dir(dir.join(WAL_DIR)).into_iter().flatten().flatten();
     let has_log = { files }.any(|file| file.path().extension().is_some_and(|it| it == "wal"));
     match (follows, is_edge) {

@@ -131,7 +131,8 @@ impl Source {
         key: u128,
         hashes: &mut dyn Read,
     ) -> Result<Box<dyn Frames>, Unavailable> {
-        let (node, _permit) = (self.node()?, permit.ok_or_else(busy)?);
+        let node = self.node()?;
+        let _permit = permit.ok_or_else(busy)?;
         let mut snapshot = self.snapshot()?;
         if snapshot.source.is_half_applied() {
             return Err(unavailable("a request is half applied"));
@@ -140,8 +141,10 @@ impl Source {
         let bytes_max = self.staging_room(node, &meta)?;
         let file = disk::unnamed_file(&self.dir).map_err(unavailable)?;
         let mut staged = Staged { source: Arc::clone(self), file, bytes: 0, sent: 0 };
-        let (mut out, mut batch) = (self.describe(node, &meta), Batch::new(SCAN_LEVEL)?);
-        let (mut number, mut pages) = (0, Vec::new());
+        let mut out = self.describe(node, &meta);
+        let mut batch = Batch::new(SCAN_LEVEL)?;
+        let mut number = 0;
+        let mut pages = Vec::new();
         while number < meta.pages && staged.bytes < bytes_max {
             snapshot.check().map_err(unavailable)?;
             snapshot.source.read(number, &mut pages).map_err(unavailable)?;
@@ -197,7 +200,8 @@ impl RemainingPages {
         if (now.cluster, now.page_bytes) != (self.meta.cluster, self.meta.page_bytes) {
             return Err(unavailable("the database was replaced"));
         }
-        let (mut batch, mut page) = (Batch::new(LEVEL)?, Vec::new());
+        let mut batch = Batch::new(LEVEL)?;
+        let mut page = Vec::new();
         while !batch.is_full() && self.next < self.meta.pages {
             page.clear();
             snapshot.source.read_page(self.next, &mut page).map_err(unavailable)?;
@@ -239,7 +243,8 @@ impl Staged {
 
 impl Frames for Staged {
     fn next(&mut self, out: &mut Vec<u8>, _: &dyn Fn() -> Wake) -> Step {
-        let (start, count) = (out.len(), (self.bytes - self.sent).min(PIECE_BYTES as u64));
+        let start = out.len();
+        let count = (self.bytes - self.sent).min(PIECE_BYTES as u64);
         out.resize(start + count as usize, 0);
         if self.file.read_exact_at(&mut out[start..], self.sent).is_err() {
             out.truncate(start);

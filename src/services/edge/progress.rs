@@ -87,7 +87,8 @@ impl EdgeView for Progress {
         let pages =
             state.pages.map(|(pages, all)| format!(", of which it has {pages} of {all} pages"));
         let error = state.error.as_ref().map(|error| format!(": {error}"));
-        let (pages, error) = (pages.unwrap_or_default(), error.unwrap_or_default());
+        let pages = pages.unwrap_or_default();
+        let error = error.unwrap_or_default();
         format!("this edge replica waits for its first snapshot{pages}{error}")
     }
 }

@@ -132,7 +132,8 @@ impl Report {
         let Report {
             cluster, at, edge: Edge { id, name, version, below, state, alarms, .. }, ..
         } = self;
-        let (name, version) = (percent::encode(name, ""), percent::encode(version, ""));
+        let name = percent::encode(name, "");
+        let version = percent::encode(version, "");
         let mut query = format!(
             "cluster={cluster}&after={at}&id={id}&name={name}&version={version}&below={below}"
         );

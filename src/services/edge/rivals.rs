@@ -189,7 +189,8 @@ impl Rivals {
         let Some(heard) = heard.filter(|it| *it >= rival.met) else {
             return Verdict::Unproven;
         };
-        (rival.heard, rival.url) = (rival.heard.max(Some(heard)), url.to_owned());
+        rival.heard = rival.heard.max(Some(heard));
+        rival.url = url.to_owned();
         let own_heard = state.heard.map_or(rival.met, |it| it.max(rival.met));
         let outlived = heard.saturating_duration_since(own_heard);
         let patience =
@@ -217,7 +218,8 @@ impl Rivals {
     /// The alarm while two histories have a leader.
     pub fn alarm(&self, now: Instant) -> Option<String> {
         let state = self.state.lock();
-        let (own, own_heard) = (state.own.as_ref()?.cluster, state.heard?);
+        let own = state.own.as_ref()?.cluster;
+        let own_heard = state.heard?;
         let is_alive = |rival: &Rival| {
             let both = rival.heard.map(|heard| heard.min(own_heard));
             both.is_some_and(|at| at >= rival.met && now < at + self.memory())

@@ -27,7 +27,8 @@ impl Scout {
     pub fn run(mut self) {
         let pauses = if self.is_metered { METERED_PAUSES } else { PAUSES };
         let [shortest, in_unrest, longest] = pauses.map(Duration::from_millis);
-        let (mut pause, mut last) = (in_unrest, clock::boot_now());
+        let mut pause = in_unrest;
+        let mut last = clock::boot_now();
         let mut known = (0, true);
         while !self.upstream.cancel.sleep(shortest) {
             let now = clock::boot_now();
@@ -64,7 +65,8 @@ impl Scout {
     }
 
     fn better_history(&mut self) -> Option<ClusterId> {
-        let (own, asked) = (self.rivals.with_own(|own| own.cluster)?, clock::boot_now());
+        let own = self.rivals.with_own(|own| own.cluster)?;
+        let asked = clock::boot_now();
         let (kind, payload) = frame::read(&mut self.upstream.get(SNAPSHOT_PATH).ok()?).ok()??;
         let found = Description::decode(&payload).filter(|_| kind == frame::DESCRIPTION)?;
         let verdict = self.rivals.judge(&found, self.upstream.url(), asked);

@@ -130,7 +130,8 @@ impl Source {
         let mut state = self.segment_cache.0.lock();
         state.asked = Some(Instant::now());
         if self.has_log && !state.is_cutting {
-            let (source, node) = (Arc::clone(self), node.clone());
+            let source = Arc::clone(self);
+            let node = node.clone();
             let thread = Builder::new().name("edges".into()).stack_size(512 * 1024);
             // If there is no thread now, the next request tries again.
             state.is_cutting = thread.spawn(move || source.cut_segments(&node)).is_ok();
@@ -143,7 +144,8 @@ impl Source {
             if node.shared().is_stopping() || !state.is_wanted() {
                 return drop(std::mem::take(&mut *state));
             }
-            let (end, upto) = (state.end, node.applied());
+            let end = state.end;
+            let upto = node.applied();
             drop(state);
             match end {
                 None => {
@@ -176,7 +178,8 @@ impl Source {
 }
 
 fn await_entry(node: &NodeHandle, index: Index) {
-    let (applied, (done, reached)) = (&node.shared().applier.applied, oneshot::channel());
+    let applied = &node.shared().applier.applied;
+    let (done, reached) = oneshot::channel();
     if let Some(key) = applied.when(index, Box::new(move || done(()))) {
         let _ = reached.recv_timeout(POLL_INTERVAL);
         applied.forget(key);

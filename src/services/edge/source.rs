@@ -111,7 +111,8 @@ impl Source {
         if self.node.get().is_some_and(is_blank) {
             return Vec::new();
         }
-        let (own, adopted) = (self.cluster(), self.adopted.lock());
+        let own = self.cluster();
+        let adopted = self.adopted.lock();
         adopted.iter().map(|it| if *it == ClusterId::default() { own } else { *it }).collect()
     }
 

@@ -70,7 +70,8 @@ impl Upstream {
     /// # Errors
     /// The credentials or the certificates cannot be used.
     pub fn new(settings: &Follow, is_metered: bool) -> Result<Upstream, String> {
-        let (settings, cancel) = (settings.clone(), Cancel::default());
+        let settings = settings.clone();
+        let cancel = Cancel::default();
         let upstream = Upstream { settings, is_metered, cancel, current: 0, client: None };
         upstream.credentials().and_then(|_| upstream.connect(SILENCE_MAX)).map(|_| upstream)
     }
@@ -110,7 +111,8 @@ impl Upstream {
     }
 
     pub(super) fn switch_to(&mut self, source: usize) {
-        (self.current, self.client) = (source, None);
+        self.current = source;
+        self.client = None;
     }
 
     fn credentials(&self) -> Result<Option<(String, String)>, String> {
@@ -140,7 +142,8 @@ impl Upstream {
             certificate: self.settings.certificate.clone(),
             ..TlsSettings::default()
         };
-        let (cancel, connect_timeout) = (self.cancel.clone(), 3 * SILENCE_MAX);
+        let cancel = self.cancel.clone();
+        let connect_timeout = 3 * SILENCE_MAX;
         let settings =
             ClientSettings { tls, silence_max, cancel, connect_timeout, ..Default::default() };
         Client::new(settings).map_err(|error| error.to_string())

@@ -426,7 +426,8 @@ impl Applier {
         &mut self,
         write: impl FnOnce(&mut Applier) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
-        let (counters, changes) = (self.save_counters(), self.connection.changes());
+        let counters = self.save_counters();
+        let changes = self.connection.changes();
         self.with_foreign_keys_off(write)?;
         self.restore_counters(&counters);
         self.connection.set_changes(changes);
@@ -588,7 +589,8 @@ impl Applier {
     }
 
     fn note_rollback(&mut self) -> Result<(), Fatal> {
-        (self.has_begun, self.savepoints) = (false, 0);
+        self.has_begun = false;
+        self.savepoints = 0;
         disk_limit::reset_transaction();
         self.with_foreign_keys_off(|applier| applier.observers.rolled_back(&applier.connection))
     }

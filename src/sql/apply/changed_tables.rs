@@ -99,7 +99,8 @@ pub fn encode_copied(
         return Ok(None);
     }
     let text = |column| newest.column_text(column);
-    let (name, sql) = (text(0), text(1));
+    let name = text(0);
+    let sql = text(1);
     drop(newest);
     encode_statement(records, &sql, bytes_max);
     let start = records.len();
@@ -164,7 +165,8 @@ pub fn are_in_force(connection: &Connection, records: &[u8]) -> Result<bool, Fat
     }
     for (key, before, after) in &rows {
         let stored = |state: &RowState| key.stored(&state.values);
-        let (before, after) = (before.map(stored), after.map(stored));
+        let before = before.map(stored);
+        let after = after.map(stored);
         if before != after {
             let now = key.find(connection)?;
             if now == after || now == before {

@@ -183,7 +183,8 @@ impl Changes {
         rules: Rules,
     ) -> Result<(), Fatal> {
         let Some(list) = &mut self.list else { return Ok(()) };
-        let (statement, info) = (&compiled.statement, &compiled.meta);
+        let statement = &compiled.statement;
+        let info = &compiled.meta;
         let has_failed = fate != RowsOutcome::Succeeded;
         if fate == RowsOutcome::FailedWholly || has_failed && connection.is_autocommit() {
             return Ok(());
@@ -246,7 +247,8 @@ impl Changes {
     pub fn add_altered(&mut self, sql: &str, converted: Option<&str>) {
         if let Some(list) = &mut self.list {
             list.tables.forget();
-            let (mut records, mut listed) = (Vec::new(), self.entry.listed().clone());
+            let mut records = Vec::new();
+            let mut listed = self.entry.listed().clone();
             let capacity = ENTRY_BYTES_MAX.saturating_sub(listed.bytes);
             changed_tables::encode_statement(&mut records, sql, capacity);
             if let Some(table) = converted {
@@ -297,7 +299,8 @@ impl Changes {
         let Some(list) = &mut self.list else { return Ok(()) };
         let entry = &mut self.entry;
         let listed = entry.listed().clone();
-        let (records, _) = (entry.records.take(), entry.listed.take());
+        let records = entry.records.take();
+        let _ = entry.listed.take();
         if records.is_empty() {
             return Ok(());
         }
@@ -341,7 +344,8 @@ impl List {
         let value = [&head.encode()[..], &chunk.records].concat();
         own_table::write_row(&mut self.put, row_of(entry.index, chunk.number), &value, DOING)?;
         self.setting.bytes += (value.len() - chunk.written_bytes) as u64;
-        (chunk.written_bytes, chunk.is_complete) = (value.len(), true);
+        chunk.written_bytes = value.len();
+        chunk.is_complete = true;
         Ok(())
     }
 
@@ -371,12 +375,14 @@ impl List {
             if index > self.setting.sent {
                 return Ok(());
             }
-            let (mut rows, mut bytes) = (1, chunk.len() as u64);
+            let mut rows = 1;
+            let mut bytes = chunk.len() as u64;
             while let Some((row, chunk)) = chunks.next().map_err(failed)? {
                 if index_of(row) != index {
                     break;
                 }
-                (rows, bytes) = (rows + 1, bytes + chunk.len() as u64);
+                rows = rows + 1;
+                bytes = bytes + chunk.len() as u64;
             }
             drop(chunks);
             let delete = format!(
@@ -385,7 +391,8 @@ impl List {
             );
             connection.execute(&delete).map_err(failed)?;
             self.setting.bytes -= bytes;
-            (self.setting.after, self.oldest_us) = (index, None);
+            self.setting.after = index;
+            self.oldest_us = None;
             removed += rows;
         }
         Ok(())

@@ -19,7 +19,8 @@ pub struct Checkpointer {
 impl Checkpointer {
     /// False: there is no thread for it. The one before must be finished.
     pub fn start(&mut self, path: &Path) -> bool {
-        let (path, is_paced) = (path.to_owned(), sqlite::is_paced());
+        let path = path.to_owned();
+        let is_paced = sqlite::is_paced();
         self.throttle = Arc::default();
         let throttle = Arc::clone(&self.throttle);
         let work = move || {

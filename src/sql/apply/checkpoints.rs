@@ -337,7 +337,8 @@ impl Checkpoints {
             && !readers.slow.is_any_running()
             && obstacle.is_none_or(|age| age <= SHORT_READ_TIME);
         let moved = self.pages_of(moved(connection).map_or(0, |moved| moved.frames));
-        let (left, pass) = (pages.saturating_sub(moved), self.attempts.pass.take());
+        let left = pages.saturating_sub(moved);
+        let pass = self.attempts.pass.take();
         let is_stuck = pass.is_some_and(|(moved_before, _)| moved_before == moved);
         let is_little = left <= LAST_PAGES
             || left <= LAST_PAGES_MAX && pass.is_some_and(|(_, before)| left > before / 2);
@@ -508,7 +509,8 @@ fn drain(
     let drained = readers.overlays().releasing_snapshots(|| {
         loop {
             readers.slow.defer();
-            let (oldest, stalled) = (readers.oldest_read(), progress.1.elapsed());
+            let oldest = readers.oldest_read();
+            let stalled = progress.1.elapsed();
             // In steps, because SQLite would go on waiting for a lock that newer reads have taken.
             if connection.checkpoint_restart(wait.min(HOLD_STEP), BUSY_TIMEOUT_MS)? {
                 break Ok(DrainOutcome::Done);

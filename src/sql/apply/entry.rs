@@ -102,7 +102,8 @@ impl Entry<'_> {
         if !matches!(command.action, Action::Configure(_)) {
             self.start(command, false)?;
         }
-        let (db, id) = (&mut *self.db, self.id);
+        let db = &mut *self.db;
+        let id = self.id;
         let applied = match &command.action {
             _ if db.large.refuses_entry() => Some(large::refuse(db, command)?),
             // Otherwise the refusal of one queued write would drop all others.
@@ -130,7 +131,8 @@ impl Entry<'_> {
 
     /// Applies an action that changes only our own table.
     fn keep_records(&mut self, action: &Action) -> Result<Outcome, Fatal> {
-        let (db, index) = (&mut *self.db, self.id.index);
+        let db = &mut *self.db;
+        let index = self.id.index;
         let error = |text| Outcome::error(text, Repeat::First);
         match action {
             Action::Reserve(reservation) => return sequences::reserve(db, reservation),
@@ -234,7 +236,8 @@ impl Entry<'_> {
         if let Some(command) = command.filter(|command| command.outbox().is_some()) {
             outbox::settle(&command.action, applied);
         }
-        let (id, outcome) = (self.id, &applied.outcome);
+        let id = self.id;
+        let outcome = &applied.outcome;
         let mut request = command.and_then(|command| command.request.as_ref());
         // After a request that only failed, a client may correct what was wrong and send the same
         // request again under the same key.
@@ -291,7 +294,8 @@ impl Entry<'_> {
         let _guard = EntryGuard::enter(EntryInputs::of(&self.db.record, Some(command)));
         self.start(command, true)?;
         let mut applied = self.run_alone(command)?;
-        let (lost, changed) = (self.db.observers.partial_results.lost(), self.db.record.changed);
+        let lost = self.db.observers.partial_results.lost();
+        let changed = self.db.record.changed;
         if let Some(text) = self.commit_alone(command, &mut applied, lost)? {
             // Virtual tables write some of their data only now, and that has failed.
             self.db.record.changed = changed;
@@ -309,7 +313,8 @@ impl Entry<'_> {
 
     /// Leaves the last transaction of the entry open.
     fn run_alone(&mut self, command: &Command) -> Result<Applied, Fatal> {
-        let (db, id) = (&mut *self.db, self.id);
+        let db = &mut *self.db;
+        let id = self.id;
         Ok(match &command.action {
             _ if db.large.refuses_entry() => {
                 db.begin()?;
@@ -397,13 +402,15 @@ impl Entry<'_> {
             self.db.rules.level, self.db.record.level,
             "an entry runs by the rules of its level"
         );
-        let (id, progress) = (self.id, self.db.record.progress);
+        let id = self.id;
+        let progress = self.db.record.progress;
         let refusals = supervision::entry_begins(id, command, self.db.rules);
         large::entry_begins(self.db, id, command, is_alone, refusals)?;
         self.note_time(command.unix_time_us);
         // A request that writes no row returns the numbers of the write before it, by any user.
         if command.grants().is_some() && progress.statements == 0 {
-            (self.db.record.last_insert_id, self.db.record.rows_affected) = (0, 0);
+            self.db.record.last_insert_id = 0;
+            self.db.record.rows_affected = 0;
         }
         // A session puts its own in force, and a reservation needs none.
         if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {

@@ -74,8 +74,10 @@ impl EntryChanges {
 
     /// Reads what is committed of the entry.
     pub fn read_packed(&mut self, connection: &Connection) -> Result<(), Fatal> {
-        (self.chunk, self.packed) = (OpenChunk::default(), Listed::default());
-        let (first, behind) = (row_of(self.index, 0), row_behind(self.index));
+        self.chunk = OpenChunk::default();
+        self.packed = Listed::default();
+        let first = row_of(self.index, 0);
+        let behind = row_behind(self.index);
         let mut chunks = Chunks::between(connection, first, behind).map_err(failed)?;
         while let Some((row, chunk)) = chunks.next().map_err(failed)? {
             let (head, records) = ChunkHead::decode(chunk).map_err(damaged)?;
@@ -90,7 +92,8 @@ impl EntryChanges {
             let mut rest = records;
             while let Some(record) = split_record(&mut rest) {
                 if record.is_table() {
-                    (self.chunk.table, self.chunk.has_table) = (record.0.to_vec(), true);
+                    self.chunk.table = record.0.to_vec();
+                    self.chunk.has_table = true;
                 } else {
                     self.chunk.changes += 1;
                 }
@@ -145,7 +148,8 @@ impl OpenChunk {
     /// The next rows belong to the table with this description.
     pub fn table_follows(&mut self, table: Record<'_>) {
         if self.table != table.0 {
-            (self.table, self.has_table) = (table.0.to_vec(), false);
+            self.table = table.0.to_vec();
+            self.has_table = false;
         }
     }
 

@@ -46,7 +46,8 @@ pub(crate) fn apply_batch(
         db.check_follows_at(*id, expected)?;
     }
     let _metered = db.observers.checkpoints.meter(&db.connection, db.rules.has_marks);
-    let (outcomes_before, index_before) = (outcomes.len(), db.record.applied.index);
+    let outcomes_before = outcomes.len();
+    let index_before = db.record.applied.index;
     db.in_context(|db| Groups { db, outcomes, await_durable }.apply_all(entries))?;
     debug_assert_eq!(
         (outcomes.len() - outcomes_before) as u64,
@@ -122,7 +123,8 @@ impl Groups<'_> {
         // have the same outcomes then.
         for round in 0..2 {
             self.db.begin()?;
-            let (mut done, mut rows) = (0, 0);
+            let mut done = 0;
+            let mut rows = 0;
             for (id, item) in &entries[..upto] {
                 let may_split = round == 0 && self.db.rules.asks_for_space;
                 self.db.large.join(*id, done == 0);
@@ -156,7 +158,8 @@ impl Groups<'_> {
                         || may_split && large::is_half_full()
                         || clock::since(began) >= TRANSACTION_TIME_MAX)
                 {
-                    (upto, next) = (done, Next::More);
+                    upto = done;
+                    next = Next::More;
                     break;
                 }
             }

@@ -77,7 +77,9 @@ impl LargeTransaction {
     /// The entry is the next in the transaction of a group.
     pub(super) fn join(&mut self, id: LogId, is_first: bool) {
         if is_first {
-            (self.subject, self.mark, self.must_wait) = (None, None, false);
+            self.subject = None;
+            self.mark = None;
+            self.must_wait = false;
             disk_space::restart();
             disk_space::set_undecided(false);
         }
@@ -94,7 +96,9 @@ impl LargeTransaction {
     fn committed(&mut self, is_entry_open: bool) {
         let subject = self.subject.filter(|_| is_entry_open);
         self.subject = subject.map(|subject| Subject { is_begun: true, ..subject });
-        (self.first, self.shared_to, self.must_wait) = (None, None, false);
+        self.first = None;
+        self.shared_to = None;
+        self.must_wait = false;
         disk_space::restart();
         disk_space::set_undecided(self.subject.is_some_and(|it| !it.is_decided));
     }
@@ -181,7 +185,8 @@ pub(super) fn entry_begins(
     let is_marked = codec::is_marked_seed(command.seed);
     db.large.subject =
         Some(Subject { id, is_queued, is_alone, is_begun: done > 0, is_marked, is_decided });
-    (db.large.refused, db.large.first) = (refusals.statements, None);
+    db.large.refused = refusals.statements;
+    db.large.first = None;
     if is_alone {
         db.large.shared_to = None;
         disk_space::restart();

@@ -215,7 +215,9 @@ impl PendingLoad {
     fn decode(row: &[u8]) -> Option<PendingLoad> {
         let mut input = Reader::<()>::new(row);
         let load = u128::from_le_bytes(input.array().ok()?);
-        let (chunks, bytes, time_us) = (input.u32().ok()?, input.u64().ok()?, input.i64().ok()?);
+        let chunks = input.u32().ok()?;
+        let bytes = input.u64().ok()?;
+        let time_us = input.i64().ok()?;
         input.end().ok()?;
         Some(PendingLoad { load, chunks, bytes, time_us })
     }

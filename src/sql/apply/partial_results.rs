@@ -116,7 +116,8 @@ impl CarriedState {
     }
 
     fn decode(input: &mut Reader<'_, ()>) -> Option<CarriedState> {
-        let (changes, temporary_pages) = (input.i64().ok()?, input.u32().ok()?);
+        let changes = input.i64().ok()?;
+        let temporary_pages = input.u32().ok()?;
         let [has_committed, has_local_result, was_refused] = input.array().ok()?.map(|it| it != 0);
         Some(CarriedState {
             changes,
@@ -168,9 +169,11 @@ impl PartialResults {
             return;
         };
         if cached.upto.1 > 0 {
-            (resumed.results, within.rows) = (cached.results.clone(), cached.rows.clone());
+            resumed.results = cached.results.clone();
+            within.rows = cached.rows.clone();
         } else {
-            (cached.results, cached.rows) = (resumed.results.clone(), within.rows.clone());
+            cached.results = resumed.results.clone();
+            cached.rows = within.rows.clone();
         }
     }
 
@@ -276,7 +279,8 @@ impl Observer for PartialResults {
     }
 
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
-        (self.next_row, self.next_rows) = (None, None);
+        self.next_row = None;
+        self.next_rows = None;
         Ok(())
     }
 }

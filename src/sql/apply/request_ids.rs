@@ -454,7 +454,8 @@ impl RequestIds {
         let is_full = self.in_memory.outcomes_bytes > OUTCOMES_BYTES_MAX;
         let bytes_max = if is_full { SHORT_OUTCOME_BYTES_MAX } else { OUTCOME_BYTES_MAX };
         let outcome = outcome.and_then(|outcome| outcome.encode_timeless(bytes_max));
-        let (key, fingerprint) = (id.key(), id.fingerprint);
+        let key = id.key();
+        let fingerprint = id.fingerprint;
         let row = Row { key, fingerprint, term: entry.term, time_us, outcome: outcome.as_deref() };
         (row.encode(), row.outcome_bytes())
     }

@@ -228,8 +228,8 @@ impl Recorder {
                 .map(|it| if self.index > self.whole_until { it.shortened() } else { it })
                 .collect()
         };
-        let (old, new) =
-            (row.old_rowid.map(|it| cells(it, false)), row.new_rowid.map(|it| cells(it, true)));
+        let old = row.old_rowid.map(|it| cells(it, false));
+        let new = row.new_rowid.map(|it| cells(it, true));
         let set = row.old_rowid.and(row.new_rowid).and(self.column_sets.get(row.column_set()));
         let set = [0].iter().chain(set.into_iter().flatten()).copied().collect();
         let is_assigned = old.is_none() && self.assigned.remove(row.table) == row.new_rowid;
@@ -252,8 +252,11 @@ impl Journal {
     /// `is_sparse`: only the inserts that are given their rowid.
     pub fn begin(&self, after: u64, whole_until: u64, is_sparse: bool) {
         with_recorder(|it| {
-            (it.file, it.is_sparse) = (Some(Rc::clone(&self.file)), is_sparse);
-            (it.after, it.index, it.whole_until) = (after, after, whole_until);
+            it.file = Some(Rc::clone(&self.file));
+            it.is_sparse = is_sparse;
+            it.after = after;
+            it.index = after;
+            it.whole_until = whole_until;
         });
     }
 

@@ -90,8 +90,10 @@ pub(crate) struct Rules {
 
 impl Rules {
     pub fn of(level: FeatureLevel) -> Rules {
-        let (fourth, fifth) = (level >= FeatureLevel::FOURTH, level >= FeatureLevel::FIFTH);
-        let (sixth, seventh) = (level >= FeatureLevel::SIXTH, level >= FeatureLevel::SEVENTH);
+        let fourth = level >= FeatureLevel::FOURTH;
+        let fifth = level >= FeatureLevel::FIFTH;
+        let sixth = level >= FeatureLevel::SIXTH;
+        let seventh = level >= FeatureLevel::SEVENTH;
         Rules {
             level,
             counts_maintenance: !seventh,

@@ -306,7 +306,9 @@ impl SchemaMemory {
         }
         self.is_changed &= self.rules.is_reproducible;
         let is_stale = self.is_changed();
-        (self.is_changed, self.has_new_statistics, self.has_set_option) = (false, false, false);
+        self.is_changed = false;
+        self.has_new_statistics = false;
+        self.has_set_option = false;
         if self.has_temporary && !self.keeps_temporary {
             self.drop_temporary(connection)
         } else if is_stale {

@@ -72,7 +72,8 @@ fn failed(error: SqliteError) -> Fatal {
 
 fn tables(connection: &Connection) -> Result<BTreeMap<i64, String>, Fatal> {
     let sql = "SELECT rowid, name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0";
-    let (mut rows, mut tables) = (own_table::prepare(connection, sql)?, BTreeMap::new());
+    let mut rows = own_table::prepare(connection, sql)?;
+    let mut tables = BTreeMap::new();
     while rows.step().map_err(failed)? == Step::Row {
         let name = rows.column_text(1);
         tables.insert(rows.column_integer(0).unwrap_or_default(), name);

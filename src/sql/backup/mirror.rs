@@ -39,7 +39,8 @@ fn fill(mirror: &Connection, query: Query, only: &[String]) -> Copied {
         let [kind, name, sql] = &row[..] else { return Err("the schema is unreadable".into()) };
         if sql.starts_with("CREATE VIRTUAL") {
             // Its data is in ordinary tables, and its module may be an extension.
-            let (name, sql) = (literal(name), literal(sql));
+            let name = literal(name);
+            let sql = literal(sql);
             mirror.execute(&format!(
                 "INSERT INTO sqlite_schema VALUES('table', {name}, {name}, 0, {sql});
                  PRAGMA writable_schema = RESET; PRAGMA writable_schema = ON"
@@ -79,9 +80,11 @@ fn copy_rows(mirror: &Connection, query: Query, table: &str) -> Copied {
         format!("iif(typeof({it}) = 'text', 'CAST(x''' || hex({it}) || ''' AS TEXT)', quote({it}))")
     };
     let values = Vec::from_iter(columns.iter().map(exact)).join(",");
-    let (table, columns) = (identifier(table), columns.join(","));
+    let table = identifier(table);
+    let columns = columns.join(",");
     mirror.execute(&format!("DELETE FROM {table}"))?;
-    let (mut done, mut count) = (0, 4);
+    let mut done = 0;
+    let mut count = 4;
     loop {
         let from = format!("main.{table} NOT INDEXED LIMIT {count} OFFSET {done}");
         let rows = query(&format!("SELECT {values} FROM {from}"))?;

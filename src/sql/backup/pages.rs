@@ -62,8 +62,8 @@ impl StrippedSnapshot {
         may_go_on: &MayGoOn,
     ) -> Result<StrippedSnapshot, Fatal> {
         let number = |pragma: &str| own_table::number::<u32>(&connection, pragma);
-        let (page_bytes, pages) =
-            (number("PRAGMA page_size")? as usize, number("PRAGMA page_count")?);
+        let page_bytes = number("PRAGMA page_size")? as usize;
+        let pages = number("PRAGMA page_count")?;
         let extensions = InForce::read(&connection)?.extensions;
         let statement =
             own_table::prepare(&connection, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;

@@ -255,7 +255,8 @@ impl Dump<'_, '_> {
         }
         self.rows.out.write_all(b"PRAGMA writable_schema=ON;\n")?;
         for table in tables {
-            let (name, sql) = (literal(&table.name), literal(&table.sql));
+            let name = literal(&table.name);
+            let sql = literal(&table.sql);
             let columns = "type,name,tbl_name,rootpage,sql";
             writeln!(
                 self.rows.out,

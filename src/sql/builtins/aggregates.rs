@@ -89,7 +89,8 @@ impl Aggregate for AnyValue {
 
     fn remove(&mut self, value: ValueRef<'_>) -> Result<(), SqliteError> {
         if !matches!(value, ValueRef::Null) {
-            (self.count, self.first) = (self.count - 1, None);
+            self.count = self.count - 1;
+            self.first = None;
         }
         Ok(())
     }

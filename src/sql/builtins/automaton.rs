@@ -52,7 +52,8 @@ impl Automaton {
         text: &str,
         mut tick: impl FnMut() -> Result<(), E>,
     ) -> Result<bool, E> {
-        let (mut current, mut next) = (Vec::new(), Vec::new());
+        let mut current = Vec::new();
+        let mut next = Vec::new();
         let mut visited_at = vec![usize::MAX; self.0.len()];
         let mut before = None;
         for (at, after) in text.chars().map(Some).chain([None]).enumerate() {

@@ -67,7 +67,8 @@ impl Pattern {
         mut charge: impl FnMut(usize) -> Result<(), SqliteError>,
     ) -> Result<bool, SqliteError> {
         let work = text.len() * self.states;
-        let (text, mut unpaid) = (String::from_utf8_lossy(text), work / WORK_PER_STEP);
+        let text = String::from_utf8_lossy(text);
+        let mut unpaid = work / WORK_PER_STEP;
         if work > SHORT_WORK_MAX
             && let Some(automaton) = self.automaton.get_or_init(|| Automaton::of(&self.regex))
         {

@@ -48,8 +48,9 @@ impl Reading {
         else {
             return Some(Reading { form: Form::Time, microseconds: time_of_day(text)? });
         };
-        let (year, month, day) =
-            (number(&[y0, y1, y2, y3])?, number(&[m0, m1])?, number(&[d0, d1])?);
+        let year = number(&[y0, y1, y2, y3])?;
+        let month = number(&[m0, m1])?;
+        let day = number(&[d0, d1])?;
         let date = Date::new(year as i16, month as i8, day as i8).ok()?;
         let midnight = date.to_datetime(Time::midnight()).duration_since(EPOCH).as_secs() * SECOND;
         match rest {
@@ -109,7 +110,8 @@ fn time_of_day(text: &[u8]) -> Option<i64> {
         }
         _ => return None,
     };
-    let (hour, minute) = (number(&[h0, h1])?, number(&[m0, m1])?);
+    let hour = number(&[h0, h1])?;
+    let minute = number(&[m0, m1])?;
     (hour < 24 && minute < 60 && second < 60)
         .then_some(((hour * 60 + minute) * 60 + second) * SECOND + fraction)
 }

@@ -75,7 +75,8 @@ fn from_text(text: &[u8]) -> Result<Vec<Component>, SqliteError> {
     let mut components = Vec::new();
     let list = text[..end].trim_ascii();
     for word in list.split(|byte| *byte == b',').filter(|_| !list.is_empty()) {
-        let (word, at) = (word.trim_ascii(), components.len());
+        let word = word.trim_ascii();
+        let at = components.len();
         if at == DIMENSIONS_MAX {
             return Err(error(&format!("max size exceeded {DIMENSIONS_MAX}")));
         }
@@ -136,7 +137,8 @@ impl<'a> Operand<'a> {
         let value = call.value(index);
         let ValueRef::Text(text) = value else { return read(value).map(Operand::Blob) };
         let parse = || {
-            let (components, mut memory) = (from_text(text)?, MemoryCharge::default());
+            let components = from_text(text)?;
+            let mut memory = MemoryCharge::default();
             memory.add(2 * components.as_flattened().len())?;
             Ok((components, memory))
         };
@@ -156,8 +158,10 @@ pub fn distance(
     call: &Arguments<'_>,
     metric: fn(&[Component], &[Component]) -> f32,
 ) -> Result<(), SqliteError> {
-    let (a, b) = (Operand::of(call, 0)?, Operand::of(call, 1)?);
-    let (a, b) = (a.components(), b.components());
+    let a = Operand::of(call, 0)?;
+    let b = Operand::of(call, 1)?;
+    let a = a.components();
+    let b = b.components();
     if a.len() != b.len() {
         return Err(SqliteError::in_sql(&format!(
             "vector_distance: vectors must have the same length: {} != {}",
@@ -190,7 +194,8 @@ fn dot(a: &[Component], b: &[Component]) -> f32 {
 /// lanes, then the remaining dimensions. Rust neither reorders nor fuses these operations.
 fn sum(a: &[Component], b: &[Component], term: impl Fn(f32, f32) -> f32) -> f32 {
     let term = |x: &Component, y: &Component| term(f32::from_le_bytes(*x), f32::from_le_bytes(*y));
-    let ((a, a_rest), (b, b_rest)) = (a.as_chunks::<LANES>(), b.as_chunks::<LANES>());
+    let (a, a_rest) = a.as_chunks::<LANES>();
+    let (b, b_rest) = b.as_chunks::<LANES>();
     let mut lanes = [0.0; LANES];
     for (a, b) in a.iter().zip(b) {
         for lane in 0..LANES {

@@ -193,7 +193,8 @@ impl Index {
         let Some(definition) = Definition::parse(&sql)? else { return Ok(None) };
         let table = format!("main.{}", identifier(&name));
         let qualified = |column: &str| format!("{table}.{}", identifier(column));
-        let (column, key) = (qualified(&definition.column), qualified(&key_of(connection, &name)?));
+        let column = qualified(&definition.column);
+        let key = qualified(&key_of(connection, &name)?);
         let vectors = connection.prepare_internal(&format!("SELECT {column} FROM {table}"))?;
         let dimensions = declared_dimensions(vectors.column_decl_type(0).unwrap_or_default())?;
         Ok(Some(Index {

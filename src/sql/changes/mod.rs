@@ -104,7 +104,8 @@ impl Writer {
         fork: ForkPoint,
     ) -> Result<(), Fatal> {
         let lost = fork.kept.map(|kept| kept.next()..id.index);
-        let (delivery, before) = (self.delivery(), Index(id.index.0 - 1));
+        let delivery = self.delivery();
+        let before = Index(id.index.0 - 1);
         self.applier.in_context(|applier| {
             applier.begin()?;
             if let Some(Wanted { limits, has_receiver }) = wanted {
@@ -196,7 +197,8 @@ pub(crate) fn find(
             return Ok(ChangesFound::Next(changes, None));
         }
         let (head, records) = ChunkHead::decode(chunk).map_err(|_| unreadable())?;
-        let (index, before) = (index_of(row), changes.len());
+        let index = index_of(row);
+        let before = changes.len();
         for (change, number) in Changes::new(records).zip(head.first..) {
             let change = change.map_err(|_| unreadable())?;
             let its_cursor = Cursor { index, number };

@@ -75,14 +75,17 @@ fn depending_on(model: [u8; HEADER_BYTES], needed: &[&Path]) -> Vec<u8> {
         // Without it, the loader would make the stacks executable.
         (PT_GNU_STACK, 0, 0, WORD),
     ];
-    let (identity, machine, flags) = (&model[..16], &model[18..24], &model[24 + 3 * WORD..][..4]);
+    let identity = &model[..16];
+    let machine = &model[18..24];
+    let flags = &model[24 + 3 * WORD..][..4];
     let offsets = words(&[0, HEADER_BYTES, 0]);
     let mut head = [identity, &ET_DYN.to_ne_bytes(), machine, &offsets, flags].concat();
     for size in [HEADER_BYTES, SEGMENT_BYTES, segments.len(), 0, 0, 0] {
         head.extend((size as u16).to_ne_bytes());
     }
     for (kind, at, bytes, alignment) in segments {
-        let (access, extent) = (PF_READ_WRITE.to_ne_bytes(), words(&[at, at, at, bytes, bytes]));
+        let access = PF_READ_WRITE.to_ne_bytes();
+        let extent = words(&[at, at, at, bytes, bytes]);
         head.extend(kind.to_ne_bytes());
         let fields: [&[u8]; 2] = if WORD == 8 { [&access, &extent] } else { [&extent, &access] };
         head.extend(fields.concat());

@@ -67,7 +67,8 @@ impl Exports {
     /// Inspects an empty database before and after the libraries are added.
     fn by(libraries: &[Library]) -> Result<Exports, SqliteError> {
         let connection = Connection::in_memory()?;
-        let (functions, modules) = (connection.functions()?, connection.modules()?);
+        let functions = connection.functions()?;
+        let modules = connection.modules()?;
         libraries.iter().try_for_each(|library| connection.extend(*library))?;
         let replaces = |new: &Function| {
             let is_same = |old: &Function| {

@@ -59,7 +59,9 @@ pub fn scrub(database: &Path, go_on: &mut dyn FnMut(u64) -> bool) -> Result<Scru
     let failed = |error| Fatal::sqlite("verifying its pages", &error).within(database);
     let is_damaged = |error: &SqliteError| error.code == code::SQLITE_IOERR_DATA;
     let mut sound = BTreeSet::from_iter(damaged_pages(database));
-    let (mut first, mut load, mut had_unknown) = (1_u32, None, false);
+    let mut first = 1_u32;
+    let mut load = None;
+    let mut had_unknown = false;
     loop {
         let (mut reader, snapshot) = match PageReader::open(database) {
             // Nothing can be read without the first page.
@@ -102,10 +104,12 @@ pub fn scan_closed(database: &Path) -> io::Result<Vec<u32>> {
     let Some((table, wal)) = saved(database) else { return Ok(Vec::new()) };
     let mut content = vec![0; wal.page_bytes as usize];
     let (in_wal, pages) = wal.committed();
-    let (in_wal, file) = (BTreeSet::from_iter(in_wal), File::open(database)?);
+    let in_wal = BTreeSet::from_iter(in_wal);
+    let file = File::open(database)?;
     let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     let is_damaged = |page: &u32| {
-        let (sum, offset) = (table.get(*page), u64::from(page - 1) * content.len() as u64);
+        let sum = table.get(*page);
+        let offset = u64::from(page - 1) * content.len() as u64;
         let is_checked = sum != UNKNOWN && offset != LOCK_OFFSET && !in_wal.contains(page);
         is_checked
             && (file.read_exact_at(&mut content, offset).is_err() || sum_of(*page, &content) != sum)
@@ -151,7 +155,8 @@ pub fn report(database: &Path, pages: &[u32]) -> Option<String> {
 
 /// Writes the side file for a new database that is one file and not open.
 pub(crate) fn compute(database: &Path) -> io::Result<()> {
-    let (file, mut size) = (File::open(database)?, [0; 2]);
+    let file = File::open(database)?;
+    let mut size = [0; 2];
     file.read_exact_at(&mut size, 16)?;
     let page_bytes = match u16::from_be_bytes(size) {
         ..512 => 65_536,
@@ -172,7 +177,8 @@ pub(crate) fn compute(database: &Path) -> io::Result<()> {
 /// Puts the sums of `compute` in force after their database was renamed, and before it is opened.
 /// After a failure or a crash they are unknown.
 pub fn follow_rename(from: &Path, database: &Path) {
-    let (from, to) = (Paths::of(from), Paths::of(database));
+    let from = Paths::of(from);
+    let to = Paths::of(database);
     let Some((salt, page_bytes)) = side_file::first(&from.side) else { return };
     let moved = std::fs::rename(&from.side, &to.side).and_then(|()| {
         let wal = File::create_new(&to.wal)?;

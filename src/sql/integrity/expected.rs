@@ -88,7 +88,8 @@ impl ExpectedDigests {
         if !self.is_used() {
             return Ok(Duration::ZERO);
         }
-        let (began, mut state) = (Instant::now(), self.state.lock());
+        let began = Instant::now();
+        let mut state = self.state.lock();
         if let Some(since) = state.unproven_since {
             let is_open =
                 |it: &mut State| it.unproven_since == Some(since) && it.differs_at.is_none();

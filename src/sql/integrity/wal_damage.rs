@@ -38,12 +38,15 @@ impl Writer {
     /// because a checkpoint has copied later pages already, or that is not known.
     #[doc(hidden)]
     pub fn applied_before_break(&self) -> Option<Index> {
-        let (wal, paths) = (self.wal()?, Paths::of(self.path()));
+        let wal = self.wal()?;
+        let paths = Paths::of(self.path());
         let sound = WalFile::open(&paths.wal)?;
-        let (table, page_bytes) = (side_file::read(&paths.side, sound.salt)?.0, sound.page_bytes);
+        let table = side_file::read(&paths.side, sound.salt)?.0;
+        let page_bytes = sound.page_bytes;
         let (kept, pages) = sound.committed();
         let pages = pages.unwrap_or(table.checksums.len() as u32);
-        let (frame_bytes, page_bytes) = (wal.frame_bytes() as u64, u64::from(page_bytes));
+        let frame_bytes = wal.frame_bytes() as u64;
+        let page_bytes = u64::from(page_bytes);
         let offsets = (1..).map(|frame| HEADER_BYTES + frame * frame_bytes - page_bytes);
         let in_wal: BTreeMap<u32, u64> = kept.iter().copied().zip(offsets).collect();
         let frames = File::open(&paths.wal).ok()?;

@@ -81,7 +81,8 @@ impl Columns {
             };
             let type_json = self.push_string(inferred.as_bytes());
             let info = &mut self.infos[at];
-            (info.type_json, info.blob_as_text) = (type_json, blob_as_text);
+            info.type_json = type_json;
+            info.blob_as_text = blob_as_text;
         }
     }
 

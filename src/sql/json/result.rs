@@ -306,7 +306,8 @@ impl ResultEncoder {
     ) -> Result<(), SinkFull> {
         // Quotes, and a character that is cut in two, make a piece longer than its part.
         const SLACK_BYTES: usize = 64;
-        let (start, mut total) = (self.out.len(), self.len());
+        let start = self.out.len();
+        let mut total = self.len();
         // A piece of a text may need another form of literal than the whole.
         if self.options.exact {
             self.reserve(total + bytes.len());
@@ -330,7 +331,8 @@ impl ResultEncoder {
 
     #[inline]
     fn encode_value(&mut self, at: usize, value: ValueRef<'_>) {
-        let (out, kind) = (&mut self.out, self.columns.kind(at));
+        let out = &mut self.out;
+        let kind = self.columns.kind(at);
         match value {
             value if self.options.exact => write_literal(out, value),
             ValueRef::Null => out.extend_from_slice(b"null"),

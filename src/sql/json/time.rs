@@ -73,8 +73,11 @@ impl Parsed<'_> {
         let two = |n: u8| [b'0' + n / 10, b'0' + n % 10];
         let [c1, c2] = two((self.year / 100) as u8);
         let [y1, y2] = two((self.year % 100) as u8);
-        let ([m1, m2], [d1, d2]) = (two(self.month), two(self.day));
-        let ([h1, h2], [i1, i2], [s1, s2]) = (two(self.hour), two(self.minute), two(self.second));
+        let [m1, m2] = two(self.month);
+        let [d1, d2] = two(self.day);
+        let [h1, h2] = two(self.hour);
+        let [i1, i2] = two(self.minute);
+        let [s1, s2] = two(self.second);
         out.extend_from_slice(&[
             b'"', c1, c2, y1, y2, b'-', m1, m2, b'-', d1, d2, b'T', h1, h2, b':', i1, i2, b':', s1,
             s2,
@@ -93,7 +96,8 @@ impl Parsed<'_> {
 fn parse(text: &[u8]) -> Option<Parsed<'_>> {
     let [y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2, rest @ ..] = text else { return None };
     let year = u16::from(two_digits(*y1, *y2)?) * 100 + u16::from(two_digits(*y3, *y4)?);
-    let (month, day) = (two_digits(*m1, *m2)?, two_digits(*d1, *d2)?);
+    let month = two_digits(*m1, *m2)?;
+    let day = two_digits(*d1, *d2)?;
     Date::new(year as i16, month as i8, day as i8).ok()?;
     let mut parsed =
         Parsed { year, month, day, hour: 0, minute: 0, second: 0, fraction: &[], offset: None };
@@ -130,7 +134,8 @@ fn split_fraction(text: &[u8]) -> (&[u8], &[u8]) {
 /// The offset at the end of a text. `None` if it is not valid, `Some(None)` for UTC.
 fn parse_offset(text: &[u8]) -> Option<Option<&[u8]>> {
     let [b'+' | b'-', h1, h2, b':', m1, m2] = text else { return text.is_empty().then_some(None) };
-    let (hours, minutes) = (two_digits(*h1, *h2)?, two_digits(*m1, *m2)?);
+    let hours = two_digits(*h1, *h2)?;
+    let minutes = two_digits(*m1, *m2)?;
     if hours > 23 || minutes > 59 {
         return None;
     }

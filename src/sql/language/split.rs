@@ -17,7 +17,8 @@ pub fn each(sql: &str) -> impl Iterator<Item = &str> {
     let mut tokens = Tokens::new(sql);
     std::iter::from_fn(move || {
         while !tokens.rest().is_empty() {
-            let (rest, mut statement) = (tokens.rest(), Statement::default());
+            let rest = tokens.rest();
+            let mut statement = Statement::default();
             tokens.find(|token| statement.ends_with(*token));
             let text = &rest[..rest.len() - tokens.rest().len()];
             if !statement.is_empty {
@@ -30,7 +31,8 @@ pub fn each(sql: &str) -> impl Iterator<Item = &str> {
 
 /// Cuts behind the first semicolon that ends a statement. `None`: the text needs more lines.
 pub fn first(sql: &str) -> Option<(&str, &str)> {
-    let (mut tokens, mut statement) = (Tokens::new(sql), Statement::default());
+    let mut tokens = Tokens::new(sql);
+    let mut statement = Statement::default();
     while let Some(token) = tokens.next() {
         if statement.ends_with(token) {
             return Some(sql.split_at(sql.len() - tokens.rest().len()));

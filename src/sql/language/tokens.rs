@@ -188,7 +188,8 @@ pub(crate) fn verb(sql: &str) -> Option<Token<'_>> {
     if !first.is("with") {
         return Some(first);
     }
-    let (mut depth, mut follows_table) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut follows_table = false;
     tokens.find(|token| {
         let is_verb = follows_table && matches!(token, Token::Word(_)) && !token.is("as");
         match token {
@@ -276,7 +277,8 @@ pub fn last_name(sql: &str) -> String {
 
 /// Whether the word occurs anywhere in the text, even as a part of another word.
 pub fn mentions(sql: &str, word: &str) -> bool {
-    let (sql, word) = (sql.as_bytes(), word.as_bytes());
+    let sql = sql.as_bytes();
+    let word = word.as_bytes();
     // Each hit costs as much as searching a long text, so the search is for a rare letter.
     let is_rare = |letter: &u8| matches!(letter, b'g' | b'k' | b'q' | b'w' | b'x' | b'z');
     let offset = word.iter().position(is_rare).unwrap_or(0);

@@ -38,7 +38,8 @@ impl Writer {
         check_in_place(&path)?;
         let last = self.applied().id;
         let id = LogId { term: last.term.max(Term(1)), index: last.index.next() };
-        let (unix_time_us, action) = (clock::wall_us(), Action::Barrier);
+        let unix_time_us = clock::wall_us();
+        let action = Action::Barrier;
         self.add_own_table(&path, id, &Command { unix_time_us, seed: 0, action, request: None })?;
         let connection = Connection::open(&path, Access::ReadWrite, None)?;
         // The log does not have this entry.
@@ -61,7 +62,8 @@ fn check_in_place(path: &Path) -> Result<(), LoadError> {
     let file = File::options().read(true).write(true).open(path)?;
     let source = LoadSource::File { file: file.try_clone()?, bytes: file.metadata()?.len() };
     let mut upload = Upload::check(source).map_err(LoadError::Invalid)?;
-    let (mut offset, mut found) = (0, Vec::new());
+    let mut offset = 0;
+    let mut found = Vec::new();
     while let Some(chunk) = upload.next_chunk().map_err(LoadError::Invalid)? {
         found.resize(chunk.len(), 0);
         if file.read_exact_at(&mut found, offset).is_err() || found != chunk {

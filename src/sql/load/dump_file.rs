@@ -55,12 +55,14 @@ impl LoadSource {
 /// If the file at `path` is a backup in SQL, replaces it by its database. The text gives up its
 /// space as it is read.
 pub(super) fn convert(path: &Path, used: &Extensions) -> Result<(), LoadError> {
-    let (file, mut start) = (File::options().read(true).write(true).open(path)?, [0; START_BYTES]);
+    let file = File::options().read(true).write(true).open(path)?;
+    let mut start = [0; START_BYTES];
     if file.read_exact_at(&mut start, 0).is_err() || !is_dump(&start) {
         return Ok(());
     }
     let source = LoadSource::File { file: file.try_clone()?, bytes: file.metadata()?.len() };
-    let (made, mut freed) = (path.with_file_name(FILE), 0);
+    let made = path.with_file_name(FILE);
+    let mut freed = 0;
     let give_up = |read: u64| {
         if read - freed >= FREED_BYTES_MIN || read == source.bytes() {
             free(&file, freed, read - freed);
@@ -87,7 +89,8 @@ fn run(
     apply(&mut writer, Action::UseExtensions(extensions.clone()))?;
     // The cache of the memory budget belongs to the node's own database.
     writer.applier.resize_cache(CACHE_BYTES)?;
-    let (mut sections, mut staging) = (Sections::new(source), Staging::new(1));
+    let mut sections = Sections::new(source);
+    let mut staging = Staging::new(1);
     while let Some(section) = sections.next_section()? {
         section.parts().try_for_each(|part| apply(&mut writer, staging.chunk(part)))?;
         has_read(sections.offset());

@@ -94,7 +94,8 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
         .into_iter()
         .filter(|o| !belongs_to_sqlite(&o.name) && !names.is_shadow(&o.name))
         .collect();
-    let (wanted, made) = (listed(wanted), listed(made));
+    let wanted = listed(wanted);
+    let made = listed(made);
     match wanted.iter().find(|object| !made.contains(object)) {
         Some((kind, name, _)) => invalid(format!(
             "the catalogue is damaged: its {kind} {name} is defined as something else"

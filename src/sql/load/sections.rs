@@ -27,7 +27,8 @@ impl Section {
     /// The bytes of its entries.
     pub fn parts(&self) -> impl Iterator<Item = Vec<u8>> {
         let texts = self.sql.as_bytes().chunks(ScriptPart::TEXT_BYTES_MAX);
-        let (count, lines_before) = (texts.len(), self.lines_before);
+        let count = texts.len();
+        let lines_before = self.lines_before;
         texts.zip(1..).map(move |(text, number)| {
             ScriptPart { lines_before, is_continued: number < count, text }.encode()
         })
@@ -78,7 +79,8 @@ impl<'a> Sections<'a> {
     /// # Errors
     /// The file cannot be read, or the line that keeps it from being SQL.
     pub fn next_section(&mut self) -> io::Result<Option<Section>> {
-        let (mut wanted, longest) = (self.section_bytes, SQL_BYTES_MAX as usize + SECTION_BYTES);
+        let mut wanted = self.section_bytes;
+        let longest = SQL_BYTES_MAX as usize + SECTION_BYTES;
         let end = loop {
             self.fill(wanted)?;
             if self.offset == self.source.bytes() {
@@ -151,7 +153,9 @@ impl<'a> Sections<'a> {
 /// Where the last statement with an effect begins, if another one has come before it. The text may
 /// end anywhere.
 fn last_cut(text: &str) -> Option<usize> {
-    let (mut rest, mut cut, mut has_effect) = (text, None, false);
+    let mut rest = text;
+    let mut cut = None;
+    let mut has_effect = false;
     while !rest.is_empty() {
         let (statement, after) = split::first(rest).unwrap_or((rest, ""));
         let blanks = tokens::pieces(statement).take_while(|(token, _)| token.is_none());

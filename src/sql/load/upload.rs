@@ -203,7 +203,8 @@ impl Upload {
             };
             Overlay::new(page_bytes, pages, Box::new(read))
         };
-        let (overlay, rehearsed) = (new_overlay(), new_overlay());
+        let overlay = new_overlay();
+        let rehearsed = new_overlay();
         let _budget = Budget::begin();
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));

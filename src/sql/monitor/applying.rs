@@ -292,7 +292,9 @@ impl Applying {
     /// The applier begins anew from what is committed.
     pub(crate) fn attempt_begins(&self) {
         let mut state = self.state.lock();
-        (state.is_stale, state.suspended, state.space_request) = (false, None, None);
+        state.is_stale = false;
+        state.suspended = None;
+        state.space_request = None;
     }
 
     pub(crate) fn entry_begins(
@@ -305,7 +307,8 @@ impl Applying {
         if std::mem::replace(&mut state.entry, id) != id {
             state.entry_since = state.long_of_entry().map(|it| it.entry_since);
         }
-        (state.terms, state.running) = (terms, None);
+        state.terms = terms;
+        state.running = None;
         state.request = request.cloned();
         let refusals = state.cancellations.iter().filter(|it| it.ending == Ending::NoSpace);
         let statements = refusals.map(|it| it.statement).filter(|it| it.entry == id.index);
@@ -415,7 +418,8 @@ impl Applying {
     pub(crate) fn growth(&self, id: LogId, bytes: u64, at: StatementId) -> Range<u64> {
         let mut state = self.state.lock();
         if state.size.0 != id {
-            (state.size, state.measured_at) = ((id, bytes), at);
+            state.size = (id, bytes);
+            state.measured_at = at;
         }
         state.size.1 = state.size.1.min(bytes);
         let growth = bytes - state.size.1;
@@ -435,7 +439,8 @@ impl Applying {
     /// Shows the case to the raft thread, until the applier begins anew.
     pub fn open(&self, case: SpaceRequest) {
         let mut state = self.state.lock();
-        (state.space_request, state.needed) = (Some(case), (case.commit.entry, case.bytes));
+        state.space_request = Some(case);
+        state.needed = (case.commit.entry, case.bytes);
         self.is_eventful.store(true, Ordering::Release);
         drop(state);
         self.wake_raft.get().inspect(|wake| wake(()));
@@ -480,7 +485,8 @@ impl Applying {
     pub fn task_ended(&self) {
         let mut state = self.state.lock();
         if state.next() == Next::Apply {
-            (state.running, state.suspended) = (None, None);
+            state.running = None;
+            state.suspended = None;
             let is_eventful = state.reminded.is_some() || state.space_request.is_some();
             self.is_eventful.store(is_eventful, Ordering::Release);
         }
@@ -492,7 +498,9 @@ impl Applying {
     /// A snapshot has replaced the entries that were discarded.
     pub fn snapshot_installed(&self) {
         let mut state = self.state.lock();
-        (state.running, state.suspended, state.is_discarding) = (None, None, false);
+        state.running = None;
+        state.suspended = None;
+        state.is_discarding = false;
         state.space_request = None;
     }
 }
@@ -642,7 +650,8 @@ impl Applying {
     /// up to `timeout` in all. After [`Cancellation::Undecided`] the request stands.
     pub fn cancel(&self, id: StatementId, wait_max: Duration, timeout: Duration) -> Cancellation {
         self.ask_to_cancel(id);
-        let (began, mut state) = (Instant::now(), self.state.lock());
+        let began = Instant::now();
+        let mut state = self.state.lock();
         let reach = state.reach(id);
         loop {
             if state.has_cancelled(&reach) {

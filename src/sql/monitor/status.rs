@@ -72,7 +72,8 @@ impl Readers {
         let (reusable, needed) = self.ask(|connection| {
             let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
             let page_bytes = count("PRAGMA page_size")?;
-            let (free, all) = (count("PRAGMA freelist_count")?, count("PRAGMA page_count")?);
+            let free = count("PRAGMA freelist_count")?;
+            let all = count("PRAGMA page_count")?;
             Ok((free * page_bytes, all * page_bytes))
         })?;
         let file = std::fs::metadata(self.path());
@@ -104,7 +105,8 @@ impl Readers {
             };
             let count =
                 |name: &str| Ok::<u64, SqliteError>(u64::try_from(integer(name)?).unwrap_or(0));
-            let (page_bytes, page_count) = (count("page_size")?, count("page_count")?);
+            let page_bytes = count("page_size")?;
+            let page_count = count("page_count")?;
             Ok(DbStatus {
                 version: rusqlite::version().to_owned(),
                 compile_options: connection.query_texts("PRAGMA compile_options")?,

@@ -108,7 +108,8 @@ pub fn write(
 ) -> Result<(), Fatal> {
     let failed = |error| Fatal::sqlite("opening the catalogue for writing", &error);
     let changes = change_counts::changes(connection.total_changes(), connection.changes());
-    let (total, rowid) = (connection.total_changes(), connection.last_insert_rowid());
+    let total = connection.total_changes();
+    let rowid = connection.last_insert_rowid();
     connection.allow_catalogue_writes(true).map_err(failed)?;
     write(connection)?;
     connection.allow_catalogue_writes(false).map_err(failed)?;

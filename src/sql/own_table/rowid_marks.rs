@@ -25,7 +25,8 @@ fn row_of(table: &str) -> u8 {
 }
 
 fn decode(bytes: &[u8]) -> Result<Vec<(String, i64)>, DecodeError> {
-    let (mut input, mut marks) = (raft::bytes::Reader::<DecodeError>::new(bytes), Vec::new());
+    let mut input = raft::bytes::Reader::<DecodeError>::new(bytes);
+    let mut marks = Vec::new();
     while input.end().is_err() {
         let mark = input.i64()?;
         marks.push((input.text()?, mark));

@@ -134,7 +134,8 @@ pub fn value(setting: PragmaSetting, text: &str) -> i64 {
 
 /// Whether this is the fixed value of a PRAGMA of the kind [`Rule::Fixed`].
 pub fn is_usual(name: &str, value: &str) -> bool {
-    let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
+    let name = name.to_ascii_lowercase();
+    let value = value.to_ascii_lowercase();
     match name.as_str() {
         "auto_vacuum" => value == "0" || value == "none",
         "locking_mode" => value == "normal",

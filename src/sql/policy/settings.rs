@@ -112,7 +112,8 @@ impl PragmaSettings {
                 Err(_) => self,
             },
             PragmaSetting::Flag(number) => {
-                let (bit, is_unusual) = (1 << number, (value != 0) != FLAGS[number].1);
+                let bit = 1 << number;
+                let is_unusual = (value != 0) != FLAGS[number].1;
                 PragmaSettings {
                     unusual: if is_unusual { self.unusual | bit } else { self.unusual & !bit },
                     ..self

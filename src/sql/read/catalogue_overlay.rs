@@ -83,7 +83,8 @@ impl CatalogueOverlay {
             private.forget_schema()?;
             private.allow_catalogue_writes(true)
         })?;
-        (self.data_version, self.schema) = (data_version, schema);
+        self.data_version = data_version;
+        self.schema = schema;
         Ok(())
     }
 

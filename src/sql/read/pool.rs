@@ -577,7 +577,8 @@ impl Readers {
     /// Takes an idle connection, or opens one, or waits.
     fn take(&self, deadline: Instant) -> Result<Lease<'_>, ReadError> {
         let mut pool = self.pool.lock();
-        let (mut waiting_since, mut is_late) = (None, false);
+        let mut waiting_since = None;
+        let mut is_late = false;
         loop {
             if pool.must_wait() {
                 waiting_since.get_or_insert_with(Instant::now);
@@ -702,7 +703,8 @@ pub struct HeldOff<'a>(&'a Readers);
 impl Drop for HeldOff<'_> {
     fn drop(&mut self) {
         let mut pool = self.0.pool.lock();
-        (pool.is_held_off, pool.holds_transactions) = (false, false);
+        pool.is_held_off = false;
+        pool.holds_transactions = false;
         drop(pool);
         self.0.freed.notify_all();
     }

@@ -106,7 +106,8 @@ pub struct ReadPermit<'a> {
 
 impl Drop for ReadPermit<'_> {
     fn drop(&mut self) {
-        let (took, slot) = (self.began.elapsed(), &self.of.durations[self.shape as usize % SHAPES]);
+        let took = self.began.elapsed();
+        let slot = &self.of.durations[self.shape as usize % SHAPES];
         let note = |ms: u32| slot.store(u64::from(self.shape) << 32 | u64::from(ms), Relaxed);
         match self.cpu {
             None if took > SHORT_READ_TIME => note(0),
@@ -126,7 +127,8 @@ impl Drop for ReadPermit<'_> {
 
 /// A hash (FNV-1a) without digits and string literals, since not all clients use parameters.
 fn shape_of<'a>(texts: impl Iterator<Item = &'a str>) -> u32 {
-    let (mut hash, mut is_quoted) = (0x811c_9dc5_u32, false);
+    let mut hash = 0x811c_9dc5_u32;
+    let mut is_quoted = false;
     for byte in texts.flat_map(str::bytes).take(SHAPE_BYTES) {
         is_quoted ^= byte == b'\'';
         if !is_quoted && !byte.is_ascii_digit() {

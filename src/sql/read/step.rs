@@ -35,7 +35,8 @@ impl StepSink {
 impl ResultSink for StepSink {
     fn begin_rows(&mut self, columns: &[Column]) {
         self.result = Ok(StepRows { columns: columns.to_vec(), ..StepRows::default() });
-        (self.response_bytes, self.memory_bytes) = (0, 0);
+        self.response_bytes = 0;
+        self.memory_bytes = 0;
         if self.may_spool {
             spool::restart();
         }
@@ -51,7 +52,8 @@ impl ResultSink for StepSink {
             && self.memory_bytes > spool::KEPT_BYTES_MAX
         {
             result.rows.push(owned());
-            (self.response_bytes, self.memory_bytes) = (0, spool::KEPT_BYTES_MAX);
+            self.response_bytes = 0;
+            self.memory_bytes = spool::KEPT_BYTES_MAX;
             return if spool::hand_over(&mut result.rows) { Ok(()) } else { Err(SinkFull) };
         }
         // This only bounds the memory. The encoder applies the exact limit.

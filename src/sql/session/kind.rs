@@ -214,9 +214,11 @@ fn control(sql: &str) -> Option<Control> {
 /// The name of a PRAGMA in small letters, and whether a value follows.
 fn pragma_name(sql: &str) -> (String, bool) {
     let mut tokens = statement_tokens(sql).skip(1);
-    let (mut name, mut next) = (tokens.next(), tokens.next());
+    let mut name = tokens.next();
+    let mut next = tokens.next();
     if next == Some(Token::Symbol('.')) {
-        (name, next) = (tokens.next(), tokens.next());
+        name = tokens.next();
+        next = tokens.next();
     }
     let name = name.map(|name| name.name().to_ascii_lowercase()).unwrap_or_default();
     (name, matches!(next, Some(Token::Symbol('=' | '('))))

@@ -147,7 +147,8 @@ impl SessionOverlay {
     }
 
     fn begin(&mut self, start: Start) -> Result<(), Fatal> {
-        let (session, read_record) = (&self.session, &mut self.read_record);
+        let session = &self.session;
+        let read_record = &mut self.read_record;
         self.applier.in_context(|applier| {
             applier.begin()?;
             applier.record = record_from(read_record)?;

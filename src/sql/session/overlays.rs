@@ -452,7 +452,8 @@ impl OpenOverlay {
         let number = self.number;
         let result = self.run(&statement)?;
         let digest = if self.base.level >= FeatureLevel::FOURTH { digest_of_data } else { digest };
-        let (digest, has_failed) = (digest(&statement.sql, &result), result.is_err());
+        let digest = digest(&statement.sql, &result);
+        let has_failed = result.is_err();
         let taints = self.taints(&statement.sql);
         self.has_unlogged_taint |= self.described.take().is_some_and(|sql| sql != statement.sql)
             || taints && result.as_ref().is_err_and(is_refusal);
@@ -463,7 +464,8 @@ impl OpenOverlay {
                 "a query that writes has over 16 MiB of rows",
             ));
         }
-        let (ignores_rows, rowids) = (self.discards_rows(), None);
+        let ignores_rows = self.discards_rows();
+        let rowids = None;
         let step =
             CommitStep { statement, number, digest, is_read, has_failed, ignores_rows, rowids };
         Ok((result, step))
@@ -487,7 +489,8 @@ impl OpenOverlay {
 
     /// Runs a recorded step again, and says whether its result is the same.
     pub fn repeat(&mut self, step: &CommitStep) -> Result<bool, SqlError> {
-        (self.number, self.supply) = (step.number, RowidPool::of(step));
+        self.number = step.number;
+        self.supply = RowidPool::of(step);
         self.ignores_rows = step.ignores_rows;
         let may_be_large = step.is_read && !step.has_failed;
         let result = spool::hashing(may_be_large, || self.run(&step.statement))?;
@@ -513,8 +516,10 @@ impl OpenOverlay {
                 held.short_pauses += pause;
             }
             let session = &mut held.overlay.session;
-            (session.scope.statements, session.has_written) = (self.number.into(), false);
-            (session.supply, session.state.ignores_rows) = (supply.take(), self.discards_rows());
+            session.scope.statements = self.number.into();
+            session.has_written = false;
+            session.supply = supply.take();
+            session.state.ignores_rows = self.discards_rows();
             let result = held.overlay.run(step)?;
             held.overlay.session.state.ignores_rows = false;
             supply = held.overlay.session.supply.take();
@@ -529,7 +534,8 @@ impl OpenOverlay {
         })?;
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
         self.has_written |= self.has_just_written;
-        (self.has_changed_schema, self.row_hash) = (has_changed_schema, row_hash);
+        self.has_changed_schema = has_changed_schema;
+        self.row_hash = row_hash;
         self.is_migration |= has_changed_schema || creates_or_drops(&step.sql) && result.is_ok();
         // A step that lacks rowids runs again, and is counted then.
         if supply.as_ref().is_none_or(|supply| supply.missing.is_empty()) {
@@ -581,7 +587,8 @@ impl OpenOverlay {
     /// False: the snapshot is gone, and the transaction must move to another overlay.
     pub fn claim_snapshot(&mut self) -> bool {
         self.slot.held.lock().as_mut().is_none_or(|held| {
-            (held.is_offered, held.when_wanted) = (false, None);
+            held.is_offered = false;
+            held.when_wanted = None;
             held.long_read.is_some()
         })
     }

@@ -110,8 +110,10 @@ impl Prefetch {
         let (call, calls) = self.calls.get_or_insert_with(|| bounded(THREADS));
         self.threads.retain(|thread| !thread.is_finished());
         for _ in self.threads.len()..wanted {
-            let (readers, calls) = (Arc::clone(&self.readers), calls.clone());
-            let (waiting, read_bytes) = (Arc::clone(&self.waiting), Arc::clone(&self.read_bytes));
+            let readers = Arc::clone(&self.readers);
+            let calls = calls.clone();
+            let waiting = Arc::clone(&self.waiting);
+            let read_bytes = Arc::clone(&self.read_bytes);
             let thread = Builder::new().name("prefetch".into()).stack_size(STACK_BYTES);
             let work = move || work(&readers, &calls, &waiting, &read_bytes);
             self.threads.extend(thread.spawn(work).ok());
@@ -134,7 +136,8 @@ impl Drop for Prefetch {
 fn work(readers: &Arc<Readers>, calls: &Receiver<()>, waiting: &Waiting, read_bytes: &AtomicU64) {
     WRITE_BYTES_MAX.set(STATEMENT_BYTES_MAX);
     slow::IS_MUTED.set(true);
-    let (mut counted, next) = (0, || waiting.lock().pop_front());
+    let mut counted = 0;
+    let next = || waiting.lock().pop_front();
     while calls.recv_timeout(SPARE_TIME).is_ok() {
         while try_entries(readers, std::iter::from_fn(next).take(ENTRIES_PER_OVERLAY)).is_some() {}
         let before = std::mem::replace(&mut counted, disk_read_bytes());
@@ -146,7 +149,8 @@ fn work(readers: &Arc<Readers>, calls: &Receiver<()>, waiting: &Waiting, read_by
 /// They share an overlay, and so the upper pages of the B-trees. Gives the number of statements
 /// that have run without an error, or nothing if there was no entry.
 fn try_entries(readers: &Arc<Readers>, payloads: impl Iterator<Item = Payload>) -> Option<usize> {
-    let (mut overlay, mut count) = (None, None);
+    let mut overlay = None;
+    let mut count = None;
     for payload in payloads {
         *count.get_or_insert(0) += try_entry(readers, &mut overlay, &payload);
     }

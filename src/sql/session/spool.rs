@@ -115,7 +115,8 @@ impl Spool {
         hasher.update(part);
         if let (Some((file, spill)), None, false) = (&mut self.file, &*failure, part.is_empty()) {
             let mut write = || {
-                let (at, before) = (self.step_start + *written_bytes, file.len());
+                let at = self.step_start + *written_bytes;
+                let before = file.len();
                 file.write(at, &(part.len() as u64).to_le_bytes())?;
                 file.write(at + 8, part)?;
                 *written_bytes += 8 + part.len() as u64;

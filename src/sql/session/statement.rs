@@ -37,7 +37,9 @@ pub fn check_joins(sql: &str) -> Result<(), SqlError> {
     if !tokens::mentions(sql, "sqlite_") {
         return Ok(());
     }
-    let (mut names_catalogue, mut may_compare, mut is_in_using) = (false, false, false);
+    let mut names_catalogue = false;
+    let mut may_compare = false;
+    let mut is_in_using = false;
     for token in Tokens::new(sql) {
         let names = |name: &str| matches!(token, Token::Word(it) | Token::Quoted(it) if it.eq_ignore_ascii_case(name));
         names_catalogue |= names("sqlite_master") || names("sqlite_schema");
@@ -154,7 +156,8 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
         (Determinism::Nothing, _) => Observed::ANY,
         (Determinism::Rows, Ok(StepRows { columns, rows, .. })) => {
             let of_row = |row: &Vec<_>| {
-                let (columns, rows) = (columns.clone(), vec![row.clone()]);
+                let columns = columns.clone();
+                let rows = vec![row.clone()];
                 Observed::digest(&Ok(StepRows { columns, rows, ..StepRows::default() }))
             };
             rows.iter().map(of_row).fold(1, u128::wrapping_add)

@@ -52,7 +52,8 @@ impl Writer {
     /// Goes on from what is committed. There is no shortage yet if another attempt has better
     /// chances.
     pub(crate) fn recover_from(&mut self, shortfall: Shortfall) -> Result<(), Fatal> {
-        let (large, deviation) = (std::mem::take(&mut self.applier.large), self.applier.deviation);
+        let large = std::mem::take(&mut self.applier.large);
+        let deviation = self.applier.deviation;
         self.start_over()?;
         self.applier.deviation = deviation;
         let Shortfall { bytes, is_elsewhere, is_refusable, earlier_wal_bytes } = shortfall;
@@ -62,7 +63,8 @@ impl Writer {
         let marked = large.marked().filter(|_| !is_refusable);
         let is_large = is_refusable || marked.is_some();
         let record = &self.applier.record;
-        let (entry, done) = (record.applied.index.next(), record.progress.statements);
+        let entry = record.applied.index.next();
+        let done = record.progress.statements;
         if let Some(last) = large.shared_to {
             self.applier.singly_to = last;
         } else if let Some(id) = large.needs_alone().filter(|_| is_refusable) {
@@ -70,7 +72,8 @@ impl Writer {
         } else if has_gained && self.retried.replace((entry, done)) != Some((entry, done)) {
             self.applier.singly_to = entry;
         } else {
-            let (refusal, is_queued) = (large.refusal(), large.is_queued());
+            let refusal = large.refusal();
+            let is_queued = large.is_queued();
             self.shortage = Some(SpaceShortage {
                 entry,
                 bytes,

@@ -164,7 +164,8 @@ impl<M> StatementCache<M> {
                 let bytes = (worth_keeping && is_reusable(&statement))
                     .then(|| statement.kept_bytes())
                     .filter(|bytes| *bytes <= CACHED_STATEMENT_BYTES_MAX);
-                let (key, bytes) = (bytes.map(|_| rest.into()), bytes.unwrap_or(0) + rest.len());
+                let key = bytes.map(|_| rest.into());
+                let bytes = bytes.unwrap_or(0) + rest.len();
                 let is_recurring = worth_keeping
                     && self.evicted.as_mut().is_some_and(|all| all.remove(&hash(rest)));
                 return Ok(Some(Cached { key, statement, used, bytes, is_recurring, meta }));

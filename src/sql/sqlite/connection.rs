@@ -486,7 +486,8 @@ impl Connection {
     }
 
     fn used_bytes(&self, what: c_int) -> usize {
-        let (mut used, mut high) = (0, 0);
+        let mut used = 0;
+        let mut high = 0;
         // SAFETY: `db` is open, and both pointers are valid for writing.
         unsafe { ffi::sqlite3_db_status(self.db, what, &mut used, &mut high, 0) };
         usize::try_from(used).unwrap_or(0)
@@ -500,7 +501,8 @@ impl Connection {
 
     /// True if the open transaction violates a deferred foreign key constraint at this moment.
     pub fn has_deferred_violations(&self) -> bool {
-        let (mut current, mut high) = (0, 0);
+        let mut current = 0;
+        let mut high = 0;
         // SAFETY: both pointers are valid for writing.
         let rc = unsafe {
             ffi::sqlite3_db_status(
@@ -542,7 +544,8 @@ impl Connection {
         column: &CStr,
         rows: &[(i64, &[u8])],
     ) -> Result<(), SqliteError> {
-        let (table, column) = (table.as_ptr(), column.as_ptr());
+        let table = table.as_ptr();
+        let column = column.as_ptr();
         let mut blob = ptr::null_mut::<ffi::sqlite3_blob>();
         // SAFETY: the names end with NUL. The handle is closed on every path (it is allowed to
         // close NULL).

@@ -371,7 +371,8 @@ impl Meter {
         let mut end = allocated.max(status.st_size as u64);
         if end < bytes {
             let growth = bytes.saturating_sub(end.max(status.st_blocks as u64 * 512));
-            let (free, from) = (disk_space.free(), end);
+            let free = disk_space.free();
+            let from = end;
             self.usage.growth += growth;
             if growth > SMALL_GROWTH_BYTES && free < self.floor(&disk_space) + growth {
                 return self.fail(&disk_space, 0, false);
@@ -442,8 +443,10 @@ impl Metered {
         disk_space: Option<Arc<DiskSpace>>,
         counts_journal: bool,
     ) -> Metered {
-        let (db, file) = (connection.db, connection.file(ffi::SQLITE_FCNTL_FILE_POINTER));
-        let (page_bytes, usage) = (page_bytes.into(), Usage::default());
+        let db = connection.db;
+        let file = connection.file(ffi::SQLITE_FCNTL_FILE_POINTER);
+        let page_bytes = page_bytes.into();
+        let usage = Usage::default();
         let mut meter =
             Meter { db, file, page_bytes, disk_space, is_undecided: false, counts_journal, usage };
         meter.restart();

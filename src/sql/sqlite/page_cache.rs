@@ -143,7 +143,8 @@ impl PageCache {
     }
 
     fn used_bytes(self) -> u64 {
-        let (mut used, mut unused) = (0, 0);
+        let mut used = 0;
+        let mut unused = 0;
         // SAFETY: the connection is open and belongs to this thread.
         unsafe {
             let what = ffi::SQLITE_DBSTATUS_CACHE_USED;

@@ -44,7 +44,8 @@ impl Quota {
         if !self.0.lock().is_some_and(is_due) {
             return;
         }
-        let (step, mut free) = (enough() / PROBE_STEPS, 0);
+        let step = enough() / PROBE_STEPS;
+        let mut free = 0;
         let allocated = unnamed_file(dir).and_then(|file| {
             for _ in 0..PROBE_STEPS {
                 fallocate(&file, FallocateFlags::empty(), free, step)?;

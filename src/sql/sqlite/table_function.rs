@@ -100,7 +100,8 @@ unsafe extern "C" fn plan(
 ) -> c_int {
     // SAFETY: the table is that of `connect`. Both arrays have an element for each constraint.
     let (arguments, constraints, uses) = unsafe {
-        ((*info).estimatedCost, (*info).estimatedRows) = (COST, 10);
+        (*info).estimatedCost = COST;
+        (*info).estimatedRows = 10;
         let Ok(count @ 1..) = usize::try_from((*info).nConstraint) else { return ffi::SQLITE_OK };
         (
             (*table.cast::<Table>()).function.arguments,
@@ -150,7 +151,8 @@ unsafe extern "C" fn start(
         let Table { db, function, .. } = *cursor.base.pVtab.cast::<Table>();
         let given = Arguments::of(ptr::null_mut(), count, values).values;
         let given: Vec<_> = given.iter().map(|value| value_of(*value)).collect();
-        (cursor.rows, cursor.position) = (None, 0);
+        cursor.rows = None;
+        cursor.position = 0;
         match Connection::lend(db, |connection| (function.query)(connection, &given)) {
             Ok(rows) => cursor.rows = Some(rows),
             Err(error) => return cursor.fail(&error),
@@ -173,7 +175,8 @@ unsafe extern "C" fn next(cursor: *mut ffi::sqlite3_vtab_cursor) -> c_int {
 impl Cursor {
     fn fail(&mut self, error: &SqliteError) -> c_int {
         self.rows = None;
-        let (length, text) = (error.text.len() as c_int, error.text.as_ptr());
+        let length = error.text.len() as c_int;
+        let text = error.text.as_ptr();
         // SAFETY: the table outlives its cursor. SQLite copies the text, and frees the copy.
         unsafe {
             let table = self.base.pVtab;

@@ -135,12 +135,14 @@ fn count_write(file: &mut Written, offset: u64, bytes: u64) {
         return resize_temporary(file, file.temporary_bytes.max(offset + bytes));
     }
     let before = OCCUPIED.get();
-    let (wal_first, wal_end) = (before.wal_first.min(offset), before.wal_end.max(offset + bytes));
+    let wal_first = before.wal_first.min(offset);
+    let wal_end = before.wal_end.max(offset + bytes);
     OCCUPIED.set(Occupied { wal_first, wal_end, ..before });
 }
 
 fn resize_temporary(file: &mut Written, bytes: u64) {
-    let (before, file_before) = (OCCUPIED.get(), mem::replace(&mut file.temporary_bytes, bytes));
+    let before = OCCUPIED.get();
+    let file_before = mem::replace(&mut file.temporary_bytes, bytes);
     if bytes == file_before {
         return;
     }

@@ -117,7 +117,8 @@ impl<'a> Wal<'a> {
     /// have more than `frames_max` frames.
     pub fn tail(&self, kept: WalPosition, frames_max: u32) -> Option<Tail> {
         let kept = if kept.salt == self.header.salt() { kept.frames } else { 0 };
-        let (after, last) = (kept.max(self.index.checkpointed()), self.header.frames());
+        let after = kept.max(self.index.checkpointed());
+        let last = self.header.frames();
         let frames = last.checked_sub(after).filter(|frames| (1..=frames_max).contains(frames))?;
         let mut newest = self.checksums.tail(self.header, after)?;
         // The database may have shrunk.

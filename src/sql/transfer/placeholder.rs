@@ -17,7 +17,8 @@ impl Writer {
         const DOING: &str = "making a placeholder for the database";
         let failed = |error| Fatal::sqlite(DOING, &error);
         let on_disk = |error: std::io::Error| Fatal::new(format!("{DOING}: {error}"));
-        let (old, draft) = (self.connection(), with_suffix(self.path(), ".placeholder"));
+        let old = self.connection();
+        let draft = with_suffix(self.path(), ".placeholder");
         remove_database(&draft).map_err(on_disk)?;
         let new = Connection::open(&draft, Access::ReadWrite, None).map_err(failed)?;
         new.execute("PRAGMA synchronous = FULL").map_err(failed)?;

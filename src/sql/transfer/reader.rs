@@ -70,7 +70,9 @@ impl SnapshotHeader {
         let cluster = ClusterId(u128::from_le_bytes(input.array().ok()?));
         let applied = LogId { index: Index(input.u64().ok()?), term: Term(input.u64().ok()?) };
         let membership_index = Index(input.u64().ok()?);
-        let (page_bytes, pages, input) = (input.u32().ok()?, input.u64().ok()?, input.rest());
+        let page_bytes = input.u32().ok()?;
+        let pages = input.u64().ok()?;
+        let input = input.rest();
         let is_sane = page_bytes.is_power_of_two()
             && (PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes)
             && (1..=u64::from(u32::MAX)).contains(&pages)
@@ -167,7 +169,8 @@ impl SnapshotReader {
         let pages =
             own_table::prepare(&connection, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;
         let hash = SnapshotChecksum::new(&meta);
-        let (is_half_applied, time_us) = (record.progress.statements > 0, record.time_us);
+        let is_half_applied = record.progress.statements > 0;
+        let time_us = record.time_us;
         Ok(SnapshotReader { pages, meta, hash, hashed: 0, is_half_applied, time_us, connection })
     }
 

@@ -111,7 +111,8 @@ impl SnapshotWriter {
         remove_companions(&path)?;
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
         file.set_len(meta.bytes())?;
-        let (mut hash, mut buffer) = (SnapshotChecksum::new(meta), vec![0; PIECE_BYTES]);
+        let mut hash = SnapshotChecksum::new(meta);
+        let mut buffer = vec![0; PIECE_BYTES];
         for at in (0..meta.bytes()).step_by(PIECE_BYTES) {
             let piece = &mut buffer[..(meta.bytes() - at).min(PIECE_BYTES as u64) as usize];
             file.read_exact_at(piece, at)?;
@@ -141,7 +142,8 @@ impl SnapshotWriter {
         received: u64,
     ) -> SnapshotWriter {
         debug_assert!(received <= meta.bytes(), "no more is received than the snapshot has");
-        let (dir, meta) = (dir.to_owned(), meta.clone());
+        let dir = dir.to_owned();
+        let meta = meta.clone();
         let writeback = Some(Writeback::default());
         SnapshotWriter { dir, meta, file, progress, hash, received, writeback }
     }

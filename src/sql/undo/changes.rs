@@ -46,7 +46,8 @@ pub(super) fn guard_schema(
         "SELECT group_concat(sql, ';' ORDER BY type, name) FROM main.sqlite_schema WHERE tbl_name COLLATE NOCASE \
          IN ({names}) OR type = 'table' AND sql LIKE '%references%' AND (0{is_parent})"
     );
-    let (now, mut expected) = (script.live.query_texts(&definitions)?.concat(), Vec::new());
+    let now = script.live.query_texts(&definitions)?.concat();
+    let mut expected = Vec::new();
     script.literals.write(&mut expected, ValueRef::Text(now.as_bytes()))?;
     let differs =
         format!("coalesce(({definitions}), '') <> {}", String::from_utf8_lossy(&expected));
@@ -118,8 +119,8 @@ pub(super) fn guard_conflicts(
     let definition =
         list(columns(), ", ", |(_, it)| format!("{} {}", identifier(&it.name), it.affinity));
     script.add(&format!("CREATE TABLE {name}({definition})"))?;
-    let (values, condition) =
-        (list(columns(), ", ", |(at, _)| staged.value('o', at)), to_set_aside());
+    let values = list(columns(), ", ", |(at, _)| staged.value('o', at));
+    let condition = to_set_aside();
     let insert = format!(
         "INSERT INTO {name} SELECT {values} FROM {} AS s WHERE {condition}",
         staged.staging
@@ -143,7 +144,8 @@ pub(super) fn restore(
     if options.aside == Aside::All {
         return Ok(Vec::new());
     }
-    let (live, mut summary) = (Schema::read(&script.live)?, Vec::new());
+    let live = Schema::read(&script.live)?;
+    let mut summary = Vec::new();
     let mut tables = Vec::from_iter(tables.iter().filter(|it| it.obstacle.is_none()));
     // What virtual tables write for themselves would show in `changes()` of a later statement.
     tables.sort_by_key(|it| it.table.storage != Storage::Ordinary);

@@ -76,7 +76,8 @@ pub(super) fn is_back(staged: &Staged<'_>) -> String {
 
 /// Compares the staged rows with those in the table.
 pub(super) fn compare(staged: &Staged<'_>, options: &Options) -> Vec<String> {
-    let (Staged { target, staging, difference, .. }, mut all) = (staged, Vec::new());
+    let Staged { target, staging, difference, .. } = staged;
+    let mut all = Vec::new();
     if difference.has_new() {
         let if_equal = match options.overwrites {
             true => "''".to_owned(),
@@ -148,7 +149,8 @@ pub(super) fn round(
     references: &[Reference],
     reason: Option<&str>,
 ) -> Vec<String> {
-    let (find, mut all) = (|name: &str| find(tables, name), Vec::new());
+    let find = |name: &str| find(tables, name);
+    let mut all = Vec::new();
     for staged in tables.iter().filter(|it| it.obstacle.is_none() && it.is_whole()) {
         let mut mark = |why: String, condition: String| {
             let why = literal(reason.unwrap_or(&why));
@@ -157,7 +159,8 @@ pub(super) fn round(
                 staged.staging
             ));
         };
-        let (difference, name) = (staged.difference, &staged.table.name);
+        let difference = staged.difference;
+        let name = &staged.table.name;
         let has_old = difference.deleted > 0 || difference.has_updates();
         if let Some(condition) = stays_under_another_key(staged) {
             mark("has got another key, under which it has a conflict".to_owned(), condition);
@@ -207,7 +210,8 @@ fn stays_under_another_key(staged: &Staged<'_>) -> Option<String> {
             false => format!("quote({})", staged.value(side, *at)),
         })
     };
-    let (old, new) = (values('o'), values('n'));
+    let old = values('o');
+    let new = values('n');
     if staged.difference.deleted == 0 || staged.difference.inserted == 0 || old.is_empty() {
         return None;
     }
@@ -219,7 +223,8 @@ fn stays_under_another_key(staged: &Staged<'_>) -> Option<String> {
 /// The terms of the index are computed for a subquery that looks like a row of the table.
 fn is_taken(staged: &Staged<'_>, unique: &Unique) -> String {
     // It hides the staged row `s` from no subquery, even if the table has that name.
-    let (name, filter) = (identifier(&staged.table.name), &unique.filter);
+    let name = identifier(&staged.table.name);
+    let filter = &unique.filter;
     let name = if staged.table.name.eq_ignore_ascii_case("s") { "t" } else { &name };
     let named = staged.columns.iter().filter(|at| unique.mentions(&staged.column(**at).name));
     let row = list(named, "", |at| {
@@ -293,7 +298,8 @@ fn loses_parent(
             list(key, "", |at| format!(" AND {}", is_kept(it, at))) + " AND NOT " + &has(DISPLACED),
         )
     });
-    let (has_key, is_loose) = (has_key.unwrap_or_default(), has(&reference.mark('o')));
+    let has_key = has_key.unwrap_or_default();
+    let is_loose = has(&reference.mark('o'));
     let is_reused = has_stranger(child, reference, parent, 'r')?;
     Some(format!(
         "kind <> {INSERTED} AND NOT {is_loose} AND {} AND ({is_reused} OR {} OR NOT {} AND NOT {})",
@@ -314,8 +320,8 @@ fn leaves_orphans(
     if parent.difference.inserted == 0 && !key.iter().any(|at| parent.difference.changed[*at]) {
         return None;
     }
-    let (values, is_loose) =
-        (Vec::from_iter(key.iter().map(|at| parent.value('n', *at))), has(&reference.mark('n')));
+    let values = Vec::from_iter(key.iter().map(|at| parent.value('n', *at)));
+    let is_loose = has(&reference.mark('n'));
     Some(format!(
         "kind <> {DELETED} AND NOT {is_loose} AND ({}) IN (SELECT {} FROM main.{} AS c WHERE {}) AND NOT {}",
         list(reference.targets.iter().zip(&values), ", ", |(column, value)| column.collated(value)),

@@ -59,7 +59,8 @@ impl Difference {
         object: &Object,
         schemas: &[&str],
     ) -> Result<Difference, UndoError> {
-        let (table, name) = (Table::read(connection, object)?, &object.name);
+        let table = Table::read(connection, object)?;
+        let name = &object.name;
         if table.primary.is_empty() && !table.has_rowid {
             return Err(UndoError::Refused(format!(
                 "the rows of {name} have no key. -except {name} leaves it out"
@@ -112,7 +113,8 @@ impl Difference {
             past.query_integer(&format!("SELECT count(*) FROM {rows}"))
                 .map(|it| it.unwrap_or(0) as u64)
         };
-        let (name, updates) = (identifier(&self.table.name), self.source(UPDATED));
+        let name = identifier(&self.table.name);
+        let updates = self.source(UPDATED);
         self.deleted = count(&format!("main.{name}"))?;
         if self.definition_change == DefinitionChange::Kept {
             let kept = count(&self.pairs())?;
@@ -233,7 +235,8 @@ impl Difference {
     /// rows with both.
     fn source(&self, kind: u8) -> String {
         let name = identifier(&self.table.name);
-        let (old, new) = (format!("main.{name} AS o"), format!("later.{name} AS n"));
+        let old = format!("main.{name} AS o");
+        let new = format!("later.{name} AS n");
         let only = |one, other| {
             format!("{one} WHERE NOT EXISTS (SELECT 1 FROM {other} WHERE {})", self.is_pair())
         };
@@ -253,7 +256,8 @@ impl Difference {
     fn is_pair(&self) -> String {
         list(&self.key, " AND ", |at| {
             let column = &self.table.columns[*at];
-            let (old, new) = (column.of("o"), column.of("n"));
+            let old = column.of("o");
+            let new = column.of("n");
             format!("{new} = {} AND {}", column.collated(&old), same(&old, &new))
         })
     }
@@ -287,7 +291,8 @@ impl<'a> Lookup<'a> {
         of: &'a Difference,
         values: &[(usize, String)],
     ) -> Result<Lookup<'a>, SqliteError> {
-        let (name, columns) = (identifier(&of.table.name), &of.table.columns);
+        let name = identifier(&of.table.name);
+        let columns = &of.table.columns;
         let has_key = list(&of.key, " AND ", |at| {
             format!("{} = {}", columns[*at].of("o"), columns[*at].collated("?"))
         });

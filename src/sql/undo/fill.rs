@@ -52,7 +52,9 @@ impl<'a> Filler<'a> {
         (past, history): (&'a Connection, &'a History<'a>),
         (live, references): (&Connection, &'a [Reference]),
     ) -> Result<Filler<'a>, UndoError> {
-        let (schema, mut parents, mut ids) = (Schema::read(live)?, Vec::new(), Vec::new());
+        let schema = Schema::read(live)?;
+        let mut parents = Vec::new();
+        let mut ids = Vec::new();
         for it in references.iter().filter(|it| staged.is_whole() && staged.is(&it.child)) {
             let Some(parent) = schema.table(&it.parent) else { continue };
             let parent = Table::read(live, parent)?;
@@ -93,7 +95,8 @@ impl<'a> Filler<'a> {
     ) -> Result<(), UndoError> {
         let Staged { difference, columns, table, .. } = self.staged;
         self.staged.create(script)?;
-        let (loose, mut done) = (self.loose(earlier), 0);
+        let loose = self.loose(earlier);
+        let mut done = 0;
         for (kind, sides) in [(DELETED, "o"), (INSERTED, "n"), (UPDATED, "on")] {
             let mut batches = self.batches(sides, columns);
             difference.visit(
@@ -125,7 +128,8 @@ impl<'a> Filler<'a> {
             return Ok(());
         }
         let refers = list(&ids, " OR ", |(at, root, _)| {
-            let (column, id) = (self.staged.column(*at).of("t"), root.value('o', root.key[0]));
+            let column = self.staged.column(*at).of("t");
+            let id = root.value('o', root.key[0]);
             format!("{column} IN (SELECT {id} FROM {} AS s WHERE kind = {DELETED})", root.staging)
         });
         let columns = Vec::from_iter(key.iter().copied().chain(ids.iter().map(|it| it.0)));
@@ -140,9 +144,11 @@ impl<'a> Filler<'a> {
         // Whatever else such a row lacks, it is better off with its own parent.
         let own = self.references.iter().filter(|it| self.staged.is(&it.child));
         let loose = list(own, "", |it| it.mark('o')) + SURVIVOR;
-        let (mut batches, mut done) = (self.batches("on", key), difference.rows());
+        let mut batches = self.batches("on", key);
+        let mut done = difference.rows();
         while rows.step()? == Step::Row {
-            let (row, mut marks) = (difference.row(&columns, &rows), loose.clone());
+            let row = difference.row(&columns, &rows);
+            let mut marks = loose.clone();
             let change = (Some(row.clone()), Some(row.clone()));
             let ids = self.old_ids(&change, &mut marks, |number, at| {
                 let found = lookups[number].as_mut().map_or(Ok(None), |it| it.find(&row))?;
@@ -191,14 +197,15 @@ impl<'a> Filler<'a> {
 
     fn marks(&self, (old, new): &Change) -> io::Result<String> {
         let Some(row) = old.as_ref().or(new.as_ref()) else { return Ok(String::new()) };
-        let (key, damaged) =
-            (self.writes.key_of(row), differing(old.as_ref(), new.as_ref(), row.len()));
+        let key = self.writes.key_of(row);
+        let damaged = differing(old.as_ref(), new.as_ref(), row.len());
         let spans = self.spans(self.writes.damaged_at(&key));
         let fate = |span, if_absent| match new {
             Some(_) => self.writes.fate(&key, &damaged, span),
             None => self.writes.fate_of_deleted(&key, span, if_absent),
         };
-        let (known, late) = (fate(&spans[0], self.if_absent), fate(&spans[1], Fate::Untouched));
+        let known = fate(&spans[0], self.if_absent);
+        let late = fate(&spans[1], Fate::Untouched);
         let mut marks = mark(known?, false).to_owned() + mark(late?, true);
         for (span, mark) in spans.iter().zip([DISPLACED, LATE]) {
             if old.is_some() && new.is_some() && self.is_displaced(&key, span)? {
@@ -251,7 +258,8 @@ impl<'a> Filler<'a> {
         let mut ids = vec![Cell::default(); self.ids.len()];
         let Some(old) = old else { return Ok(ids) };
         for (number, (at, _, root)) in self.ids.iter().enumerate() {
-            let (key, id) = (self.writes.key_of(old), as_rowid(&old[*at]));
+            let key = self.writes.key_of(old);
+            let id = as_rowid(&old[*at]);
             let [mut known, late] = self.spans(root.damaged_at(&vec![id.clone()]));
             let survives = new.as_ref().is_some_and(|new| new[*at] == old[*at]);
             if !survives {
@@ -284,18 +292,18 @@ impl<'a> Filler<'a> {
             };
             if self.staged.is(&reference.child) {
                 let is_set = list(of("o"), " AND ", |it| it + " IS NOT NULL");
-                let (has_parent, mark) =
-                    (reference.has_parent(&of("o"), "1"), literal(&reference.mark('o')));
+                let has_parent = reference.has_parent(&of("o"), "1");
+                let mark = literal(&reference.mark('o'));
                 old += &format!(" || iif({is_set} AND NOT {has_parent}, {mark}, '')");
             }
             if self.staged.is(&reference.parent) {
                 let key = Vec::from_iter(reference.targets.iter().map(|it| it.of("n")));
-                let (children, child) =
-                    (list(of("c"), ", ", |it| format!("+{it}")), identifier(&reference.child));
+                let children = list(of("c"), ", ", |it| format!("+{it}"));
+                let child = identifier(&reference.child);
                 let is_named =
                     format!("({}) IN (SELECT {children} FROM main.{child} AS c)", key.join(", "));
-                let (has_parent, mark) =
-                    (reference.has_parent(&key, "1"), literal(&reference.mark('n')));
+                let has_parent = reference.has_parent(&key, "1");
+                let mark = literal(&reference.mark('n'));
                 new += &format!(" || iif(NOT {has_parent} AND {is_named}, {mark}, '')");
             }
         }

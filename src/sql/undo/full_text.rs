@@ -75,7 +75,8 @@ pub(super) fn begin(
     (past, history): (&Connection, &History<'_>),
 ) -> Result<Option<Rest>, UndoError> {
     let Storage::IndexOf(content) = index.storage() else { return Ok(None) };
-    let (name, staged) = (identifier(&index.name), tables.iter().find(|it| it.is(&content)));
+    let name = identifier(&index.name);
+    let staged = tables.iter().find(|it| it.is(&content));
     let planned = plan.indexes.iter().find(|it| it.0 == index.name);
     let triggers = Vec::from_iter(live.0.iter().filter(|it| {
         it.kind == "trigger"
@@ -111,10 +112,10 @@ pub(super) fn begin(
         return Ok(None);
     }
 
-    let (sizes, members) =
-        (format!("{}_docsize", index.name), planned.and_then(|it| it.1.as_ref()));
-    let (source, id) =
-        (format!("main.{} AS t", identifier(&content)), format!("t.{}", identifier(&id)));
+    let sizes = format!("{}_docsize", index.name);
+    let members = planned.and_then(|it| it.1.as_ref());
+    let source = format!("main.{} AS t", identifier(&content));
+    let id = format!("t.{}", identifier(&id));
     let is_member = |id: &str| format!("{id} IN (SELECT rowid FROM main.{})", identifier(&sizes));
     let was_complete = || {
         past.query_integer(&format!("SELECT 1 FROM {source} WHERE NOT {}", is_member(&id)))
@@ -143,8 +144,8 @@ pub(super) fn begin(
     inserts.flush(script)?;
     let mut sources = vec![format!("{source} WHERE {id} = r.id")];
     if let Some((staged, at)) = staged.zip(id_at) {
-        let (staging, now) =
-            (&staged.staging, format!("(SELECT {id} FROM {source} WHERE {})", staged.finds('n')));
+        let staging = &staged.staging;
+        let now = format!("(SELECT {id} FROM {source} WHERE {})", staged.finds('n'));
         let [mut old, new] = ['o', 'n'].map(|side| {
             if staged.columns.contains(&at) { staged.value(side, at) } else { now.clone() }
         });

@@ -61,7 +61,8 @@ impl<'a> History<'a> {
             undos,
             has_gap,
         };
-        let (mut position, end) = (0, journal.flush()?);
+        let mut position = 0;
+        let end = journal.flush()?;
         while position < end {
             let (Event { index, subject, old, new, .. }, next) =
                 Event::read(&journal.file, position)?;
@@ -191,7 +192,8 @@ impl Writes<'_> {
                         && is_plain(&last)
                         && is_plain(&event) =>
                 {
-                    (event.old, event.set) = (last.old, vec![1; self.width]);
+                    event.old = last.old;
+                    event.set = vec![1; self.width];
                 }
                 last => last.into_iter().for_each(&mut visit),
             }
@@ -243,7 +245,8 @@ impl Writes<'_> {
         span: &RangeInclusive<u64>,
         if_none: Fate,
     ) -> io::Result<Fate> {
-        let (History { entries, undos, .. }, mut fate) = (self.history, if_none);
+        let History { entries, undos, .. } = self.history;
+        let mut fate = if_none;
         self.visit(key, |event| {
             fate = match undos.get(&event.index) {
                 _ if entries.contains(event.index) => if_none,
@@ -285,10 +288,13 @@ impl Writes<'_> {
         let History { entries, undos, .. } = self.history;
         let indexes = self.find(key).iter().map(|it| it.2).filter(|it| span.contains(it));
         let undone = Vec::from_iter(indexes.filter_map(|it| undos.get(&it)?.as_ref()));
-        let (mut of_row, mut of_columns) = (Fate::Untouched, vec![Fate::Untouched; self.width]);
-        let (mut deleted, mut is_inserted) = (None, false);
+        let mut of_row = Fate::Untouched;
+        let mut of_columns = vec![Fate::Untouched; self.width];
+        let mut deleted = None;
+        let mut is_inserted = false;
         self.visit(key, |Event { index, old, new, set, is_assigned, .. }| {
-            let (is_listed, is_undo) = (entries.contains(index), undos.contains_key(&index));
+            let is_listed = entries.contains(index);
+            let is_undo = undos.contains_key(&index);
             match (old, new) {
                 _ if !span.contains(&index) || undone.iter().any(|it| it.contains(index)) => {}
                 // What was written before this is the old value.
@@ -356,7 +362,9 @@ impl Writes<'_> {
 
     fn change(&self, key: &Row) -> io::Result<Option<Change>> {
         let (mut old, mut new): Change = (None, None);
-        let (mut rewritten, mut is_replaced, mut is_clear) = (vec![false; self.width], false, true);
+        let mut rewritten = vec![false; self.width];
+        let mut is_replaced = false;
+        let mut is_clear = true;
         self.visit(key, |event| {
             let damaged = differing(old.as_ref(), new.as_ref(), self.width);
             if !self.history.entries.contains(event.index) {

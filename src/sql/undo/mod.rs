@@ -130,8 +130,8 @@ impl Comparison {
             let _ = past.execute(&format!("DELETE FROM {schema}.sqlite_stat1"));
         }
         past.forget_schema()?;
-        let (history, mut options) =
-            (History::read(journal, &wanted.entries, (0, false))?, wanted.clone());
+        let history = History::read(journal, &wanted.entries, (0, false))?;
+        let mut options = wanted.clone();
         let plan = Plan::of(&past, &history, &mut options, progress)?;
         let may_reuse_ids = plan.tables.iter().any(|it| it.may_reuse_ids(&history));
         journal.ignore(plan.unrelated(&past, options.renumbers || may_reuse_ids)?);
@@ -153,7 +153,8 @@ impl Comparison {
         let Comparison { past, plan, options } = self;
         let history = History::read(journal, &options.entries, (known_until, is_current))?;
         let live = open(&newest.path, &newest.extensions)?;
-        let (schema, mut differences) = (Schema::read(&live)?, plan.tables.clone());
+        let schema = Schema::read(&live)?;
+        let mut differences = plan.tables.clone();
         let in_place = options.aside != Aside::All;
         if in_place && options.renumbers {
             let mut now = schema.references(&live)?;
@@ -161,8 +162,8 @@ impl Comparison {
             let dropped = plan.references.iter().filter(|it| schema.table(&it.child).is_none());
             renumber::find_ids(&mut differences, &live, now.iter().chain(dropped), options)?;
         }
-        let (mut script, mut report) =
-            (Script::begin(live, &options.entries, out)?, Report::default());
+        let mut script = Script::begin(live, &options.entries, out)?;
+        let mut report = Report::default();
         changes::guard_schema(&mut script, plan, &differences, options)?;
         for table in plan.dropped.iter().filter(|it| in_place && it.is_table()) {
             report.summary.extend(changes::create(&mut script, table, &schema)?);
@@ -227,7 +228,8 @@ impl Comparison {
 
 /// A warning if the history cannot follow the rows of this table.
 fn blind_spot(staged: &Staged<'_>, history: &History<'_>) -> Option<String> {
-    let (table, name) = (staged.table, &staged.table.name);
+    let table = staged.table;
+    let name = &staged.table.name;
     let cause = if history.has_gap {
         "a part of the later log is missing, or a load has replaced the database"
     } else if history.is_rebuilt(name) {
@@ -288,8 +290,11 @@ fn refuse_conflicts(
     tables: &[Staged<'_>],
     options: &Options,
 ) -> Result<(), UndoError> {
-    let (mut named, mut count, mut open) = (Vec::new(), 0, 0);
-    let (mut taken, mut equal) = (0, 0);
+    let mut named = Vec::new();
+    let mut count = 0;
+    let mut open = 0;
+    let mut taken = 0;
+    let mut equal = 0;
     for table in tables {
         named.extend(live.query_texts(&table.name_rows(&format!("why <> '' LIMIT {NAMED_MAX}")))?);
         equal += table.count(
@@ -342,7 +347,8 @@ fn describe(
     (renumbered, aside): (u64, u64),
     options: &Options,
 ) -> Result<Option<String>, SqliteError> {
-    let (mut parts, survives) = (Vec::new(), has(SURVIVOR));
+    let mut parts = Vec::new();
+    let survives = has(SURVIVOR);
     for (condition, verb) in [
         (format!("kind = {DELETED}"), "restore"),
         (format!("kind = {UPDATED} AND NOT {survives}"), "change back"),

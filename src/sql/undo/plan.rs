@@ -38,7 +38,8 @@ impl Plan {
         if history.has_gap {
             return Err(entangled("the database"));
         }
-        let (before, after) = (Schema::read(past)?, Schema::read_in(past, "later")?);
+        let before = Schema::read(past)?;
+        let after = Schema::read_in(past, "later")?;
         let all = || before.0.iter().chain(&after.0);
         let is_known = |name: &&String| {
             VERSIONS.contains(&name.as_str()) || all().any(|it| it.name.eq_ignore_ascii_case(name))
@@ -147,13 +148,15 @@ impl Plan {
                 continue;
             }
             progress(&format!("comparing {}", old.name));
-            let (storage, shared) = (old.storage(), has_written(false, old).then_some(history));
+            let storage = old.storage();
+            let shared = has_written(false, old).then_some(history);
             if !matches!(storage, Storage::IndexOf(_) | Storage::Opaque) {
                 let difference = Difference::of(past, old, definition_change, shared)?;
                 plan.tables.extend(Some(difference).filter(|it| it.rows() > 0));
                 continue;
             }
-            let (mut differs, mut members) = (false, None);
+            let mut differs = false;
+            let mut members = None;
             for (_, shadow) in
                 shadows.iter().filter(|(owner, it)| *owner == old && before.0.contains(it))
             {

@@ -31,7 +31,8 @@ pub(super) fn find_ids<'r>(
     let is = |table: &Difference, at: usize, name: &str, column: &str| {
         table.table.name.eq_ignore_ascii_case(name) && table.table.position(column) == Some(at)
     };
-    let (mut open, is_alone) = (Vec::new(), tables.len() == 1);
+    let mut open = Vec::new();
+    let is_alone = tables.len() == 1;
     for (number, it) in tables.iter_mut().enumerate() {
         // An id that is a reference can only follow its parent.
         let follows =
@@ -120,7 +121,8 @@ impl<'a> Renumbering<'a> {
         let has_sequences =
             script.live.prepare_internal("SELECT 1 FROM main.sqlite_sequence").is_ok();
         for root in self.roots().filter(|it| it.obstacle.is_none()) {
-            let (name, id) = (literal(&root.table.name), root.value('o', root.key[0]));
+            let name = literal(&root.table.name);
+            let id = root.value('o', root.key[0]);
             let mut used = Vec::new();
             used.extend(
                 has_sequences.then(|| {

@@ -112,8 +112,9 @@ impl Schema {
                         .as_ref()
                         .is_some_and(|it| it.is_keyed_by_rowid && targets == it.targets(&[]));
                     if parent.is_none() || targets.len() == key.columns.len() {
-                        let (child, columns, parent) =
-                            (child.name.clone(), key.columns, name.clone());
+                        let child = child.name.clone();
+                        let columns = key.columns;
+                        let parent = name.clone();
                         found.push(Reference { child, columns, parent, targets, is_to_rowid });
                     }
                 }
@@ -204,7 +205,8 @@ pub(super) struct Table {
 
 impl Table {
     pub fn read(connection: &Connection, object: &Object) -> Result<Table, SqliteError> {
-        let (name, storage) = (object.name.clone(), object.storage());
+        let name = object.name.clone();
+        let storage = object.storage();
         let declared = table_info::columns(connection, &name)?;
         let types = format!("PRAGMA main.table_xinfo({})", literal(&name));
         let types = connection.query_rows(&types, |row| affinity(&row.column_text(2)))?;
@@ -223,7 +225,8 @@ impl Table {
             Column { name: name.to_owned(), affinity, collation }
         };
         let mut columns = Vec::from_iter(rowid.map(|name| column(name, "INTEGER")));
-        let (mut primary, mut generated) = (Vec::new(), Vec::new());
+        let mut primary = Vec::new();
+        let mut generated = Vec::new();
         for (declared, affinity) in declared.iter().zip(types) {
             if declared.is_plain {
                 if declared.key > 0 {
@@ -332,7 +335,9 @@ fn uniques(connection: &Connection, table: &str) -> Result<Vec<Unique>, SqliteEr
 fn parts_of_index(sql: &str) -> (Vec<String>, Option<String>) {
     let mut pieces = tokens::pieces(sql).map(|(token, text)| (token, token.map_or(" ", |_| text)));
     pieces.find(|(token, _)| *token == Some(Token::Symbol('(')));
-    let (mut terms, mut term, mut depth) = (Vec::new(), String::new(), 0);
+    let mut terms = Vec::new();
+    let mut term = String::new();
+    let mut depth = 0;
     for (token, text) in pieces.by_ref() {
         match token {
             Some(Token::Symbol(end @ (',' | ')'))) if depth == 0 => {

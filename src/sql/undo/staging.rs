@@ -130,8 +130,8 @@ impl<'a> Staged<'a> {
         // UPDATE ... FROM would put the key and the values into one row.
         let (columns, reinserts) =
             if is_split { ((0..changed.len()).collect(), true) } else { (columns, reinserts) };
-        let (target, staging) =
-            (format!("main.{}", identifier(&table.name)), format!("temp.\"undo {number}\""));
+        let target = format!("main.{}", identifier(&table.name));
+        let staging = format!("temp.\"undo {number}\"");
         Ok(Staged {
             difference,
             table,
@@ -221,7 +221,8 @@ impl<'a> Staged<'a> {
     /// Whether the row `t` of the table is the one whose key the row `s` has on this side.
     pub fn finds(&self, side: char) -> String {
         list(&self.key, " AND ", |at| {
-            let (column, value) = (self.column(*at), self.value(side, *at));
+            let column = self.column(*at);
+            let value = self.value(side, *at);
             format!(
                 "{} = {} AND {}",
                 column.of("t"),

@@ -47,7 +47,8 @@ impl Connector {
         cancel: Cancel,
     ) -> Result<Connector, Error> {
         let has_settings = tls_settings != TlsSettings::default();
-        let (tls, hosts) = (OnceLock::new(), Hosts::default());
+        let tls = OnceLock::new();
+        let hosts = Hosts::default();
         let connector = Connector { tls_settings, tls, proxies, hosts, silence_max, cancel };
         if has_settings {
             connector.tls()?;

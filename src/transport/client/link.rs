@@ -40,7 +40,8 @@ impl Timeouts {
     }
 
     fn poll_within_limits(&self, socket: &TcpStream, events: PollFlags) -> Result<(), Error> {
-        let (began, silent_until) = (Instant::now(), later(self.silence_max));
+        let began = Instant::now();
+        let silent_until = later(self.silence_max);
         loop {
             self.cancel.note_silence(began.elapsed());
             if self.cancel.is_cancelled() {

@@ -70,7 +70,8 @@ pub fn host_and_port(uri: &Uri) -> (&str, u16) {
 /// It is on another host or gives up encryption, so the request must not go there.
 pub fn redirected(url: &str, location: &str) -> Result<String, Error> {
     let Target { uri, endpoint, .. } = Target::parse(url)?;
-    let (scheme, path) = (uri.scheme_str().unwrap_or_default(), uri.path());
+    let scheme = uri.scheme_str().unwrap_or_default();
+    let path = uri.path();
     let has_scheme = location.split(['/', '?']).next().is_some_and(|start| start.ends_with(':'));
     let next = Target::parse(&match location.as_bytes() {
         _ if has_scheme => location.to_owned(),
@@ -96,7 +97,8 @@ fn relative_to(path: &str, mut relative: &str) -> String {
     }
     let mut dir = parent(path);
     while let Some((step @ ("." | ".."), rest)) = relative.split_once('/') {
-        (dir, relative) = (if step == "." { dir } else { parent(dir) }, rest);
+        dir = if step == "." { dir } else { parent(dir) };
+        relative = rest;
     }
     format!("{dir}/{relative}")
 }

@@ -102,10 +102,12 @@ impl Profile {
 
     /// `None`: the node has not opened its data directory yet.
     fn of(welcome: &Welcome) -> Option<Profile> {
-        let (level_newest, run) = (newest_level(welcome.features), welcome.run);
+        let level_newest = newest_level(welcome.features);
+        let run = welcome.run;
         if level_newest == FeatureLevel::FIRST {
             let engine = printable(welcome.fingerprint.splitn(3, ' ').last()?);
-            let (version, commit) = ("0.1.0".to_owned(), "unknown".to_owned());
+            let version = "0.1.0".to_owned();
+            let commit = "unknown".to_owned();
             return Some(Profile { version, commit, engine, run, ..Profile::default() });
         }
         let reported = reported_in(welcome)?;
@@ -258,7 +260,8 @@ impl Builds {
 
     /// Refuses a node that could not apply the log.
     pub(super) fn judge(&self, id: &NodeId, features: u32) -> Result<(), Refusal> {
-        let (known, in_force) = (newest_level(features), *self.in_force.lock());
+        let known = newest_level(features);
+        let in_force = *self.in_force.lock();
         if known >= in_force {
             return Ok(());
         }

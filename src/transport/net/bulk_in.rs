@@ -119,7 +119,8 @@ impl BulkReceiver {
 }
 
 fn decode_opening(mut bytes: &[u8]) -> io::Result<(Key, Envelope)> {
-    let (length, crc) = (take_u32(&mut bytes)? as usize, take_u32(&mut bytes)?);
+    let length = take_u32(&mut bytes)? as usize;
+    let crc = take_u32(&mut bytes)?;
     if length > ENTRY_BYTES_MAX {
         return Err(io::Error::other("an entry is too large"));
     }

@@ -65,7 +65,8 @@ impl BulkSender {
                 }
             }
             let Some(last) = part.last().filter(|_| !later.is_empty()) else { return Ok(()) };
-            (prev, rest) = (last.id, later);
+            prev = last.id;
+            rest = later;
         }
     }
 
@@ -88,7 +89,8 @@ impl BulkSender {
 
     fn send_large(&mut self, to: &mut Connected, head: &Envelope, entry: &Entry) -> io::Result<()> {
         self.flush(to)?;
-        let (index, payload) = (entry.id.index, &entry.payload);
+        let index = entry.id.index;
+        let payload = &entry.payload;
         let asks = self.newest_large.is_none_or(|newest| index <= newest);
         self.newest_large = self.newest_large.max(Some(index));
         let mut opening =

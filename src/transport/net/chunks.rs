@@ -105,7 +105,8 @@ impl ChunkSender {
 
     /// Writes some of the chunk, or waits a moment.
     pub(super) fn advance(&mut self, reader: &mut FrameReader) -> io::Result<()> {
-        let (stream, rest) = (&*self.stream, &self.frame[self.written..]);
+        let stream = &*self.stream;
+        let rest = &self.frame[self.written..];
         if !stream.has(PACED) {
             self.written = self.frame.len();
             return stream.write_all(&[rest], RECEIPT_WAIT_MAX).map_err(|(_, error)| error);

@@ -601,7 +601,8 @@ impl<'a> Reader<'a> {
         let count = usize::from(self.u8()?);
         let mut callers = Callers::default();
         for known in 0..count {
-            let (username, password) = (self.string()?, self.string()?);
+            let username = self.string()?;
+            let password = self.string()?;
             let caller = Credentials::new(username, password)
                 .ok_or(CodecError("a name or password is too long"))?;
             if !callers.add(&caller, Callers::MAX) || callers.as_slice().len() == known {

@@ -53,7 +53,8 @@ struct Feeder<'a> {
 /// Shows the requester that the connection works, until the channel is used or dropped. It has no
 /// capacity, so no ping is written after a send has returned.
 fn start_pings(shared: &NetState, stream: &Arc<Stream>) -> Option<Sender<()>> {
-    let ((stop_tx, stop_rx), stream) = (bounded(0), Arc::clone(stream));
+    let (stop_tx, stop_rx) = bounded(0);
+    let stream = Arc::clone(stream);
     let started = shared.threads.spawn("fetch", move || {
         while stop_rx.recv_timeout(PING_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             ping(&stream);
@@ -73,7 +74,9 @@ pub fn serve(
     let Some(cluster) = shared.cluster() else { return Ok(()) };
     let request = transfer::opening("fetch", cluster, stream, reader, HANDSHAKE_MAX)?;
     let chunk = Vec::with_capacity(FETCH_CHUNK_BYTES);
-    let (sent_bytes, acknowledged_bytes, waits_since) = (0, 0, None);
+    let sent_bytes = 0;
+    let acknowledged_bytes = 0;
+    let waits_since = None;
     let chunks = ChunkSender::new(stream, cluster, false);
     let mut feeder = Feeder {
         cluster,

@@ -317,7 +317,8 @@ impl FrameReader {
     ) -> Result<Frame<'_>, FrameError> {
         self.forget_large();
         if self.start == self.end {
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
             self.end = read_until(&mut input, &mut self.buffer, deadline, false)?;
         }
         let stalled = Instant::now() + self.stall;
@@ -382,7 +383,8 @@ impl FrameReader {
         let mut filled = self.end - from;
         self.grow_large(length.min(filled + READ_BUFFER_BYTES))?;
         self.large[..filled].copy_from_slice(&self.buffer[from..self.end]);
-        (self.start, self.end) = (0, 0);
+        self.start = 0;
+        self.end = 0;
         while filled < length {
             if filled == self.large.len() {
                 self.grow_large(length.min(2 * filled))?;

@@ -229,7 +229,8 @@ impl NetHandle {
     /// Connects to a member only to hear its profile.
     #[doc(hidden)]
     pub fn ask_profile(&self, id: &NodeId, address: &str, timeout: Duration) -> Option<Profile> {
-        let (shared, deadline) = (&*self.shared, Instant::now() + timeout);
+        let shared = &*self.shared;
+        let deadline = Instant::now() + timeout;
         let found =
             connect(shared, address, Lane::Probe, Some(id), deadline, &|| shared.is_stopping())
                 .ok()?;

@@ -114,7 +114,9 @@ pub struct Own {
 /// The message for an operator who runs two processes on clones of one directory. `here` and
 /// `there` are their addresses.
 pub fn clone_text(node: &NodeId, here: &str, there: &str) -> String {
-    let (node, here, there) = (printable(&node.0), printable(here), printable(there));
+    let node = printable(&node.0);
+    let here = printable(here);
+    let there = printable(there);
     format!(
         "two processes run as node {node} on clones of one directory, at {there} and at {here}, \
          and only the first one, {there}, is accepted. Stop one of them. A clone of a directory is \

@@ -72,7 +72,8 @@ impl Hosts {
             self.ask(address)?;
             host.is_resolving = true;
         }
-        let (lookups, is_cached) = (host.lookups, !host.found.is_empty());
+        let lookups = host.lookups;
+        let is_cached = !host.found.is_empty();
         let until =
             if is_cached { deadline.min(Instant::now() + CACHED_WAIT_MAX) } else { deadline };
         let waits = |hosts: &HashMap<String, Host>| {
@@ -89,7 +90,9 @@ impl Hosts {
     }
 
     fn ask(&self, address: &str) -> io::Result<()> {
-        let (resolve, state, address) = (self.resolve, Arc::clone(&self.state), address.to_owned());
+        let resolve = self.resolve;
+        let state = Arc::clone(&self.state);
+        let address = address.to_owned();
         std::thread::Builder::new().name("resolve".into()).stack_size(STACK_BYTES).spawn(
             move || {
                 let response = resolve(&address);

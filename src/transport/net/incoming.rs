@@ -322,7 +322,8 @@ impl Connection {
             Ok(hello) => {
                 let node_id = self.shared.own.node_id.clone();
                 let fingerprint = self.shared.builds.present(&self.shared.own.fingerprint, &hello);
-                let (incarnation, run) = (self.shared.incarnation(), self.shared.run);
+                let incarnation = self.shared.incarnation();
+                let run = self.shared.run;
                 let features = LEVEL_BITS | features::offered(&self.shared);
                 let welcome = Welcome { features, incarnation, run, node_id, fingerprint };
                 welcome.encode(&mut out);
@@ -388,7 +389,8 @@ impl Connection {
             && Some(theirs) != ours
             && is_meant
         {
-            let (by, address) = (hello.node_id.clone(), hello.address.clone());
+            let by = hello.node_id.clone();
+            let address = hello.address.clone();
             self.service.claimed(Claimant { cluster: theirs, by, address });
         }
     }
@@ -493,7 +495,8 @@ impl Connection {
     fn messages(&mut self, hello: &Hello, bytes_max: usize) -> Result<(), ConnectionError> {
         let Some(cluster) = self.shared.cluster() else { return Ok(()) };
         let address: Arc<str> = hello.address.as_str().into();
-        let (shared, stream) = (&*self.shared, &*self.stream);
+        let shared = &*self.shared;
+        let stream = &*self.stream;
         let is_chunked = |kind| {
             use FrameKind::{SnapshotChunk, SnapshotChunkZstd, SnapshotOpen};
             hello.lane == Lane::Bulk
@@ -513,7 +516,8 @@ impl Connection {
             self.service.message(envelope, &address);
             Ok(())
         };
-        let (traffic, mut bulk) = (shared.traffic.of(&hello.node_id), BulkReceiver::default());
+        let traffic = shared.traffic.of(&hello.node_id);
+        let mut bulk = BulkReceiver::default();
         loop {
             let deadline = Instant::now() + IDLE_IN_MAX;
             let frame = match receive(&mut self.reader, stream, deadline, max, |_| true) {
@@ -544,7 +548,8 @@ impl Connection {
     /// Receives calls.
     fn calls(&mut self, hello: &Hello) -> Result<(), ConnectionError> {
         let responses = Arc::new(ResponseQueue::new(Arc::clone(&self.stream)));
-        let (writer, owner) = (Arc::clone(&responses), Arc::clone(&self.shared));
+        let writer = Arc::clone(&responses);
+        let owner = Arc::clone(&self.shared);
         let started = self.shared.threads.spawn("call-out", move || writer.run(&owner));
         started.map_err(|error| closed(format!("cannot start a thread: {error}")))?;
         let ended = self.read_calls(hello, &responses);

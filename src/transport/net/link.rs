@@ -138,8 +138,8 @@ impl Link {
             return None;
         }
         let began = Instant::now();
-        let (timeout, is_internal) =
-            (deadline.saturating_duration_since(began), outgoing.is_internal);
+        let timeout = deadline.saturating_duration_since(began);
+        let is_internal = outgoing.is_internal;
         let waiting = Waiting {
             deadline,
             began,
@@ -244,7 +244,8 @@ impl Link {
     pub fn run(self: &Arc<Link>, shared: &Arc<NetState>) {
         let mut batch = Vec::new();
         let mut out = Vec::with_capacity(2 * LARGE_CALL_BYTES);
-        let (mut pacer, mut paced_generation) = (Pacer::default(), 0);
+        let mut pacer = Pacer::default();
+        let mut paced_generation = 0;
         while self.wait_for_calls(shared) {
             let Some((stream, generation)) = self.connection(shared) else { continue };
             // The peer may have closed the connection before the reader notices. Data that is
@@ -259,7 +260,8 @@ impl Link {
                 self.refuse_streams(&mut batch);
             }
             if paced_generation != generation {
-                (pacer, paced_generation) = (Pacer::default(), generation);
+                pacer = Pacer::default();
+                paced_generation = generation;
             }
             let written = match &batch[..] {
                 [call] if is_paced(call) && stream.has(PACED) => self
@@ -397,12 +399,14 @@ impl Link {
                 cluster::NUM_CLIENT_FORCE_NEW_CONN.add(1);
             }
             state.generation += 1;
-            (state.receipt, state.round_trip) = (None, round_trip.min(IO_TICK));
+            state.receipt = None;
+            state.round_trip = round_trip.min(IO_TICK);
             state.stream = Some(Arc::clone(&stream));
             state.last_error = None;
             state.generation
         };
-        let (link, incoming) = (Arc::clone(self), Arc::clone(&stream));
+        let link = Arc::clone(self);
+        let incoming = Arc::clone(&stream);
         let started =
             shared.threads.spawn("call-in", move || link.read(&incoming, reader, generation));
         if let Err(error) = started {

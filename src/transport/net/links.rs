@@ -152,7 +152,8 @@ impl Links {
             return Err(CallError::NotSent("there are connections to too many addresses".into()));
         }
         let link = Arc::new(Link::new(address, is_large));
-        let (run, owner) = (Arc::clone(&link), Arc::clone(shared));
+        let run = Arc::clone(&link);
+        let owner = Arc::clone(shared);
         let started = shared.threads.spawn(&format!("call-{address}"), move || run.run(&owner));
         started.map_err(|it| {
             CallError::NotSent(format!("cannot start a thread for the connection: {it}"))

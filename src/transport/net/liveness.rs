@@ -80,7 +80,8 @@ impl Liveness {
         stream: &Stream,
         wants_ping: impl FnOnce() -> bool,
     ) -> bool {
-        let (now, received_bytes) = (Instant::now(), stream.received_bytes());
+        let now = Instant::now();
+        let received_bytes = stream.received_bytes();
         if std::mem::replace(&mut self.received_bytes, received_bytes) != received_bytes {
             self.next = (Action::Ping, now + PING_INTERVAL);
         }
@@ -96,7 +97,8 @@ impl Liveness {
                 if is_early && stream.has(METERED) {
                     return false;
                 }
-                (self.pinged, self.wanted) = (Some(now), 0);
+                self.pinged = Some(now);
+                self.wanted = 0;
                 ping(stream);
                 (Action::Probe, PING_WAIT)
             }

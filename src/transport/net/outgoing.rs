@@ -107,7 +107,9 @@ pub fn connect(
         return refused("it belongs to another cluster".to_owned());
     }
     let Welcome { node_id, incarnation, run, .. } = &welcome;
-    let (same_cluster, incarnation, run) = (cluster == frame.cluster, *incarnation, *run);
+    let same_cluster = cluster == frame.cluster;
+    let incarnation = *incarnation;
+    let run = *run;
     if lane != Lane::Probe && shared.is_clone_of_this_node(same_cluster, node_id, incarnation, run)
     {
         let text = clone_text(&welcome.node_id, &shared.own.address, address);

@@ -63,7 +63,8 @@ impl Pacer {
         if std::mem::replace(&mut self.period, period) != period {
             self.window.recalibrate();
         }
-        let (count, now) = (self.window.capacity().min(bytes.len()), Instant::now());
+        let count = self.window.capacity().min(bytes.len());
+        let now = Instant::now();
         if count > 0 {
             stream.write_all(&[&bytes[..count]], RECEIPT_WAIT_MAX).map_err(|(_, error)| error)?;
             self.window.sent(count, stream.sent_bytes(), now);

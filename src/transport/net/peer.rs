@@ -123,7 +123,8 @@ impl PeerLanes {
                 check_at: Instant::now(),
                 out: Vec::new(),
             });
-            let (id, address) = (id.clone(), address.clone());
+            let id = id.clone();
+            let address = address.clone();
             let traffic = shared.traffic.of(&id);
             Arc::new(LaneOut {
                 lane,
@@ -141,7 +142,8 @@ impl PeerLanes {
         for (lane, name) in
             [(&peer.control, format!("peer-{id}")), (&peer.bulk, format!("bulk-{id}"))]
         {
-            let (shared, lane) = (Arc::clone(shared), Arc::clone(lane));
+            let shared = Arc::clone(shared);
+            let lane = Arc::clone(lane);
             let owner = Arc::clone(&shared);
             if let Err(error) = shared.threads.spawn(&name, move || lane.run(&owner)) {
                 peer.retire();
@@ -408,7 +410,8 @@ impl Sender<'_> {
     /// Checks the connection, if that is due. Unless this thread `is_sending`, the raft thread may
     /// be writing, so no ping is sent.
     fn why_unusable(&mut self, is_sending: bool) -> Option<String> {
-        let (now, mut direct) = (Instant::now(), self.lane.direct.lock());
+        let now = Instant::now();
+        let mut direct = self.lane.direct.lock();
         if now < direct.check_at {
             return None;
         }
@@ -501,7 +504,9 @@ impl Sender<'_> {
                 }
                 self.liveness = Some(Liveness::new(&connected.stream, connected.round_trip));
                 self.connected = Some(connected);
-                (self.pause, self.failures, self.connect_time) = (BACK_OFF_MIN, 0, began.elapsed());
+                self.pause = BACK_OFF_MIN;
+                self.failures = 0;
+                self.connect_time = began.elapsed();
                 true
             }
             Err(DialError::Cancelled) => false,
@@ -522,7 +527,9 @@ impl Sender<'_> {
     }
 
     fn disconnect(&mut self, why: Option<String>) {
-        (self.connected, self.bulk, self.liveness) = (None, None, None);
+        self.connected = None;
+        self.bulk = None;
+        self.liveness = None;
         self.replaced.take_if(|(_, until)| Instant::now() >= *until);
         let mut status = self.lane.status.lock();
         status.stream = None;

@@ -32,7 +32,8 @@ pub(super) fn follow(shared: &Arc<NetState>) {
 }
 
 fn renew(shared: &Arc<NetState>) {
-    let (streams, cut_at) = (shared.streams.all(), Instant::now() + GRACE);
+    let streams = shared.streams.all();
+    let cut_at = Instant::now() + GRACE;
     streams.iter().for_each(|stream| stream.set_outdated());
     for stream in streams.iter().filter(|stream| !stream.is_trusted()) {
         stream.cut_off_at(cut_at);
@@ -57,7 +58,8 @@ fn ask_caller(stream: &Stream) {
 
 /// Ends the connections whose grace is over. Returns when the next one is.
 pub(super) fn cut(shared: &NetState, now: Instant) -> Option<Instant> {
-    let (mut next, mut closed) = (None, Vec::new());
+    let mut next = None;
+    let mut closed = Vec::new();
     for stream in shared.streams.all() {
         match stream.cut_at() {
             Some(at) if at > now => next = Some(at.min(next.unwrap_or(at))),

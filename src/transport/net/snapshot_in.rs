@@ -50,7 +50,8 @@ pub fn serve(
     let Some(cluster) = shared.cluster() else { return Ok(()) };
     let header = transfer::opening("snapshot", cluster, stream, reader, SNAPSHOT_SILENCE_MAX)?;
     let kept_alive = Instant::now();
-    let (taken_bytes, acknowledged_bytes) = (0, 0);
+    let taken_bytes = 0;
+    let acknowledged_bytes = 0;
     let mut chunks = IncomingChunks {
         shared,
         cluster,

@@ -68,7 +68,8 @@ pub fn open(
         transfer::dial(shared, address, Lane::Snapshot, Some(peer_id), opening, timeout)?;
     let Connected { stream, reader, .. } = connected;
     let chunks = ChunkSender::new(&stream, cluster, shared.options.compress_snapshots);
-    let (sent_bytes, acknowledged_bytes) = (0, 0);
+    let sent_bytes = 0;
+    let acknowledged_bytes = 0;
     let mut sender = SnapshotSender {
         stream,
         reader,

@@ -83,7 +83,8 @@ impl Streams {
         }
         open.next += 1;
         let number = open.next;
-        let (sent_bytes, received_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+        let sent_bytes = AtomicU64::new(0);
+        let received_bytes = AtomicU64::new(0);
         let stream = Arc::new(Stream {
             socket,
             number,
@@ -439,7 +440,8 @@ impl Stream {
         // SAFETY: the struct holds only integers, and the call writes at most `length` bytes of it.
         let (status, info) = unsafe {
             let mut info: libc::tcp_info = std::mem::zeroed();
-            let (socket, to) = (self.socket().as_raw_fd(), (&raw mut info).cast());
+            let socket = self.socket().as_raw_fd();
+            let to = (&raw mut info).cast();
             (libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, to, &raw mut length), info)
         };
         (status == 0 && info.tcpi_rtt > 0).then(|| Duration::from_micros(info.tcpi_rtt.into()))

@@ -69,7 +69,9 @@ impl Window {
         if self.used.is_some_and(|used| now > used + IDLE) {
             let kept = if self.is_near() { BYTES_AT_FIRST } else { BYTES_AFTER_IDLE_MAX };
             self.bytes = self.bytes.min(kept);
-            (self.is_starting, self.prompt_bytes, self.delay) = (true, 0, Duration::ZERO);
+            self.is_starting = true;
+            self.prompt_bytes = 0;
+            self.delay = Duration::ZERO;
         }
     }
 
@@ -84,7 +86,9 @@ impl Window {
         if self.is_draining && self.pieces.is_empty() {
             // The whole window at once would be a long queue.
             self.bytes = (self.bytes / 2).max(BYTES_MIN);
-            (self.is_draining, self.base, self.delay) = (false, None, Duration::ZERO);
+            self.is_draining = false;
+            self.base = None;
+            self.delay = Duration::ZERO;
         }
         let piece = (self.bytes / 16 / PACKET_BYTES).max(1) * PACKET_BYTES;
         if self.is_draining || self.in_flight + piece > self.bytes { 0 } else { piece }
@@ -120,7 +124,8 @@ impl Window {
             return;
         }
         let base = self.base.map_or(round_trip, |base| base.min(round_trip));
-        (self.base, self.delay) = (Some(base), round_trip - base);
+        self.base = Some(base);
+        self.delay = round_trip - base;
         self.prompt_bytes =
             if self.delay < PROMPT { self.prompt_bytes.saturating_add(bytes) } else { 0 };
         self.is_starting &= self.delay < QUEUE_TARGET / 2;

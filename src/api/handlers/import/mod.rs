@@ -87,7 +87,8 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         let text = "the parameter table is missing: /db/import?table=NAME";
         return reply.send(reply::text_error(400, text));
     }
-    let (backend, options) = (call.api.backend.clone(), read_options(&call, ReadPurpose::Query));
+    let backend = call.api.backend.clone();
+    let options = read_options(&call, ReadPurpose::Query);
     // Once begun, an import follows the leader, and each batch is applied once.
     let mut cluster = Cluster::new(
         backend.clone(),

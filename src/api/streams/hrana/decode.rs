@@ -87,7 +87,8 @@ pub(super) enum Message<'a> {
 /// Reads a pipeline. With `single`, the body has one statement or batch instead of a list.
 pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
     let mut reader = Reader::new(text);
-    let (mut baton, mut requests) = (None, None);
+    let mut baton = None;
+    let mut requests = None;
     reader.object("the body", |reader, key| {
         let run = |shape, batch| Some(vec![Request::SqlRequest(SqlRequest::Run(shape, batch))]);
         match (key, single) {
@@ -120,7 +121,10 @@ pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
 
 pub(super) fn message(text: &str) -> Read<Message<'_>> {
     let mut reader = Reader::new(text);
-    let (mut kind, mut token, mut id, mut request) = (None, None, None, None);
+    let mut kind = None;
+    let mut token = None;
+    let mut id = None;
+    let mut request = None;
     reader.object("a message", |reader, key| {
         match key {
             "type" => kind = Some(reader.string("type")?),
@@ -157,8 +161,14 @@ impl<'a> Reader<'a> {
     /// With its `stream_id`.
     fn request(&mut self) -> Read<(Option<i32>, Request)> {
         self.count_item()?;
-        let (mut kind, mut step, mut batch, mut text) = (None, None, None, None);
-        let (mut text_id, mut stream, mut cursor, mut count_max) = (None, None, None, None);
+        let mut kind = None;
+        let mut step = None;
+        let mut batch = None;
+        let mut text = None;
+        let mut text_id = None;
+        let mut stream = None;
+        let mut cursor = None;
+        let mut count_max = None;
         self.object("a request", |reader, key| {
             match key {
                 "type" => kind = Some(reader.string("type")?),
@@ -210,7 +220,8 @@ impl<'a> Reader<'a> {
             if key != "steps" {
                 return Ok(reader.scanner.skip()?);
             }
-            let (mut stored, mut at) = (Vec::new(), 0);
+            let mut stored = Vec::new();
+            let mut at = 0;
             reader.rowless = 0;
             let steps = reader.list("steps", |reader| {
                 let (step, id) = reader.step()?;
@@ -226,7 +237,8 @@ impl<'a> Reader<'a> {
 
     fn step(&mut self) -> Read<(Step, Option<i32>)> {
         self.count_item()?;
-        let (mut condition, mut statement) = (None, None);
+        let mut condition = None;
+        let mut statement = None;
         self.object("a step", |reader, key| {
             match key {
                 "condition" => condition = Some(reader.condition(1)?),
@@ -245,7 +257,10 @@ impl<'a> Reader<'a> {
                 "a condition may have at most {CONDITION_DEPTH_MAX} levels"
             )));
         }
-        let (mut kind, mut step, mut inner, mut list) = (None, None, None, None);
+        let mut kind = None;
+        let mut step = None;
+        let mut inner = None;
+        let mut list = None;
         self.object("a condition", |reader, key| {
             match key {
                 "type" => kind = Some(reader.string("type")?),
@@ -270,7 +285,10 @@ impl<'a> Reader<'a> {
     /// With the number of its stored text. `want_rows` suppresses nothing: some drivers ask for no
     /// rows and then read them.
     fn statement(&mut self) -> Read<(Statement, Option<i32>)> {
-        let (mut text, mut id, mut parameters, mut named) = (None, None, Vec::new(), Vec::new());
+        let mut text = None;
+        let mut id = None;
+        let mut parameters = Vec::new();
+        let mut named = Vec::new();
         self.object("stmt", |reader, key| {
             match key {
                 "sql" => text = Some(reader.string("sql")?.into_owned()),
@@ -297,7 +315,8 @@ impl<'a> Reader<'a> {
     }
 
     fn named_value(&mut self) -> Read<Parameter> {
-        let (mut name, mut value) = (None, None);
+        let mut name = None;
+        let mut value = None;
         self.object("a named argument", |reader, key| {
             match key {
                 "name" => name = Some(reader.string("name")?.into_owned()),
@@ -310,7 +329,10 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self) -> Read<Value> {
-        let (mut kind, mut string, mut number, mut base64) = (None, None, None, None);
+        let mut kind = None;
+        let mut string = None;
+        let mut number = None;
+        let mut base64 = None;
         self.object("a value", |reader, key| {
             match (key, reader.scanner.peek()) {
                 ("type", _) => kind = Some(reader.string("type")?),

@@ -247,7 +247,8 @@ impl Connection {
                 );
                 handle.guard(Arc::clone(self.admission.insert(admission)) as _);
                 self.options.callers = caller.clone().into();
-                (self.caller, self.is_greeted) = (caller, true);
+                self.caller = caller;
+                self.is_greeted = true;
                 engine::write_text(
                     &mut self.shared.outbox.lock().frames,
                     b"{\"type\":\"hello_ok\"}",
@@ -373,7 +374,8 @@ impl Connection {
             lane.idle.take()
         };
         if let Some((session, cursor)) = idle {
-            let (shared, session) = (Arc::clone(&self.shared), Some(session));
+            let shared = Arc::clone(&self.shared);
+            let session = Some(session);
             let runner = Runner { shared, lane, handle: handle.clone(), session, cursor };
             handle.run_next(move || runner.run(false));
         }

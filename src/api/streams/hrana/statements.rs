@@ -29,7 +29,8 @@ impl Reader<'_> {
 
     fn plain_statement(&mut self) -> Read<Statement> {
         self.count_item()?;
-        let (mut sql, mut parameters) = (None, Vec::new());
+        let mut sql = None;
+        let mut parameters = Vec::new();
         if self.scanner.peek() == Some(b'{') {
             self.object("a statement", |reader, key| {
                 match key {

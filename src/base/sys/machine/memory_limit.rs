@@ -33,7 +33,8 @@ fn lowest(read: Read<'_>) -> Option<(u64, Bound)> {
 fn limit_in(mount: &str, groups: &str, read: Read<'_>) -> Option<u64> {
     let (paths, system) = mount.split_once(" - ")?;
     let mut paths = paths.split(' ').skip(3);
-    let (root, mount_point) = (paths.next()?, Path::new(paths.next()?));
+    let root = paths.next()?;
+    let mount_point = Path::new(paths.next()?);
     let (controller, files): (_, &[&str]) = match system.split(' ').collect::<Vec<_>>()[..] {
         ["cgroup2", ..] => ("", &["memory.max", "memory.high"]),
         ["cgroup", _, options] if lists(options, "memory") => {

@@ -57,13 +57,15 @@ impl Filter {
 
     /// Whether a line may be shown, before its text is known.
     pub fn enables(&self, metadata: &Metadata) -> bool {
-        let (target, level) = (&*path(metadata.target()), metadata.level());
+        let target = &*path(metadata.target());
+        let level = metadata.level();
         is_fatal(target, level)
             || self.0.enabled(&Metadata::builder().target(target).level(level).build())
     }
 
     pub fn shows(&self, record: &Record) -> bool {
-        let (target, level) = (&*path(record.target()), record.level());
+        let target = &*path(record.target());
+        let level = record.level();
         if target == AUDIT || is_fatal(target, level) {
             return self.enables(record.metadata());
         }

@@ -125,7 +125,8 @@ pub fn ready(session: &mut Session, _: &[String]) -> Result<()> {
 /// Sends a command that responds with nothing but its status.
 fn send_command(session: &mut Session, call: &Call) -> Result<String> {
     let response = session.nodes.ask(call)?;
-    let (status, text) = (response.status(), response.text().unwrap_or_default());
+    let status = response.status();
+    let text = response.text().unwrap_or_default();
     match status {
         // 204: there was nothing to do.
         200 | 204 => Ok(text),
@@ -191,7 +192,8 @@ pub fn reap(session: &mut Session, _: &[String]) -> Result<()> {
     let text = send_command(session, &Call::post("reap", String::new()))?;
     let response: Value = serde_json::from_str(&text).unwrap_or_default();
     let count = |key: &str| response[key].as_u64().unwrap_or(0);
-    let (snapshots, wals) = (count("snapshots_reaped"), count("wals_checkpointed"));
+    let snapshots = count("snapshots_reaped");
+    let wals = count("wals_checkpointed");
     write(session, &format!("snapshots reaped: {snapshots}, WALs checkpointed: {wals}"))
 }
 

@@ -115,7 +115,8 @@ fn postpone(
         session.catch_up(Need::Command)?;
     }
     session.fall_back(obstacle)?;
-    let (mut named, mut is_table) = (BTreeSet::new(), false);
+    let mut named = BTreeSet::new();
+    let mut is_table = false;
     for line in BufReader::new(File::open(name)?).split(b'\n').take_while(|_| has_writes) {
         // That also finds the names in UTF-16.
         for token in Tokens::new(&String::from_utf8_lossy(&line?).replace('\0', "")) {
@@ -249,7 +250,8 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
     let call = Call::upload("boot", path, "application/octet-stream");
     let response = session.nodes.ask(&call)?;
-    let (status, text) = (response.status(), response.text().unwrap_or_default());
+    let status = response.status();
+    let text = response.text().unwrap_or_default();
     ensure!(status == 200, "boot failed, status code: {status}, {}", text.trim());
     session.print_message("Node booted successfully.");
     Ok(())
@@ -291,7 +293,8 @@ pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<(
     let has_ended = is_converted || !start.ends_with(b"\n");
     let mut lines = start.chain(lines.take(if has_ended { 0 } else { u64::MAX }));
     let mut script = Script::new(session.flavor == Flavor::Rqlite);
-    let (mut line, mut number) = (Vec::new(), 0);
+    let mut line = Vec::new();
+    let mut number = 0;
     while lines.read_until(b'\n', &mut line)? > 0 {
         number += 1;
         let text = str::from_utf8(&line).map_err(|_| not_utf8(number))?;

@@ -107,7 +107,8 @@ impl Table {
     }
 
     fn note(&self, shown_columns: usize) -> Option<String> {
-        let (all_columns, shown_rows) = (self.columns.len(), self.rows.len() as u64);
+        let all_columns = self.columns.len();
+        let shown_rows = self.rows.len() as u64;
         let columns = (shown_columns < all_columns)
             .then(|| format!("{shown_columns} of {all_columns} columns"));
         let rows =

@@ -70,7 +70,9 @@ struct Arguments<'a> {
 }
 
 fn parse(arguments: &[String]) -> Result<Arguments<'_>> {
-    let (mut rest, mut words, mut is_dry) = (Vec::new(), arguments.iter(), false);
+    let mut rest = Vec::new();
+    let mut words = arguments.iter();
+    let mut is_dry = false;
     let mut options = Options { keeps_going: true, like_sqlite3: true, ..Options::default() };
     while let Some(word) = words.next() {
         let (name, value) = match word.trim_start_matches('-') {

@@ -24,7 +24,9 @@ const HTTP_RESPONSE: &[u8] = b"HTTP/";
 pub fn first_that_serves_http(ask: &Arc<dyn Ask>, addresses: &[String]) -> Option<String> {
     let (found_tx, found_rx) = crossbeam_channel::bounded(addresses.len());
     for (position, address) in addresses.iter().enumerate() {
-        let (found_tx, owned, ask) = (found_tx.clone(), address.clone(), Arc::clone(ask));
+        let found_tx = found_tx.clone();
+        let owned = address.clone();
+        let ask = Arc::clone(ask);
         // Resolving a name can take longer than any socket timeout. The thread is left running
         // then.
         let spawned = std::thread::Builder::new()

@@ -112,7 +112,8 @@ impl Discovery for Dns {
         let mut last = self.last.lock();
         match &found {
             Ok(addresses) => {
-                (last.responded_at, last.error) = (Some(SystemTime::now()), None);
+                last.responded_at = Some(SystemTime::now());
+                last.error = None;
                 if last.addresses != *addresses {
                     log::info!(target: self.log_target(), "resolved addresses: {}", list(addresses));
                     last.addresses.clone_from(addresses);
@@ -193,7 +194,8 @@ fn addresses(host: &str, port: u16) -> Result<Vec<String>, DiscoveryError> {
 
 /// A host without an address does not hide the others.
 fn addresses_of(services: &[Service]) -> Result<Vec<String>, DiscoveryError> {
-    let (mut found, mut failure) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut failure = None;
     for (host, port) in services {
         match addresses(host, *port) {
             Ok(addresses) => found.extend(addresses),

@@ -162,7 +162,8 @@ impl Etcd {
         token: Option<&str>,
         until: Instant,
     ) -> Result<Value, EtcdError> {
-        let (url, body) = (format!("{endpoint}/v3/{path}"), question.to_string());
+        let url = format!("{endpoint}/v3/{path}");
+        let body = question.to_string();
         let mut request = self
             .client
             .post(&url)

@@ -62,7 +62,8 @@ pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Discovery>, 
             };
             let lan = Arc::new(lan::Lan::start(&config.raft.adv_addr, names(file)?)?);
             // New nodes may have only the newest key.
-            let (followed, path) = (Arc::clone(&lan), file.clone());
+            let followed = Arc::clone(&lan);
+            let path = file.clone();
             reloader.watch("names of the cluster keys", vec![file.clone()], move || {
                 followed.set_keys(names(&path)?).map_err(|error| error.to_string())
             });

@@ -141,7 +141,8 @@ impl Resolver {
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         let owner = Name::new(name)
             .map_err(|it| invalid(format!("{name:?} is not a valid DNS name: {it}")))?;
-        let (kind, class) = (QTYPE::TYPE(TYPE::SRV), QCLASS::CLASS(CLASS::IN));
+        let kind = QTYPE::TYPE(TYPE::SRV);
+        let class = QCLASS::CLASS(CLASS::IN);
         query.questions.push(Question::new(owner, kind, class, false));
         let bytes = query.build_bytes_vec().map_err(io::Error::other)?;
         let until = Instant::now() + self.timeout;
@@ -219,7 +220,8 @@ fn read_response(bytes: &[u8], query: &Packet) -> io::Result<Option<Vec<Service>
     let is_ours = packet.id() == query.id()
         && packet.has_flags(PacketFlag::RESPONSE)
         && packet.questions.first().is_none_or(|asked| {
-            let (asked, wanted) = (asked.qname.to_string(), query.questions[0].qname.to_string());
+            let asked = asked.qname.to_string();
+            let wanted = query.questions[0].qname.to_string();
             asked.eq_ignore_ascii_case(&wanted)
         });
     if !is_ours {

@@ -150,7 +150,8 @@ impl Bootstrap {
         self.watch_founder(cx, waited_for);
         if let Some(promise) = waited_for {
             let file = cx.settings.data_dir.join(identity::IDENTITY_FILE);
-            let (id, address) = (&promise.founder.id, &promise.founder.address);
+            let id = &promise.founder.id;
+            let address = &promise.founder.address;
             failures.push((
                 address,
                 format!(
@@ -254,7 +255,8 @@ impl Bootstrap {
             Ok(membership) => membership,
             Err(error) => return self.back_off(cx, &attempt, &error.to_string()),
         };
-        let (founder, cluster) = (cx.settings.node.clone(), attempt.cluster);
+        let founder = cx.settings.node.clone();
+        let cluster = attempt.cluster;
         let mut others = attempt.members.clone();
         others.retain(|member| *member.id != *founder.0);
         let call = Call::Promise { founder, cluster, membership: membership.clone() };

@@ -158,10 +158,12 @@ impl BootstrapState {
         forming: FormingRecord,
         keep: Keep,
     ) -> BootstrapState {
-        let (FormingRecord { promised, refused, .. }, serial) = (forming, 1);
+        let FormingRecord { promised, refused, .. } = forming;
+        let serial = 1;
         let promise = promised.map(|it| Promise { founder: it.founder, plans: it.plans, serial });
         me.refused.clone_from(&refused);
-        let (stage, heard) = (Stage::Starting, BTreeMap::new());
+        let stage = Stage::Starting;
+        let heard = BTreeMap::new();
         BootstrapState { me, expect, stage, heard, promise, serial, refused, keep }
     }
 

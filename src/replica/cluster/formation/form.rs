@@ -167,7 +167,8 @@ impl Bootstrapper {
             incarnation: identity.incarnation,
             refused: Vec::new(),
         };
-        let (dir, base) = (settings.data_dir.clone(), identity.clone());
+        let dir = settings.data_dir.clone();
+        let base = identity.clone();
         let keep = Box::new(move |forming: &FormingRecord| {
             let next = Identity { forming: forming.clone(), ..base.clone() };
             identity::write(&dir, &next)
@@ -213,7 +214,8 @@ impl Bootstrapper {
         deadline: Instant,
     ) -> Step<CallAnswer> {
         if let Some(control) = cx.control() {
-            let (members, id) = (control.configuration().members, candidate.id.as_str());
+            let members = control.configuration().members;
+            let id = candidate.id.as_str();
             return Step::Done(
                 match is_member(&members, &NodeId(id.into()), candidate.incarnation) {
                     true => CallAnswer::Joined { cluster: control.cluster() },
@@ -269,7 +271,8 @@ pub(super) fn found_alone(cx: &Context) -> Step<Formed> {
         let plan = match &identity.forming.founding {
             Some(plan) => plan.clone(),
             None => {
-                let (id, address) = (settings.node.clone(), settings.address.as_str().into());
+                let id = settings.node.clone();
+                let address = settings.address.as_str().into();
                 let me = Member { id, incarnation, suffrage: Suffrage::Voter, address };
                 let membership = Membership::new(vec![me]).map_err(FormError::Membership)?;
                 let cluster = ClusterId(drawn.map_err(FormError::Random)?);

@@ -41,7 +41,8 @@ impl Conflict {
         if !own.is_foreign(settings, other) {
             return None;
         }
-        let (here, there) = (&settings.address, &other.address);
+        let here = &settings.address;
+        let there = &other.address;
         let is_ancestor =
             own.descends_from(cluster) && own.epoch.as_ref().is_some_and(Epoch::is_decided);
         let lasts = is_ancestor || other.succeeds(own.cluster);
@@ -105,7 +106,8 @@ fn write_list(data_dir: &Path, file: &str, own: ClusterId, list: Vec<Value>) -> 
 /// The lasting conflicts of the cluster `own`.
 pub(in crate::cluster) fn read(data_dir: &Path, own: ClusterId) -> Conflicts {
     let parse = |node: &Value| {
-        let (cluster, alarm) = (parse_cluster(&node["cluster"])?, node["alarm"].as_str()?.into());
+        let cluster = parse_cluster(&node["cluster"])?;
+        let alarm = node["alarm"].as_str()?.into();
         let has_outlived = node["outlived"] == true;
         Some((
             node["address"].as_str()?.into(),
@@ -127,13 +129,15 @@ pub(in crate::cluster) fn write(
     conflicts: &Conflicts,
 ) -> io::Result<()> {
     debug_assert!(conflicts.values().all(|it| it.lasts), "only lasting conflicts are saved");
-    let (before, mut rivals) = (read(data_dir, own), BTreeSet::from_iter(rivals(data_dir, own)));
+    let before = read(data_dir, own);
+    let mut rivals = BTreeSet::from_iter(rivals(data_dir, own));
     let has = |all: &Conflicts, cluster| all.values().any(|it| it.cluster == cluster);
     rivals.retain(|it| has(conflicts, *it) || !has(&before, *it));
     rivals.extend(conflicts.values().filter(|it| it.has_outlived).map(|it| it.cluster));
     write_list(data_dir, PROOF_FILE, own, rivals.iter().map(|it| it.to_string().into()).collect())?;
     let node = |(address, it): (&String, &Conflict)| {
-        let (cluster, outlived) = (it.cluster.to_string(), it.has_outlived);
+        let cluster = it.cluster.to_string();
+        let outlived = it.has_outlived;
         json!({"address": address, "cluster": cluster, "alarm": it.alarm, "outlived": outlived})
     };
     write_list(data_dir, FILE, own, conflicts.iter().map(node).collect())

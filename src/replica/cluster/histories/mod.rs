@@ -110,7 +110,8 @@ struct View<'a, 's> {
 
 impl<'a> View<'a, '_> {
     fn among_clones(self) -> Option<Verdict<'a>> {
-        let (View { settings, own, found }, me) = (self, &self.settings.node);
+        let View { settings, own, found } = self;
+        let me = &self.settings.node;
         // Of two unused clusters that seek each other, the one with the lower address stays.
         let stays = |it: &Neighbour| !it.seeks || it.advertised.as_ref() < Some(&settings.address);
         if own.seeks(settings) && found.iter().any(|it| own.is_foreign(settings, it) && stays(it)) {
@@ -162,7 +163,8 @@ impl<'a> View<'a, '_> {
 
     /// Given a proven successor, voters refuse all requests and read replicas follow.
     fn without_leader(self) -> Option<Verdict<'a>> {
-        let (View { settings, own, found }, me) = (self, &self.settings.node);
+        let View { settings, own, found } = self;
+        let me = &self.settings.node;
         // The leader knows best how much of this history its cluster has.
         let rank = |it: &&Neighbour| (it.info.is_leader, it.leader.is_some());
         let other = found.iter().filter(|it| self.proves_successor(it)).max_by_key(rank)?;

@@ -49,8 +49,10 @@ impl Suspects {
 
 /// `None`: the node does not run.
 pub(super) fn own_history(cx: &Context) -> Option<Own> {
-    let (node, watched) = (cx.control()?, cx.watched()?);
-    let (cluster, members) = (node.cluster(), node.configuration().members);
+    let node = cx.control()?;
+    let watched = cx.watched()?;
+    let cluster = node.cluster();
+    let members = node.configuration().members;
     Some(Own {
         epoch: Epoch::read(&cx.settings.data_dir, cluster),
         is_unused: watched.was_unused && members.len() == 1 && !cx.holds_writes(),
@@ -120,7 +122,8 @@ impl Watch {
 
     fn tick(mut self, cx: &Context) -> Step<()> {
         let leader = cx.node().leader();
-        let (term, applied) = (leader.as_ref().map(|_| cx.node().term()), self.node.applied());
+        let term = leader.as_ref().map(|_| cx.node().term());
+        let applied = self.node.applied();
         if term.is_some() {
             self.led_at = cx.now;
         }
@@ -130,7 +133,9 @@ impl Watch {
             self.check_until = cx.now + CHECK_TIME_MAX;
         }
         let logged = Index(self.node.shared().raft_status().last_log_index);
-        (self.term, self.applied, self.logged) = (term, applied, logged);
+        self.term = term;
+        self.applied = applied;
+        self.logged = logged;
         if let Some(leader) = leader
             && *leader.id != *cx.settings.node.0
             && let Some(&index) = self.unchecked.first()
@@ -143,8 +148,8 @@ impl Watch {
     /// Raft trusts that an index and a term name one entry. That is wrong if the leader or this
     /// node was started from a clone or an old copy.
     fn compare(mut self, cx: &Context, leader: String, index: Index) -> Step<()> {
-        let (request, term) =
-            (HistoryRequest { entry: Some(index), ..HistoryRequest::default() }, self.term);
+        let request = HistoryRequest { entry: Some(index), ..HistoryRequest::default() };
+        let term = self.term;
         inquire(cx, vec![leader], request, ASK_TIMEOUT).then(cx, move |cx, mut responses| {
             let is_leader = |it: &Neighbour| {
                 it.info.is_leader
@@ -240,7 +245,8 @@ impl Watch {
         members: Vec<Member>,
         is_leaderless: bool,
     ) -> Step<()> {
-        let (own, settings) = (own_history(cx).expect("the node runs"), &cx.settings);
+        let own = own_history(cx).expect("the node runs");
+        let settings = &cx.settings;
         let by = |other| Superseded::by(settings, &own, other);
         let removal = match decide(settings, &own, found) {
             Verdict::Follow(it) if is_leaderless => return self.leave(cx, &by(it).followed()),
@@ -267,11 +273,13 @@ impl Watch {
         if self.forget_cleared(cx) {
             return Vec::new();
         }
-        let (before, mut unaware) = (std::mem::take(&mut self.seen), Vec::new());
+        let before = std::mem::take(&mut self.seen);
+        let mut unaware = Vec::new();
         let mut raised = self.raised.clone();
         raised.retain(|_, conflict| conflict.lasts);
         for other in found.iter().filter(|other| other.info.cluster.is_some()) {
-            let (address, earlier) = (&other.address, raised.remove(&other.address));
+            let address = &other.address;
+            let earlier = raised.remove(&other.address);
             let Some(mut conflict) = Conflict::with(&cx.settings, own, other) else { continue };
             let earlier = earlier.filter(|it| it.cluster == conflict.cluster);
             conflict.has_outlived |= earlier.as_ref().is_some_and(|it| it.has_outlived);
@@ -287,7 +295,8 @@ impl Watch {
             self.seen.insert(address.clone());
         }
         if !self.seen.is_subset(&before) {
-            (self.pause, self.next_survey) = (TICK, cx.now + 2 * TICK);
+            self.pause = TICK;
+            self.next_survey = cx.now + 2 * TICK;
         }
         self.raise(cx, raised);
         unaware

@@ -185,7 +185,8 @@ impl Admission {
         voter: bool,
         deadline: Instant,
     ) -> Step<Changed> {
-        let (id, address) = (&request.id, &request.address);
+        let id = &request.id;
+        let address = &request.address;
         let add = Change::Add(Member {
             id: NodeId(id.as_str().into()),
             incarnation: request.incarnation,
@@ -300,7 +301,8 @@ fn existing_member(
     control: &dyn NodeControl,
     request: &JoinRequest,
 ) -> Result<Option<Member>, AdminError> {
-    let (members, address) = (control.configuration().members, &request.address);
+    let members = control.configuration().members;
+    let address = &request.address;
     if let Some(other) =
         members.iter().find(|member| *member.address == **address && *member.id.0 != *request.id)
     {

@@ -78,7 +78,8 @@ impl Removals {
         if unnotified.len() >= UNNOTIFIED_MAX {
             unnotified.pop_front();
         }
-        let (id, incarnation) = (member.id.clone(), member.incarnation);
+        let id = member.id.clone();
+        let incarnation = member.incarnation;
         unnotified.push_back(Unnotified { id, incarnation, at: now });
     }
 
@@ -170,7 +171,8 @@ impl Removals {
     /// Tells the process of a member that an operator removes it. Returns the member if it could
     /// not be notified.
     fn notify_removed(&self, cx: &Context, member: Member) -> Step<Option<Member>> {
-        let (id, incarnation) = (member.id.clone(), member.incarnation);
+        let id = member.id.clone();
+        let incarnation = member.incarnation;
         let news = Readmission { id, cluster: cx.node().cluster(), incarnation, removed: true };
         let response = match member.id == cx.settings.node {
             true => Step::Done(Ok(self.on_readmission(&news, cx.now))),

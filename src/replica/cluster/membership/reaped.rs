@@ -120,7 +120,8 @@ impl ReapedList {
     }
 
     fn share_record(&self, cx: &Context, record: Record) -> Step<()> {
-        let (voters, news) = (voters_but(cx, &record.id), json!({"id": record.id, "news": true}));
+        let voters = voters_but(cx, &record.id);
+        let news = json!({"id": record.id, "news": true});
         self.save_records(cx, vec![record]);
         ask_for_records(cx, voters, &news, SHARE_TIMEOUT).map(cx, |_, _| ())
     }
@@ -146,7 +147,8 @@ impl ReapedList {
 
     fn save_records(&self, cx: &Context, more: Vec<Record>) {
         let _saving = self.saving.lock();
-        let (dir, before) = (&cx.settings.data_dir, saved_records(cx));
+        let dir = &cx.settings.data_dir;
+        let before = saved_records(cx);
         let all = latest([before.clone(), more].concat());
         if all != before
             && let Err(error) = durable::replace_checksummed(dir, FILE, &list_of(cx, &all))

@@ -127,7 +127,8 @@ impl Reaper {
 
     pub(in crate::cluster) fn check_members(mut self, cx: &Context) -> Step<()> {
         cx.after(CHECK_INTERVAL, |cx| {
-            let (voters, read_only) = (cx.settings.reap_after, cx.settings.reap_read_only_after);
+            let voters = cx.settings.reap_after;
+            let read_only = cx.settings.reap_read_only_after;
             let leading = if cx.is_leader() { Some(cx.node().term()) } else { None };
             let contacts = cx.node().contacts();
             let overdue =
@@ -157,7 +158,8 @@ impl Reaper {
 
     fn reap_one(&self, cx: &Context, contact: PeerContact) -> Step<Result<(), ReapError>> {
         let deadline = cx.now + REAP_TIME_MAX;
-        let (announced, reaped) = (Arc::clone(&self.announced), Arc::clone(&self.reaped));
+        let announced = Arc::clone(&self.announced);
+        let reaped = Arc::clone(&self.reaped);
         // The member may have come back during the wait for the lock, and `contacts` may be out of
         // date. While the lock is held no node is added, so the result after this pause is about
         // the same member.

@@ -49,7 +49,8 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Claimant>> {
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
     let field = |name: &str| value[name].as_str();
     let claim = || {
-        let (by, address) = (NodeId(field("node")?.into()), field("address")?.to_owned());
+        let by = NodeId(field("node")?.into());
+        let address = field("address")?.to_owned();
         Some(Claimant { cluster: parse_cluster(&value["cluster"])?, by, address })
     };
     claim().map(Some).ok_or_else(|| {
@@ -76,7 +77,8 @@ pub fn forget(data_dir: &Path) -> io::Result<()> {
 /// The message for a node that serves no requests, because clients have written to its own cluster.
 pub fn why_barred(node: &str, data_dir: &Path, claim: &Claimant) -> String {
     let Claimant { by, address, .. } = claim;
-    let (dir, file) = (data_dir.display(), data_dir.join(CLAIM_FILE));
+    let dir = data_dir.display();
+    let file = data_dir.join(CLAIM_FILE);
     format!(
         "node {node} is a member of the cluster of node {by} at {address}, but was started on an \
          empty directory without -join and made a cluster of its own, to which clients have \

@@ -75,7 +75,8 @@ impl Opener {
         (mut store, formation): (Store, Formation),
         drawn: ClusterId,
     ) -> Step<Opened> {
-        let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
+        let dir = &cx.settings.data_dir;
+        let name = &cx.settings.node;
         log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
         // It knows its own incarnation. The leader fills in those of the other nodes when it hears
         // from them.

@@ -140,12 +140,14 @@ fn member(value: &Value) -> Result<Member, SettingsError> {
         })
     })?;
     let suffrage = if peer.non_voter { Suffrage::NonVoter } else { Suffrage::Voter };
-    let (id, address) = (NodeId(peer.id.into()), peer.address.into());
+    let id = NodeId(peer.id.into());
+    let address = peer.address.into();
     Ok(Member { id, incarnation: Incarnation(0), suffrage, address })
 }
 
 fn check(members: &[Member]) -> Result<(), PeersError> {
-    let (mut ids, mut addresses) = (HashSet::new(), HashSet::new());
+    let mut ids = HashSet::new();
+    let mut addresses = HashSet::new();
     for Member { id, address, .. } in members {
         return Err(PeersError::Recover(match &**address {
             _ if id.0.is_empty() => format!("empty ID in configuration: {}", shown(members)),

@@ -65,7 +65,8 @@ pub(crate) struct Survey {
 
 impl Survey {
     fn cut_short(standing: SurvivorStanding, other: Neighbour) -> Survey {
-        let (survivors, left_out) = (BTreeSet::new(), BTreeSet::new());
+        let survivors = BTreeSet::new();
+        let left_out = BTreeSet::new();
         Survey { standing, survivors, senior: None, left_out, yields_to: Some(other) }
     }
 }
@@ -99,7 +100,8 @@ struct SurveyState {
 
 impl SurveyState {
     fn hear(&mut self, Epochs { old, new }: Epochs, other: Neighbour) {
-        let (id, meta) = (&NodeId(other.info.id.as_str().into()), &other.info);
+        let id = &NodeId(other.info.id.as_str().into());
+        let meta = &other.info;
         self.empty.remove(id);
         self.leaders.remove(id);
         if meta.recovering == Some(NO_DATA) {
@@ -249,7 +251,8 @@ impl Comparison {
     }
 
     fn end_round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
-        let (successor, stranger) = (self.peers.successor.take(), self.peers.stranger.take());
+        let successor = self.peers.successor.take();
+        let stranger = self.peers.stranger.take();
         let yields_to = if self.is_blank { successor.or(stranger) } else { successor };
         if let Some(other) = yields_to {
             let standing = SurvivorStanding::Behind(NodeId(other.info.id.as_str().into()));

@@ -40,7 +40,9 @@ pub(crate) struct Jobs {
 impl Jobs {
     /// The jobs of a process that starts `now`.
     pub(in crate::cluster) fn new(node: NodeId, now: Instant) -> Jobs {
-        let (announced, reaped, suspects) = (Arc::default(), Arc::default(), Arc::default());
+        let announced = Arc::default();
+        let reaped = Arc::default();
+        let suspects = Arc::default();
         let removals = Arc::new(Removals::new(node, now, Arc::clone(&reaped)));
         Jobs {
             bootstrapper: Arc::new(Bootstrapper::new(now)),

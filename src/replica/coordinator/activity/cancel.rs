@@ -103,7 +103,8 @@ impl Verdict {
 
 /// On the leader: cancels a write that is being applied, or that waits for the write lock.
 pub(super) fn cancel_write(node: &NodeHandle, name: &str) -> Verdict {
-    let (verdict, lock) = (cancel_applying(node, name), &node.shared().write_lock);
+    let verdict = cancel_applying(node, name);
+    let lock = &node.shared().write_lock;
     // Below level 6, the barrier that replaces the write would be stored as its success.
     if verdict != Verdict::NotRunning
         || lock.holder.load(Ordering::Relaxed) == 0
@@ -204,7 +205,8 @@ impl Cancellers {
         work: impl FnOnce(&NodeHandle) -> Verdict + Send + 'static,
         done: impl FnOnce(Verdict) + Send + 'static,
     ) {
-        let (running, done) = (Arc::clone(&self.running), Arc::new(Mutex::new(Some(done))));
+        let running = Arc::clone(&self.running);
+        let done = Arc::new(Mutex::new(Some(done)));
         let finish = move |verdict| {
             running.fetch_sub(1, Ordering::Relaxed);
             if let Some(done) = done.lock().take() {
@@ -214,7 +216,8 @@ impl Cancellers {
         if self.running.fetch_add(1, Ordering::Relaxed) >= THREADS_MAX {
             return finish(Verdict::Unavailable("too many cancellations are in progress".into()));
         }
-        let (replica, at_end) = (Arc::clone(&self.replica), finish.clone());
+        let replica = Arc::clone(&self.replica);
+        let at_end = finish.clone();
         let run = move || {
             let unavailable = |error: Error| Verdict::Unavailable(error.to_string());
             at_end(replica.node().map_or_else(unavailable, work));
@@ -298,10 +301,11 @@ impl Attempt<'_> {
             CancelTarget::OwnKey(_) => true,
             CancelTarget::KeyOnThisNode(_) => false,
         });
-        let (request, (tx, responses)) =
-            (ActivityRequest::Cancel(wanted.clone()), bounded(others.len()));
+        let request = ActivityRequest::Cancel(wanted.clone());
+        let (tx, responses) = bounded(others.len());
         for member in &others {
-            let (tx, name) = (tx.clone(), format!("node {}", member.id));
+            let tx = tx.clone();
+            let name = format!("node {}", member.id);
             let done = move |response| drop(tx.send(Verdict::of_response(&name, response)));
             ask_node(coordinator, &member.address, (&request, callers), CANCEL_TIME, done);
         }

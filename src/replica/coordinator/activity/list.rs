@@ -51,7 +51,8 @@ impl Coordinator {
         let late = Arc::clone(&collector);
         self.timer().after(timeout, move || Collector::finish(&late));
         for (at, member) in others.iter().enumerate() {
-            let (collector, request) = (Arc::clone(&collector), (&ActivityRequest::List, callers));
+            let collector = Arc::clone(&collector);
+            let request = (&ActivityRequest::List, callers);
             ask_node(self, &member.address, request, timeout, move |report| {
                 let mut state = collector.lock();
                 if let Some((_, kept)) = state.reports.get_mut(at) {
@@ -68,7 +69,8 @@ impl Coordinator {
 }
 
 pub(super) fn own(coordinator: &Coordinator, node: &NodeHandle) -> Value {
-    let (state, prefix) = (node.shared(), id_prefix(coordinator, node));
+    let state = node.shared();
+    let prefix = id_prefix(coordinator, node);
     let (listed, omitted) = state.activity.list(ROWS_MAX);
     let row = |listed: Listed| {
         let state = match listed.kind {
@@ -93,7 +95,8 @@ pub(super) fn own(coordinator: &Coordinator, node: &NodeHandle) -> Value {
         })
     };
     let applying = state.applying.current().map(|running| {
-        let (refs, mut sql) = (refs_of(&running), String::new());
+        let refs = refs_of(&running);
+        let mut sql = String::new();
         append_sql(&mut sql, &running.sql);
         json!({
             "id": applying_id(node, &running),
@@ -122,7 +125,8 @@ fn seconds(time: Duration) -> f64 {
 impl Collector {
     fn finish(collector: &Mutex<Collector>) {
         let mut state = collector.lock();
-        let (reports, done) = (std::mem::take(&mut state.reports), state.done.take());
+        let reports = std::mem::take(&mut state.reports);
+        let done = state.done.take();
         drop(state);
         if let Some(done) = done {
             done(Ok(merge(reports)));
@@ -156,7 +160,8 @@ fn conflicts(reports: &[(String, Value)]) -> Vec<Value> {
 }
 
 fn merge(reports: Vec<Report>) -> Value {
-    let (mut responded, mut missing) = (Vec::new(), Vec::new());
+    let mut responded = Vec::new();
+    let mut missing = Vec::new();
     for (node, report) in reports {
         match report {
             Ok(report) => responded.push((node, report)),
@@ -189,7 +194,8 @@ fn merge(reports: Vec<Report>) -> Value {
                 applying["user"] = row["user"].clone();
                 continue;
             }
-            let (mut shown, lock) = (shown(node, row), &row["lock"]);
+            let mut shown = shown(node, row);
+            let lock = &row["lock"];
             if !lock.is_null() && *lock == leader["lock_holder"] {
                 shown["state"] = "holding write lock".into();
             }

@@ -119,7 +119,8 @@ pub(super) fn begin_write(node: &NodeHandle, client: Client<'_>, action: &Action
 
 /// The id of a statement that is being applied. It is the same on all nodes of one history.
 pub(super) fn applying_id(node: &NodeHandle, running: &Running) -> String {
-    let (cluster, entry) = (node.shared().facts.cluster.0 as u32, running.entry);
+    let cluster = node.shared().facts.cluster.0 as u32;
+    let entry = running.entry;
     format!("{APPLYING}{cluster:08x}-{}-{}-{}", entry.term.0, entry.index.0, running.statement)
 }
 

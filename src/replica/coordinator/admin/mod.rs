@@ -129,7 +129,8 @@ impl MembershipChange {
         options: &AdminOptions,
     ) -> Self {
         let deadline = Instant::now() + options.timeout.min(LEADER_WAIT_MAX);
-        let (coordinator, options) = (coordinator.shared_self(), options.clone());
+        let coordinator = coordinator.shared_self();
+        let options = options.clone();
         MembershipChange { coordinator, call, operation, options, deadline }
     }
 

@@ -47,7 +47,8 @@ pub struct Demands {
 
 impl Default for Demands {
     fn default() -> Demands {
-        let ((tx, rx), (is_served, is_stopping)) = (bounded(WAITING_MAX), Default::default());
+        let (tx, rx) = bounded(WAITING_MAX);
+        let (is_served, is_stopping) = Default::default();
         Demands { tx, rx, is_served, is_stopping }
     }
 }
@@ -73,9 +74,11 @@ impl Coordinator {
         let Some(permit) = BACKUP_DEMANDS.enter_within(Duration::ZERO) else {
             return done(Err(failed("too many requests wait for a backup")));
         };
-        let (pending, timeout) = (Pending::new(self.timer(), done), timeout.min(TIMEOUT_MAX));
+        let pending = Pending::new(self.timer(), done);
+        let timeout = timeout.min(TIMEOUT_MAX);
         pending.after(timeout, |pending| pending.finish(Err(too_late())));
-        let (coordinator, waiting) = (self.shared_self(), pending.clone());
+        let coordinator = self.shared_self();
+        let waiting = pending.clone();
         let started = Builder::new().name("backup-now".into()).spawn(move || {
             waiting.finish(coordinator.ask_leader(FOR_CLIENT, &caller.into(), timeout));
             drop(permit);
@@ -117,7 +120,8 @@ impl Coordinator {
         callers: &Callers,
         request: &[u8],
     ) -> Result<Vec<u8>, NetError> {
-        let (net, mut response) = (self.parts.net.get().ok_or(NetError::Silent)?, Vec::new());
+        let net = self.parts.net.get().ok_or(NetError::Silent)?;
+        let mut response = Vec::new();
         let fetched = net.fetch(address, callers, request, CONNECT_TIME_MAX)?;
         fetched.write_to(&mut response).map_err(|error| NetError::Lost(error.to_string()))?;
         Ok(response)

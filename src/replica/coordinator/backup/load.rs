@@ -92,7 +92,8 @@ impl ServeLoads for Coordinator {
             may_lead_a_load(node)?;
             let bytes = source.bytes();
             let extensions = agreed_extensions(&coordinator)?;
-            let (callers, timeout) = (&callers, BOOT_STEP_TIME_MAX);
+            let callers = &callers;
+            let timeout = BOOT_STEP_TIME_MAX;
             Load { coordinator: &coordinator, callers, timeout, key: None }
                 .file(source, extensions)?;
             log::info!(target: "store", "boot process installed {bytes} bytes");
@@ -116,7 +117,8 @@ impl Coordinator {
         let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();
         done(Ok(Box::new(move || {
-            let (callers, key) = (&options.callers, options.idempotency_key.as_deref());
+            let callers = &options.callers;
+            let key = options.idempotency_key.as_deref();
             let load = Load { coordinator: &coordinator, callers, timeout: options.timeout, key };
             load.script(&source, coordinator.settings.vm_steps_max(&options))
         })));

@@ -30,7 +30,8 @@ impl Coordinator {
     #[doc(hidden)]
     pub fn fetch_log(&self, address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
         let net = self.parts.net.get().ok_or(io::ErrorKind::NotConnected)?;
-        let (request, mut response) = ([PREFIX, request].concat(), Vec::new());
+        let request = [PREFIX, request].concat();
+        let mut response = Vec::new();
         let fetched = net.fetch(address, &Callers::default(), &request, CONNECT_TIME_MAX);
         fetched.map_err(io::Error::other)?.write_to(&mut response)?;
         Ok(response)

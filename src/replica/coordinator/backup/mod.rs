@@ -92,7 +92,8 @@ impl ServeBackups for Coordinator {
             return;
         };
         if let (Route::Leader(leader), Some(net)) = (route, self.parts.net.get()) {
-            let (net, address) = (net.clone(), leader.address);
+            let net = net.clone();
+            let address = leader.address;
             return done(Ok(Box::new(move || fetch(&net, &address, &options, caller, timeout))));
         }
         // A node that does not lead any more lacks what another leader has acknowledged since.

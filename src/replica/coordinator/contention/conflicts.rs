@@ -171,7 +171,8 @@ impl State {
     fn extend(&mut self, key: u64, now: Instant, until: Instant) -> &mut Streak {
         if self.streak(key, now).is_none() {
             evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
-            let (duration, is_suspended) = (Duration::ZERO, false);
+            let duration = Duration::ZERO;
+            let is_suspended = false;
             let new = Streak { score: 0, until, starves_until: now, duration, is_suspended };
             self.streaks.insert(key, new);
         }
@@ -203,14 +204,15 @@ impl Conflicts {
     pub fn lose(&self, statement: &Statement, needs_write_lock: bool, attempt: &Attempt<'_>) {
         let keys = Keys::of(statement, &self.texts.hashes(&statement.sql), attempt.context);
         let now = attempt.now;
-        let (until, was_locked) =
-            (now + attempt.hot_time(), attempt.asked.contains_key(&keys.lock));
+        let until = now + attempt.hot_time();
+        let was_locked = attempt.asked.contains_key(&keys.lock);
         let state = &mut *self.state.lock();
         state.wins = 0;
         evict(&mut state.shapes, &keys.shape, SHAPES_MAX, |it| it.last);
         let new = || Shape { sql: split_literals(&statement.sql).0, conflicts: 0, last: now };
         let shape = state.shapes.entry(keys.shape).or_insert_with(new);
-        (shape.conflicts, shape.last) = (shape.conflicts + 1, now);
+        shape.conflicts = shape.conflicts + 1;
+        shape.last = now;
         state.note_hot(keys.shape, until);
         // One hot row must not make the statement hot for all other rows, nor one context for all.
         let scored = match [keys.exact, keys.partial[0]].map(|it| state.streak(it, now).is_some()) {
@@ -227,7 +229,8 @@ impl Conflicts {
             streak.score = (streak.score + LOSS_SCORE).min(max);
             if needs_write_lock || streak.score == limits.starving {
                 // Afterwards the statement's own lock gets another chance.
-                (streak.score, streak.starves_until) = (limits.hot, until);
+                streak.score = limits.hot;
+                streak.starves_until = until;
                 state.extend(key, now, until + PAUSE);
                 state.note_hot(keys.shape, until + PAUSE);
             }

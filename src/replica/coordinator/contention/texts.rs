@@ -59,7 +59,8 @@ pub(super) fn hash(value: impl Hash) -> u64 {
 /// The shape of a text, and its literals. The shape is the start of the text, without comments, and
 /// with `?` for each literal.
 pub(super) fn split_literals(sql: &str) -> (String, Vec<&str>) {
-    let (mut tokens, mut literals) = (Tokens::new(sql), Vec::new());
+    let mut tokens = Tokens::new(sql);
+    let mut literals = Vec::new();
     let mut shape = String::with_capacity(sql.len().min(SHAPE_BYTES_MAX));
     let mut start = sql;
     while shape.len() < SHAPE_BYTES_MAX

@@ -32,12 +32,14 @@ impl Lease {
 
     /// The lock is granted, or a request of the client has begun.
     pub fn resume(&mut self) {
-        (self.ends, self.overloads) = (None, None);
+        self.ends = None;
+        self.overloads = None;
     }
 
     /// A request is answered. The client may be silent until `until`.
     pub fn pause(&mut self, until: Instant, overloads: u64) {
-        (self.ends, self.overloads) = (Some(until), Some(overloads));
+        self.ends = Some(until);
+        self.overloads = Some(overloads);
     }
 
     pub fn begin_write(&mut self, now: Instant, follows_schema_change: bool) {
@@ -48,7 +50,8 @@ impl Lease {
     }
 
     pub fn end_write(&mut self, now: Instant) {
-        (self.work, self.writes_since) = (self.work(now), None);
+        self.work = self.work(now);
+        self.writes_since = None;
     }
 
     fn work(&self, now: Instant) -> Duration {

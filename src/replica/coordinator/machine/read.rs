@@ -171,7 +171,8 @@ impl Read {
     }
 
     fn serve_here(&mut self, timeout: Duration, node: &SharedState) -> Step {
-        (self.attempts, self.stamp) = (0, None);
+        self.attempts = 0;
+        self.stamp = None;
         self.election.end();
         let leads_from = Index(node.raft.leads_from.load(Ordering::Acquire));
         let is_current =

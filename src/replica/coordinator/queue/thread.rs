@@ -276,7 +276,8 @@ impl QueueThread {
         if !self.options.transaction || results.iter().any(is_refusal) {
             return None;
         }
-        let (failed, mut seen) = (results.iter().position(StatementResult::is_error)?, 0);
+        let failed = results.iter().position(StatementResult::is_error)?;
+        let mut seen = 0;
         self.batch[..self.under_way].iter_mut().find(|queued| {
             seen += result_count(queued);
             seen > failed
@@ -327,7 +328,8 @@ impl QueueThread {
         self.under_way = 0;
         self.stage = match self.batch.is_empty() {
             true => {
-                (self.callers_max, self.requests_max) = (Callers::MAX, usize::MAX);
+                self.callers_max = Callers::MAX;
+                self.requests_max = usize::MAX;
                 Stage::Collect { deadline: None }
             }
             false => Stage::Retry { at: Instant::now() },

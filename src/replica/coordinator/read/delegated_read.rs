@@ -140,7 +140,8 @@ fn run(
     let Action::Request(request) = Command::decode(&call.request).ok()?.action else {
         return None;
     };
-    let (db_timeout, idempotency_key) = (call.timeout, Some(call.key.into()));
+    let db_timeout = call.timeout;
+    let idempotency_key = Some(call.key.into());
     let options = RequestOptions { db_timeout, callers, idempotency_key, ..Default::default() };
     if call.is_step {
         let result = coordinator.read_step_here(

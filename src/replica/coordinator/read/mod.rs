@@ -122,8 +122,8 @@ impl Coordinator {
 
     /// The leader has not run a read that must see `index`. Runs `done` when this node may.
     pub(crate) fn await_own_replica(&self, index: Index, options: &RequestOptions, done: Done<()>) {
-        let (me, again) =
-            (self.shared_self(), RequestOptions { redirect: false, ..options.clone() });
+        let me = self.shared_self();
+        let again = RequestOptions { redirect: false, ..options.clone() };
         let applied = Box::new(move |applied: Result<(), Error>| match applied {
             Ok(()) if me.replica.is_unverified(index) => {
                 me.permit_here(&again, Box::new(|permit| done(permit.map(drop))));
@@ -169,7 +169,8 @@ impl Coordinator {
                 if self.may_delegate() {
                     read.allow_delegation();
                 }
-                let (callers, purpose) = (options.callers.clone(), options.purpose);
+                let callers = options.callers.clone();
+                let purpose = options.purpose;
                 let coordinator = self.shared_self();
                 Box::new(Reading { coordinator, read, callers, purpose, done })
                     .carry_out(step, leader);
@@ -231,7 +232,8 @@ impl Coordinator {
     /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
     /// would refuse it a read index. It responds to an empty reservation with the same index.
     pub(super) fn permit_writer(&self, options: &RequestOptions, done: PermitDone) {
-        let (me, timeout) = (self.shared_self(), options.linearizable_timeout);
+        let me = self.shared_self();
+        let timeout = options.linearizable_timeout;
         let reserved = Box::new(move |written: Result<Written, Error>| match written {
             Ok(Written { raft_index, .. }) => {
                 let permitted =
@@ -251,8 +253,8 @@ impl Coordinator {
     /// With `min_index`, a read of any level also waits until this node has applied so much. The
     /// leader is asked for its commit index, because it announces commits only a little later.
     fn behind_min_index(&self, options: &RequestOptions, done: PermitDone) -> PermitDone {
-        let (min_index, timeout) =
-            (Index(options.min_index), options.timeout.min(MIN_INDEX_WAIT_MAX));
+        let min_index = Index(options.min_index);
+        let timeout = options.timeout.min(MIN_INDEX_WAIT_MAX);
         if min_index == Index(0) {
             return done;
         }
@@ -368,9 +370,10 @@ impl Reading {
                 permit_strong(node, passed);
             }
             Step::Ask { level, timeout } => {
-                let (leader, call) = (leader(), Call::ReadIndex { level, purpose: self.purpose });
-                let (address, call) =
-                    (leader.address.clone(), call.in_name_of(self.callers.clone()));
+                let leader = leader();
+                let call = Call::ReadIndex { level, purpose: self.purpose };
+                let address = leader.address.clone();
+                let call = call.in_name_of(self.callers.clone());
                 let on_response = Box::new(|response| {
                     self.take(|read, node| read.on_response(clock::now(), response, address, node));
                 });

@@ -84,8 +84,9 @@ impl LeaderProbe {
     }
 
     pub fn ask(self, done: Done<Index>) {
-        let (coordinator, began, timeout) =
-            (Arc::clone(&self.coordinator), self.began, self.timeout);
+        let coordinator = Arc::clone(&self.coordinator);
+        let began = self.began;
+        let timeout = self.timeout;
         let (node, leader) = match coordinator.route() {
             Ok(Route::Here(node)) => return done(Ok(node.applied().max(node.leads_from()))),
             Ok(Route::Leader(leader)) => (coordinator.replica.reading_node().clone(), leader),
@@ -147,7 +148,8 @@ pub(in crate::coordinator) fn probe_applied(
         Ok(node) => node.clone(),
         Err(error) => return done(Err(error)),
     };
-    let (me, before) = (coordinator.shared_self(), node.applied());
+    let me = coordinator.shared_self();
+    let before = node.applied();
     let is_only_busy = move || {
         !node.is_leader()
             && node.applied() == before

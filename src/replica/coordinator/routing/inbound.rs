@@ -357,7 +357,8 @@ impl Inbound {
             return reply
                 .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
         }
-        let (coordinator, of_term) = (self.coordinator.shared_self(), node.clone());
+        let coordinator = self.coordinator.shared_self();
+        let of_term = node.clone();
         let taken = Box::new(move |index| {
             reply.send(match index {
                 Ok(index) => Stamp::attach(&of_term, || CallAnswer::Readable {

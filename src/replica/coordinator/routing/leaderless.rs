@@ -68,7 +68,8 @@ pub(in crate::coordinator) fn reason(
         members.iter().filter(|member| member.suffrage == Suffrage::Voter).collect();
     let others = voters.iter().filter(|voter| *voter.id.0 != *own_id);
     let missing: Vec<String> = others.filter_map(|voter| why_out_of_reach(voter, links)).collect();
-    let (reached, needed) = (voters.len() - missing.len(), voters.len() / 2 + 1);
+    let reached = voters.len() - missing.len();
+    let needed = voters.len() / 2 + 1;
     if reached >= needed {
         return format!(
             "{reached} of {} voters can be reached, which is enough: they are electing one",

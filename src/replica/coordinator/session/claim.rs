@@ -398,10 +398,11 @@ impl Shared {
         if wanted.is_empty() {
             return self.end();
         }
-        let (coordinator, claim) = (Arc::clone(&self.coordinator), Arc::clone(self));
+        let coordinator = Arc::clone(&self.coordinator);
+        let claim = Arc::clone(self);
         let action = Action::Reserve(Reservation { wanted });
-        let (key, applied) =
-            (u128::from(self.id).to_le_bytes(), coordinator.replica.applied_index());
+        let key = u128::from(self.id).to_le_bytes();
+        let applied = coordinator.replica.applied_index();
         let id = RequestId::from_server(key, applied, &action);
         // The reservation ends the lock, unless it is refused.
         let done = Box::new(move |_| claim.end());
@@ -428,7 +429,8 @@ impl Shared {
     /// Takes a step on the node that keeps the locks of statements. If the leader does not respond
     /// within `timeout`, or is replaced, the transaction gets a pass without the lock.
     fn lock_statement(&self, step: StatementLockStep, timeout: Duration, passed: Passed) {
-        let (coordinator, id) = (&self.coordinator, self.id);
+        let coordinator = &self.coordinator;
+        let id = self.id;
         let (leader, node) = match (coordinator.route(), coordinator.replica.node()) {
             (Ok(Route::Leader(leader)), Ok(node)) if node.level() >= FeatureLevel::FIFTH => {
                 (leader, node.clone())

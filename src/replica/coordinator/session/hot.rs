@@ -143,7 +143,8 @@ impl HotLocks {
     /// it takes much longer to do so than those that made its statements hot, or if another has
     /// just turned out to be a reader. So a queue of readers holds a writer up only once.
     pub fn limit_reader(&mut self, coordinator: &Coordinator, write_lock: Option<&Claim>) {
-        let (now, coordinator) = (clock::now(), coordinator.shared_self());
+        let now = clock::now();
+        let coordinator = coordinator.shared_self();
         let locked = self.watched.iter().filter(|(key, _)| self.asked.contains_key(key));
         let statements: Vec<Keys> = locked.map(|(_, keys)| keys.clone()).collect();
         let claims = self.claim.iter().chain(write_lock);
@@ -158,8 +159,9 @@ impl HotLocks {
         }
         let releasers: Vec<_> = claims.map(Claim::releaser).collect();
         let ends_at = self.began + *self.locked_at.get_or_insert(now - self.began) + self.grace;
-        let (timer, node, read) =
-            (coordinator.timer().clone(), Arc::downgrade(&coordinator), statements.clone());
+        let timer = coordinator.timer().clone();
+        let node = Arc::downgrade(&coordinator);
+        let read = statements.clone();
         let key = timer.at(ends_at, move || {
             if let Some(node) = node.upgrade() {
                 node.contention.conflicts.suspend(&read, clock::now());
@@ -173,7 +175,8 @@ impl HotLocks {
     /// What ends the wait of a transaction whose snapshot keeps the WAL from restarting. The holder
     /// of its lock could not commit, because the applier waits for that snapshot.
     pub fn yield_callback(&self) -> Option<Box<dyn FnOnce() + Send>> {
-        let (release, flag) = (self.claim.as_ref()?.releaser(), Arc::clone(&self.has_yielded));
+        let release = self.claim.as_ref()?.releaser();
+        let flag = Arc::clone(&self.has_yielded);
         Some(Box::new(move || {
             flag.store(true, Ordering::Release);
             release();
@@ -185,7 +188,8 @@ impl HotLocks {
     }
 
     pub fn note_write(&mut self) {
-        (self.reader_limit, self.reader) = (None, None);
+        self.reader_limit = None;
+        self.reader = None;
     }
 
     pub fn note_commit(&self, coordinator: &Coordinator) {
@@ -194,7 +198,8 @@ impl HotLocks {
 
     /// What `conflicts` must know of the transaction when it has won or lost.
     pub fn attempt(&self) -> Attempt<'_> {
-        let (now, context) = (clock::now(), self.context);
+        let now = clock::now();
+        let context = self.context;
         // Then a conflict does not show that locks are useless.
         static NONE: BTreeMap<u64, bool> = BTreeMap::new();
         let asked = if self.has_yielded() { &NONE } else { &self.asked };

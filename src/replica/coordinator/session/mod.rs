@@ -67,8 +67,10 @@ impl Session {
         access: Arc<AccessControl>,
         state: SessionState,
     ) -> Session {
-        let (stage, asks_since) = (Stage::Autocommit, None);
-        let (raft_index, uses_transaction_mode) = (None, true);
+        let stage = Stage::Autocommit;
+        let asks_since = None;
+        let raft_index = None;
+        let uses_transaction_mode = true;
         Session {
             coordinator,
             access,

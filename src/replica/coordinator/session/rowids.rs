@@ -87,7 +87,8 @@ impl Rowids {
 
     /// The write has run. Gives the rowids that it has used.
     pub fn settle(&mut self, supply: RowidPool) -> Vec<RowidRange> {
-        (self.spare, self.attempts) = (supply.available, 0);
+        self.spare = supply.available;
+        self.attempts = 0;
         // Only its use shows that a guess lies above the rows of its table.
         let unused =
             self.guess.take().filter(|it| supply.used.iter().all(|used| used.table != *it));

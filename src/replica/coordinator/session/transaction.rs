@@ -359,7 +359,8 @@ impl Transaction {
         }
         let supply = needs_supply.then(|| self.rowids.supply());
         let Ok(overlay) = &mut self.overlay else { unreachable!("it was just opened") };
-        (overlay.supply, overlay.ignores_rows) = (supply, ignores_rows);
+        overlay.supply = supply;
+        overlay.ignores_rows = ignores_rows;
         let began = clock::now();
         let mut assigned = None;
         let (result, mut step) = match self.write_lock.as_ref().filter(|_| kind.writes()) {
@@ -391,7 +392,8 @@ impl Transaction {
         if !*VALIDATES {
             step.digest = Observed::ANY;
         }
-        (self.number, self.row_hash) = (overlay.number, overlay.row_hash);
+        self.number = overlay.number;
+        self.row_hash = overlay.row_hash;
         self.needs_validation = overlay.is_autocommit && !overlay.is_like_applier();
         self.work += clock::since(began);
         // A refused statement has not run, and must not run under the grants of a later time.
@@ -414,7 +416,8 @@ impl Transaction {
     /// is known to be the cause, and the next attempt takes the write lock from the start.
     pub fn note_conflict(&self, coordinator: &Coordinator, step: usize) {
         let needs_lock = step + 1 == self.steps.len() || step == Rejection::STEP_MAX;
-        let (blamed, mut at) = (if needs_lock { 1 } else { step }, 0..);
+        let blamed = if needs_lock { 1 } else { step };
+        let mut at = 0..;
         let _ = self.steps.try_for_each(|step| {
             if at.next() == Some(blamed) {
                 coordinator.contention.conflicts.lose(
@@ -443,7 +446,8 @@ impl Transaction {
             self.start.time_us = now_us();
         }
         let mut overlay = open_overlay(coordinator, callers, self.start)?;
-        (self.start.time_us, self.start.is_new) = (overlay.time_us, false);
+        self.start.time_us = overlay.time_us;
+        self.start.is_new = false;
         let reads_hold = overlay.base.reads_like(&self.base);
         self.steps.try_for_each(|step| {
             // A short statement ends before it looks at these.

@@ -44,7 +44,8 @@ pub(in crate::coordinator) struct Reporter {
 
 impl Reporter {
     pub fn report(&mut self, node: &NodeHandle, net: &NetHandle) {
-        let (state, term) = (node.shared(), node.term());
+        let state = node.shared();
+        let term = node.term();
         let Some(((id, address), now)) = node.known_leader().zip(state.space.report()) else {
             return;
         };

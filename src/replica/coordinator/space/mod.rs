@@ -193,7 +193,8 @@ impl Watcher {
 
     /// Keeps the list of changes at about its size. False: it grows nevertheless, and has no room.
     fn limit_changes(&self) -> bool {
-        let (state, readers) = (self.node.shared(), self.node.readers());
+        let state = self.node.shared();
+        let readers = self.node.readers();
         let Ok(Some(kept)) = changes::kept(readers) else { return true };
         let Ok(bytes) = changes::kept_bytes(readers) else { return true };
         let slack = state.space.disk().min_bytes() / 8;
@@ -291,7 +292,8 @@ fn refusal(node: &NodeHandle, is_short: bool, short: &[NodeId]) -> String {
 /// Why the disk of this node is short of space; `None`: it is not.
 pub(super) fn shortage(node: &NodeHandle) -> Option<String> {
     let space = &node.shared().space;
-    let (free, min) = (friendly(space.free_bytes()), friendly(space.disk().min_bytes()));
+    let free = friendly(space.free_bytes());
+    let min = friendly(space.disk().min_bytes());
     if let Some(free) = space.short_log_disk().filter(|_| space.level() >= DiskState::Low) {
         return Some(format!(
             "the disk of the Raft log is nearly full: {} are free",

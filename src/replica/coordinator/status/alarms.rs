@@ -70,7 +70,8 @@ fn of_store(node: &NodeHandle) -> Vec<ActiveAlarm> {
 /// Without the SQL, which needs a permission of its own.
 fn long_write(node: &NodeHandle) -> Option<String> {
     let running = node.shared().applying.current()?;
-    let (id, time) = (activity::applying_id(node, &running), clock::since(running.entry_since));
+    let id = activity::applying_id(node, &running);
+    let time = clock::since(running.entry_since);
     (time >= LONG_WRITE).then(|| {
         let seconds = time.as_secs();
         format!("a write has run for {seconds} s and holds up all others: see {id} in /db/activity")

@@ -69,7 +69,8 @@ pub fn watch(
     net: NetHandle,
     last_write_us: i64,
 ) -> io::Result<()> {
-    let (own_id, asked) = (coordinator.settings.node_id.clone(), HashMap::new());
+    let own_id = coordinator.settings.node_id.clone();
+    let asked = HashMap::new();
     let mut watch = Watch { node, net, own_id, booted_us: booted_us(), jump: None, asked };
     if let Some(idle_us) =
         since_us(last_write_us).filter(|us| !(-SMOOTHED_US..365 * DAY_US).contains(us))

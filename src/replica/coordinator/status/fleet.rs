@@ -22,13 +22,15 @@ impl Coordinator {
     /// The followers of all members. One that has changed its source is listed once.
     #[doc(hidden)]
     pub fn gather_fleet(&self, done: Box<dyn FnOnce(Value) + Send>) {
-        let (edges, unreachable) = (own(self), Vec::new());
+        let edges = own(self);
+        let unreachable = Vec::new();
         let collector = Arc::new(Mutex::new(Collector { edges, unreachable, done: Some(done) }));
         let (Some(node), Some(calls)) = (self.replica.opened(), self.parts.calls.get()) else {
             return;
         };
         for member in node.members().into_iter().filter(|it| *it.id.0 != *self.settings.node_id) {
-            let (collector, id) = (Arc::clone(&collector), member.id.0.to_string());
+            let collector = Arc::clone(&collector);
+            let id = member.id.0.to_string();
             let on_response = Box::new(move |response| {
                 let edges = match response {
                     Ok(CallAnswer::Stream(json)) => {
@@ -88,7 +90,8 @@ impl Drop for Collector {
         self.edges.sort_by(|a, b| silence(b).total_cmp(&silence(a)));
         let key = |edge: &Value| ["name", "user", "id"].map(|key| edge[key].to_string());
         let newest: BTreeMap<_, _> = self.edges.drain(..).map(|edge| (key(&edge), edge)).collect();
-        let (mut edges, mut latest) = (Vec::from_iter(newest.into_values()), BTreeMap::new());
+        let mut edges = Vec::from_iter(newest.into_values());
+        let mut latest = BTreeMap::new();
         note_latest(&edges, &mut latest);
         remove_moved(&mut edges, &latest);
         self.unreachable.sort();

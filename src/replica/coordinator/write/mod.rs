@@ -167,11 +167,13 @@ impl Coordinator {
             let is_plain = !self.permissions.may_have_grants(&options.callers);
             if options.idempotency_key.is_none() && !once && is_plain && !may_move {
                 let activity = activity::begin_write(node, options.client(), &action);
-                let (wait_max, label) = (lock_wait_max(options.timeout), activity.label());
+                let wait_max = lock_wait_max(options.timeout);
+                let label = activity.label();
                 return node.propose_within(action, wait_max, label, apply_done(activity, done));
             }
         }
-        let (callers, key) = (options.callers.clone(), options.idempotency_key.as_deref());
+        let callers = options.callers.clone();
+        let key = options.idempotency_key.as_deref();
         self.submit(action, callers, key, options.timeout, done);
     }
 

@@ -32,8 +32,8 @@ impl Submission {
         timeout: Duration,
         done: WriteDone,
     ) -> Box<Submission> {
-        let (election, applied) =
-            (coordinator.restart.election_wait(), coordinator.replica.applied_index());
+        let election = coordinator.restart.election_wait();
+        let applied = coordinator.replica.applied_index();
         request.is_short_lived &= coordinator.replica.has_level(FeatureLevel::SIXTH);
         let key = request.is_from_client().then(|| &request.key()[1..]);
         let register =

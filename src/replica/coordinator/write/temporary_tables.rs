@@ -44,7 +44,9 @@ pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
         statement: Statement { sql: sql.to_owned(), parameters: Vec::new() },
     };
     let mut steps: Vec<_> = request.transaction.then(|| step("BEGIN", None)).into_iter().collect();
-    let (mut strings, mut has_created, mut is_used) = (Vec::new(), false, false);
+    let mut strings = Vec::new();
+    let mut has_created = false;
+    let mut is_used = false;
     for string in request.statements.iter().filter(|string| !string.sql.is_empty()) {
         let first = steps.len();
         for sql in split::statements(&string.sql) {
@@ -70,7 +72,8 @@ pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
         let is_open = Condition::Not(Box::new(Condition::IsAutocommit));
         steps.push(Step { condition: Some(is_open), ..step("ROLLBACK", None) });
     }
-    let (state, vm_steps_max) = (SessionState::native(), request.vm_steps_max);
+    let state = SessionState::native();
+    let vm_steps_max = request.vm_steps_max;
     let plan = Plan { strings, commit, returns_read_rows: matches!(action, Action::Request(_)) };
     is_used.then_some((Batch { steps, state, vm_steps_max, told: None }, plan))
 }
@@ -85,7 +88,9 @@ impl Plan {
         if let Some(Some(Err(error))) = self.commit.and_then(|commit| steps.get(commit)) {
             return Err(Error::Request(error.message.clone()));
         }
-        let (mut results, mut last_insert_id, mut rows_affected) = (Vec::new(), 0, 0);
+        let mut results = Vec::new();
+        let mut last_insert_id = 0;
+        let mut rows_affected = 0;
         for string in &self.strings {
             let mut shown = None;
             for number in string.clone() {

@@ -37,7 +37,8 @@ impl Applier {
         self.state.copy.pins.allow();
         self.state.damage.ask_for_scrub();
         // An entry that has failed gets another try.
-        (self.wal_checked_for, self.unbatched_to) = (Vec::new(), Index(0));
+        self.wal_checked_for = Vec::new();
+        self.unbatched_to = Index(0);
         emptied.map(|()| true)
     }
 

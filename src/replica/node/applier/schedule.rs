@@ -159,7 +159,8 @@ impl Schedule {
 
     /// The database survives a power cut up to here, and holds nothing more.
     pub fn made_durable(&mut self, index: Index) {
-        (self.durable, self.bytes_since_durable) = (index, 0);
+        self.durable = index;
+        self.bytes_since_durable = 0;
     }
 
     /// The database could not be made durable. The next attempt waits for more entries.
@@ -200,7 +201,8 @@ impl Schedule {
 
     fn needs_sync(&mut self, now: Instant, applied: Index) -> bool {
         debug_assert!(self.durable <= applied, "only what is applied is durable");
-        let (entries, bytes) = (applied.0 - self.durable.0, self.bytes_since_durable);
+        let entries = applied.0 - self.durable.0;
+        let bytes = self.bytes_since_durable;
         let is_due = now >= self.check_at;
         if is_due {
             self.check_at = now + self.policy.interval;
@@ -230,7 +232,8 @@ impl Schedule {
 
     /// At least one entry. It stops before an entry that must fail.
     fn batch(&mut self, entries_max: usize) -> Task {
-        let (mut batch, mut bytes) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut bytes = 0;
         batch.items.reserve_exact(entries_max);
         batch.waiters.reserve_exact(entries_max);
         while let Some(Committed { entry, .. }) = self.entries.front() {

@@ -84,8 +84,8 @@ impl Applier {
     pub(super) fn stays_stalled(&mut self, now: Instant) -> bool {
         let Some(stall) = self.stall.as_mut().filter(|it| it.is_waiting) else { return false };
         let since = *stall.since.get_or_insert(now);
-        let (applying, SpaceShortage { entry, bytes, is_elsewhere, is_large, .. }) =
-            (&self.state.applying, stall.shortage);
+        let applying = &self.state.applying;
+        let SpaceShortage { entry, bytes, is_elsewhere, is_large, .. } = stall.shortage;
         let is_open = applying.open_space_request().is_some();
         let has_room =
             || is_elsewhere || self.state.space.room().is_none_or(|it| it.spare() >= bytes);

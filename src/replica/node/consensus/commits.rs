@@ -176,14 +176,16 @@ impl Consensus {
     /// The last entry of the log that may change what a transaction reads. A new leader counts its
     /// whole log as written.
     fn last_write(&self) -> LogId {
-        let (term, own) = (self.replica.term(), self.commits.last_write);
+        let term = self.replica.term();
+        let own = self.commits.last_write;
         let first = LogId { term, index: self.replica.term_start().unwrap_or_default() };
         if own.term == term { own } else { first }
     }
 
     /// The index that a snapshot must have, so that no later entry changes a transaction's results.
     fn base_needed(&self, depends_on_reservations: bool) -> Index {
-        let (write, reservation) = (self.last_write(), self.commits.last_reservation);
+        let write = self.last_write();
+        let reservation = self.commits.last_reservation;
         let counts = depends_on_reservations && reservation.term == write.term;
         if counts { write.index.max(reservation.index) } else { write.index }
     }

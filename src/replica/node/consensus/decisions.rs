@@ -83,7 +83,8 @@ impl Consensus {
         if in_log.is_empty() {
             return;
         }
-        let (commit, applied) = (self.replica.commit(), self.state.applier.applied.get());
+        let commit = self.replica.commit();
+        let applied = self.state.applier.applied.get();
         let is_final = |it: &mut Logged| {
             let is_committed = it.at <= commit || mutant!("decision_before_its_commit");
             (is_committed && it.append <= self.durable_last)
@@ -94,7 +95,8 @@ impl Consensus {
 
     pub(super) fn decide(&mut self) {
         let applying = &self.state.applying;
-        let (case, reminder) = (applying.undecided_statement(), applying.take_reminder());
+        let case = applying.undecided_statement();
+        let reminder = applying.take_reminder();
         self.skips.decisions.due_at = None;
         // After a refusal the applier begins anew, and an exemption may rule out a refusal.
         let changes_cases = |it: Decision| matches!(it.ending, Ending::NoSpace | Ending::Exempt);

@@ -178,7 +178,8 @@ impl Consensus {
         inputs: impl Iterator<Item = RaftInput>,
         links: &dyn Links,
     ) -> Wait {
-        let (term, commit) = (self.replica.term(), self.replica.commit());
+        let term = self.replica.term();
+        let commit = self.replica.commit();
         self.now = now;
         self.follow_repair();
         // Inputs come before timeouts: after a pause of this node, the responses that keep it the

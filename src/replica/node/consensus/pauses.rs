@@ -32,7 +32,8 @@ impl Pauses {
 impl Consensus {
     /// Call it first in a round.
     pub(super) fn detect_pause(&mut self) {
-        let (pauses, now_ms) = (&mut self.pauses, self.state.boot_ms(self.now.boot));
+        let pauses = &mut self.pauses;
+        let now_ms = self.state.boot_ms(self.now.boot);
         let before_ms = std::mem::replace(&mut pauses.now_ms, now_ms);
         pauses.draining.take_if(|(_, until_ms)| *until_ms <= before_ms);
         if pauses.overdue_ms.is_none_or(|overdue_ms| now_ms < overdue_ms) {

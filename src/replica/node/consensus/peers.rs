@@ -141,7 +141,8 @@ impl Consensus {
     }
 
     fn raise(&mut self, alarm: raft::Alarm) {
-        let (alarm_registry, text) = (&self.state.alarms, alarm_text(&alarm));
+        let alarm_registry = &self.state.alarms;
+        let text = alarm_text(&alarm);
         log::error!(target: "raft", "{text}");
         match alarm {
             raft::Alarm::DiskStalled => alarm_registry.raise(Alarm::DiskStalled, "", text),

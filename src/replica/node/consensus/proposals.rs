@@ -155,7 +155,8 @@ impl Proposals {
 
     pub(super) fn release_blocked_writes(&mut self) {
         self.held.append(&mut self.behind_lock.writes);
-        (self.behind_lock.bytes, self.behind_lock.until) = (0, None);
+        self.behind_lock.bytes = 0;
+        self.behind_lock.until = None;
     }
 
     /// They are older than all that are held.
@@ -222,7 +223,8 @@ impl Consensus {
                     self.proposals.behind_lock.push(held, wait_max);
                     continue;
                 }
-                let (Held { done, since, .. }, cancelled) = (held, cancelled.clone());
+                let Held { done, since, .. } = held;
+                let cancelled = cancelled.clone();
                 let done: ApplyDone = Box::new(move |mut applied| {
                     if let Ok(entry) = &mut applied
                         && entry.outcome.repeat == Repeat::First
@@ -243,7 +245,9 @@ impl Consensus {
         if !self.replica.is_leader() {
             return None;
         }
-        let (commit, held, now) = (self.replica.commit(), self.proposals.held.len(), self.now.at);
+        let commit = self.replica.commit();
+        let held = self.proposals.held.len();
+        let now = self.now.at;
         self.proposals
             .batch
             .as_mut()
@@ -342,7 +346,8 @@ impl Consensus {
 
     /// Returns the index of the entry. The entries of one round are one batch.
     pub(super) fn try_propose(&mut self, held: Held) -> Result<Index, Unproposed> {
-        let (Held { mut payload, done, since }, now) = (held, self.now.at);
+        let Held { mut payload, done, since } = held;
+        let now = self.now.at;
         let label = codec::label(&payload);
         if self.replica.is_leader() {
             self.stamp(&mut payload);

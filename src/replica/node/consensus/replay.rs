@@ -56,7 +56,8 @@ impl Replay {
         let Some(Step::InLog(range)) = self.queue.front_mut() else {
             unreachable!("a range is being read")
         };
-        let (first, last) = (entries.first(), entries.last());
+        let first = entries.first();
+        let last = entries.last();
         assert_eq!(
             first.map(|e| e.id.index),
             Some(range.first),

@@ -87,7 +87,8 @@ impl CatchUp {
     /// `kept_anyway_from` on is kept in any case.
     fn needs_log(&mut self, matched: Index, kept_anyway_from: Index, now: Instant) -> bool {
         if matched > self.matched {
-            (self.matched, self.seen) = (matched, now);
+            self.matched = matched;
+            self.seen = now;
         }
         self.matched < kept_anyway_from
             && now.saturating_duration_since(self.seen) < CATCH_UP_STALL_MAX

@@ -210,8 +210,8 @@ impl Consensus {
     }
 
     pub(super) fn refuse_write_lock(&mut self, error: &NodeError) {
-        let (queue, current) =
-            (std::mem::take(&mut self.write_lock.queue), self.write_lock.current.take());
+        let queue = std::mem::take(&mut self.write_lock.queue);
+        let current = self.write_lock.current.take();
         let waiting = queue.into_iter().map(|asked| asked.done);
         for done in current.and_then(|grant| grant.done).into_iter().chain(waiting) {
             self.effects.respond(done, Err(error.clone()));

@@ -11,8 +11,8 @@ impl NodeHandle {
     #[doc(hidden)]
     pub fn cancellations(&self, range: LogRange) -> Result<Vec<Decision>, LogReadError> {
         let mut searched = self.state.cancellations_from.lock();
-        let (mut next, end) =
-            (range.first, searched.unwrap_or(self.state.facts.applied_at_start.next()));
+        let mut next = range.first;
+        let end = searched.unwrap_or(self.state.facts.applied_at_start.next());
         while next < end {
             let entries = self.read_log(LogRange { first: next, last: Index(end.0 - 1) })?.entries;
             self.state.applying.decided(entries.iter().filter_map(codec::decision));

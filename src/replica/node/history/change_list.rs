@@ -90,7 +90,8 @@ impl Store {
         }
         self.writer.skip_to(id, now_us(), wanted, fork)?;
         self.wal.reset_to(id)?;
-        (self.found.first, self.found.last) = (id, id);
+        self.found.first = id;
+        self.found.last = id;
         log::info!(target: "store", "the log continues at index {index}, so that no write has the index of an earlier one");
         Ok(())
     }

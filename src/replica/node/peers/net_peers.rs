@@ -171,7 +171,9 @@ fn send_differences(
     segment: Range<u64>,
     stream: &mut SnapshotSender,
 ) -> Result<(), TransferError> {
-    let (mut hashes, mut pages, mut next) = (Vec::new(), Vec::new(), segment.start);
+    let mut hashes = Vec::new();
+    let mut pages = Vec::new();
+    let mut next = segment.start;
     while next < segment.end {
         next += with(source, |source| source.read(next, &mut pages))? as u64;
         let each = pages.chunks(meta.page_bytes as usize);

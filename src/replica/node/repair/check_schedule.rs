@@ -35,7 +35,8 @@ impl CheckSchedule {
 
     /// A check was made. The file needs no sync: if this write is lost, the next one comes early.
     pub fn restart(&mut self) {
-        (self.age, self.known_at) = (Duration::ZERO, clock::now());
+        self.age = Duration::ZERO;
+        self.known_at = clock::now();
         if let Err(error) = std::fs::write(&self.file, format!("{}\n", clock::wall_us())) {
             log::warn!(target: "store", "{} cannot be written: {error}", self.file.display());
         }

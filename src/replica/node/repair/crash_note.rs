@@ -134,7 +134,8 @@ impl CrashNote {
         let ends_before =
             (is_next && ends > 0).then_some(Suspect { entry: before.entry, ends, damaged });
         if let Some(Suspect { entry, ends, damaged }) = ends_before {
-            (note.entry, note.ends) = (entry, ends);
+            note.entry = entry;
+            note.ends = ends;
             note.state = if damaged { State::RunningDamaged } else { State::Running };
         }
         let file = Arc::new(file);

@@ -167,7 +167,8 @@ pub(in crate::node) fn discard_interrupted(data_dir: &Path) -> io::Result<()> {
 pub(crate) fn alarms(data_dir: &Path) -> Vec<String> {
     let alarm = |(_, dir): (u64, PathBuf)| {
         let dir = std::path::absolute(&dir).unwrap_or(dir);
-        let ((why, cause), kept) = (reasons(&dir), dir.join(DATABASE_FILE));
+        let (why, cause) = reasons(&dir);
+        let kept = dir.join(DATABASE_FILE);
         let outcome = match kept.exists() {
             true => format!(
                 "The old one is kept as {} and may hold rows that the cluster lacks",

@@ -49,8 +49,10 @@ impl NodeHandle {
 
     pub(in crate::node) fn permit_snapshot(&self) -> Result<Permit, SnapshotError> {
         let pin = self.state.copy.pins.take().ok_or(SnapshotError::Replacing)?;
-        let (pin, long_read) = (Arc::new(pin), Arc::new(self.readers.register_long_read()));
-        let (pins, read) = (Arc::clone(&self.state.copy.pins), Arc::clone(&long_read));
+        let pin = Arc::new(pin);
+        let long_read = Arc::new(self.readers.register_long_read());
+        let pins = Arc::clone(&self.state.copy.pins);
+        let read = Arc::clone(&long_read);
         let readers = Arc::clone(&self.readers);
         let may_go_on = move || {
             if pins.cancelled().load(Ordering::Acquire) {

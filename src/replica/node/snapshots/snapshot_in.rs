@@ -136,7 +136,8 @@ fn receive_differences(
     let page_bytes = meta.page_bytes as usize;
     let comparable = target.pages_in_file()?.max(own.as_ref().map_or(0, |(_, pages)| *pages));
     arriving.source.reply(&comparable.to_le_bytes())?;
-    let (mut pages, mut scratch) = (Vec::new(), Vec::new());
+    let mut pages = Vec::new();
+    let mut scratch = Vec::new();
     let mut read_own = |number: u64, page: &mut [u8]| {
         scratch.clear();
         let own = own.as_ref().filter(|(_, pages)| number < *pages);

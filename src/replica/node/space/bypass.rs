@@ -23,7 +23,9 @@ pub(in crate::node) struct Bypass {
 
 impl Bypass {
     pub fn poll(&mut self, node: &NodeHandle, net: &NetHandle, own_id: &str) {
-        let (state, applied, now) = (node.shared(), node.applied(), Instant::now());
+        let state = node.shared();
+        let applied = node.applied();
+        let now = Instant::now();
         let is_stuck = !node.is_leader()
             && !node.is_quarantined()
             && (state.space.stall().is_some() || state.space.level() == DiskState::Full);

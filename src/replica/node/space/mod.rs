@@ -151,7 +151,8 @@ impl Disk {
     /// # Errors
     /// The file cannot be changed. A node can live without it.
     pub fn keep_reserve(&self, free: u64, level: DiskState) -> io::Result<()> {
-        let (path, bytes) = (self.dir.join(RESERVE_FILE), self.min_bytes / 2);
+        let path = self.dir.join(RESERVE_FILE);
+        let bytes = self.min_bytes / 2;
         let exists = path.exists();
         if exists && (free < self.min_bytes / 2 || level == DiskState::Ample) {
             if level > DiskState::Tight {
@@ -243,7 +244,8 @@ impl Space {
     /// What the leader needs to know of this node.
     pub(crate) fn report(&self) -> Option<SpaceReport> {
         let room = self.room()?;
-        let (database_bytes, bytes) = (room.database_bytes(), room.promised_bytes());
+        let database_bytes = room.database_bytes();
+        let bytes = room.promised_bytes();
         let of_log = |disk: Disk| Some(disk.free_bytes()?.saturating_sub(disk.min_bytes / 2));
         let log_bytes = self.disk.of_log().and_then(of_log).unwrap_or_else(|| room.bytes());
         Some(SpaceReport {

@@ -140,8 +140,8 @@ impl Node {
         incarnation: Incarnation,
         net: NetHandle,
     ) -> Result<Node, OpenError> {
-        let (path, node_id) =
-            (store.options.data_dir.join(DATABASE_FILE), store.options.node_id.clone());
+        let path = store.options.data_dir.join(DATABASE_FILE);
+        let node_id = store.options.node_id.clone();
         let peers = |node: &NodeHandle| -> Box<dyn PeerNetwork> {
             net.identify(NetIdentity { cluster: node.state.facts.cluster, incarnation });
             let state = Arc::clone(&node.state.base);
@@ -150,9 +150,10 @@ impl Node {
         let Parts { handle, raft, wal, applier, groups } =
             assemble(store, recovered, incarnation, peers)?;
         let suspect = *handle.state.copy.suspect.lock();
-        let (for_wal, for_validator) = (Arc::clone(&handle.state), handle.clone());
-        let (for_scrub, for_repair) =
-            (handle.clone(), (handle.clone(), net.clone(), node_id.clone()));
+        let for_wal = Arc::clone(&handle.state);
+        let for_validator = handle.clone();
+        let for_scrub = handle.clone();
+        let for_repair = (handle.clone(), net.clone(), node_id.clone());
         let threads = vec![
             spawn_critical("scrub", move || scrub::run(&for_scrub))?,
             spawn_critical("repair", move || {

@@ -68,7 +68,8 @@ impl Unapplied {
         wal: &mut Wal,
         writer: &Writer,
     ) -> Result<&Self, OpenError> {
-        let (applied, last) = (writer.applied().id.index, wal.last());
+        let applied = writer.applied().id.index;
+        let last = wal.last();
         if self.between != (applied, last) {
             let mut read = Unapplied { between: (applied, last), ..Unapplied::default() };
             each_entry(wal, applied.next()..=last.index, |entry| {
@@ -217,7 +218,8 @@ impl Store {
         }
         let disk = Disk::new(&options.data_dir, options.disk_free_min);
         let writer = Database::new(writer, writer_options).on_disk(disk);
-        let (skips, unapplied) = (Skips::default(), Unapplied::default());
+        let skips = Skips::default();
+        let unapplied = Unapplied::default();
         let mut store = Store { wal, found, writer, options, origin, skip, skips, unapplied };
         pending.map(|epoch| store.begin_epoch(epoch)).transpose()?;
         store.undo_set_back()?;
@@ -268,7 +270,8 @@ impl Store {
 
     /// The last applied entry and the last one of the log, each with whether it is applied.
     pub(crate) fn last_marks(&mut self) -> Result<Vec<(Mark, bool)>, OpenError> {
-        let (applied, mut marks) = (self.writer.applied().id.index, Vec::new());
+        let applied = self.writer.applied().id.index;
+        let mut marks = Vec::new();
         for index in BTreeSet::from([applied, self.found.last.index]) {
             if (self.found.first.index.next()..=self.found.last.index).contains(&index) {
                 each_entry(&mut self.wal, index..=index, |entry| {
@@ -297,7 +300,8 @@ impl Store {
     /// later change of the members.
     pub fn recovered(&mut self) -> Result<RecoveredState, OpenError> {
         let Store { wal, found, writer, unapplied, .. } = self;
-        let (applied, unapplied) = (writer.applied().id, unapplied.update(wal, writer)?);
+        let applied = writer.applied().id;
+        let unapplied = unapplied.update(wal, writer)?;
         self.skips = unapplied.skips.clone();
         Ok(RecoveredState {
             hard_state: found.hard_state.clone(),
@@ -382,7 +386,8 @@ impl Store {
         let id = incoming.applied();
         self.writer.replace_with(incoming)?;
         self.wal.reset_to(id)?;
-        (self.found.first, self.found.last) = (id, id);
+        self.found.first = id;
+        self.found.last = id;
         Ok(())
     }
 
@@ -447,7 +452,8 @@ impl Store {
         if applied.index > self.found.first.index {
             self.wal.reset_to(applied)?;
         }
-        (self.found.first, self.found.last) = (applied, applied);
+        self.found.first = applied;
+        self.found.last = applied;
         let hard_state = self.found.hard_state.after_lost_quorum();
         self.wal.append(&Batch { hard_state: Some(&hard_state), ..Batch::default() })?;
         self.wal.sync()?;
@@ -555,7 +561,8 @@ fn term_starts(wal: &mut Wal, found: &raft::wal::RecoveredLog) -> Result<Vec<Log
         let start = id_at(wal, from)?;
         starts.push(start);
         // The first index of a later term lies in (low, high]; high may be one past the end.
-        let (mut low, mut high) = (from, found.last.index.next());
+        let mut low = from;
+        let mut high = found.last.index.next();
         while low.next() < high {
             let middle = Index(low.0 + (high.0 - low.0) / 2);
             if id_at(wal, middle)?.term == start.term { low = middle } else { high = middle }

@@ -49,7 +49,8 @@ pub fn list(data_dir: &Path) -> Vec<Aside> {
     let aside = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
         let (kind, number) = name.split_once('-')?;
-        let (kind, unix_ms) = (KINDS.into_iter().find(|it| *it == kind)?, number.parse().ok()?);
+        let kind = KINDS.into_iter().find(|it| *it == kind)?;
+        let unix_ms = number.parse().ok()?;
         let has_log = entry.path().join(WAL_DIR).is_dir();
         let has_data = has_log || entry.path().join(DATABASE_FILE).exists();
         has_data.then_some(Aside { name, kind, has_log, unix_ms })
@@ -111,7 +112,8 @@ pub(in crate::node) fn finish(data_dir: &Path) -> io::Result<()> {
 
 /// Files cannot be renamed from one file system to another.
 fn keep_log_on_its_disk(data_dir: &Path, target: &Path) -> io::Result<()> {
-    let (log, link) = (data_dir.join(WAL_DIR), target.join(WAL_DIR));
+    let log = data_dir.join(WAL_DIR);
+    let link = target.join(WAL_DIR);
     if log.metadata()?.dev() == data_dir.metadata()?.dev() || link.is_symlink() {
         return Ok(());
     }
@@ -136,7 +138,8 @@ fn marked_dir(data_dir: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
 
 /// Moves the files of a history, and `more`. The directory of the log stays, with its lock.
 fn move_files(source: &Path, target: &Path, more: &[&str], data_dir: &Path) -> io::Result<()> {
-    let (log, moved_log) = (source.join(WAL_DIR), target.join(WAL_DIR));
+    let log = source.join(WAL_DIR);
+    let moved_log = target.join(WAL_DIR);
     fs::create_dir_all(&moved_log)?;
     let mut files: Vec<PathBuf> = FILES_OF_HISTORY.iter().chain(more).map(PathBuf::from).collect();
     for file in fs::read_dir(&log)? {

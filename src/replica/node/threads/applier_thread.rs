@@ -125,7 +125,8 @@ impl ApplierThread {
         self.state.is_applying.store(false, Ordering::Relaxed);
         // The raft thread may also wait for capacity in this inbox.
         wake_raft(&self.state, &self.raft_tx);
-        let (now, due_at) = (clock::now(), self.applier.schedule.due_at());
+        let now = clock::now();
+        let due_at = self.applier.schedule.due_at();
         let trim_at = self.applier.watch_wal(now);
         self.carry_out(now);
         Some(trim_at.map_or(due_at, |at| at.min(due_at)))
@@ -135,7 +136,8 @@ impl ApplierThread {
         if self.applier.effects.is_empty() {
             return;
         }
-        let (ended, durable_at) = (clock::now(), self.state.gate.opened_at());
+        let ended = clock::now();
+        let durable_at = self.state.gate.opened_at();
         for effect in self.applier.effects.drain(..) {
             match effect {
                 Effect::Publish(index) => {

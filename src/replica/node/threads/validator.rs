@@ -59,7 +59,8 @@ pub(crate) fn validate(
     readers: &Arc<Readers>,
     group: Group,
 ) -> Vec<Result<(), Rejection>> {
-    let (began, mut validation) = (clock::now(), Validation::new(readers));
+    let began = clock::now();
+    let mut validation = Validation::new(readers);
     let mut verdicts = Vec::with_capacity(group.len());
     let timeout = state.applying.timeout();
     for (commit, request) in group {

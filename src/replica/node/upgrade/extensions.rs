@@ -95,7 +95,8 @@ impl Agreement {
 
     /// Returns when the extensions of the flags are in force, or the node stops.
     fn reach(&self) {
-        let (began, mut reported) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut reported = None;
         let state = self.node.shared();
         while !state.is_stopping() {
             let standing = self.poll();

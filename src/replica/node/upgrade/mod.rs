@@ -266,7 +266,8 @@ impl Upgrade {
 
     /// Proposes the change that all members ask for. True: it is applied.
     fn lead(&mut self, node: &NodeHandle) -> bool {
-        let (mut roster, silent) = (self.roster(node), &node.state.upgrade.silent);
+        let mut roster = self.roster(node);
+        let silent = &node.state.upgrade.silent;
         if roster.change().is_none() || node.is_quarantined() {
             *silent.lock() = None;
             return false;
@@ -291,7 +292,8 @@ impl Upgrade {
         let votes = roster.entries.iter().any(|entry| entry.is_own && entry.votes());
         let silent = &node.state.upgrade.silent;
         for entry in roster.entries.iter().filter(|entry| !entry.is_own) {
-            let (id, is_near) = (&entry.member.id, votes && entry.votes());
+            let id = &entry.member.id;
+            let is_near = votes && entry.votes();
             let age_max = if is_near { VOTER_PROFILE_AGE_MAX } else { REPLICA_PROFILE_AGE_MAX };
             if node.is_leader() || self.asked.get(id).is_some_and(|at| at.elapsed() < age_max) {
                 continue;

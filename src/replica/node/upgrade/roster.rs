@@ -125,7 +125,8 @@ impl Roster {
     }
 
     fn keys_max_warning(&self) -> Option<String> {
-        let (own, in_force) = (self.own()?.keys_max?, self.in_force.keys_max);
+        let own = self.own()?.keys_max?;
+        let in_force = self.in_force.keys_max;
         (self.in_force.level >= FeatureLevel::FOURTH && own != in_force)
             .then(|| overruled("-idempotency-keys-max", own, in_force))
     }
@@ -138,7 +139,8 @@ impl Roster {
                     .to_owned(),
             );
         }
-        let (own, in_force) = (self.own()?.foreign_keys?, self.in_force.foreign_keys);
+        let own = self.own()?.foreign_keys?;
+        let in_force = self.in_force.foreign_keys;
         (own != in_force).then(|| overruled("-fk", own, in_force))
     }
 }

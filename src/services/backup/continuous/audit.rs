@@ -157,7 +157,8 @@ impl Audit {
         let mut good = BTreeMap::new();
         // Gives the object unless it is known to be good.
         let mut check_object = |name: &str, bytes: Option<u64>| {
-            let (entry, exists) = (listed.get(name), || calls.has(name));
+            let entry = listed.get(name);
+            let exists = || calls.has(name);
             good.extend(entry.map(|entry| (name.to_owned(), entry.clone())));
             match Finding::of(entry, self.good.get(name), bytes, exists).map_err(failed)? {
                 Finding::Missing => Err(RestoreError::bad(name, "it is missing")),

@@ -59,8 +59,8 @@ pub(crate) fn restorable(
             try_keys(&*periodic.storage, &backup.entry.name, keys)?
         }
         Choice::Continuous(cluster, _) => {
-            let (backups, destination) =
-                (&inventory.catalog.clusters[&cluster], &inventory.destination);
+            let backups = &inventory.catalog.clusters[&cluster];
+            let destination = &inventory.destination;
             if let Ok(plan) =
                 backups.plan(Moment::Newest, &backups.fingerprints(), &BadObjects::new())
             {
@@ -92,7 +92,8 @@ fn fetch(
     if let Some(warning) = inventory.warning() {
         log::warn!(target: "downloader", "{warning}");
     }
-    let (choice, mut end) = (inventory.choose(&RestoreTarget::NEWEST)?, Index(0));
+    let choice = inventory.choose(&RestoreTarget::NEWEST)?;
+    let mut end = Index(0);
     let fetched = match choice {
         Choice::Continuous(cluster, _) => {
             let (fetched, index) = replayed(&inventory, cluster, dir, purpose)?;

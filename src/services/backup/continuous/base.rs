@@ -165,7 +165,8 @@ impl BaseSnapshot {
         snapshot: LocalSnapshot,
         fingerprint: &Fingerprint,
     ) -> io::Result<Option<BaseSnapshot>> {
-        let (source, meta) = (&snapshot.source, snapshot.source.meta());
+        let source = &snapshot.source;
+        let meta = snapshot.source.meta();
         if source.is_half_applied() {
             return Ok(None);
         }
@@ -188,7 +189,8 @@ impl BaseSnapshot {
         let BaseSnapshot { mut snapshot, name, fingerprint, entry, writer } = self;
         let file = keys.encrypt(UnnamedFile::new(dir)?)?;
         let mut encoder = zstd::Encoder::new(file, LEVEL)?;
-        let (mut from_page, mut chunk) = (0, Vec::new());
+        let mut from_page = 0;
+        let mut chunk = Vec::new();
         loop {
             snapshot.check()?;
             let pages = snapshot.source.read(from_page, &mut chunk)?;
@@ -210,7 +212,8 @@ impl BaseSnapshot {
         };
         let meta = snapshot.source.meta().clone();
         let checksum = snapshot.source.checksum().expect("all pages were read");
-        let (parts, recipients) = (Vec::new(), keys.label().map(str::to_owned));
+        let parts = Vec::new();
+        let recipients = keys.label().map(str::to_owned);
         let description =
             Description { fingerprint, meta, checksum, content, parts, entry, writer, recipients };
         Ok(Sending { name, file, bytes, sent: 0, description })
@@ -352,14 +355,16 @@ pub fn test_restore(
     let description = Description::fetch(destination, name)?;
     let needed = description.meta.bytes() + margin_bytes();
     if disk::free_bytes(dir).map_err(on_disk)? < needed {
-        let (dir, needed) = (dir.display(), friendly(needed));
+        let dir = dir.display();
+        let needed = friendly(needed);
         let text =
             format!("{dir} lacks the free space to restore {}: it needs {needed}", name.text());
         return Err(RestoreError::Failed(text));
     }
     let work = WorkDir::create(dir).map_err(on_disk)?;
     let restored = restore(destination, name, &description, &work.path, pace, |_| {})?;
-    let (index, pauses) = (name.applied.index, pace != Pace::Full);
+    let index = name.applied.index;
+    let pauses = pace != Pace::Full;
     let database = Restored::Snapshot { path: &restored.path, index, pauses };
     database.test(Some(&description.content)).map_err(|it| it.of_object(&name.text()))?;
     Ok(description.bytes())

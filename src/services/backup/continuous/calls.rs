@@ -38,8 +38,10 @@ impl ReportingStorage {
     /// The object may be there nevertheless.
     pub fn put(&mut self, name: &str, mut content: &[u8]) -> Result<(), Error> {
         counters::NUM_REQUESTS.add(1);
-        let (bytes, began) = (content.len(), Instant::now());
-        let (size, nothing) = (Some(bytes as u64), Metadata::default());
+        let bytes = content.len();
+        let began = Instant::now();
+        let size = Some(bytes as u64);
+        let nothing = Metadata::default();
         let put = || self.storage.put(name, &mut content, size, &nothing, TRANSFER_TIME_MAX);
         if let Err(error) = self.report.watched(put) {
             self.batch_size.failed(bytes);

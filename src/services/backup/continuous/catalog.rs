@@ -279,7 +279,8 @@ impl Backups {
                 return (taken, end, None);
             }
             taken.push(next.clone());
-            (at, time_us) = (next.name.last, next.name.to_us);
+            at = next.name.last;
+            time_us = next.name.to_us;
             // Keep those that still reach further. They are few.
             let behind = rest.iter().take_while(|next| next.name.last.index <= at.index).count();
             rest = &rest[behind..];

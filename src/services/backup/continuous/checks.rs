@@ -91,7 +91,8 @@ impl Checks {
         for (LogId { index, .. }, digest) in digests {
             let by_trail = self.trail.remove(&index).map(|it| it == digest.value as u32);
             let by_mark = self.expected.remove(&index).and_then(|it| it.agrees_with(digest));
-            let (agrees, is_new) = (by_mark.or(by_trail), digest.since == index);
+            let agrees = by_mark.or(by_trail);
+            let is_new = digest.since == index;
             let is_write = std::mem::replace(&mut self.value, digest.value) != digest.value;
             match agrees {
                 // It says nothing about the writes before it.
@@ -110,8 +111,8 @@ impl Checks {
 
     /// What to say about a mismatch of digests, and whether it fails the restore.
     fn other_results(&self) -> Option<(String, bool)> {
-        let (wrong_at, right_at) =
-            (self.results_wrong_at?, self.results_right_at.max(self.right_at));
+        let wrong_at = self.results_wrong_at?;
+        let right_at = self.results_right_at.max(self.right_at);
         // No other restore could do better, and the client was told that the request had failed.
         if let Some(skipped) = self.skipped.iter().find(|it| right_at < **it && **it <= wrong_at) {
             let text = format!(

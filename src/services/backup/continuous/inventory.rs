@@ -112,7 +112,8 @@ impl Inventory {
         for (cluster, backups) in &catalog.clusters {
             forks.insert(*cluster, forks::find(&destination, *cluster, backups)?);
         }
-        let (location, passed) = (location.clone(), BTreeSet::new());
+        let location = location.clone();
+        let passed = BTreeSet::new();
         Ok(Inventory { location, destination, catalog, periodic, timelines, forks, passed })
     }
 
@@ -169,7 +170,8 @@ impl Inventory {
     pub fn parts(&self) -> Vec<Part<'_>> {
         let mut parts = Vec::new();
         for (&cluster, backups) in &self.catalog.clusters {
-            let (forks, passed) = (&self.forks[&cluster], &self.passed);
+            let forks = &self.forks[&cluster];
+            let passed = &self.passed;
             parts.extend(forks.is_empty().then_some(Part {
                 cluster,
                 history: None,

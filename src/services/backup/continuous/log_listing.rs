@@ -81,7 +81,8 @@ impl Archived {
     fn segments(&self) -> Vec<(&Segment, Index)> {
         let mut all = Vec::from_iter(&self.backups.segments);
         all.sort_by_key(|it| std::cmp::Reverse(it.name.last));
-        let (mut chosen, mut end) = (Vec::new(), Index(u64::MAX));
+        let mut chosen = Vec::new();
+        let mut end = Index(u64::MAX);
         for segment in all {
             if segment.name.first() < end {
                 chosen.push((segment, std::mem::replace(&mut end, segment.name.first())));
@@ -99,7 +100,8 @@ impl Archived {
         report: &dyn Fn(&str),
         visit: &mut dyn FnMut(LoggedWrite) -> ControlFlow<()>,
     ) -> Result<(), RestoreError> {
-        let (destination, mut next) = (&self.inventory.destination, None);
+        let destination = &self.inventory.destination;
+        let mut next = None;
         for (Segment { name, .. }, end) in self.segments() {
             if name.from_us.max(name.to_us) < since_us
                 || name.last.index.0 < *indexes.start()
@@ -118,7 +120,8 @@ impl Archived {
             let segment = Stored::open(name, object)?.decrypt(&destination.keys)?;
             let mut time_us = name.from_us;
             for entry in segment.entries()? {
-                let (entry, head) = (entry?, &segment.head);
+                let entry = entry?;
+                let head = &segment.head;
                 let index = entry.id.index;
                 time_us = time_after(time_us, &entry);
                 if entry.kind != EntryKind::Command

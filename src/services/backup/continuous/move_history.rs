@@ -15,7 +15,8 @@ use ferrolite_base::config::command_line::say;
 use raft::ClusterId;
 
 pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> {
-    let (inventory, prefix) = (find(options)?, set_aside_prefix(id));
+    let inventory = find(options)?;
+    let prefix = set_aside_prefix(id);
     let moved = match inventory.history(id)? {
         ChosenHistory::Continuous(cluster, fork) => {
             move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)
@@ -31,7 +32,8 @@ pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> 
 }
 
 fn copy(storage: &dyn Storage, name: &str, prefix: &str, metadata: &Metadata) -> Result<(), Error> {
-    let (mut content, moved) = (storage.get(name, TRANSFER_TIME_MAX)?, format!("{prefix}{name}"));
+    let mut content = storage.get(name, TRANSFER_TIME_MAX)?;
+    let moved = format!("{prefix}{name}");
     storage.put(&moved, &mut content, None, metadata, TRANSFER_TIME_MAX).map(drop)
 }
 

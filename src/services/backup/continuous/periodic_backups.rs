@@ -122,7 +122,8 @@ impl PeriodicBackups {
 
     pub(super) fn as_json(&self, verdicts: Option<&[Verdict]>) -> Value {
         let row = |(backup, verified): (&PeriodicBackup, &str)| {
-            let (Entry { name, bytes, .. }, time) = (&backup.entry, utc_us(backup.stored_us()));
+            let Entry { name, bytes, .. } = &backup.entry;
+            let time = utc_us(backup.stored_us());
             json!({"name": name, "stored_at": time, "bytes": bytes, "verified": verified})
         };
         self.rows(verdicts).map(row).collect()
@@ -146,7 +147,8 @@ impl PeriodicBackups {
     pub fn verify(&self) -> Vec<Verdict> {
         let verify = |backup @ PeriodicBackup { entry, metadata, .. }: &PeriodicBackup| {
             let content = objects::content(metadata);
-            let (dir, limit) = (std::env::temp_dir(), TRANSFER_TIME_MAX);
+            let dir = std::env::temp_dir();
+            let limit = TRANSFER_TIME_MAX;
             let fetch = || periodic::fetch(&*self.storage, &self.keys, &entry.name, &dir, limit);
             let tested = match self.merged(backup, &dir, &|_| {})? {
                 Some(merged) => Restored::Load(merged).test(None),

@@ -23,7 +23,8 @@ impl Meter {
 
     pub fn add(&mut self, bytes: u64) {
         self.done += bytes;
-        let (done, all) = (self.done, self.all);
+        let done = self.done;
+        let all = self.all;
         let percent = (done * 100 / all.max(1)).min(100);
         self.show(format_args!("{percent:3} %  {} of {}", friendly(done), friendly(all)));
     }

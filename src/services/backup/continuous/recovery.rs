@@ -79,7 +79,8 @@ pub fn recover(
     loop {
         let plan = backups.plan(moment, &backups.fingerprints(), &bad);
         let plan = plan.map_err(|no_plan| Failed(explain(&no_plan, moment, &bad)))?;
-        let (bytes, count) = (plan_bytes(&plan), plan.segments.len());
+        let bytes = plan_bytes(&plan);
+        let count = plan.segments.len();
         let base = match plan.base.name.time_us {
             0 => "the base backup from before the first write".to_owned(),
             time_us => format!("the base backup of {}", time::utc_us(time_us)),
@@ -88,7 +89,8 @@ pub fn recover(
             "Restoring cluster {cluster}: {base}, and {count} objects of the log ({})",
             friendly(bytes)
         ));
-        let (mut meter, hashes) = (Meter::new(bytes), passed_hashes(destination, &bad));
+        let mut meter = Meter::new(bytes);
+        let hashes = passed_hashes(destination, &bad);
         let restored =
             replay::run(destination, &plan, moment, hashes, dir, &mut |bytes| meter.add(bytes));
         drop(meter);

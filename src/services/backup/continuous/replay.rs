@@ -80,7 +80,8 @@ impl Replay {
         let description = Description::fetch(destination, name)?;
         let compressed = description.bytes();
         let all = description.meta.bytes().max(1);
-        let (mut reported, free) = (0, free_bytes(dir));
+        let mut reported = 0;
+        let free = free_bytes(dir);
         let incoming = base::restore(destination, name, &description, dir, Pace::Full, |bytes| {
             let done = u128::from(compressed) * u128::from(bytes) / u128::from(all);
             let done = u64::try_from(done).unwrap_or(compressed);
@@ -194,7 +195,8 @@ impl Replay {
                 return Ok(true);
             }
             self.time_us = time_us;
-            (self.at, self.hash) = (entry.id, Some(EntryHash::of(&entry)));
+            self.at = entry.id;
+            self.hash = Some(EntryHash::of(&entry));
             if let Some(engine) = foreign
                 .filter(|_| entry.kind == EntryKind::Command && codec::has_sql(&entry.payload))
             {
@@ -247,7 +249,8 @@ impl Replay {
     fn flush(&mut self) -> Result<(), RestoreError> {
         self.batch_bytes = 0;
         let batch = std::mem::take(&mut self.batch);
-        let (mut rest, wal) = (&batch[..], with_suffix(self.database.path(), "-wal"));
+        let mut rest = &batch[..];
+        let wal = with_suffix(self.database.path(), "-wal");
         while !rest.is_empty() {
             let fitting = free_bytes(dir_of(&wal)) / FREE_BYTES_PER_ENTRY;
             if fitting == 0 && wal.metadata().is_ok_and(|file| file.len() >= TIGHT_WAL_BYTES) {

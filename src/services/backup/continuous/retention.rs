@@ -69,7 +69,8 @@ impl ExpiredObjects {
         else {
             return Ok(());
         };
-        let (first, kept_since) = (bases[kept].applied, stored(&bases[kept]));
+        let first = bases[kept].applied;
+        let kept_since = stored(&bases[kept]);
         let named = found.iter().filter_map(|found| BaseName::parse(&found.name));
         let (staying, old): (Vec<_>, Vec<_>) = named.partition(|base| base.applied >= first);
         let staying: BTreeSet<_> = staying.iter().map(|it| (it.applied.index, it.id)).collect();

@@ -329,7 +329,8 @@ fn may_write(entry: &Entry) -> bool {
 
 fn parse_head(head: &Value) -> Option<Head> {
     let id = |id: &Value| {
-        let (index, term) = (id.get(0)?.as_u64()?, id.get(1)?.as_u64()?);
+        let index = id.get(0)?.as_u64()?;
+        let term = id.get(1)?.as_u64()?;
         Some(LogId { index: Index(index), term: Term(term) })
     };
     let decision = |it: &Value| {
@@ -374,7 +375,9 @@ pub struct Entries<'a> {
 
 impl Entries<'_> {
     fn read(&mut self) -> io::Result<Entry> {
-        let (mut term, mut kind, mut length) = ([0; 8], [0; 1], [0; 4]);
+        let mut term = [0; 8];
+        let mut kind = [0; 1];
+        let mut length = [0; 4];
         self.input.read_exact(&mut term)?;
         self.input.read_exact(&mut kind)?;
         self.input.read_exact(&mut length)?;

@@ -31,7 +31,8 @@ pub fn record(
     since_us: i64,
     empty_at: Option<Index>,
 ) -> Result<(String, bool), Error> {
-    let (all, cluster) = (read(destination, &[])?, cluster.to_string());
+    let all = read(destination, &[])?;
+    let cluster = cluster.to_string();
     let own = all.iter().find(|it| it.cluster == cluster);
     let record = json!({
         "format": FORMAT,

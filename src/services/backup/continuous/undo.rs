@@ -43,11 +43,13 @@ impl<'a> Undo<'a> {
         mut source: RestoreOptions,
         report: &'a dyn Fn(&str),
     ) -> Result<Undo<'a>, BackupError> {
-        let (archived, work) = (Archived::find(&source, report)?, temporary_work_dir()?);
+        let archived = Archived::find(&source, report)?;
+        let work = temporary_work_dir()?;
         source.wanted.cluster = Some(archived.cluster);
         keep_temporary_files_in(&work.path);
         load_extensions(&source, &work.path)?;
-        let (journal, reported) = (Journal::new(unnamed_file(&work.path)?), BTreeSet::new());
+        let journal = Journal::new(unnamed_file(&work.path)?);
+        let reported = BTreeSet::new();
         Ok(Undo {
             source,
             archived,
@@ -93,8 +95,9 @@ impl<'a> Undo<'a> {
 
     /// Finds what the entries have changed, and replays the log after them.
     pub fn compare(&mut self, options: &Options) -> Result<Comparison, BackupError> {
-        let (first, last, end) =
-            (options.entries.first(), options.entries.last(), self.archived.end());
+        let first = options.entries.first();
+        let last = options.entries.last();
+        let end = self.archived.end();
         if last > end.index {
             return Err(Failed(format!(
                 "entry {last} is not in the archive, which ends with entry {} of {}. If it is newer, wait \
@@ -112,7 +115,8 @@ impl<'a> Undo<'a> {
         self.journal.begin(first - 1, if has_gaps { last } else { 0 }, !has_gaps);
         self.follow_log(last)?;
         self.journal.begin(last, last, false);
-        let (after, mut meter) = (self.state(Some("after"))?, Meter::new(0));
+        let after = self.state(Some("after"))?;
+        let mut meter = Meter::new(0);
         let comparison =
             Comparison::of([&before, &after], &self.journal, options, &mut |step| meter.show(step));
         drop(meter);
@@ -129,7 +133,8 @@ impl<'a> Undo<'a> {
         comparison: &Comparison,
         is_reviewed: bool,
     ) -> Result<(File, Report), BackupError> {
-        (self.known_until, self.is_reviewed) = (self.archived.end().index, is_reviewed);
+        self.known_until = self.archived.end().index;
+        self.is_reviewed = is_reviewed;
         self.follow_log(self.known_until)?;
         (self.report)("Comparing them, and rehearsing the script ...");
         let mut script = unnamed_file(&self.work.path)?;
@@ -162,7 +167,8 @@ impl<'a> Undo<'a> {
         copy: Option<&str>,
         out: &mut dyn Write,
     ) -> Result<Report, BackupError> {
-        let (newest, mut meter) = (self.state(copy)?, Meter::new(0));
+        let newest = self.state(copy)?;
+        let mut meter = Meter::new(0);
         self.replay.take_if(|_| copy.is_none());
         let known = (&self.journal, self.known_until, self.is_reviewed);
         comparison
@@ -189,8 +195,8 @@ impl<'a> Undo<'a> {
             return Ok(());
         }
         self.replay = None;
-        let (Archived { inventory, cluster, backups }, dir) =
-            (&self.archived, self.work.path.join("replay"));
+        let Archived { inventory, cluster, backups } = &self.archived;
+        let dir = self.work.path.join("replay");
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir(&dir).context(dir.display())?;
         // Otherwise `recover` can list objects again, which a node may have replaced.
@@ -230,8 +236,8 @@ impl<'a> Undo<'a> {
     /// False: a new restore is faster, or must find a way around a gap or a damaged object.
     fn advance(&mut self, index: u64, bad: &BadObjects) -> bool {
         let Some(replay) = &mut self.replay else { return false };
-        let (Archived { inventory, backups, .. }, applied) =
-            (&self.archived, replay.applied().index);
+        let Archived { inventory, backups, .. } = &self.archived;
+        let applied = replay.applied().index;
         let plan = |index| backups.plan(Moment::Index(index), &backups.fingerprints(), bad);
         let plan = plan(Index(index)).map_or_else(|gap| plan(gap.before?.index).ok(), Some);
         if let Some(mut plan) =
@@ -239,7 +245,8 @@ impl<'a> Undo<'a> {
         {
             plan.segments.retain(|it| it.name.last.index >= applied);
             let mut meter = Meter::new(plan.segments.iter().map(|it| it.bytes).sum());
-            let (moment, progress) = (Moment::Index(Index(index)), &mut |bytes| meter.add(bytes));
+            let moment = Moment::Index(Index(index));
+            let progress = &mut |bytes| meter.add(bytes);
             match replay.advance(
                 &inventory.destination,
                 &plan.segments,

@@ -23,13 +23,15 @@ pub fn unpack(
     dir: &Path,
     warn: &dyn Fn(&str),
 ) -> Result<(), BackupError> {
-    let (name, path) = (&backup.entry.name, adopted_file(dir));
+    let name = &backup.entry.name;
+    let path = adopted_file(dir);
     if let Some(merged) = periodic.merge(backup, dir, warn)? {
         return std::fs::rename(&merged.path, &path).context(path.display());
     }
     let download = || {
         let mut file = File::create(&path).map_err(|it| Error::new(ErrorKind::Temporary, it))?;
-        let (free, mut header) = (free_bytes(dir), Vec::new());
+        let free = free_bytes(dir);
+        let mut header = Vec::new();
         fetch_with(&*periodic.storage, &periodic.keys, name, DOWNLOAD_TIME_MAX, |chunk| {
             header.extend(chunk.iter().take(HEADER_BYTES - header.len()));
             if let Some(text) = size_in(&header).and_then(|bytes| lack_of_space(bytes, free)) {

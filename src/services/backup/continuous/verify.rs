@@ -20,15 +20,16 @@ pub fn verify(options: &RestoreOptions, output: &Output) -> Result<(), BackupErr
     let work = temporary_work_dir()?;
     load_extensions(options, &work.path)?;
     let inventory = find_with(options, output)?;
-    let (summary, choice) =
-        (verify_objects(&inventory, &options.wanted, output), inventory.choose(&options.wanted));
+    let summary = verify_objects(&inventory, &options.wanted, output);
+    let choice = inventory.choose(&options.wanted);
     // The error shows the histories of its own cluster.
     let shown = match (&summary, &choice) {
         (Ok(_), Err(BackupError::Forked(forked))) => Some(&forked.cluster),
         _ => None,
     };
     inventory.fork_lists().filter(|it| Some(&it.cluster) != shown).for_each(|it| output.note(it));
-    let (summary, choice) = (summary?, choice?);
+    let summary = summary?;
+    let choice = choice?;
     let recovered =
         recovery::of_choice(&inventory, &choice, Moment::Newest, &work.path, &|line| {
             output.note(line)
@@ -57,7 +58,9 @@ fn verify_continuous(
 ) -> Result<String, BackupError> {
     let Inventory { destination, catalog, .. } = inventory;
     let mut meter = Meter::new(catalog.clusters.values().map(Backups::bytes).sum());
-    let (mut objects, mut found, temporary) = (0, Vec::new(), std::env::temp_dir());
+    let mut objects = 0;
+    let mut found = Vec::new();
+    let temporary = std::env::temp_dir();
     // `listed`: the object that the catalog names. What is wrong may be a part of it.
     let mut note = |checked: Result<(), RestoreError>, listed: String, damage| {
         objects += 1;
@@ -116,7 +119,8 @@ fn verify_continuous(
 fn verify_periodic(periodic: &PeriodicBackups, output: &Output) -> Result<String, BackupError> {
     let verdicts = periodic.verify();
     output.periodic(periodic, Some(&verdicts));
-    let (mut damaged, mut locked) = (0, 0);
+    let mut damaged = 0;
+    let mut locked = 0;
     for (backup, verdict) in periodic.listing.backups.iter().zip(&verdicts) {
         let (count, problem) = match verdict {
             Verdict::Bad(problem) => (&mut damaged, problem),

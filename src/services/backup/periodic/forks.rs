@@ -35,7 +35,8 @@ impl PeriodicBackup {
     /// leader and the index of the last write.
     pub fn identity(&self) -> Option<Mark> {
         self.last_entry().or_else(|| {
-            let (term, index) = (Term(self.term()?), Index(self.id.as_ref()?.index));
+            let term = Term(self.term()?);
+            let index = Index(self.id.as_ref()?.index);
             Some(Mark::unhashed(LogId { term, index }))
         })
     }
@@ -107,7 +108,8 @@ impl Line<'_> {
 }
 
 fn describe((line, own): (Line<'_>, BTreeSet<String>)) -> Fork {
-    let (backups, (tip, last)) = (line.names(), line.backups[0]);
+    let backups = line.names();
+    let (tip, last) = line.backups[0];
     let first = backups.iter().find(|name| own.contains(*name));
     let summary = Summary {
         id: history::id_of(first.expect("a line begins with a backup that fits no other")),

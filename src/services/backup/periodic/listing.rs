@@ -81,7 +81,8 @@ impl PeriodicBackup {
     }
 
     fn timeline(&self) -> Option<Timeline> {
-        let (Id { index, cluster }, made_us) = (self.id.clone()?, self.made_us());
+        let Id { index, cluster } = self.id.clone()?;
+        let made_us = self.made_us();
         let pair = |pair: &str| {
             let (cluster, index) = pair.split_once(':')?;
             Some((cluster.to_owned(), index.parse().ok()?))

@@ -117,7 +117,8 @@ pub(crate) fn delete_expired(
     stamped.retain(|it| it.id.is_none() || it.is_of(cluster));
     stamped.sort_by_key(|it| (it.entry.name == made, it.is_of(cluster)));
     let entries = stamped.into_iter().map(|it| it.entry.clone()).collect();
-    let (mut deleted, mut foreign) = (0, 0);
+    let mut deleted = 0;
+    let mut foreign = 0;
     for old in too_old(entries, made, keep, now).into_iter().rev() {
         let head = storage.head(&old, storage::ASK_TIME_MAX)?;
         let id = head.and_then(|head| Id::from_metadata(&head.metadata));

@@ -305,7 +305,8 @@ impl Restore {
         cancel: &Cancel,
         ask: impl FnOnce(&Location, &Cancel) -> Result<T, BackupError>,
     ) -> Result<T, BackupError> {
-        let (timeout, end) = (self.settings.timeout.unwrap_or(limit).min(limit), Cancel::default());
+        let timeout = self.settings.timeout.unwrap_or(limit).min(limit);
+        let end = Cancel::default();
         let watch = || {
             crossbeam_channel::select! {
                 recv(cancel.closed()) -> _ => {}

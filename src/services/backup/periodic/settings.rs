@@ -125,8 +125,10 @@ impl BackupSettings {
         let BackupKeys { interval, no_compress, vacuum, timestamp, verify, keep } =
             from_object(&keys)?;
         let missing = SettingsError::invalid("invalid interval: \"interval\" is missing");
-        let (interval, keep) = (interval.ok_or(missing)?.0, keep.map(|keep| keep.0));
-        let (location, compress) = (Location::object_from_keys(&keys)?, !no_compress);
+        let interval = interval.ok_or(missing)?.0;
+        let keep = keep.map(|keep| keep.0);
+        let location = Location::object_from_keys(&keys)?;
+        let compress = !no_compress;
         if keep.is_some() && !timestamp {
             return Err(SettingsError::invalid(
                 "\"keep\" needs \"timestamp\": true. Without it there is one backup, which the next one replaces",

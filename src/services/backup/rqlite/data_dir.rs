@@ -133,7 +133,9 @@ impl Live {
             let meta = if_found(std::fs::metadata(&path))?.filter(|meta| meta.len() > 0);
             meta.map(|meta| io::Result::Ok((path, meta.modified()?, meta.len()))).transpose()
         };
-        let (database, wal, journal) = (beside("")?, beside("-wal")?, beside("-journal")?);
+        let database = beside("")?;
+        let wal = beside("-wal")?;
+        let journal = beside("-journal")?;
         let found = [&database, &wal].into_iter().flatten();
         let Some(written) = found.clone().map(|(_, written, _)| *written).max() else {
             return Ok(None);
@@ -180,12 +182,14 @@ impl Live {
 
     /// Is the database without its WAL the one at `other`, but for what its header says of the WAL?
     pub fn is_based_on(&self, other: &Path) -> io::Result<bool> {
-        let (ours, other) = (File::open(&self.path)?, File::open(other)?);
+        let ours = File::open(&self.path)?;
+        let other = File::open(other)?;
         let bytes = ours.metadata()?.len();
         if bytes != other.metadata()?.len() {
             return Ok(false);
         }
-        let (mut a, mut b) = (vec![0; COPY_BYTES], vec![0; COPY_BYTES]);
+        let mut a = vec![0; COPY_BYTES];
+        let mut b = vec![0; COPY_BYTES];
         for offset in (0..bytes).step_by(COPY_BYTES) {
             let length = COPY_BYTES.min(usize::try_from(bytes - offset).unwrap_or(COPY_BYTES));
             ours.read_exact_at(&mut a[..length], offset)?;

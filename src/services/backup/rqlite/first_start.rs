@@ -30,7 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a node must not be started on its directory with these flags.
 pub fn refusal(config: &Config) -> Option<String> {
-    let (dir, cluster) = (&config.data_dir, &config.cluster);
+    let dir = &config.data_dir;
+    let cluster = &config.cluster;
     if !dir.join(DATABASE_FILE).exists() {
         return dir.join(WORK_DIR).exists().then(|| {
             format!("an import into {} did not finish: run ferrolite import again", dir.display())

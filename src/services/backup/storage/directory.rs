@@ -66,7 +66,9 @@ impl Directory {
             .open(path)
             .map_err(failed)?;
         let mut writeback = Writeback::default();
-        let (mut written, mut on_disk, mut portion) = (0, 0, u64::from(PORTION_BYTES));
+        let mut written = 0;
+        let mut on_disk = 0;
+        let mut portion = u64::from(PORTION_BYTES);
         read_chunks(content, PORTION_BYTES as usize, content_failure, |chunk| {
             file.write_all(chunk).map_err(failed)?;
             written += chunk.len() as u64;
@@ -103,7 +105,8 @@ impl Storage for Directory {
         create_directory(dir)?;
         let temporary = Temporary::new(dir)?;
         let written = self.write(&temporary.0, content, bytes, until)?;
-        let (beside, next) = (metadata_path(&path, "meta"), metadata_path(&path, "next"));
+        let beside = metadata_path(&path, "meta");
+        let next = metadata_path(&path, "next");
         if !metadata.is_empty() {
             let modified = modified_ns(&temporary.0);
             let text = json!({ "bytes": written, "metadata": metadata, "modified": modified });
@@ -264,12 +267,14 @@ fn modified_ns(path: &Path) -> Option<u64> {
 /// The metadata of an object of this size. `None` if somebody else has written the object.
 fn read_metadata(path: &Path, bytes: u64) -> Option<Metadata> {
     let next = || {
-        let (next, modified) = (read_json(&metadata_path(path, "next"))?, modified_ns(path)?);
+        let next = read_json(&metadata_path(path, "next"))?;
+        let modified = modified_ns(path)?;
         (next["modified"] == modified).then_some(next)
     };
     let mut found = read_json(&metadata_path(path, "meta")).or_else(next).or_else(|| {
         let described = read_json(&path.with_file_name(DESCRIPTION))?;
-        let (name, earlier) = (path.file_name()?.to_str(), described["earlier"].as_array());
+        let name = path.file_name()?.to_str();
+        let earlier = described["earlier"].as_array();
         let mut all = std::iter::once(&described).chain(earlier.into_iter().flatten());
         all.find(|object| described_name(object) == name).cloned()
     })?;

@@ -328,7 +328,8 @@ impl Gcs {
         bytes: Option<u64>,
         until: Instant,
     ) -> Result<u64, Error> {
-        let (mut part, mut sent) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut sent = 0;
         loop {
             web::next_part(content, &mut part, PART_BYTES)?;
             let end = sent + part.len() as u64;
@@ -336,7 +337,8 @@ impl Gcs {
             if is_last {
                 web::check_size(bytes, end)?;
             }
-            let (mut rest, mut retries) = (&part[..], self.clients.retries(until));
+            let mut rest = &part[..];
+            let mut retries = self.clients.retries(until);
             loop {
                 let total = if is_last { end.to_string() } else { "*".to_owned() };
                 let range = match rest.len() {
@@ -397,11 +399,13 @@ impl Storage for Gcs {
 
     fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
         let url = format!("{}?alt=media", self.object(name)?);
-        let (storage, until) = (self.clone(), end_of(timeout));
+        let storage = self.clone();
+        let until = end_of(timeout);
         let get = move |headers: &[(&str, &str)]| {
             storage.send_checked(&Call { method: "GET", url: &url, headers, body: &[] }, until)
         };
-        let (response, retries) = (get(&[])?, self.clients.retries(until));
+        let response = get(&[])?;
+        let retries = self.clients.retries(until);
         Ok(Box::new(Download::new(response, retries, move |range: &str| get(&[("range", range)]))))
     }
 
@@ -416,7 +420,8 @@ impl Storage for Gcs {
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
         let until = end_of(timeout);
         let prefix = encode(&format!("{}{prefix}", self.prefix));
-        let (mut entries, mut page) = (Vec::new(), String::new());
+        let mut entries = Vec::new();
+        let mut page = String::new();
         loop {
             let url = format!("{}?prefix={prefix}{page}", self.objects());
             let found: Page = self.get_json(&url, until)?;

@@ -302,7 +302,8 @@ fn path_of_url(written: &str) -> String {
 /// The path may also name a periodic backup, whose file may have a time before that name.
 fn holds_backups(path: &Path) -> bool {
     let has_file = || {
-        let (name, files) = (path.file_name()?.to_str()?, path.parent()?.read_dir().ok()?);
+        let name = path.file_name()?.to_str()?;
+        let files = path.parent()?.read_dir().ok()?;
         let mut paths = files.flatten().map(|it| it.path());
         paths.find(|it| it.to_string_lossy().ends_with(name) && it.is_file())
     };

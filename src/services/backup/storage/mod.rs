@@ -152,7 +152,8 @@ pub fn probe_in_time(
     name: &str,
     timeout: Duration,
 ) -> Result<(), Error> {
-    let (storage, name) = (Arc::clone(storage), name.to_owned());
+    let storage = Arc::clone(storage);
+    let name = name.to_owned();
     let started = task::spawn("probe", move || storage.probe(&name, timeout));
     let done_rx = started.map_err(|error| Error::new(ErrorKind::Temporary, error))?;
     // A storage that keeps its limit says more than this function can.

@@ -155,7 +155,9 @@ fn source_of(dir: &Path) -> Option<MountSource> {
     let table = String::from_utf8_lossy(&table);
     let mounts = table.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(2);
-        let (device, root, at) = (fields.next()?, fields.next()?, fields.next()?);
+        let device = fields.next()?;
+        let root = fields.next()?;
+        let at = fields.next()?;
         dir.starts_with(at.replace("\\040", " ")).then_some((at.len(), device, root))
     });
     // Of several mounts at one place, the last is on top.

@@ -33,7 +33,9 @@ impl Group {
     }
 
     fn empty(index: Index, time_us: i64) -> Group {
-        let (events, tables, began) = (Vec::new(), BTreeSet::new(), Instant::now());
+        let events = Vec::new();
+        let tables = BTreeSet::new();
+        let began = Instant::now();
         Group { index, time_us, events, count: 0, tables, began }
     }
 

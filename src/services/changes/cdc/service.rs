@@ -66,7 +66,8 @@ impl Cdc {
         let client = match &settings.endpoint {
             Endpoint::Stdout => None,
             Endpoint::Http { tls, .. } => {
-                let (tls, cancel) = (tls.clone(), cancel.clone());
+                let tls = tls.clone();
+                let cancel = cancel.clone();
                 let settings = ClientSettings { tls, cancel, ..ClientSettings::default() };
                 Some(Client::new(settings).map_err(|error| error.to_string())?)
             }
@@ -91,7 +92,8 @@ impl Cdc {
             state: Mutex::default(),
         });
         coordinator.services.show(Arc::clone(&state) as _, Alarm::CdcDelivery);
-        let (cancel, (wake_tx, wake_rx)) = (self.cancel.clone(), bounded(1));
+        let cancel = self.cancel.clone();
+        let (wake_tx, wake_rx) = bounded(1);
         let sender = Transmitter { cdc: self, node, hub, state, wake_tx: wake_tx.clone(), wake_rx };
         let join = Builder::new().name("cdc".into()).spawn(move || sender.run())?;
         Ok(Sending { cancel, wake_tx, join })
@@ -275,8 +277,11 @@ impl Transmitter {
         );
         self.state.state.lock().sent = sent.0;
         let follower = self.hub.follow(Some(Cursor::behind(sent)))?;
-        let (groups, marked_at) = (VecDeque::new(), Instant::now());
-        let (is_dirty, dropped, bytes_max) = (false, None, usize::MAX);
+        let groups = VecDeque::new();
+        let marked_at = Instant::now();
+        let is_dirty = false;
+        let dropped = None;
+        let bytes_max = usize::MAX;
         Some(Feed { term, follower, groups, done: sent, is_dirty, marked_at, dropped, bytes_max })
     }
 
@@ -328,7 +333,8 @@ impl Transmitter {
             feed.done = feed.groups.drain(..count).next_back().map_or(feed.done, |last| last.index);
             feed.dropped = (!is_delivered).then_some(feed.done);
         } else if feed.groups.is_empty() {
-            (feed.done, feed.bytes_max) = (feed.done.max(complete), usize::MAX);
+            feed.done = feed.done.max(complete);
+            feed.bytes_max = usize::MAX;
         }
         self.show(feed);
         let since = feed.marked_at.elapsed();
@@ -347,7 +353,8 @@ impl Transmitter {
 
     fn show(&self, feed: &Feed) {
         let mut state = self.state.state.lock();
-        (state.sent, state.waiting) = (feed.done.0, feed.groups.len());
+        state.sent = feed.done.0;
+        state.waiting = feed.groups.len();
         drop(state);
         vars::FIFO_SIZE.set(feed.groups.len() as u64);
     }

@@ -37,7 +37,8 @@ fn in_text(text: &str) -> Option<Vec<String>> {
     }
     let mut warn_if =
         |applies, text: &str| warnings.extend(bool::then(applies, || text.to_owned()));
-    let (endpoint, filter) = (text_of("endpoint"), text_of("table_filter"));
+    let endpoint = text_of("endpoint");
+    let filter = text_of("table_filter");
     warn_if(
         endpoint.contains('$') || text_of("service_id").contains('$'),
         "environment variables are not expanded in this file",

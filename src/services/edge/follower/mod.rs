@@ -68,7 +68,8 @@ impl Follower {
         serve: Box<dyn Fn(NodeHandle) + Send>,
     ) -> Result<Follower, String> {
         let marker = Marker::open(&options.data_dir).map_err(|error| error.to_string())?;
-        let (progress, cancel) = (Arc::new(Progress::default()), upstream.cancel.clone());
+        let progress = Arc::new(Progress::default());
+        let cancel = upstream.cancel.clone();
         upstream.url().clone_into(&mut progress.0.lock().source);
         coordinator.replica.attach_edge(Arc::clone(&progress) as _);
         coordinator.services.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
@@ -86,7 +87,9 @@ impl Follower {
             progress: Arc::clone(&progress),
             is_metered,
         };
-        let (replica, hash, heartbeats) = (None, None, VecDeque::new());
+        let replica = None;
+        let hash = None;
+        let heartbeats = VecDeque::new();
         let mut thread = Following {
             upstream,
             options,
@@ -142,7 +145,9 @@ fn watch_alarms(
     rivals: &Arc<Rivals>,
     is_metered: bool,
 ) {
-    let (progress, rivals, began) = (Arc::clone(progress), Arc::clone(rivals), clock::boot_now());
+    let progress = Arc::clone(progress);
+    let rivals = Arc::clone(rivals);
+    let began = clock::boot_now();
     let span = offline_max(is_metered);
     let alarm_registry = coordinator.alarm_registry();
     alarm_registry
@@ -226,7 +231,8 @@ impl Following {
     /// The database does not continue the segments before it.
     fn begin_at_replica(&mut self, hash: Option<EntryHash>) {
         self.hash = hash;
-        let (cluster, at) = (self.replica().cluster(), self.mark());
+        let cluster = self.replica().cluster();
+        let at = self.mark();
         self.marker.note_position(at);
         self.source.set_cluster(cluster);
         self.source.segment_cache.begin_at(Some(at));
@@ -277,8 +283,8 @@ impl Following {
 
     fn report(&self, follow_error: FollowError) {
         let mut state = self.progress.0.lock();
-        let (text, was_connected) =
-            (follow_error.to_text(), std::mem::take(&mut state.is_connected));
+        let text = follow_error.to_text();
+        let was_connected = std::mem::take(&mut state.is_connected);
         match follow_error {
             _ if self.upstream.cancel.is_cancelled() => {}
             FollowError::Stopped(_)
@@ -362,11 +368,15 @@ impl Following {
     fn follow_log(&mut self) -> Result<(), FollowError> {
         let mut report = self.own_report();
         report.edge.followers = self.source.fleet.edges();
-        let (path, body) = (format!("{LOG_PATH}?{}", report.query()), report.body());
-        let (asked, began) = (clock::boot_now(), Instant::now());
+        let path = format!("{LOG_PATH}?{}", report.query());
+        let body = report.body();
+        let asked = clock::boot_now();
+        let began = Instant::now();
         let mut response = self.upstream.get_with(&path, body.as_deref())?;
-        let (mut is_source_behind, began_at) = (false, report.at.id.index);
-        let (mut adopted, mut is_first) = (Vec::new(), true);
+        let mut is_source_behind = false;
+        let began_at = report.at.id.index;
+        let mut adopted = Vec::new();
+        let mut is_first = true;
         while let Some((kind, payload)) = self.next_log_frame(&mut response)? {
             if kind == frame::ADOPTED {
                 adopted = frame::decode_clusters(&payload);
@@ -454,9 +464,11 @@ impl Following {
 
     /// The source has the ID of this replica's cluster, but another log.
     fn meet_old_copy(&mut self) -> Result<(), FollowError> {
-        let (cluster, index) = (self.replica().cluster(), self.replica().applied().index);
+        let cluster = self.replica().cluster();
+        let index = self.replica().applied().index;
         if self.marker.adopted.contains(&cluster) {
-            (self.is_log_gone, self.is_rewinding) = (true, true);
+            self.is_log_gone = true;
+            self.is_rewinding = true;
             return Ok(());
         }
         Err(self.stop_at_other_history(format!(
@@ -474,7 +486,8 @@ impl Following {
     /// False: the segment belongs to another log.
     fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, FollowError> {
         let segment = Segment::open_unnamed(bytes).map_err(broken)?;
-        let (head, at) = (&segment.head, self.mark());
+        let head = &segment.head;
+        let at = self.mark();
         let before = Mark { id: head.name.before, hash: head.before_hash };
         if head.name.cluster != self.replica().cluster() || before.id.index > at.id.index {
             return Err(invalid());
@@ -529,7 +542,8 @@ impl Following {
         if self.replica().needs_repair() {
             return false;
         }
-        let (applied, waiting) = (self.replica().applied().index, self.heartbeats.len());
+        let applied = self.replica().applied().index;
+        let waiting = self.heartbeats.len();
         debug_assert!(
             self.heartbeats.iter().is_sorted_by_key(|(index, _)| index),
             "heartbeats wait in the order of their indexes"
@@ -538,7 +552,8 @@ impl Following {
             self.replica().note_fresh_at(moment);
             self.pause = PAUSE_MIN;
             let mut state = self.progress.0.lock();
-            (state.error, state.pages) = (None, None);
+            state.error = None;
+            state.pages = None;
             if std::mem::take(&mut self.may_have_download) {
                 Download::discard(&self.options.data_dir);
             }

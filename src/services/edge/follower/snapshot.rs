@@ -118,8 +118,8 @@ impl Following {
     /// Fails unless this replica may follow that history.
     fn check_history(&mut self, found: &Description, asked: Instant) -> Result<(), FollowError> {
         let verdict = self.rivals.judge(found, self.upstream.url(), asked);
-        let (other, own) =
-            (found.cluster, self.rivals.with_own(|own| own.cluster).unwrap_or_default());
+        let other = found.cluster;
+        let own = self.rivals.with_own(|own| own.cluster).unwrap_or_default();
         let outranked = || {
             format!(
                 "it belongs to cluster {other}, and this replica's cluster {own} takes precedence. \
@@ -184,7 +184,8 @@ impl Following {
         description: &mut Description,
         ask: impl Fn(&mut Upstream) -> Result<Answer, FollowError>,
     ) -> Result<Option<([u8; 32], SnapshotHeader)>, FollowError> {
-        let (wanted, mut response) = (Some(description.cluster), None);
+        let wanted = Some(description.cluster);
+        let mut response = None;
         *description = self.retry_declined(|this| {
             let response = response.insert(ask(&mut this.upstream)?);
             let found = this.read_description(response, wanted)?;
@@ -211,7 +212,8 @@ impl Following {
         incoming: Incoming,
         description: &Description,
     ) -> Result<(), FollowError> {
-        let (dir, applied) = (&self.options.data_dir, incoming.applied());
+        let dir = &self.options.data_dir;
+        let applied = incoming.applied();
         // Behind a relay, only the order shows that this may be an old copy of the own cluster.
         let moved = self.rivals.with_own(|own| match own.cluster == description.cluster {
             true => description.adopted.contains(&own.cluster).then_some((own.cluster, false)),
@@ -246,7 +248,9 @@ impl Following {
         self.begin_at_replica(description.hash);
         self.adopt(description.adopted.clone());
         log::info!(target: "edge", "installed a snapshot up to {applied}");
-        (self.is_log_gone, self.is_rewinding, self.stalls) = (false, false, 0);
+        self.is_log_gone = false;
+        self.is_rewinding = false;
+        self.stalls = 0;
         let mut state = self.progress.0.lock();
         (state.pages, state.better_source, state.snapshots) = (None, None, state.snapshots + 1);
         Ok(())

@@ -144,7 +144,8 @@ impl HashIndex {
     /// Takes one step of the sweep, inside the open transaction.
     pub fn step(&mut self, sweep: &mut Sweep, kept: &Range<u64>) -> Result<(), Fatal> {
         const DOING: &str = "writing the index of keys";
-        let (mut slots, mut last_hash) = (Vec::new(), u32::MAX);
+        let mut slots = Vec::new();
+        let mut last_hash = u32::MAX;
         self.read(sweep.hash, STEP_CHUNKS, |hash, _, chunk| {
             last_hash = hash;
             slots.extend(chunk.iter().map(|slot| u64::from_le_bytes(*slot)));
@@ -181,7 +182,8 @@ impl HashIndex {
     }
 
     pub fn committed(&mut self) {
-        (self.added, self.swept) = (Vec::new(), Vec::new());
+        self.added = Vec::new();
+        self.swept = Vec::new();
     }
 
     pub fn rolled_back(&mut self) {

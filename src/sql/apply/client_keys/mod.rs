@@ -71,7 +71,8 @@ impl Store {
     }
 
     fn has_expired(self, now: &EntryEnd<'_>, record: &KeyRecord<'_>) -> bool {
-        let (index, time_us) = (record.entry.index, record.time_us);
+        let index = record.entry.index;
+        let time_us = record.time_us;
         match self {
             Store::Daily => has_lasted(now, index, time_us, CLIENT_IDS_KEPT_US),
             Store::ShortLived => is_past_retries(now, index, time_us, SHORT_LIVED_IDS_KEPT_US),
@@ -294,7 +295,8 @@ impl ClientKeys {
     }
 
     pub fn retention(&self) -> KeyRetention {
-        let (state, keys) = (&self.committed, self.committed.count());
+        let state = &self.committed;
+        let keys = self.committed.count();
         KeyRetention {
             keys,
             keys_max: self.keys_max,
@@ -311,7 +313,8 @@ impl ClientKeys {
         if self.state.kept.is_empty() {
             return Ok(None);
         }
-        let (digest, mut result) = (digest_of(id), None);
+        let digest = digest_of(id);
+        let mut result = None;
         for number in self.index.find(hash_of(&digest), &self.state.kept)? {
             self.records.read(number..number + 1, |_, record| {
                 let owners = record.owner.zip(id.sender.owner);
@@ -342,9 +345,12 @@ impl ClientKeys {
         let is_full = state.long_outcomes_bytes > allowed;
         let bytes_max = if is_full { SHORT_OUTCOME_BYTES_MAX } else { OUTCOME_BYTES_MAX };
         let outcome = outcome.and_then(|it| it.encode_timeless(bytes_max)).unwrap_or_default();
-        let (digest, fingerprint, owner) = (digest_of(id), id.fingerprint, id.sender.owner);
+        let digest = digest_of(id);
+        let fingerprint = id.fingerprint;
+        let owner = id.sender.owner;
         let record = KeyRecord { digest, fingerprint, entry, time_us, owner, outcome: &outcome };
-        let (number, value) = (state.kept.end, record.encode());
+        let number = state.kept.end;
+        let value = record.encode();
         own_table::write_row(
             &mut self.put,
             self.store.row_of(number),
@@ -364,7 +370,8 @@ impl ClientKeys {
     /// Removes the oldest keys inside the entry's transaction: those whose time is over, and those
     /// beyond the budget.
     pub fn trim(&mut self, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
-        let (state, store) = (&mut self.state, self.store);
+        let state = &mut self.state;
+        let store = self.store;
         let first = state.kept.start;
         let oldest = first..state.kept.end.min(first + TRIM_ROWS_MAX as u64);
         self.records.read(oldest, |_, record| {

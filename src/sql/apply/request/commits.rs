@@ -45,7 +45,8 @@ impl RequestRun<'_> {
             // A virtual table has failed to write some of its data with the commit. That counts as
             // a failure of the statement.
             self.db.restore_counters(&before);
-            (ran, self.scope.changes) = (StatementEnd::failed(&text), 0);
+            ran = StatementEnd::failed(&text);
+            self.scope.changes = 0;
             self.begin_for_client()?;
             self.commit_progress(&ran)?;
         }
@@ -81,7 +82,8 @@ impl RequestRun<'_> {
     /// Commits a statement together with the record that it is done. If it cannot be committed,
     /// rolls back and gives SQLite's message.
     pub fn commit_statement(&mut self, ran: &StatementEnd) -> Result<Option<String>, Fatal> {
-        let (db, scope) = (&mut *self.db, &self.scope);
+        let db = &mut *self.db;
+        let scope = &self.scope;
         // The string still returns the rows of a transaction that was rolled back.
         let earlier = match (&self.string.rows, ran) {
             (PendingRows::Kept(Rows { columns, rows }), StatementEnd::Done(None))
@@ -104,7 +106,8 @@ impl RequestRun<'_> {
             was_refused: scope.was_refused,
         };
         let carried = db.rules.knows_effects.then_some(carried);
-        let (position, result_bytes) = (self.string.position, scope.used.result_bytes);
+        let position = self.string.position;
+        let result_bytes = scope.used.result_bytes;
         db.observers.partial_results.statement_ended(
             scope.statements,
             carried,
@@ -126,7 +129,8 @@ impl RequestRun<'_> {
         };
         let refused = db.try_commit("committing a statement")?;
         if refused.is_none() {
-            (self.has_committed, self.string.has_unrecorded_rows) = (has_committed, false);
+            self.has_committed = has_committed;
+            self.string.has_unrecorded_rows = false;
             // The rest of the entry may wait for decisions, for which the log needs room.
             db.observers.checkpoints.trim_if_grown(&db.connection)?;
             if db.statements_max.is_some_and(|max| scope.statements >= max) {
@@ -142,19 +146,22 @@ impl RequestRun<'_> {
 
     /// Puts back what the last commit before a crash has recorded. `None`: the entry is new.
     pub fn resume(&mut self) -> Result<Option<Resumed>, Fatal> {
-        let (progress, scope) = (self.db.record.progress, &mut self.scope);
+        let progress = self.db.record.progress;
+        let scope = &mut self.scope;
         if progress.statements == 0 {
             return Ok(None);
         }
         let resumed = partial_results::resume(&self.db.connection, self.db.rules)?;
         let carried = resumed.carried;
         temporary_pages::restore(self.db, carried.temporary_pages)?;
-        (scope.statements, scope.used.steps) = (progress.statements, progress.steps_used);
+        scope.statements = progress.statements;
+        scope.used.steps = progress.steps_used;
         scope.used.bytes = Bytes::begin(progress.bytes_written());
         scope.used.result_bytes = resumed.result_bytes;
-        (scope.changes, scope.last_insert_rowid) = (carried.changes, progress.last_insert_rowid);
-        (scope.has_local_result, scope.was_refused) =
-            (carried.has_local_result, carried.was_refused);
+        scope.changes = carried.changes;
+        scope.last_insert_rowid = progress.last_insert_rowid;
+        scope.has_local_result = carried.has_local_result;
+        scope.was_refused = carried.was_refused;
         self.has_committed = carried.has_committed;
         Ok(Some(resumed))
     }
@@ -163,7 +170,8 @@ impl RequestRun<'_> {
     pub fn skip_done(&mut self) -> Result<(usize, Outcome), Fatal> {
         let Some(mut resumed) = self.resume()? else { return Ok((0, Outcome::default())) };
         self.db.observers.partial_results.recall(&mut resumed);
-        let (mut done, mut results) = (resumed.strings, resumed.results);
+        let mut done = resumed.strings;
+        let mut results = resumed.results;
         self.db.observers.partial_results.resume(resumed.lost);
         match resumed.within {
             Some(PartialString { failed: Some((text, is_read)), .. }) => {

@@ -66,7 +66,9 @@ fn inserted_table(tokens: &mut Tokens<'_>) -> Option<VirtualTable> {
         return None;
     }
     let mut text = || string(tokens).filter(|_| is(tokens, ","));
-    let (kind, name, table) = (text()?, text()?, text()?);
+    let kind = text()?;
+    let name = text()?;
+    let table = text()?;
     if kind != "table" || name != table || !are(tokens, "0 ,") {
         return None;
     }
@@ -147,7 +149,9 @@ impl RequestRun<'_> {
             if let Err(SqliteError { text, .. }) = check(&self.db.connection, name, sql) {
                 return Ok(Some(format!("virtual table {name}: {text}")));
             }
-            let (definition, name, sql) = (sql.clone(), literal(name), literal(sql));
+            let definition = sql.clone();
+            let name = literal(name);
+            let sql = literal(sql);
             let insert =
                 format!("INSERT INTO sqlite_schema VALUES('table', {name}, {name}, 0, {sql})");
             if let Some(text) = self.change_catalogue("making a virtual table", &insert)? {

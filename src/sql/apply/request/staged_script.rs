@@ -55,7 +55,8 @@ fn run_sections(
     if let Some(resumed) = whole.resume()? {
         // Only the last section has a result, so none can be lost.
         whole.db.observers.partial_results.resume(Lost::Nothing);
-        (part, whole.within) = (resumed.strings as u32, resumed.within);
+        part = resumed.strings as u32;
+        whole.within = resumed.within;
     }
     loop {
         let Some(Section { sql, lines_before, next }) = read_section(&whole.db.connection, part)?
@@ -72,7 +73,8 @@ fn run_sections(
             ..whole
         };
         run.script.lines_before = lines_before;
-        (run.script.has_earlier, run.script.has_later) = (part > 0, next < load.parts.chunks);
+        run.script.has_earlier = part > 0;
+        run.script.has_later = next < load.parts.chunks;
         let extra = load.parts.bytes.saturating_mul(GROWTH_MAX);
         run.scope.used.bytes = run.scope.used.bytes.with_extra(extra);
         let result = run.run_section()?;
@@ -86,15 +88,19 @@ fn run_sections(
             // The rows that follow can use the pages of these parts.
             run.db.unobserved(|db| load_parts::remove_before(&db.connection, part))?;
         }
-        (whole.scope, whole.client, whole.script) = (run.scope, run.client, run.script);
-        (whole.within, whole.has_committed) = (None, run.has_committed);
+        whole.scope = run.scope;
+        whole.client = run.client;
+        whole.script = run.script;
+        whole.within = None;
+        whole.has_committed = run.has_committed;
         whole.scope.used = BudgetUsage::nothing();
     }
 }
 
 /// `None`: the parts from this one on are not a section.
 fn read_section(connection: &Connection, first: u32) -> Result<Option<Section>, Fatal> {
-    let (mut text, mut next) = (Vec::new(), first);
+    let mut text = Vec::new();
+    let mut next = first;
     loop {
         let bytes = load_parts::part(connection, next)?;
         let Some(part) = bytes.as_deref().and_then(ScriptPart::decode) else { return Ok(None) };

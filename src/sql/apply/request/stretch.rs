@@ -62,7 +62,8 @@ impl RequestRun<'_> {
 
     /// Gives the number of the last statement, from this one on, that can share its transaction.
     fn try_stretch(&mut self) -> Result<u64, Fatal> {
-        let (counters, written) = (self.db.save_counters(), self.scope.used.bytes.written());
+        let counters = self.db.save_counters();
+        let written = self.scope.used.bytes.written();
         let digest = self.db.record.digest;
         self.db.begin()?;
         let mut trial = RequestRun {

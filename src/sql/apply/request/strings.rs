@@ -24,7 +24,8 @@ impl RequestRun<'_> {
         let request = self.request;
         let (done, mut outcome) = self.skip_done()?;
         for (number, string) in request.statements.iter().enumerate().skip(done) {
-            (self.string.number, self.string.results_before) = (number, outcome.results.len());
+            self.string.number = number;
+            self.string.results_before = outcome.results.len();
             // An empty string separates the requests of different clients: see `Request`.
             if string.sql.is_empty() && self.end_request(&mut outcome)? && request.transaction {
                 return Ok(Some((outcome, true)));
@@ -89,7 +90,8 @@ impl RequestRun<'_> {
                 )));
             }
             binder.resume(within.position.parameters);
-            (any, self.string.rows) = (true, within.rows);
+            any = true;
+            self.string.rows = within.rows;
         }
         loop {
             if self.scope.policy.is_script() {

@@ -340,7 +340,8 @@ impl RequestRun<'_> {
             self.scope.used = BudgetUsage::nothing();
             if self.db.rules.knows_effects {
                 // The counters of one client's request must not show what it was queued with.
-                (self.scope.changes, self.scope.last_insert_rowid) = (0, NO_ROWID);
+                self.scope.changes = 0;
+                self.scope.last_insert_rowid = NO_ROWID;
                 change_counts::set_total(self.db.connection.total_changes(), 0);
             }
         }

@@ -45,7 +45,8 @@ impl<'a> AlterColumn<'a> {
         if !first.is("alter") || !tokens.next()?.is("table") {
             return None;
         }
-        let (mut schema, mut table) = ("main".to_owned(), name(tokens.next()?)?);
+        let mut schema = "main".to_owned();
+        let mut table = name(tokens.next()?)?;
         let mut next = tokens.next()?;
         if next == Token::Symbol('.') {
             (schema, table, next) = (table, name(tokens.next()?)?, tokens.next()?);
@@ -84,7 +85,9 @@ fn with_positions(sql: &str) -> impl Iterator<Item = (Token<'_>, Range<usize>)> 
 
 /// Where the definition of a column stands in a CREATE TABLE, behind its name.
 fn position_of(create: &str, column: usize) -> Option<Range<usize>> {
-    let (mut depth, mut number, mut found) = (0, 0, None::<Range<usize>>);
+    let mut depth = 0;
+    let mut number = 0;
+    let mut found = None::<Range<usize>>;
     for (token, position) in with_positions(create) {
         match token {
             Token::Symbol(',' | ')') if depth == 1 && number == column => return found,
@@ -101,7 +104,8 @@ fn position_of(create: &str, column: usize) -> Option<Range<usize>> {
 
 /// The clauses of a definition that decide how rows and indexes are stored.
 fn layout(definition: &str) -> Vec<String> {
-    let (mut depth, mut clauses) = (0, Vec::new());
+    let mut depth = 0;
+    let mut clauses = Vec::new();
     let mut tokens = Tokens::new(definition);
     while let Some(token) = tokens.next() {
         depth += i32::from(token == Token::Symbol('(')) - i32::from(token == Token::Symbol(')'));
@@ -139,7 +143,8 @@ impl AlterColumn<'_> {
         if let Some(text) = core.db.try_set_savepoint()? {
             return Ok(Some(text));
         }
-        let (counters, settings) = (core.db.save_counters(), core.db.pragmas.settings);
+        let counters = core.db.save_counters();
+        let settings = core.db.pragmas.settings;
         core.db.observers.written.add(TableSet::ALL);
         core.db.observers.schema.note_change();
         core.db.observers.schema.follow_changes(&core.db.connection)?;
@@ -248,7 +253,8 @@ impl AlterColumn<'_> {
 impl Plan {
     /// True: values have got another type.
     fn rewrite_column(&self, core: &mut Core<'_>) -> Result<Result<bool, SqliteError>, Fatal> {
-        let (table, column) = (format!("main.{}", identifier(&self.table)), &self.column);
+        let table = format!("main.{}", identifier(&self.table));
+        let column = &self.column;
         let counts =
             ["integer", "real", "text"].map(|it| format!("sum(typeof({column}) = '{it}')"));
         let count_types = format!("SELECT printf('%d %d %d', {}) FROM {table}", counts.join(", "));

@@ -79,8 +79,10 @@ impl SessionRun {
         for (at, step) in commit.steps.iter().enumerate() {
             // An earlier COMMIT has failed for the client, and must not succeed now.
             self.may_commit = at + 1 == commit.steps.len();
-            (self.scope.statements, self.scope.used.result_bytes) = (step.number.into(), 0);
-            (self.supply, self.state.ignores_rows) = (RowidPool::of(&step), step.ignores_rows);
+            self.scope.statements = step.number.into();
+            self.scope.used.result_bytes = 0;
+            self.supply = RowidPool::of(&step);
+            self.state.ignores_rows = step.ignores_rows;
             let stepped = self.run_step(db, &step.statement)?;
             if self.supply.take().is_some_and(|supply| !supply.missing.is_empty()) {
                 agreement = agreement.max(Agreement::OtherResult);

@@ -128,7 +128,8 @@ impl DropTable {
         references.retain(|reference| !reference.child.eq_ignore_ascii_case(&self.table));
         if depth > 0 && core.db.rules.allows_rebuilds {
             // SQLite miscounts violations when it empties a table whose parent is missing.
-            let (mut is_deferred, mut orphans) = (!dropped.is_empty(), 0);
+            let mut is_deferred = !dropped.is_empty();
+            let mut orphans = 0;
             for reference in &references {
                 let any = format!("SELECT 1 {}", reference.rows());
                 is_deferred |= core.run_part(&any)?.is_some();

@@ -231,7 +231,8 @@ impl SessionRun {
     }
 
     fn run_step_as_it_is(&mut self, db: &mut Applier, step: &Statement) -> Result<Stepped, Fatal> {
-        (self.scope.sqlite_code, self.scope.has_effects) = (None, false);
+        self.scope.sqlite_code = None;
+        self.scope.has_effects = false;
         self.scope.policy.discards_rows = self.state.ignores_rows;
         let total_before = db.connection.total_changes();
         change_counts::set_total(total_before, self.total_changes);

@@ -69,7 +69,8 @@ impl ExistingViolations {
             for (at, reference) in
                 references_of(&core.db.connection, &child)?.into_iter().enumerate()
             {
-                let (mut left, mut is_new) = (existing.get(at).cloned().unwrap_or_default(), false);
+                let mut left = existing.get(at).cloned().unwrap_or_default();
+                let mut is_new = false;
                 reference.visit_orphans(core, |value| {
                     match left.get_mut(&value) {
                         Some(rows @ 1..) => *rows -= 1,
@@ -177,7 +178,8 @@ fn children(connection: &Connection) -> Result<Vec<(i64, String)>, SqliteError> 
 
 /// The keys of a table. SQLite lists the newest first, and here they come last.
 fn references_of(connection: &Connection, child: &str) -> Result<Vec<Reference>, SqliteError> {
-    let (mut references, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut references = Vec::new();
+    let mut seen = BTreeSet::new();
     for parent in table_info::parents(connection, child)?.into_iter().rev() {
         if seen.insert(parent.to_ascii_lowercase()) {
             let keys = table_info::foreign_keys(connection, child, &parent)?.into_iter().rev();

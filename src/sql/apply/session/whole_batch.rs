@@ -70,15 +70,19 @@ impl Passes<'_> {
         session.enter(db)?;
         let mut results = Vec::with_capacity(self.steps.len());
         // At the last moment outside of a transaction.
-        let (mut settled, mut state, mut has_written) = (0, session.state, false);
-        let (mut skipped, mut aborted) = (0, None);
+        let mut settled = 0;
+        let mut state = session.state;
+        let mut has_written = false;
+        let mut skipped = 0;
+        let mut aborted = None;
         while let Some(step) = self.steps.get(results.len()) {
             let was_open = !session.is_autocommit();
             let known = self.rolled_back.get(skipped).filter(|it| it.first_step == results.len());
             if let Some(known) = known {
                 session.continue_after(db, &known.session)?;
                 results.extend_from_slice(&known.results);
-                (skipped, aborted) = (skipped + 1, known.aborted.clone());
+                skipped = skipped + 1;
+                aborted = known.aborted.clone();
             } else if !step.is_due(&results, !was_open) {
                 results.push(None);
             } else {
@@ -118,7 +122,8 @@ impl Passes<'_> {
                 }
             }
             if session.is_autocommit() {
-                (settled, state) = (results.len(), session.state);
+                settled = results.len();
+                state = session.state;
                 has_written = session.has_written;
             }
         }
@@ -132,7 +137,8 @@ impl Passes<'_> {
             });
         }
         if settled < results.len() && would_miss_temporary(db)? {
-            (state, aborted) = (session.state, Some(rolled_back(Code::ERROR, TEXT_LEFT_OPEN)));
+            state = session.state;
+            aborted = Some(rolled_back(Code::ERROR, TEXT_LEFT_OPEN));
         } else {
             // The session runs a transaction that is still open again, on an overlay.
             results.truncate(settled);

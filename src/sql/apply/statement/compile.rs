@@ -73,7 +73,8 @@ impl Core<'_> {
         if !self.db.rules.is_reproducible {
             return self.take(script, !is_session);
         }
-        let (start, mut shows_pages) = (script.position(), false);
+        let start = script.position();
+        let mut shows_pages = false;
         loop {
             let Some(compiled) = self.take(script, shows_pages)? else { return Ok(None) };
             let meta = &compiled.meta;
@@ -94,7 +95,8 @@ impl Core<'_> {
         script: &mut Script<'_>,
         shows_pages: bool,
     ) -> Result<Option<Compiled>, SqliteError> {
-        let (policy, leading) = (self.scope.policy, tokens::leading(script.rest()));
+        let policy = self.scope.policy;
+        let leading = tokens::leading(script.rest());
         let authority = match leading {
             Leading::Alter => Authority::Altering,
             Leading::Other if self.db.rules.explains_alterations && kind::alters(script.rest()) => {
@@ -172,7 +174,8 @@ impl Core<'_> {
 
     /// Puts a statement that has run into the cache, if it may be used again.
     pub fn keep(&mut self, mut compiled: Compiled) {
-        let (policy, schema) = (self.scope.policy, &mut self.db.observers.schema);
+        let policy = self.scope.policy;
+        let schema = &mut self.db.observers.schema;
         let facts = &compiled.meta.facts;
         // With samples of the data, SQLite evaluates `ts > datetime('now')` to choose a plan. A
         // cached statement would keep the plan of an earlier time, and so perhaps another order.
@@ -195,7 +198,8 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
     let ddl = !readonly && !dml;
     let mut facts = authorizer::facts();
     if statement.is_explain() {
-        (facts.control, facts.setting) = (None, None);
+        facts.control = None;
+        facts.setting = None;
     }
     let is_local = facts.reads_rootpage && readonly
         || matches!(leading, Leading::Pragma | Leading::Other)

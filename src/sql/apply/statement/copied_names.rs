@@ -155,7 +155,8 @@ impl Core<'_> {
         sql: &str,
         suspects: &Suspects,
     ) -> Result<Option<String>, SqliteError> {
-        let (mut strict, mut done) = (String::new(), 0);
+        let mut strict = String::new();
+        let mut done = 0;
         for (name, at) in &suspects.names {
             strict += &format!("{} `{}` ", &sql[done..at.start], name.replace('`', "``"));
             done = at.end;
@@ -214,8 +215,11 @@ impl<'a> Insert<'a> {
 /// position of its column. Behind a `*`, positions are not known. An operand, as in `k = "name"` or
 /// `doc ->> "name"`, is meant as a string.
 fn column_values<'a>(source: &'a [SpannedToken<'a>]) -> Vec<(Option<usize>, &'a SpannedToken<'a>)> {
-    let (mut found, mut depth, mut position) = (Vec::new(), 0, None);
-    let (mut is_in_columns, mut awaits_value) = (false, false);
+    let mut found = Vec::new();
+    let mut depth = 0;
+    let mut position = None;
+    let mut is_in_columns = false;
+    let mut awaits_value = false;
     for (at, placed @ (token, _)) in source.iter().enumerate() {
         let is_value = std::mem::take(&mut awaits_value);
         match token {

@@ -53,7 +53,8 @@ pub(super) enum Stepped {
 impl Core<'_> {
     /// Runs the bound statement that was admitted last.
     pub(super) fn execute(&mut self, compiled: &mut Compiled) -> Result<Executed, Fatal> {
-        let (meta, rules) = (compiled.meta, self.db.rules);
+        let meta = compiled.meta;
+        let rules = self.db.rules;
         let is_ddl = meta.ddl && !meta.is_no_op;
         let marked = match meta.readonly || !rules.reserves_rowids {
             true => MarkedTables::new(),
@@ -127,9 +128,11 @@ impl Core<'_> {
 
     /// Nothing but the client's statement runs here, so all that changes is its doing.
     fn step(&mut self, compiled: &mut Compiled) -> Executed {
-        let (db, scope) = (&mut *self.db, &mut *self.scope);
-        let (connection, meta, statement) =
-            (&db.connection, &compiled.meta, &mut compiled.statement);
+        let db = &mut *self.db;
+        let scope = &mut *self.scope;
+        let connection = &db.connection;
+        let meta = &compiled.meta;
+        let statement = &mut compiled.statement;
         if db.rules.knows_effects || db.rules.leader_decides && scope.policy.is_session() {
             connection.set_changes(scope.changes);
             change_counts::clear_override();
@@ -180,7 +183,9 @@ impl Core<'_> {
         compiled: &Compiled,
         marked: MarkedTables,
     ) -> Result<Result<(), SqliteError>, Fatal> {
-        let (db, meta, sql) = (&mut *self.db, &compiled.meta, compiled.statement.sql());
+        let db = &mut *self.db;
+        let meta = &compiled.meta;
+        let sql = compiled.statement.sql();
         db.observers.schema.follow_changes(&db.connection)?;
         if meta.leading == Leading::Alter {
             rowids::follow_renames(&db.connection, meta.facts.temporary)?;
@@ -245,7 +250,8 @@ fn step_through(
     meta: &StatementInfo,
     hides_checks: bool,
 ) -> Result<Stepped, SqliteError> {
-    let (mut collected, mut has_spooled) = (None, false);
+    let mut collected = None;
+    let mut has_spooled = false;
     let may_spool = || meta.readonly && spool::is_open();
     while statement.step_watched()? == Step::Row {
         let is_own_table = || statement.column_bytes(1) == authorizer::RESERVED_TABLE.as_bytes();

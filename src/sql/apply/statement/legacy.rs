@@ -28,8 +28,10 @@ struct Legacy<'a, 'b> {
 }
 
 pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
-    let (meta, vacuums) = (compiled.meta, core.vacuums(&compiled.meta));
-    let (facts, is_alone) = (meta.facts, core.scope.is_alone);
+    let meta = compiled.meta;
+    let vacuums = core.vacuums(&compiled.meta);
+    let facts = meta.facts;
+    let is_alone = core.scope.is_alone;
     let statistics = core.changes_statistics(&meta);
     let schema = &mut core.db.observers.schema;
     if is_alone {
@@ -80,7 +82,8 @@ impl Legacy<'_, '_> {
         if self.core.db.observers.counters.uses_changes && self.begins_without_changes() {
             self.core.db.reset_changes()?;
         }
-        let (meta, undoable) = (self.compiled.meta, self.needs_savepoint());
+        let meta = self.compiled.meta;
+        let undoable = self.needs_savepoint();
         let before = self.core.db.save_counters();
         if undoable {
             if let Some(text) = self.core.db.try_set_savepoint()? {
@@ -134,7 +137,8 @@ impl Legacy<'_, '_> {
                 self.core.db.roll_back_to_savepoint()?;
             }
             if let Some(text) = self.core.db.try_release_savepoint()? {
-                (ran, self.must_undo) = (StatementEnd::failed(&text), false);
+                ran = StatementEnd::failed(&text);
+                self.must_undo = false;
             }
         } else if self.must_undo {
             self.core.db.roll_back()?;
@@ -156,7 +160,9 @@ impl Legacy<'_, '_> {
     }
 
     fn needs_savepoint(&self) -> bool {
-        let (db, meta, statement) = (&self.core.db, &self.compiled.meta, &self.compiled.statement);
+        let db = &self.core.db;
+        let meta = &self.compiled.meta;
+        let statement = &self.compiled.statement;
         let always = db.observers.full_tables.is_any() || meta.ddl;
         match self.core.scope.policy.route {
             _ if !self.core.in_transaction => true,

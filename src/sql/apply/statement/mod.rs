@@ -171,7 +171,8 @@ impl Core<'_> {
             return Ok(StatementEnd::NeedsAlone);
         }
         let executed = self.execute(compiled)?;
-        let (connection, meta) = (&self.db.connection, &compiled.meta);
+        let connection = &self.db.connection;
+        let meta = &compiled.meta;
         let has_effects = executed.has_effects;
         // A function may have written, of which the authorizer knows nothing.
         let is_unforeseen = has_effects && meta.readonly || connection.writes_virtual();
@@ -193,7 +194,8 @@ impl Core<'_> {
         if meta.changes_schema() && !meta.is_no_op {
             self.announce_schema_change(meta)?;
         }
-        let (before, rowid_before) = (self.db.save_counters(), self.scope.last_insert_rowid);
+        let before = self.db.save_counters();
+        let rowid_before = self.scope.last_insert_rowid;
         if self.vacuums(meta) {
             let ending = self.decide_about_vacuum()?;
             if ending != Ending::Done {
@@ -207,7 +209,8 @@ impl Core<'_> {
         }
         let executed = self.execute(compiled)?;
         self.db.observers.schema.has_set_option |= self.db.connection.take_full_text_command();
-        let (has_effects, ending) = (executed.has_effects, executed.ending);
+        let has_effects = executed.has_effects;
+        let ending = executed.ending;
         let verdict = match ending {
             Ending::Done => self.judge(executed, meta)?,
             _ => Verdict::Failed(self.undo_cancelled(ending, &before)?, Undo::Transaction),
@@ -224,7 +227,8 @@ impl Core<'_> {
                 // Replicas may stop at different rows, so no counter may show how far it came.
                 self.db.roll_back()?;
                 self.db.restore_counters(&before);
-                (self.scope.changes, self.scope.last_insert_rowid) = (0, rowid_before);
+                self.scope.changes = 0;
+                self.scope.last_insert_rowid = rowid_before;
             }
         }
         if has_savepoint

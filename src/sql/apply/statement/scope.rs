@@ -147,7 +147,8 @@ impl BudgetUsage {
     /// Uses up the steps with a count that no request reaches. So it survives a crash like any
     /// other count. The request collects no more rows.
     pub fn cancel(&mut self) {
-        (self.steps, self.result_bytes) = (STEPS_MAX, 0);
+        self.steps = STEPS_MAX;
+        self.result_bytes = 0;
     }
 
     pub fn is_cancelled(&self) -> bool {

@@ -60,8 +60,8 @@ impl Extents {
         extents.sort_unstable();
         for run in extents.chunk_by(|before, next| before + 1 == *next) {
             let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            let (offset, bytes) =
-                (u64::from(run[0]) * EXTENT_BYTES, run.len() as u64 * EXTENT_BYTES);
+            let offset = u64::from(run[0]) * EXTENT_BYTES;
+            let bytes = run.len() as u64 * EXTENT_BYTES;
             // A file system without holes gets the space back when the file is closed.
             let _ = fallocate(file, hole, offset, bytes);
         }

@@ -81,7 +81,8 @@ impl SpillFile {
     /// Makes the file shorter, or leaves it as it is.
     pub(crate) fn truncate(&mut self, len: u64) -> Result<(), SpillError> {
         let block_bytes = self.block_bytes as u64;
-        let (kept, tail) = (len.div_ceil(block_bytes), (len % block_bytes) as usize);
+        let kept = len.div_ceil(block_bytes);
+        let tail = (len % block_bytes) as usize;
         if len >= self.len {
             return Ok(());
         }
@@ -184,7 +185,8 @@ impl SpillFile {
     }
 
     fn evict(&mut self, block: u64) -> Result<(), SpillError> {
-        let (extents, (number, at)) = (self.spill.extents()?, self.locate(block));
+        let extents = self.spill.extents()?;
+        let (number, at) = self.locate(block);
         let mut group = self.groups[&number];
         debug_assert_eq!(
             (group.written >> at & 1, group.on_disk >> at & 1),
@@ -193,7 +195,8 @@ impl SpillFile {
         );
         if group.extent.is_none() {
             let (disk, extent) = extents.allocate()?;
-            (self.disk, group.extent) = (Some(disk), Some(extent));
+            self.disk = Some(disk);
+            group.extent = Some(extent);
             self.groups.insert(number, group);
         }
         let (extent, disk) = group.extent.zip(self.disk.as_ref()).expect("it has an extent");
@@ -236,7 +239,8 @@ pub(crate) fn pieces(
     let mut done = 0;
     std::iter::from_fn(move || {
         let at = offset + done as u64;
-        let (block, from) = (at / block_bytes as u64, (at % block_bytes as u64) as usize);
+        let block = at / block_bytes as u64;
+        let from = (at % block_bytes as u64) as usize;
         let piece = done..len.min(done + block_bytes - from);
         done = piece.end;
         (!piece.is_empty()).then_some((block, from, piece))

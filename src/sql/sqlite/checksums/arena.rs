@@ -123,8 +123,8 @@ unsafe impl Sync for Mapping {}
 
 impl Mapping {
     fn new() -> Option<Mapping> {
-        let (access, kind) =
-            (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: it maps new memory, and unmaps what lies around its last aligned part.
         unsafe {
             let all = libc::mmap(ptr::null_mut(), 2 * CHUNK_BYTES, access, kind, -1, 0);
@@ -337,7 +337,8 @@ impl Editor<'_> {
             debug_assert!(old.is_none(), "a chunk is unmapped only after its withdrawal");
         }
         let Some((label, content)) = self.slot(chunk, offset) else { return };
-        let (old, from) = (label.page.load(Relaxed), label.from.load(Relaxed));
+        let old = label.page.load(Relaxed);
+        let from = label.from.load(Relaxed);
         let is_kept = match old {
             0 => false,
             _ if old == page => from > times.start,
@@ -375,7 +376,8 @@ impl Editor<'_> {
 
     /// Moves the limit by one chunk. False: it has arrived, or can go no further.
     pub fn step_towards(&mut self, wanted: usize) -> bool {
-        let (arena, limit) = (self.arena, self.arena.limit.load(Relaxed));
+        let arena = self.arena;
+        let limit = self.arena.limit.load(Relaxed);
         let wanted = wanted.clamp(1, arena.starts.len());
         if wanted < limit {
             arena.limit.store(limit - 1, Relaxed);

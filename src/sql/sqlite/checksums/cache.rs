@@ -105,7 +105,8 @@ impl Cache {
         });
         if arena.is_beyond(page) || used_bytes >= HUGE_BYTES_MIN {
             self.watcher.call_once(|| {
-                let (cache, thread) = (Arc::downgrade(self), std::thread::Builder::new());
+                let cache = Arc::downgrade(self);
+                let thread = std::thread::Builder::new();
                 // Without the thread, the cache keeps to its own share.
                 let _ = thread.name("page-cache".to_owned()).spawn(move || watch(&cache));
             });

@@ -72,7 +72,8 @@ impl CacheUse {
 impl Shared {
     /// The last frame of a snapshot. `None`: the record cannot tell.
     fn end_of(&self, snapshot: &Header) -> Option<u32> {
-        let (state, end) = (&self.state, self.state.end_of(snapshot));
+        let state = &self.state;
+        let end = self.state.end_of(snapshot);
         let is_known = self.trust == Trust::Sound && state.commit.is_some();
         (is_known && end <= state.committed).then_some(end)
     }

@@ -164,7 +164,8 @@ impl Read {
 
     fn judge_page(&self, state: &State) -> Finding {
         let page = (self.place.offset / self.bytes as u64) as u32 + 1;
-        let (sum, end) = (self.sum(page), state.end_of(&self.place.snapshot));
+        let sum = self.sum(page);
+        let end = state.end_of(&self.place.snapshot);
         let version = state.frames.version(page, end);
         let expected = version.map_or_else(|| state.table.get(page), |(_, frame)| frame.sum);
         let is_later = |(number, frame): (u32, &frames::Frame)| {
@@ -227,7 +228,8 @@ impl PageChecksums {
 
     fn open(database: &Path, is_writer: bool) -> Arc<PageChecksums> {
         let paths = Paths::of(database);
-        let (inode, mut open) = (paths.inode(), OPEN.lock());
+        let inode = paths.inode();
+        let mut open = OPEN.lock();
         open.retain(|checksums| checksums.strong_count() > 0);
         let checksums = PageChecksums::among(&open, &paths, inode).unwrap_or_else(|| {
             let checksums = Arc::new(PageChecksums {
@@ -274,7 +276,8 @@ impl PageChecksums {
         let is_news = !std::mem::replace(&mut state.table.is_complete, true) || !sound.is_empty();
         state.table.damaged.retain(|page| !sound.contains(page));
         state.damaged_in_wal.retain(|page| !sound.contains(page));
-        let (salt, end) = (state.salt, state.end);
+        let salt = state.salt;
+        let end = state.end;
         drop(shared);
         // The side file can rot too.
         let saved = salt.and_then(|salt| side_file::read(&self.paths.side, salt)?.1);
@@ -384,7 +387,8 @@ impl PageChecksums {
     fn save(&self, next: Option<(Salt, u32)>) -> io::Result<()> {
         let _saving = self.saving.lock();
         let mut shared = self.shared.write();
-        let (load, state) = (shared.load, &mut shared.state);
+        let load = shared.load;
+        let state = &mut shared.state;
         let has_salt = state.salt.is_some() || next.is_some();
         if state.commit.is_none() || !has_salt || !self.has_writer.load(Relaxed) {
             return Ok(());
@@ -411,7 +415,8 @@ impl PageChecksums {
     /// Empties a WAL that is checkpointed, but for a header. False: there are no sums to keep.
     fn empty_wal(&self) -> io::Result<bool> {
         let shared = self.shared.read();
-        let (salt, table) = (shared.state.salt, &shared.state.table);
+        let salt = shared.state.salt;
+        let table = &shared.state.table;
         let page_bytes = table.page_bytes;
         if page_bytes == 0 || salt.is_none() && !table.is_complete {
             return Ok(false);

@@ -126,14 +126,16 @@ impl PageChecksums {
             return;
         }
         let has_writer = self.has_writer.load(Relaxed);
-        let (known, rebuilt) = (shared.state.commit, index.header());
+        let known = shared.state.commit;
+        let rebuilt = index.header();
         if let (Some(known), Some(rebuilt)) = (known, rebuilt)
             && rebuilt.frames() == 0
         {
             // All empty WALs get the same header, and a connection that knows it keeps its cache.
             index.publish(rebuilt.after(&known));
         }
-        let (old, new) = (&shared.state, State::load(&self.paths, index, true));
+        let old = &shared.state;
+        let new = State::load(&self.paths, index, true);
         shared.trust = match new {
             Some(new) if has_writer && new.salt == old.salt && new.committed < old.committed => {
                 log::error!(target: "store", "{} has lost commits", self.paths.wal.display());
@@ -149,7 +151,8 @@ impl PageChecksums {
 
     fn replace(&self, shared: &mut Shared, mut state: State) {
         state.frames.cache = Some(Arc::clone(&self.cache));
-        (shared.state, shared.load) = (state, new_stamp());
+        shared.state = state;
+        shared.load = new_stamp();
     }
 }
 

@@ -96,7 +96,8 @@ impl Table {
 
 /// The records before the first that is damaged.
 fn records(bytes: &[u8]) -> impl Iterator<Item = (&[u8], End)> {
-    let (mut rest, mut crc) = (bytes.strip_prefix(MAGIC).unwrap_or_default(), 0);
+    let mut rest = bytes.strip_prefix(MAGIC).unwrap_or_default();
+    let mut crc = 0;
     std::iter::from_fn(move || {
         let mut input = Reader::<()>::new(rest);
         let length = input.u32().ok()? as usize;

@@ -44,7 +44,8 @@ impl State {
         let mut state = State { commit: Some(header), ..State::default() };
         if let Some(wal) = &wal {
             (state.table, state.end) = side_file::read(&paths.side, wal.salt).unwrap_or_default();
-            (state.salt, state.table.page_bytes) = (Some(wal.salt), wal.page_bytes);
+            state.salt = Some(wal.salt);
+            state.table.page_bytes = wal.page_bytes;
         }
         state.table.is_complete |= paths.is_new();
         let is_chain =
@@ -69,7 +70,8 @@ impl State {
     /// Adds the commits that another process has appended. False: the WAL does not lead from the
     /// last commit to this header.
     pub fn extend(&mut self, paths: &Paths, index: &Index<'_>, header: Header) -> bool {
-        let (before, committed) = (self.commit, self.committed);
+        let before = self.commit;
+        let committed = self.committed;
         let follows = |known: &Header| {
             known.salt() == header.salt() && (1..=header.frames()).contains(&known.frames())
         };
@@ -83,7 +85,8 @@ impl State {
             self.read_frames(wal, index, header, false)
         });
         if is_chain != Some(true) {
-            (self.commit, self.committed) = (before, committed);
+            self.commit = before;
+            self.committed = committed;
             self.frames.truncate(committed);
         }
         is_chain == Some(true)
@@ -154,7 +157,8 @@ impl State {
     pub fn replace_tail(&mut self, after: u32, frames: &[(u32, u32)], header: Header) {
         self.frames.truncate(after);
         frames.iter().for_each(|(page, sum)| self.frames.push(*page, *sum));
-        (self.commit, self.committed) = (Some(header), header.frames());
+        self.commit = Some(header);
+        self.committed = header.frames();
     }
 
     /// The last frame of the record that belongs to a connection's snapshot.
@@ -188,7 +192,8 @@ impl State {
     /// A record of what the side file lacks, and where it goes.
     pub fn unsaved(&mut self) -> (Option<End>, Vec<u8>) {
         let end = self.end.take().filter(|end| !end.wants_compaction(&self.table));
-        let (salt, learned) = (self.salt.unwrap_or_default(), mem::take(&mut self.learned));
+        let salt = self.salt.unwrap_or_default();
+        let learned = mem::take(&mut self.learned);
         let runs = learned.into_iter().map(|first| first..first.saturating_add(RUN_PAGES));
         (end, end.map_or_else(|| self.table.full_record(salt), |_| self.table.record(salt, runs)))
     }
@@ -211,8 +216,11 @@ impl State {
             self.table.checksums.truncate(pages as usize);
             self.table.damaged.retain(|page| *page <= pages);
         }
-        (self.salt, self.table.page_bytes) = (Some(salt), page_bytes);
-        (self.committed, self.checkpointed, self.last_written) = (0, 0, None);
+        self.salt = Some(salt);
+        self.table.page_bytes = page_bytes;
+        self.committed = 0;
+        self.checkpointed = 0;
+        self.last_written = None;
         self.damaged_in_wal.clear();
         self.table.record(salt, runs.into_iter())
     }

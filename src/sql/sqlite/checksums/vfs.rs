@@ -103,7 +103,8 @@ impl Handle {
 
     /// Reads a page of the database file. This must be its handle.
     pub(super) fn read_unverified(&self, page: u32, out: &mut [u8]) -> bool {
-        let (bytes, at) = (out.len() as c_int, i64::from(page - 1) * out.len() as i64);
+        let bytes = out.len() as c_int;
+        let at = i64::from(page - 1) * out.len() as i64;
         let read = self.original.xRead.expect(HAS_IT);
         // SAFETY: the file is open, and the buffer has this size.
         unsafe { read(self.database, out.as_mut_ptr().cast(), bytes, at) == ffi::SQLITE_OK }
@@ -119,7 +120,8 @@ impl Handle {
         let Some(index) = self.index() else { return Trust::Sound };
         let trust = self.checksums.review(self, &index);
         let lock = |action| {
-            let (lock, flags) = (self.original.xShmLock, action | ffi::SQLITE_SHM_EXCLUSIVE);
+            let lock = self.original.xShmLock;
+            let flags = action | ffi::SQLITE_SHM_EXCLUSIVE;
             // SAFETY: the file is open and has an index.
             unsafe { lock.expect(HAS_IT)(self.database, WRITE_LOCK, 1, flags) == ffi::SQLITE_OK }
         };
@@ -199,7 +201,8 @@ unsafe extern "C" fn open(
     flags: c_int,
     flags_out: *mut c_int,
 ) -> c_int {
-    let (default, is_wal) = (default_vfs(), flags & ffi::SQLITE_OPEN_WAL != 0);
+    let default = default_vfs();
+    let is_wal = flags & ffi::SQLITE_OPEN_WAL != 0;
     // SAFETY: the arguments come from SQLite, which opens a WAL with the VFS of its database. The
     // methods of the default VFS are static.
     unsafe {
@@ -297,7 +300,8 @@ unsafe extern "C" fn read(
     // SAFETY: the arguments come from SQLite.
     let pass = || unsafe { this.original.xRead.expect(HAS_IT)(file, data, bytes, at) };
     let Some((place, index)) = this.place(at) else { return pass() };
-    let (user, length) = (&database.cache_use, bytes as usize);
+    let user = &database.cache_use;
+    let length = bytes as usize;
     if user.is_on()
         && let Some(page) = this.checksums.page_at(&place, length, &index)
         && let Some(content) = this.checksums.cached(page, length, || Some(place.snapshot), user)
@@ -350,8 +354,10 @@ unsafe extern "C" fn fetch(
     out: *mut *mut c_void,
 ) -> c_int {
     // SAFETY: as in `read`.
-    let (this, bytes) = (unsafe { handle(file) }, bytes as usize);
-    let (user, page) = (&this.cache_use, page_in_database(at as u64, bytes));
+    let this = unsafe { handle(file) };
+    let bytes = bytes as usize;
+    let user = &this.cache_use;
+    let page = page_in_database(at as u64, bytes);
     let snapshot = || Some(this.place(at)?.0.snapshot);
     let content =
         if user.is_on() { this.checksums.cached(page, bytes, snapshot, user) } else { None };

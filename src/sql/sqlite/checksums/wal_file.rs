@@ -60,7 +60,8 @@ pub(crate) struct WalFile {
 
 impl WalFile {
     pub fn open(path: &Path) -> Option<WalFile> {
-        let (file, mut header) = (File::open(path).ok()?, [0; HEADER_BYTES as usize]);
+        let file = File::open(path).ok()?;
+        let mut header = [0; HEADER_BYTES as usize];
         file.read_exact_at(&mut header, 0).ok()?;
         let (salt, page_bytes) = parse_header(&header)?;
         let frame = vec![0; FRAME_HEADER_BYTES + page_bytes as usize];
@@ -106,11 +107,14 @@ impl WalFile {
 
     /// The pages of the commits that SQLite would recover, and the size of the database after them.
     pub fn committed(mut self) -> (Vec<u32>, Option<u32>) {
-        let (mut pages, mut frames, mut size) = (Vec::new(), 0, None);
+        let mut pages = Vec::new();
+        let mut frames = 0;
+        let mut size = None;
         while self.advance() && self.is_frame_valid() {
             pages.push(self.page());
             if word(&self.frame, 1) > 0 {
-                (frames, size) = (pages.len(), Some(word(&self.frame, 1)));
+                frames = pages.len();
+                size = Some(word(&self.frame, 1));
             }
         }
         pages.truncate(frames);

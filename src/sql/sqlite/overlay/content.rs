@@ -70,7 +70,8 @@ impl Content {
             }
         };
         self.count = Some(count.wrapping_add(1));
-        (self.pages, self.source_pages) = (pages, pages);
+        self.pages = pages;
+        self.source_pages = pages;
         Ok(())
     }
 
@@ -145,7 +146,8 @@ impl Content {
             return self.on_file(id, |file| file.read(offset, out));
         }
         for (block, from, piece) in pieces(self.page_bytes, offset, out.len()) {
-            let (page, out) = (u32::try_from(block + 1).unwrap_or(u32::MAX), &mut out[piece]);
+            let page = u32::try_from(block + 1).unwrap_or(u32::MAX);
+            let out = &mut out[piece];
             if out.len() == self.page_bytes {
                 self.read_page(page, out)?;
             } else {
@@ -195,7 +197,8 @@ impl Content {
             let is_io = matches!(error, SpillError::Io(_));
             let code = if is_io { code::SQLITE_IOERR } else { code::SQLITE_FULL };
             let text = error.to_string();
-            (self.spill_failure, self.is_discarded) = (Some(error), true);
+            self.spill_failure = Some(error);
+            self.is_discarded = true;
             SqliteError { code, text }
         })
     }

@@ -55,7 +55,8 @@ impl Cursor {
     /// Writes the next few lines.
     pub fn write_lines(&mut self, out: &mut Vec<u8>) -> FeedStep {
         out.append(&mut self.first_line);
-        let (mut encoder, number) = (Encoder { out, bytes_max: usize::MAX }, self.number);
+        let mut encoder = Encoder { out, bytes_max: usize::MAX };
+        let number = self.number;
         let Some(step) = self.steps.get_mut(number) else { return FeedStep::End };
         match (&*step, self.spool.count(number)) {
             (Some(Ok(rows @ StepRows { columns, .. })), count @ 1..) => {
@@ -78,7 +79,8 @@ impl Cursor {
             }
             _ => encoder.cursor_step(number, step.take(), &self.durations),
         }
-        (self.number, self.sent) = (number + 1, 0);
+        self.number = number + 1;
+        self.sent = 0;
         FeedStep::Piece
     }
 }

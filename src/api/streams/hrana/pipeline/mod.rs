@@ -202,7 +202,8 @@ impl Pipeline {
                 registry.spend(&ticket).map(|()| self.streams.session(ticket.state))
             }
             Some(ticket) => registry.claim(&ticket, &self.caller).map(|(stream, lease)| {
-                (self.texts, self.lease) = (stream.texts, Some(lease));
+                self.texts = stream.texts;
+                self.lease = Some(lease);
                 stream.session
             }),
         };
@@ -358,7 +359,8 @@ impl Pipeline {
                 .any(|code| code.name() == fault.code);
             return fault.response(if is_later { 503 } else { 400 });
         }
-        let (form, results) = (self.form, std::mem::take(&mut self.results));
+        let form = self.form;
+        let results = std::mem::take(&mut self.results);
         let stream = stream.filter(|_| !matches!(form, Form::Single(_)));
         let member = self.streams.coordinator.replica.member();
         let role = member.map(|node| if node.is_leader() { "leader" } else { "follower" });
@@ -387,7 +389,8 @@ impl Pipeline {
             None => (random::bytes().map_err(|error| failed(&error.to_string()))?, 0, None),
         };
         let kind = if is_free { Kind::Free } else { Kind::Held };
-        let (holder, state) = (self.streams.own, session.state());
+        let holder = self.streams.own;
+        let state = session.state();
         // Older nodes cannot read such a baton.
         let has_own_verdict = !session.is_autocommit() && session.level() >= FeatureLevel::SIXTH;
         let applied = has_own_verdict.then(|| self.streams.coordinator.replica.applied_index());

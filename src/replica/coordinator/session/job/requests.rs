@@ -111,8 +111,8 @@ impl Job {
             Need::CommitOutcome => Action::Batch(Batch::outcome_query()),
         };
         let done = Box::new(move |written: Result<_, _>| on_response(written.map(Some)));
-        let (coordinator, options) =
-            (&self.session.coordinator, extended.as_ref().unwrap_or(&self.options));
+        let coordinator = &self.session.coordinator;
+        let options = extended.as_ref().unwrap_or(&self.options);
         let once = options.once || self.need == Need::Commit;
         match &options.idempotency_key {
             Some(key) if self.need == Need::CommitOutcome => {

@@ -72,7 +72,8 @@ impl Job {
         {
             return Err(refusal.into());
         }
-        let (access, callers) = (&self.session.access, &self.options.callers);
+        let access = &self.session.access;
+        let callers = &self.options.callers;
         if access.permits_all(callers, operation)
             && let Ok(grants) = access.grants(callers, operation)
         {
@@ -92,8 +93,8 @@ impl Job {
     }
 
     fn check_level(&self) -> Result<(), SqlError> {
-        let (level, needed) =
-            (self.session.coordinator.replica.node()?.level(), command::FeatureLevel::THIRD);
+        let level = self.session.coordinator.replica.node()?.level();
+        let needed = command::FeatureLevel::THIRD;
         if level >= needed {
             return Ok(());
         }
@@ -322,7 +323,8 @@ impl Job {
             transaction.queue(coordinator, &self.options.callers, wanted, kind);
             return Err(Stop::Needs(need));
         }
-        let (statement, left) = (self.steps[at].statement.clone(), self.steps.len() - at);
+        let statement = self.steps[at].statement.clone();
+        let left = self.steps.len() - at;
         let (result, overlay) = match transaction.run(
             coordinator,
             &self.options.callers,
@@ -372,7 +374,8 @@ impl Job {
 fn closed_part(kinds: &[Kind]) -> (usize, bool) {
     // The statement that began the open transaction.
     let mut opener: Option<&Control> = None;
-    let (mut closed, mut writes) = ((0, false), false);
+    let mut closed = (0, false);
+    let mut writes = false;
     for (number, kind) in kinds.iter().enumerate() {
         match (kind, opener) {
             (Kind::Vacuum, None) => break,

@@ -47,13 +47,15 @@ impl FromReplica {
         state.damage.is_fetching.store(true, Ordering::Release);
         fetch(node, net, own_id, replica);
         state.damage.is_fetching.store(false, Ordering::Release);
-        (self.attempts, self.ended_at) = (self.attempts + 1, Instant::now());
+        self.attempts = self.attempts + 1;
+        self.ended_at = Instant::now();
     }
 }
 
 /// Returns when the node is repaired, or no snapshot is on its way.
 fn fetch(node: &NodeHandle, net: &NetHandle, own_id: &str, replica: &Member) {
-    let (state, until) = (node.shared(), Instant::now() + ATTEMPT_INTERVAL);
+    let state = node.shared();
+    let until = Instant::now() + ATTEMPT_INTERVAL;
     loop {
         std::thread::sleep(POLL_INTERVAL);
         if !state.damage.is_proven() || state.is_stopping() {

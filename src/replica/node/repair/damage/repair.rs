@@ -38,7 +38,8 @@ pub(crate) fn other_voters(data_dir: &Path) -> Vec<String> {
 }
 
 pub(in crate::node) fn run(node: &NodeHandle, net: &NetHandle, own_id: &str) {
-    let (state, database) = (node.shared(), node.readers().path());
+    let state = node.shared();
+    let database = node.readers().path();
     let mut voters = other_voters(dir_of(database));
     let mut repair: Option<Repair> = None;
     let mut bypass = Bypass::default();

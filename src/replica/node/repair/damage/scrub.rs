@@ -27,7 +27,8 @@ const SUBJECT: &str = "scrub";
 
 pub(in crate::node) fn run(node: &NodeHandle) {
     work_in_background();
-    let (state, database) = (node.shared(), node.readers().path());
+    let state = node.shared();
+    let database = node.readers().path();
     let damage = &state.damage;
     let mut check_schedule = CheckSchedule::open(dir_of(database), SCHEDULE_FILE);
     // The generation of the database at the last pass.
@@ -35,7 +36,8 @@ pub(in crate::node) fn run(node: &NodeHandle) {
     let mut pause = POLL_INTERVAL;
     while !state.is_stopping() {
         park_timeout(std::mem::replace(&mut pause, POLL_INTERVAL));
-        let (began, generation) = (Instant::now(), damage.generation.load(Ordering::Acquire));
+        let began = Instant::now();
+        let generation = damage.generation.load(Ordering::Acquire);
         if node.is_quarantined() || state.is_stopping() {
             continue;
         }
@@ -82,7 +84,8 @@ fn check_integrity(node: &NodeHandle) -> bool {
 
 /// `false`: the node stops, or gets another database.
 fn read_all(node: &NodeHandle, generation: u64) -> bool {
-    let (state, began) = (node.shared(), Instant::now());
+    let state = node.shared();
+    let began = Instant::now();
     let is_same = || state.damage.generation.load(Ordering::Acquire) == generation;
     let take_pin = || state.copy.pins.take().filter(|_| is_same() && !state.is_stopping());
     let mut pin = take_pin();

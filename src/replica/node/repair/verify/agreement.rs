@@ -67,7 +67,8 @@ impl Stamp {
             let numbers: [[u8; 8]; 5] = stamp.as_chunks().0.try_into().ok()?;
             let [index, since, value, earlier, content] = numbers.map(u64::from_le_bytes);
             let digest = Digest { since: Index(since), value, earlier };
-            let (mark, content) = (Mark { index: Index(index), digest }, Some(content));
+            let mark = Mark { index: Index(index), digest };
+            let content = Some(content);
             let stamp = Stamp { mark, content: content.filter(|it| *it != 0) };
             Some((Ok(decode_answer(inner).ok()?), Some(stamp)))
         };
@@ -127,7 +128,8 @@ impl SharedState {
         let Mark { index, digest: theirs } = stamp.mark;
         let own = self.digests.at(index).filter(|own| own.since == theirs.since);
         let Some(own) = own.filter(|_| !self.copy.quarantine.is_on()) else { return false };
-        let (gap, hashes) = (own.earlier ^ theirs.earlier, stamp.content.zip(content(self, own)));
+        let gap = own.earlier ^ theirs.earlier;
+        let hashes = stamp.content.zip(content(self, own));
         let mut agreement = self.agreement.0.lock();
         match hashes.map(|(theirs, ours)| theirs == ours) {
             Some(true) => {

@@ -53,7 +53,8 @@ impl Check {
         if now >= deadline {
             return Err(CheckError::Busy);
         }
-        let (roster, term) = (cx.roster(), cx.node.term());
+        let roster = cx.roster();
+        let term = cx.node.term();
         let stage = Stage::Proposing(cx.node.submit(Action::Hash));
         Ok(Check { deadline, roster, term, stage, waited_in_vain: Duration::ZERO })
     }
@@ -88,7 +89,8 @@ impl Check {
                 if !is_late && others.iter().any(|other| !other.is_over) {
                     return Ok(None);
                 }
-                let (index, own) = (*index, *own);
+                let index = *index;
+                let own = *own;
                 let last_response = others.iter().map(|it| it.silent_until - SILENCE_MAX).max();
                 self.waited_in_vain = now - last_response.unwrap_or(now);
                 let others = others.drain(..).map(|other| other.ballot).collect();
@@ -131,7 +133,8 @@ impl Check {
         if state.agreement.differs() {
             ballots.iter_mut().for_each(|other| other.deviates = false);
         }
-        let (id, sender) = (cx.own_id.clone(), state.origin.sender());
+        let id = cx.own_id.clone();
+        let sender = state.origin.sender();
         let predecessor = state.leader_history.before(self.term);
         let own_ballot =
             Ballot { id, is_voter: true, hash: own, sender, predecessor, ..Ballot::default() };
@@ -229,9 +232,11 @@ impl Participant {
         match self.pending.take() {
             None => {}
             Some(Ok(CallAnswer::Hash(Some(hash)))) => {
-                (self.hash, self.ask_at) = (Some(hash), now);
+                self.hash = Some(hash);
+                self.ask_at = now;
                 if own.is_none() {
-                    (self.ballot.hash, self.is_over) = (self.hash, true);
+                    self.ballot.hash = self.hash;
+                    self.is_over = true;
                 }
             }
             Some(Ok(CallAnswer::Failed(failure))) if failure.kind == FailureKind::Refused => {
@@ -243,7 +248,8 @@ impl Participant {
                     self.ballot.differed_before = !self.ballot.deviates
                         && cx.node.level() >= FeatureLevel::SIXTH
                         && evidence.contradicts(own);
-                    (self.ballot.hash, self.ballot.sender) = (self.hash, evidence.sender);
+                    self.ballot.hash = self.hash;
+                    self.ballot.sender = evidence.sender;
                     self.ballot.predecessor = evidence.predecessor;
                     self.is_over = true;
                 }

@@ -59,7 +59,8 @@ impl Context {
 
     /// The other members that respond to this leader's heartbeats.
     fn reachable(&self) -> Vec<Member> {
-        let (mut members, peers) = (self.others(), self.node.shared().raft.peers.lock());
+        let mut members = self.others();
+        let peers = self.node.shared().raft.peers.lock();
         members.retain(|member| {
             peers.iter().any(|peer| {
                 *peer.id == *member.id.0
@@ -100,7 +101,9 @@ impl Checker {
         own_id: String,
         interval: Option<Duration>,
     ) -> Checker {
-        let (transition, watch, now) = (Transition::default(), Watch::default(), clock::now());
+        let transition = Transition::default();
+        let watch = Watch::default();
+        let now = clock::now();
         Checker {
             interval,
             check_schedule: CheckSchedule::open(dir_of(node.readers().path()), SCHEDULE_FILE),

@@ -117,7 +117,8 @@ pub(crate) fn spawn_hash(source: HashSource, pin: Pin, state: Arc<SharedState>) 
 impl SharedState {
     /// Reads the whole snapshot. `None`: this replica has no vote in the check.
     pub(crate) fn compute_hash(&self, source: HashSource, pin: Pin) -> Option<Hash> {
-        let (index, began) = (source.applied().index, Instant::now());
+        let index = source.applied().index;
+        let began = Instant::now();
         let hash = source.hash(self.copy.pins.cancelled());
         drop(pin);
         self.damage.ask_for_scrub();

@@ -105,7 +105,8 @@ pub(crate) fn respond(node: &NodeHandle, call: &Call) -> CallAnswer {
     let state = node.shared();
     match *call {
         Call::Hash { index } => {
-            let (hashes, applied) = (&state.copy.hashes, node.applied());
+            let hashes = &state.copy.hashes;
+            let applied = node.applied();
             if node.is_leader() && index <= applied {
                 state.result_mismatch.request_check(index);
             }

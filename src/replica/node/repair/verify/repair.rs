@@ -122,16 +122,18 @@ impl Repair {
         if self.search.iter().any(|(_, pending, _)| pending.is_open()) {
             return;
         }
-        let (search, own) =
-            (std::mem::take(&mut self.search), cx.node.shared().copy.hashes.get(index));
+        let search = std::mem::take(&mut self.search);
+        let own = cx.node.shared().copy.hashes.get(index);
         let responses =
             || search.iter().filter_map(|(id, _, response)| Some((id, response.as_ref()?)));
         let winners: Vec<_> =
             responses().filter(|(_, response)| may_have_won(response, own)).collect();
         if let Some((winner, _)) = winners.get(self.transfers % winners.len().max(1)) {
             cx.node.transfer(Some((*winner).clone()), Box::new(|_| {}));
-            (self.transfers, self.failed_searches) = (self.transfers + 1, 0);
-            (self.attempt_at, self.helped_at) = (now + ATTEMPT_INTERVAL, now);
+            self.transfers = self.transfers + 1;
+            self.failed_searches = 0;
+            self.attempt_at = now + ATTEMPT_INTERVAL;
+            self.helped_at = now;
             return;
         }
         self.attempt_at = now + SEARCH_INTERVAL;

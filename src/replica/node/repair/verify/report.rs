@@ -52,7 +52,8 @@ pub(in crate::node) fn majority<'a>(hashes: impl Iterator<Item = &'a Hash>) -> O
 }
 
 pub(super) fn log_report(report: &Report) {
-    let (index, missing) = (report.index, report.missing());
+    let index = report.index;
+    let missing = report.missing();
     let silent = match missing.is_empty() {
         true => String::new(),
         false => format!("; no answer in time from {}", missing.join(", ")),

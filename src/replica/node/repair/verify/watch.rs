@@ -84,10 +84,12 @@ impl DigestReport {
         let CallAnswer::Stream(bytes) = response else { return None };
         let response: Value = serde_json::from_slice(bytes).ok()?;
         let sender = response["sender"].as_str().map(str::to_owned);
-        let (has_hash, is_metered) = (response["has_hash"].as_bool(), response["metered"] == true);
-        let (marks, earlier) =
-            (Mark::from_json(&response["digests"])?, response["earlier"].as_u64());
-        let (term, id) = (response["predecessor"][0].as_u64(), response["predecessor"][1].as_str());
+        let has_hash = response["has_hash"].as_bool();
+        let is_metered = response["metered"] == true;
+        let marks = Mark::from_json(&response["digests"])?;
+        let earlier = response["earlier"].as_u64();
+        let term = response["predecessor"][0].as_u64();
+        let id = response["predecessor"][1].as_str();
         let predecessor = term.map(Term).zip(id.map(str::to_owned));
         Some(DigestReport { marks, earlier, sender, has_hash, is_metered, predecessor })
     }
@@ -179,7 +181,8 @@ impl Watch {
             if is_due && !watched.pending.is_open() && watched.compared != Some(own.digest) {
                 let call = Call::Digests { since, index: own.index };
                 watched.pending = PendingCall::ask(peers, &member.address, call);
-                (watched.asked, watched.asked_at) = (Some(own), Some(now));
+                watched.asked = Some(own);
+                watched.asked_at = Some(now);
             }
         }
     }
@@ -219,9 +222,13 @@ impl Watch {
     /// The member has taken part in the check at `index`.
     pub fn settle(&mut self, id: &str, index: Index) {
         let watched = self.0.entry(id.to_owned()).or_default();
-        (watched.checked, watched.differs, watched.deviates) = (index, false, false);
+        watched.checked = index;
+        watched.differs = false;
+        watched.deviates = false;
         // It may differ in a write during the check, and no other may follow.
-        (watched.is_awaited, watched.compared, watched.gap) = (false, None, None);
+        watched.is_awaited = false;
+        watched.compared = None;
+        watched.gap = None;
     }
 
     /// Calls for another check when this member is back.
@@ -237,7 +244,8 @@ impl Watch {
 
 impl Watched {
     fn compare(&mut self, node: &NodeHandle, id: &str, asked: Mark, evidence: &DigestReport) {
-        let (state, term_start) = (node.shared(), node.leads_from());
+        let state = node.shared();
+        let term_start = node.leads_from();
         self.is_metered = evidence.is_metered || state.is_metered.load(Ordering::Relaxed);
         for mark in &evidence.marks {
             // A check or a load has dealt with the earlier digests.

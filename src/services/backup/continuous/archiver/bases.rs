@@ -111,7 +111,8 @@ impl Archiver {
             return self.begin_base(state);
         }
         if let Some(name) = restore_test {
-            let (destination, dir) = (self.archive.destination.clone(), self.dir.clone());
+            let destination = self.archive.destination.clone();
+            let dir = self.dir.clone();
             let test =
                 move || base::test_restore(&destination, &name, &dir, Pace::Background).map(drop);
             state.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
@@ -134,13 +135,15 @@ impl Archiver {
         let Some(mut base) = begun else { return Ok(false) };
         let BaseName { applied, time_us, .. } = base.name;
         let hash = history::own_mark(node, applied.index).and_then(|mark| mark.hash);
-        (base.entry, base.writer) = (hash, Some(history::writer(node, &self.dir)));
+        base.entry = hash;
+        base.writer = Some(history::writer(node, &self.dir));
         if state.position.is_none() {
             state.position =
                 Some(Position { log_chain: applied.index, last: applied, hash, time_us });
             node.keep_log_after(Some(applied.index));
         }
-        let (dir, keys) = (self.dir.clone(), self.archive.settings.keys.clone());
+        let dir = self.dir.clone();
+        let keys = self.archive.settings.keys.clone();
         let compressed_rx =
             task::spawn_in_background("archive-base", move || base.run(&dir, &keys))?;
         state.work = BaseWork::Compressing(compressed_rx);
@@ -180,7 +183,8 @@ impl Archiver {
             .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
         // If the log has broken off meanwhile, this base does not lead to what follows.
         state.is_broken = state.position.is_none();
-        (state.base_bytes, state.log_bytes) = (Some(sending.bytes), 0);
+        state.base_bytes = Some(sending.bytes);
+        state.log_bytes = 0;
         if let Some(position) = &mut state.position {
             position.log_chain = applied.index;
             state.small = SmallSegments::default();
@@ -208,8 +212,8 @@ impl Archiver {
     /// Comes before the description, so that no base backup is ever without its ancestry.
     /// True: the record is pending, and must be sent again after the description.
     fn send_timeline(&mut self, base: &BaseName) -> Result<bool, BackupError> {
-        let (destination, origin) =
-            (&self.archive.destination, Origin::read(&self.dir, base.cluster));
+        let destination = &self.archive.destination;
+        let origin = Origin::read(&self.dir, base.cluster);
         let is_empty = self.node.shared().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());

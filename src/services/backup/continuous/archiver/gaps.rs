@@ -34,7 +34,8 @@ struct Gap<'a> {
 fn find(backups: &Backups) -> Vec<Gap<'_>> {
     let mut gaps = Vec::new();
     for pair in backups.bases.windows(2) {
-        let (earlier, later) = (&pair[0].name, &pair[1].name);
+        let earlier = &pair[0].name;
+        let later = &pair[1].name;
         if history::is_across_recovery(earlier.applied.term, later.applied.term) {
             continue;
         }
@@ -80,7 +81,8 @@ impl Backfill {
         let cluster = self.node.shared().facts.cluster;
         let mut backups = Backups::read(&*self.destination.storage, cluster)?;
         backups.segments.retain(|it| !self.damaged.contains(&it.name.text()));
-        let (gaps, mut remaining) = (find(&backups), Remaining::default());
+        let gaps = find(&backups);
+        let mut remaining = Remaining::default();
         // Entries of this history must not join the objects of another one.
         if gaps.is_empty() || fork_detection::examine(&self.destination, &self.node)?.is_some() {
             return Ok(remaining);
@@ -116,7 +118,8 @@ impl Backfill {
         // For entries from before this node made backups. Only `-fk` decides how they are replayed.
         let assumed = base.as_ref().map(|base| (&base.fingerprint, gap.last.index));
         let assumed = assumed.filter(|(it, _)| it.foreign_keys == self.history.now().foreign_keys);
-        let (first, last) = (gap.after.last.index.next(), gap.last.index);
+        let first = gap.after.last.index.next();
+        let last = gap.last.index;
         while gap.after.last.index < last {
             let recorded = self.history.at(gap.after.last.index.next());
             let Some((fingerprint, upto)) = recorded.or(assumed) else { return Ok(false) };

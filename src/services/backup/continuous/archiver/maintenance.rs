@@ -56,7 +56,8 @@ impl<T: Send + 'static> BackgroundTask<T> {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<(), BackupError> {
         let thread = task::spawn_in_background(name, work)?;
-        (self.thread, self.next) = (Some(thread), Some(Instant::now()));
+        self.thread = Some(thread);
+        self.next = Some(Instant::now());
         Ok(())
     }
 
@@ -137,14 +138,16 @@ impl Maintenance {
         let mut pause = retry_pause(self.failed_backfills);
         match result {
             Ok(Remaining { count: 0, .. }) => {
-                (self.failed_backfills, self.backfilling.problem) = (0, None);
+                self.failed_backfills = 0;
+                self.backfilling.problem = None;
                 self.damaged.clear();
             }
             Ok(Remaining { alarm: None, count }) => {
                 if self.failed_backfills == 1 {
                     log::warn!(target: "archive", "older gaps in the archive: {count}; ferrolite verify lists them");
                 }
-                (pause, self.backfilling.problem) = (OLD_GAPS_PAUSE, None);
+                pause = OLD_GAPS_PAUSE;
+                self.backfilling.problem = None;
             }
             Ok(Remaining { alarm: Some(alarm), .. }) => {
                 if self.backfilling.problem.as_ref() != Some(&alarm) {
@@ -203,9 +206,12 @@ impl Archiver {
         if !state.maintenance.deleting.is_due() || keep.is_none() && state.old.names.is_empty() {
             return Ok(());
         }
-        let (mut old, mut bases) = (std::mem::take(&mut state.old), state.bases.clone());
-        let (calls, cluster) = (self.calls.for_another_thread(), self.node.shared().facts.cluster);
-        let (destination, node) = (self.archive.destination.clone(), self.node.clone());
+        let mut old = std::mem::take(&mut state.old);
+        let mut bases = state.bases.clone();
+        let calls = self.calls.for_another_thread();
+        let cluster = self.node.shared().facts.cluster;
+        let destination = self.archive.destination.clone();
+        let node = self.node.clone();
         state.maintenance.deleting.start("archive-delete", move || {
             let mut work = || {
                 // Another history may need what this one does not, even a segment that was joined.
@@ -236,7 +242,8 @@ impl Archiver {
                 log::warn!(target: "archive", "{rivalry}");
             }
             let fork = audit.detector.fork.clone();
-            (state.maintenance.rivalry, state.maintenance.audit) = (audit.rivalry.clone(), audit);
+            state.maintenance.rivalry = audit.rivalry.clone();
+            state.maintenance.audit = audit;
             self.handle_fork(state, fork);
             self.end_audit(state, &base, result);
         }
@@ -253,9 +260,10 @@ impl Archiver {
             verify,
             lists_cost,
         };
-        let (calls, destination) =
-            (self.calls.for_another_thread(), self.archive.destination.clone());
-        let (mut audit, node) = (std::mem::take(&mut maintenance.audit), self.node.clone());
+        let calls = self.calls.for_another_thread();
+        let destination = self.archive.destination.clone();
+        let mut audit = std::mem::take(&mut maintenance.audit);
+        let node = self.node.clone();
         maintenance.auditing.start("archive-audit", move || {
             let result = audit.round(&calls, &destination, &node, &expected);
             (audit, expected.base, result)
@@ -297,7 +305,8 @@ impl Archiver {
         base: &BaseName,
         result: Result<(), RestoreError>,
     ) {
-        let (maintenance, pause) = (&mut state.maintenance, self.archive.settings.lag * AUDIT_LAGS);
+        let maintenance = &mut state.maintenance;
+        let pause = self.archive.settings.lag * AUDIT_LAGS;
         maintenance.auditing.next =
             Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, AUDIT_PAUSE_MAX));
         let was_failing = maintenance.auditing.problem.take().is_some();
@@ -342,8 +351,9 @@ impl Archiver {
             state.old.names.extend(state.bases.pop().map(|base| base.text()));
         }
         // A base backup that is under way may have lost parts too.
-        (state.work, state.untested, state.small) =
-            (BaseWork::None, None, SmallSegments::default());
+        state.work = BaseWork::None;
+        state.untested = None;
+        state.small = SmallSegments::default();
         state.is_broken = true;
         state.maintenance.segments.clear();
     }

@@ -155,7 +155,8 @@ impl Archive {
         self.guard.arm(dir);
         let (send_tx, send_rx) = bounded(1);
         let Destination { storage, cancel, .. } = self.destination.clone();
-        let (report, lag) = (Arc::clone(&self.report), self.settings.lag);
+        let report = Arc::clone(&self.report);
+        let lag = self.settings.lag;
         log::info!(target: "archive", "continuous backups go to {}, every {lag:?}", report.destination);
         let no_thread = |error| format!("cannot start the thread for continuous backups: {error}");
         let started = report.start(
@@ -285,7 +286,8 @@ struct ArchiveState {
 
 impl Archiver {
     fn run(mut self, send_rx: &Receiver<Sender<()>>) {
-        let (mut wait, mut until) = (Duration::ZERO, None);
+        let mut wait = Duration::ZERO;
+        let mut until = None;
         let mut send_last = |archiver: &mut Archiver| {
             archiver.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));
         };
@@ -450,8 +452,10 @@ impl Archiver {
         }
         let oldest = self.applied.front().map(|(_, index)| *index);
         self.node.keep_log_after(oldest);
-        (self.logged_failure, self.failures, self.restore_test, self.log_end_missing_since) =
-            (None, 0, None, None);
+        self.logged_failure = None;
+        self.failures = 0;
+        self.restore_test = None;
+        self.log_end_missing_since = None;
         self.show(false);
     }
 

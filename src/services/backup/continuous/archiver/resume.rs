@@ -69,8 +69,9 @@ impl Archiver {
             None => history::owns(&self.node, Mark::unhashed(base.applied)) == Some(false),
         };
         let owes_fork_notice = newest_of_all.as_ref().is_some_and(is_foreign);
-        let (mut base_bytes, mut time_to_next_base, mut has_other_keys) =
-            (None, Duration::ZERO, false);
+        let mut base_bytes = None;
+        let mut time_to_next_base = Duration::ZERO;
+        let mut has_other_keys = false;
         if let Some(newest) = bases.last() {
             let stored = found.iter().find(|it| it.name == newest.text());
             let stored_us = stored.map_or(0, |it| unix_us(it.modified));
@@ -122,7 +123,8 @@ impl Archiver {
         bases: &mut Vec<BaseName>,
     ) -> Result<(Option<Position>, Vec<Segment>), BackupError> {
         let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
-        let (cluster, destination) = (newest.cluster, &self.archive.destination);
+        let cluster = newest.cluster;
+        let destination = &self.archive.destination;
         // What follows a base is usually in its log chain and in the one before. All log chains can
         // have a million objects. If some are missed, their entries are only sent once more.
         let mut found = Vec::new();
@@ -224,7 +226,8 @@ impl Archiver {
 impl Position {
     /// `last`: the last object of the log that leads on from the base.
     pub(super) fn after(base: &BaseName, last: Option<&Segment>) -> Position {
-        let (log_chain, time_us) = (base.applied.index, base.time_us);
+        let log_chain = base.applied.index;
+        let time_us = base.time_us;
         match last.map(|last| &last.name) {
             Some(name) => {
                 Position { log_chain, last: name.last, hash: Some(name.hash), time_us: name.to_us }

@@ -32,7 +32,8 @@ pub(super) struct SmallSegments {
 impl Archiver {
     /// Sends everything that is applied now.
     pub(super) fn send_log(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
-        let (began_us, upto) = (now_us(), self.node.applied());
+        let began_us = now_us();
+        let upto = self.node.applied();
         let mut source = Source::new(&self.node, &self.coordinator);
         while let Some(position) = state.position
             && position.last.index < upto
@@ -43,7 +44,8 @@ impl Archiver {
                     Some(_) => "no member that answers has the next entries",
                     None => "it is not known which build has applied the next entries",
                 });
-                (state.position, state.is_broken) = (None, true);
+                state.position = None;
+                state.is_broken = true;
                 state.small = SmallSegments::default();
                 return Ok(());
             };
@@ -103,7 +105,8 @@ impl Archiver {
     /// Replaces many small objects of the log by one with the same entries.
     pub(super) fn join_small(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
         let (Some(from), Some(end)) = (state.small.from, state.position) else { return Ok(()) };
-        let (count, batch_size) = (state.small.objects.len(), self.calls.batch_size.bytes() as u64);
+        let count = state.small.objects.len();
+        let batch_size = self.calls.batch_size.bytes() as u64;
         let is_large =
             state.small.bytes >= batch_size || state.small.entry_bytes >= PART_BYTES as u64;
         if count < JOINED_MAX && !is_large {

@@ -111,7 +111,8 @@ pub(super) fn make(
     request: &Request,
 ) -> Result<Option<UnsentSegment>, BackupError> {
     let Request { after, bytes_max, fingerprint, writer, .. } = request;
-    let (first, upto) = (after.last.index.next(), request.upto.min(node.applied()));
+    let first = after.last.index.next();
+    let upto = request.upto.min(node.applied());
     let own = history::own_mark(node, after.last.index);
     if first > upto || own.is_some_and(|own| own.contradicts(after.mark())) {
         return Ok(None);
@@ -153,7 +154,8 @@ pub(super) fn make(
     let mut kept = node.shared().kept_statements.lock().clone();
     kept.retain(|(index, _)| (first..=last.index).contains(index));
     let is_here = |id: &LogId| (first..=last.index).contains(&id.index);
-    let (digests, range) = (&node.shared().digests, LogRange { first, last: last.index });
+    let digests = &node.shared().digests;
+    let range = LogRange { first, last: last.index };
     // An edge replica applies whole segments, so the last digest is enough for it.
     let trail = if writer.is_empty() { Vec::new() } else { digests.trail(range) };
     let head = Head {
@@ -226,7 +228,8 @@ impl UnsentSegment {
     /// because they may have no keys.
     pub fn send(self, calls: &mut ReportingStorage, keys: &Keys) -> Result<Sent, BackupError> {
         let UnsentSegment { name, object, entry_bytes, position } = self;
-        let (object, name) = (segment::encrypted(&name, object, keys)?, name.text());
+        let object = segment::encrypted(&name, object, keys)?;
+        let name = name.text();
         calls.put(&name, &object)?;
         Ok(Sent { name, bytes: object.len() as u64, entry_bytes, position })
     }

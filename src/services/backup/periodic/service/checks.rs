@@ -113,8 +113,8 @@ impl Uploader {
     /// Whether the object without a time in its name may be a backup that this cluster has failed
     /// to restore.
     pub(super) fn may_hold_unrestored(&self) -> bool {
-        let (LeaderState { listing, current, is_listing_current, .. }, name) =
-            (&self.leader_state, &self.plan.name);
+        let LeaderState { listing, current, is_listing_current, .. } = &self.leader_state;
+        let name = &self.plan.name;
         if self.plan.settings.timestamp || !empty_start::is_recorded(&self.dir) {
             return false;
         }
@@ -153,7 +153,8 @@ impl Uploader {
     }
 
     fn rivalry(&self) -> Option<String> {
-        let (cluster, LeaderState { current, listing, .. }) = (self.cluster(), &self.leader_state);
+        let cluster = self.cluster();
+        let LeaderState { current, listing, .. } = &self.leader_state;
         let Some(current) = current else {
             // Until its first backup, a new cluster is nobody's rival.
             let mut records = listing.timelines.iter().filter_map(|it| it.replaces.as_ref());
@@ -174,7 +175,8 @@ impl Uploader {
     pub(super) fn test_restore(&mut self) {
         let Some(current) = &mut self.leader_state.current else { return };
         let Some(hash) = current.untested else { return };
-        let (name, index) = (&current.name, Index(current.index));
+        let name = &current.name;
+        let index = Index(current.index);
         let Destination { storage, keys, cancel } = &self.plan.destination;
         let fetched = fetch(&**storage, keys, name, &self.dir, TRANSFER_TIME_MAX);
         let failed = |error: Error| match error.is_key() && keys.check().is_ok() {
@@ -219,7 +221,8 @@ impl Uploader {
             .as_mut()
             .filter(|it| it.has_older && it.untested.is_none() && it.listed.is_some());
         let Some((current, keep)) = good.zip(self.plan.settings.keep) else { return };
-        let (storage, now) = (&*self.plan.destination.storage, SystemTime::now());
+        let storage = &*self.plan.destination.storage;
+        let now = SystemTime::now();
         let deleted = objects::delete_expired(listing, storage, &current.name, &cluster, keep, now);
         match &deleted {
             Ok(0) => {}

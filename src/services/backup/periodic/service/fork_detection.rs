@@ -37,8 +37,11 @@ impl ForkDetector {
 impl Uploader {
     /// Gives the alarm. Forgets the current backup if a new one is needed.
     pub(super) fn detect_fork(&mut self) -> Option<String> {
-        let (cluster, node, leader_state) = (self.cluster(), &self.node, &mut self.leader_state);
-        let (listing, detector) = (&leader_state.listing, &mut leader_state.detector);
+        let cluster = self.cluster();
+        let node = &self.node;
+        let leader_state = &mut self.leader_state;
+        let listing = &leader_state.listing;
+        let detector = &mut leader_state.detector;
         let mut verdicts = HashMap::new();
         for backup in listing.backups.iter().filter(|it| it.is_of(&cluster)) {
             let Some(identity) = backup.identity() else { continue };
@@ -87,9 +90,11 @@ impl Uploader {
         let is_taken = leader_state.current.as_ref().is_some_and(|it| foreign.contains(&it.name));
         if is_hidden || is_over || is_taken {
             detector.handled = excluded.first().copied();
-            (leader_state.current, leader_state.is_urgent) = (None, true);
+            leader_state.current = None;
+            leader_state.is_urgent = true;
         }
-        (detector.foreign, detector.excluded) = (foreign, excluded);
+        detector.foreign = foreign;
+        detector.excluded = excluded;
         detector.has_fork().then(|| history::alarm(&rivals))
     }
 }

@@ -100,7 +100,8 @@ impl Plan {
 
     #[doc(hidden)]
     pub fn last_backup(&self) -> LastBackup {
-        let (storage, name) = (Arc::clone(&self.destination.storage), self.name.clone());
+        let storage = Arc::clone(&self.destination.storage);
+        let name = self.name.clone();
         let stored = Box::new(move |cluster: &str| {
             let listing = BackupListing::take(&*storage, &name)?;
             Ok(listing.newest_of(cluster).and_then(|it| Some(it.id.as_ref()?.index)))
@@ -118,7 +119,8 @@ impl Plan {
         node: NodeHandle,
         dir: PathBuf,
     ) -> io::Result<Backups> {
-        let (cancel, report) = (self.destination.cancel.clone(), Arc::clone(&self.report));
+        let cancel = self.destination.cancel.clone();
+        let report = Arc::clone(&self.report);
         let origin = Origin::read(&dir, node.shared().facts.cluster);
         // Only a node without data has been through `check`.
         let is_new = origin.is_none() && report.access.is_proven();
@@ -204,7 +206,8 @@ struct Uploader {
 
 impl Uploader {
     fn run(mut self) {
-        let (destination, interval) = (&self.report.destination, self.plan.settings.interval);
+        let destination = &self.report.destination;
+        let interval = self.plan.settings.interval;
         log::info!(
             target: "uploader", "starting upload to {destination} every {}", duration::format(interval)
         );
@@ -224,8 +227,10 @@ impl Uploader {
     }
 
     fn lead(&mut self, term: Term) {
-        let (interval, mut failures) = (self.plan.settings.interval, 0);
-        let (mut backup, mut check) = (self.take_over(), Wait::new(Duration::ZERO));
+        let interval = self.plan.settings.interval;
+        let mut failures = 0;
+        let mut backup = self.take_over();
+        let mut check = Wait::new(Duration::ZERO);
         let cancel = self.plan.destination.cancel.clone();
         while !cancel.sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
             && leading_term(&self.node) == Some(term)
@@ -270,9 +275,11 @@ impl Uploader {
     /// Continues the schedule of the last process or leader.
     fn take_over(&mut self) -> Wait {
         self.check_destination();
-        let (cluster, index, settings) =
-            (self.cluster(), self.changed_index(), &self.plan.settings);
-        let (listing, foreign) = (&self.leader_state.listing, &self.leader_state.detector.foreign);
+        let cluster = self.cluster();
+        let index = self.changed_index();
+        let settings = &self.plan.settings;
+        let listing = &self.leader_state.listing;
+        let foreign = &self.leader_state.detector.foreign;
         if self.leader_state.is_urgent {
             return Wait::new(Duration::ZERO);
         }
@@ -326,8 +333,8 @@ impl Uploader {
         if self.plan.destination.cancel.is_cancelled() {
             return Some("the leader is stopping".to_owned());
         }
-        let (LeaderState { current, listing, is_listing_current, .. }, cluster) =
-            (&self.leader_state, self.cluster());
+        let LeaderState { current, listing, is_listing_current, .. } = &self.leader_state;
+        let cluster = self.cluster();
         let found = current.as_ref().and_then(|current| listing.named(&current.name));
         let is_unsure = !is_listing_current || found.is_some_and(|it| !it.is_of(&cluster));
         let state = self.report.state.lock();
@@ -342,7 +349,8 @@ impl Uploader {
 
     /// Makes a backup if there is something new.
     fn back_up(&mut self) {
-        let (cluster, LeaderState { current, listing, .. }) = (self.cluster(), &self.leader_state);
+        let cluster = self.cluster();
+        let LeaderState { current, listing, .. } = &self.leader_state;
         // Neither an empty database nor one that a restore has replaced may overwrite a backup.
         let replaced =
             listing.timelines.iter().filter_map(|it| it.replaces.as_ref()?.get(&cluster));

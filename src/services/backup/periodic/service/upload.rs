@@ -37,7 +37,8 @@ impl Uploader {
         let was_encrypted =
             self.leader_state.listing.backups.last().and_then(PeriodicBackup::recipients).is_some();
         marker::admit(&*storage, &marker::beside(&self.plan.name), &keys, was_encrypted)?;
-        let (began, time) = (Instant::now(), SystemTime::now());
+        let began = Instant::now();
+        let time = SystemTime::now();
         if self.leader_state.detector.has_fork() {
             history::distinguish(&self.node);
         }
@@ -59,7 +60,8 @@ impl Uploader {
             });
             writer.end(made);
         })?;
-        let (name, kind) = (self.next_name(time), self.plan.settings.location.kind());
+        let name = self.next_name(time);
+        let kind = self.plan.settings.location.kind();
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
         let replaced =
             self.leader_state.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
@@ -109,7 +111,8 @@ impl Uploader {
     /// The hidden file that identifies a backup after a crash, until the description names it.
     /// Scripts for rqlite expect no such files. `None`: `keep`, `verify` or a fork needs it.
     pub(super) fn interim_metadata(&self, name: &str) -> Option<PathBuf> {
-        let (settings, location) = (&self.plan.settings, &self.plan.settings.location);
+        let settings = &self.plan.settings;
+        let location = &self.plan.settings.location;
         let is_needed =
             settings.keep.is_some() || settings.verify || self.leader_state.detector.has_fork();
         (location.kind() == Kind::File && !is_needed)
@@ -142,7 +145,8 @@ impl Uploader {
             "id": index.to_string(), "timestamp": unix_ms, "name": dir.join(name).to_string_lossy(),
             "bytes": bytes, "metadata": metadata, "earlier": self.earlier(name),
         });
-        let (text, storage) = (text.to_string(), &self.plan.destination.storage);
+        let text = text.to_string();
+        let storage = &self.plan.destination.storage;
         storage.put(DESCRIPTION, &mut text.as_bytes(), None, &Metadata::new(), ASK_TIME_MAX)?;
         Ok(())
     }
@@ -150,7 +154,8 @@ impl Uploader {
     /// What ordering needs to know of older backups: the last of each other cluster or history,
     /// and the one without a time in its name. They may have no metadata of their own.
     fn earlier(&self, name: &str) -> Vec<Value> {
-        let (listing, cluster) = (&self.leader_state.listing, self.cluster());
+        let listing = &self.leader_state.listing;
+        let cluster = self.cluster();
         let others = listing.timelines.iter().rev().filter(|it| it.cluster != cluster);
         let last = others.take(REPLACED_MAX).filter_map(|it| listing.newest_of(&it.cluster));
         let is_rival = |it: &&PeriodicBackup| {
@@ -166,7 +171,8 @@ impl Uploader {
     /// The backup of another history is never overwritten, nor one that was not restored. Without
     /// `timestamp`, this history then keeps its one backup under a name with a time.
     fn next_name(&self, time: SystemTime) -> String {
-        let (Plan { settings, name, .. }, leader_state) = (&self.plan, &self.leader_state);
+        let Plan { settings, name, .. } = &self.plan;
+        let leader_state = &self.leader_state;
         match &leader_state.current {
             _ if settings.timestamp => self.free_name(time),
             _ if !leader_state.detector.foreign.contains(name) && !self.may_hold_unrestored() => {

@@ -176,21 +176,24 @@ fn title(text: &str) -> &str {
 }
 
 fn section(text: &str, name: &str) -> Option<Section> {
-    let (mut found, mut is_chosen) = (None::<Section>, false);
+    let mut found = None::<Section>;
+    let mut is_chosen = false;
     // A key without a value, and its indentation.
     let mut parent = None::<(String, usize)>;
     for line in text.lines() {
         let indent = line.len() - line.trim_start().len();
         let line = without_comment(line.trim());
         if let Some((text, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
-            (is_chosen, parent) = (title(text) == name, None);
+            is_chosen = title(text) == name;
+            parent = None;
             if is_chosen {
                 found.get_or_insert_default();
             }
         } else if is_chosen
             && let Some((keys, (key, value))) = found.as_mut().zip(line.split_once(['=', ':']))
         {
-            let (key, value) = (key.trim().to_lowercase(), value.trim().trim_matches('"'));
+            let key = key.trim().to_lowercase();
+            let value = value.trim().trim_matches('"');
             parent = parent.filter(|(_, outer)| indent > *outer);
             match &parent {
                 Some((parent, _)) => drop(keys.insert(format!("{parent}.{key}"), value.to_owned())),

@@ -219,7 +219,8 @@ impl S3 {
 
     /// Sends a request and demands success.
     fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
-        let (mut retries, mut has_renewed) = (self.clients.retries(until), false);
+        let mut retries = self.clients.retries(until);
+        let mut has_renewed = false;
         loop {
             let corrections = self.corrections.lock().clone();
             let response = self.try_once(client, call, &corrections, until)?;
@@ -463,7 +464,8 @@ impl Storage for S3 {
         metadata: &Metadata,
         timeout: Duration,
     ) -> Result<u64, Error> {
-        let (key, until) = (self.key(name)?, end_of(timeout));
+        let key = self.key(name)?;
+        let until = end_of(timeout);
         let named: Vec<_> = metadata
             .iter()
             .map(|(name, value)| (format!("{METADATA_PREFIX}{name}"), value.as_str()))
@@ -496,7 +498,9 @@ impl Storage for S3 {
     }
 
     fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
-        let (storage, key, until) = (self.clone(), self.key(name)?, end_of(timeout));
+        let storage = self.clone();
+        let key = self.key(name)?;
+        let until = end_of(timeout);
         let get = move |headers: &[(&str, &str)]| {
             let call = Call { method: "GET", key: &key, query: &[], headers, body: &[] };
             storage.send(&storage.clients.usual, &call, until)
@@ -532,7 +536,8 @@ impl Storage for S3 {
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
         let until = end_of(timeout);
         let prefix = format!("{}{prefix}", self.prefix);
-        let (mut entries, mut token) = (Vec::new(), None::<String>);
+        let mut entries = Vec::new();
+        let mut token = None::<String>;
         loop {
             let mut query = Vec::new();
             query.extend(token.as_deref().map(|token| ("continuation-token", token)));

@@ -31,10 +31,12 @@ impl Sts<'_> {
         identity: &SourceIdentity,
     ) -> Result<Keys, Error> {
         let body = form(role, options, identity);
-        let (mut retries, mut clock_s) = (self.clients.retries(self.until), 0);
+        let mut retries = self.clients.retries(self.until);
+        let mut clock_s = 0;
         loop {
             let response = self.send(&body, identity, now_s() + clock_s)?;
-            let (status, error_s) = (response.status(), clock_error_s(&response, clock_s));
+            let status = response.status();
+            let error_s = clock_error_s(&response, clock_s);
             let refusal = match Keys::read(response)? {
                 (Some(keys), _) => return Ok(keys),
                 (None, text) => ErrorResponse::of(status, &text),
@@ -49,7 +51,8 @@ impl Sts<'_> {
 
     fn send(&self, body: &str, identity: &SourceIdentity, time_s: i64) -> Result<Answer, Error> {
         let (scheme, host, path) = split_url(&self.endpoint);
-        let (path, body) = (if path.is_empty() { "/" } else { path }, body.as_bytes());
+        let path = if path.is_empty() { "/" } else { path };
+        let body = body.as_bytes();
         let mut headers =
             vec![("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
         if let SourceIdentity::Keys(keys) = identity {

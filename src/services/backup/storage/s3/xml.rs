@@ -11,7 +11,8 @@ pub fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
 
 /// The texts of all elements with this name.
 pub fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
-    let (begin, end) = (format!("<{name}>"), format!("</{name}>"));
+    let begin = format!("<{name}>");
+    let end = format!("</{name}>");
     let mut rest = xml;
     std::iter::from_fn(move || {
         let (_, after) = rest.split_once(&begin)?;
