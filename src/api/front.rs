@@ -21,7 +21,7 @@ use crate::revocation::{Admission, Needs, streams_rows};
 use crate::router::{self, OnEdge, Route};
 use crate::sites;
 use crate::streams::{self, Streams};
-use ferrolite_base::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
+use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::config::{Config, Launch, build_info};
 use ferrolite_base::sys::admission::Permit;
 use ferrolite_base::sys::reload::Reloader;
@@ -181,7 +181,9 @@ impl Front {
             false if route.is_for_edges() => access.check_replicate(&caller, Some(origin)),
             false => match access.check(&caller, Some(origin), route.permissions) {
                 // Whoever may load must be able to ask which cluster this is, as `undo` does.
-                Verdict::Refused if (head.path, head.query) == ("/status", "key=lineage") => {
+                AccessDecision::Refused
+                    if (head.path, head.query) == ("/status", "key=lineage") =>
+                {
                     access.check(&caller, Some(origin), &[Permission::Load])
                 }
                 verdict => verdict,
@@ -192,24 +194,24 @@ impl Front {
                 || head.headers.get("idempotency-key").is_some()
         };
         let verdict = match verdict {
-            Verdict::Permitted if access.is_on() && shows_user() => {
+            AccessDecision::Permitted if access.is_on() && shows_user() => {
                 access.count_guess(&caller, origin)
             }
             verdict => verdict,
         };
-        if verdict == Verdict::Refused {
+        if verdict == AccessDecision::Refused {
             access.audit_refusal(&caller, origin);
         }
         match verdict {
-            Verdict::Permitted => {}
-            Verdict::Refused if route.has_sessions() => {
+            AccessDecision::Permitted => {}
+            AccessDecision::Refused if route.has_sessions() => {
                 return Err(Refused {
                     route: Some(route),
                     response: streams::unauthorized(&caller),
                 });
             }
-            Verdict::Refused => return Err(Refused::by(route, 401)),
-            Verdict::Later(wait) => return Err(Refused::until(route, wait)),
+            AccessDecision::Refused => return Err(Refused::by(route, 401)),
+            AccessDecision::Later(wait) => return Err(Refused::until(route, wait)),
         }
         // Many monitors call themselves browsers, and a page can do no harm at `/readyz`.
         let is_for_monitors = route.permissions == [Permission::Ready];

@@ -14,7 +14,7 @@
 use crate::engine::{Authorization, Executor};
 use crate::params::{Flag, Params};
 use crate::router::Route;
-use ferrolite_base::auth::{AccessControl, Credentials, Operation, Permission, Verdict};
+use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Operation, Permission};
 use ferrolite_base::command::Grants;
 use ferrolite_base::telemetry::audit;
 use ferrolite_replica::coordinator::Coordinator;
@@ -134,12 +134,13 @@ impl Authorization for Admission {
         let version = self.access.version();
         if !self.is_revoked() && self.version.swap(version, Ordering::Relaxed) != version {
             // Without an origin, or a removed user could stay by running into the rate limit.
-            let has = |needed| self.access.check(&self.caller, None, needed) == Verdict::Permitted;
+            let has =
+                |needed| self.access.check(&self.caller, None, needed) == AccessDecision::Permitted;
             let is_permitted = match self.needs {
                 Needs::All(needed) => has(needed),
                 Needs::Session => has(&[Permission::Query]) || has(&[Permission::Execute]),
                 Needs::Replicate => {
-                    self.access.check_replicate(&self.caller, None) == Verdict::Permitted
+                    self.access.check_replicate(&self.caller, None) == AccessDecision::Permitted
                 }
             };
             let is_kept = |tables| readable(&self.access, &self.caller).allow_reads_of(tables);

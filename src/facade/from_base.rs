@@ -2,8 +2,8 @@
 
 pub mod auth {
     pub use ferrolite_base::auth::{
-        AccessControl, CREDENTIAL_BYTES_MAX, Callers, CredentialFile, Credentials, FileError,
-        Operation, Origin, OwnUser, Permission, Verdict,
+        AccessControl, AccessDecision as Verdict, CREDENTIAL_BYTES_MAX, Callers, CredentialFile,
+        Credentials, FileError, Operation, Origin, OwnUser, Permission,
     };
     #[doc(hidden)]
     pub mod hash_command {

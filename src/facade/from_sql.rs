@@ -59,9 +59,9 @@ pub mod db {
     }
     pub mod sqlite {
         pub use ferrolite_sql::sqlite::{
-            Access, Arguments, AuthRequest, Cached, Connection, Function, Interrupter, Library,
-            Limit, PreparedStatement, RowAccess, ScalarFunction, Script, SqliteError,
-            StatementCache, Step, Verdict, Volatility, bytes_written, disk_failed,
+            Access, Arguments, AuthRequest, AuthResponse as Verdict, Cached, Connection, Function,
+            Interrupter, Library, Limit, PreparedStatement, RowAccess, ScalarFunction, Script,
+            SqliteError, StatementCache, Step, Volatility, bytes_written, disk_failed,
             forget_disk_failure, is_complete, localtime_is_utc, pace, register_clock_vfs,
             replaced_collations, temporary_files_fill_disk, vfs_name,
         };

@@ -86,7 +86,7 @@ use anyhow::{Context, Error, Result, anyhow, bail};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use ferrolite_api::https::Https;
 use ferrolite_base::auth::{
-    AccessControl, CredentialFile, Credentials, OwnUser, Permission, Verdict,
+    AccessControl, AccessDecision, CredentialFile, Credentials, OwnUser, Permission,
 };
 use ferrolite_base::config::address::{is_only_here, split_host_port};
 use ferrolite_base::config::{Config, Launch, NodeProtection, OtlpConfig, ServerConfig};
@@ -389,7 +389,7 @@ fn credentials(config: &Config, reloader: &Reloader) -> Result<(Arc<AccessContro
         false => (Permission::Join, "join"),
     };
     let joins = !config.cluster.join.is_empty() || config.cluster.disco.is_some();
-    if joins && access.check(&user, None, &[needed]) == Verdict::Refused {
+    if joins && access.check(&user, None, &[needed]) == AccessDecision::Refused {
         log::warn!(
             target: "rqlited",
             "nodes with the users of {} do not let this node join: -join-as must name a user with the permission {name:?}",

@@ -12,7 +12,7 @@ use crate::router::ACTIVITY_ID;
 use crate::{errors, params};
 use ferrolite_base::auth::{Callers, Origin};
 use ferrolite_replica::coordinator::Coordinator;
-use ferrolite_replica::coordinator::activity::{CancelTarget, RESPONSE_TIME, Verdict};
+use ferrolite_replica::coordinator::activity::{CancelOutcome, CancelTarget, RESPONSE_TIME};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -73,15 +73,15 @@ fn vouched(call: &ApiCall) -> Callers {
     if is_known { call.caller.clone().into() } else { Callers::default() }
 }
 
-fn response(verdict: Verdict) -> Response {
+fn response(verdict: CancelOutcome) -> Response {
     match verdict {
-        Verdict::Cancelled => reply::json(r#"{"cancelled":true}"#),
-        Verdict::NotRunning => {
+        CancelOutcome::Cancelled => reply::json(r#"{"cancelled":true}"#),
+        CancelOutcome::NotRunning => {
             reply::text_error(404, "no such statement or transaction is running")
         }
-        Verdict::Waiting(_) => reply::text_error(409, TEXT_WAITING),
-        Verdict::Impossible(why) => reply::text_error(409, why),
-        Verdict::Unavailable(why) => reply::text_error(503, why),
+        CancelOutcome::Waiting(_) => reply::text_error(409, TEXT_WAITING),
+        CancelOutcome::Impossible(why) => reply::text_error(409, why),
+        CancelOutcome::Unavailable(why) => reply::text_error(503, why),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::front::{Api, ApiCall};
 use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::{headers, results};
-use ferrolite_base::auth::{Credentials, Origin, Permission, Verdict};
+use ferrolite_base::auth::{AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::command::{Grants, Request, Statement};
 use ferrolite_base::sys::oneshot;
 use ferrolite_replica::coordinator::routing::peers::NodeReport;
@@ -57,7 +57,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
         return reply.send(reply::text_error(503, "store not open"));
     };
     let mut rights = Rights::of(&call);
-    if rights.check() != Verdict::Permitted {
+    if rights.check() != AccessDecision::Permitted {
         return reply.send(reply::empty(401));
     }
     if let Some(sql) = call.params.q.clone() {
@@ -153,16 +153,16 @@ impl Rights {
     }
 
     /// Costs nothing until the users change.
-    fn check(&mut self) -> Verdict {
+    fn check(&mut self) -> AccessDecision {
         let access = &self.api.access;
         let version = Some(access.version());
         if self.version == version {
-            return Verdict::Permitted;
+            return AccessDecision::Permitted;
         }
         // In this order: a user who is removed in between has no grants, but is refused.
         self.grants = access.grants_on_changes(&self.caller);
         let verdict = access.check(&self.caller, Some(self.origin), self.needed);
-        if verdict == Verdict::Permitted {
+        if verdict == AccessDecision::Permitted {
             self.version = version;
         }
         verdict
@@ -183,9 +183,9 @@ struct Guarded<S> {
 impl<S: Source> Feed for Guarded<S> {
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep {
         match self.rights.check() {
-            Verdict::Permitted => self.feed.next(out, bell, self.rights.grants.as_deref()),
-            Verdict::Refused => end(out, TEXT_REFUSED),
-            Verdict::Later(wait) => FeedStep::Wait(wait),
+            AccessDecision::Permitted => self.feed.next(out, bell, self.rights.grants.as_deref()),
+            AccessDecision::Refused => end(out, TEXT_REFUSED),
+            AccessDecision::Later(wait) => FeedStep::Wait(wait),
         }
     }
 }

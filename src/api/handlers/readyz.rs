@@ -9,7 +9,7 @@ use crate::front::ApiCall;
 use crate::headers;
 use crate::params::Flag;
 use crate::reply::{self, ApiReply};
-use ferrolite_base::auth::{Origin, Permission, Verdict};
+use ferrolite_base::auth::{AccessDecision, Origin, Permission};
 use ferrolite_base::command::{
     Code, Column, Request, ResultSink, SinkFull, SqlError, Statement, ValueRef,
 };
@@ -72,7 +72,7 @@ impl ReadyCheck {
         let ApiCall { api, caller, request, .. } = &self.call;
         let origin = Some(Origin::new(request.peer.ip()));
         let may_see = || api.access.check(caller, origin, &[Permission::Status]);
-        let alarms = match coordinator.filter(|_| may_see() != Verdict::Permitted) {
+        let alarms = match coordinator.filter(|_| may_see() != AccessDecision::Permitted) {
             Some(coordinator) => {
                 coordinator.raised().iter().map(ActiveAlarm::line_without_detail).collect()
             }

@@ -25,7 +25,7 @@ use crate::params::{self, Params};
 use crate::reply::{self, ApiReply};
 use crate::router::{self, Route};
 use crate::{handlers, statements};
-use ferrolite_base::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
+use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::command::request_id::split_at_lifetime;
 use ferrolite_base::command::{FeatureLevel, SessionState};
 use ferrolite_base::config::ServerConfig;
@@ -182,12 +182,16 @@ pub(crate) fn continues(path: &str, caller: &Credentials, start: &[u8]) -> bool 
 }
 
 /// Whether a client may have a session: it may read, or write.
-pub(crate) fn admission(access: &AccessControl, caller: &Credentials, origin: Origin) -> Verdict {
+pub(crate) fn admission(
+    access: &AccessControl,
+    caller: &Credentials,
+    origin: Origin,
+) -> AccessDecision {
     let check = |needed: &[Permission]| access.check(caller, Some(origin), needed);
     // Both come first, so that every password that a session will check counts as a guess.
     match check(&[Permission::Query, Permission::Execute]) {
-        Verdict::Refused => match check(&[Permission::Query]) {
-            Verdict::Refused => check(&[Permission::Execute]),
+        AccessDecision::Refused => match check(&[Permission::Query]) {
+            AccessDecision::Refused => check(&[Permission::Execute]),
             verdict => verdict,
         },
         verdict => verdict,

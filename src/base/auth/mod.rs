@@ -153,7 +153,7 @@ impl Permissions {
 
 /// Whether a caller may do something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AccessDecision {
     Permitted,
     Refused,
     /// The password was not checked: too many wrong ones came from there, or too many are being
@@ -291,19 +291,19 @@ impl AccessControl {
         caller: &Credentials,
         origin: Option<Origin>,
         needed: &[Permission],
-    ) -> Verdict {
+    ) -> AccessDecision {
         self.check_all(caller, origin, Permissions::of(needed))
     }
 
     /// The same for the permission [`ACTIVITY`].
     #[doc(hidden)]
-    pub fn check_activity(&self, caller: &Credentials, origin: Option<Origin>) -> Verdict {
+    pub fn check_activity(&self, caller: &Credentials, origin: Option<Origin>) -> AccessDecision {
         self.check_all(caller, origin, Permissions::ACTIVITY)
     }
 
     /// The same for the permission [`REPLICATE`].
     #[doc(hidden)]
-    pub fn check_replicate(&self, caller: &Credentials, origin: Option<Origin>) -> Verdict {
+    pub fn check_replicate(&self, caller: &Credentials, origin: Option<Origin>) -> AccessDecision {
         self.check_all(caller, origin, Permissions::REPLICATE)
     }
 
@@ -311,7 +311,7 @@ impl AccessControl {
     #[doc(hidden)]
     pub fn permits_activity(&self, callers: &Callers) -> bool {
         let caller = callers.as_slice().first().cloned().unwrap_or_default();
-        self.check_activity(&caller, None) == Verdict::Permitted
+        self.check_activity(&caller, None) == AccessDecision::Permitted
     }
 
     fn check_all(
@@ -319,11 +319,11 @@ impl AccessControl {
         caller: &Credentials,
         origin: Option<Origin>,
         needed: Permissions,
-    ) -> Verdict {
-        let Some(guard) = &self.guard else { return Verdict::Permitted };
+    ) -> AccessDecision {
+        let Some(guard) = &self.guard else { return AccessDecision::Permitted };
         let everybody = guard.users.read().everybody;
         if everybody.include(needed) {
-            return Verdict::Permitted;
+            return AccessDecision::Permitted;
         }
         // The grants of everybody are not for a wrong password: they would hide it from its client.
         let own = match caller.is_anonymous() {
@@ -334,23 +334,23 @@ impl AccessControl {
             false => guard.authenticate(caller, origin),
         };
         match own {
-            Err(wait) => Verdict::Later(wait),
-            Ok(Some(own)) if everybody.with(own).admit(needed) => Verdict::Permitted,
-            Ok(_) => Verdict::Refused,
+            Err(wait) => AccessDecision::Later(wait),
+            Ok(Some(own)) if everybody.with(own).admit(needed) => AccessDecision::Permitted,
+            Ok(_) => AccessDecision::Refused,
         }
     }
 
     /// For a request that everybody may make, but whose response shows whether its password is
     /// right: counts a wrong one as a guess.
     #[doc(hidden)]
-    pub fn count_guess(&self, caller: &Credentials, origin: Origin) -> Verdict {
-        let Some(guard) = &self.guard else { return Verdict::Permitted };
+    pub fn count_guess(&self, caller: &Credentials, origin: Origin) -> AccessDecision {
+        let Some(guard) = &self.guard else { return AccessDecision::Permitted };
         if caller.is_anonymous() {
-            return Verdict::Permitted;
+            return AccessDecision::Permitted;
         }
         match guard.authenticate(caller, Some(origin)) {
-            Ok(_) => Verdict::Permitted,
-            Err(wait) => Verdict::Later(wait),
+            Ok(_) => AccessDecision::Permitted,
+            Err(wait) => AccessDecision::Later(wait),
         }
     }
 
@@ -372,7 +372,7 @@ impl AccessControl {
     /// Whether every one of `callers`, for whom another node asks, may request `operation`.
     pub fn permits_all(&self, callers: &Callers, operation: Operation) -> bool {
         let permits = |caller: &Credentials| {
-            self.check(caller, None, operation.permissions()) == Verdict::Permitted
+            self.check(caller, None, operation.permissions()) == AccessDecision::Permitted
         };
         match callers.as_slice() {
             [] => permits(&Credentials::anonymous()),
@@ -640,7 +640,7 @@ mod tests {
     }
 
     fn permits(access: &AccessControl, caller: &Credentials, needed: &[Permission]) -> bool {
-        access.check(caller, None, needed) == Verdict::Permitted
+        access.check(caller, None, needed) == AccessDecision::Permitted
     }
 
     const FILE: &str = r#"[
@@ -785,14 +785,14 @@ mod tests {
             // The second time it is cached.
             for _ in 0..2 {
                 let right = access.check(&caller(name, name), here, &[Permission::Query]);
-                assert_eq!(right, Verdict::Permitted, "{name}");
+                assert_eq!(right, AccessDecision::Permitted, "{name}");
                 let wrong = access.check(&caller(name, "x"), here, &[Permission::Query]);
-                assert_eq!(wrong, Verdict::Refused, "{name}");
+                assert_eq!(wrong, AccessDecision::Refused, "{name}");
             }
         }
         assert_eq!(
             access.check(&caller("ann", "ann"), here, &[Permission::Load]),
-            Verdict::Refused
+            AccessDecision::Refused
         );
         assert!(file.credentials_of("plain").is_ok());
         assert!(file.credentials_of("ann").is_err_and(|lacks| lacks.contains("not its hash")));
@@ -812,19 +812,22 @@ mod tests {
         let check = |name: &str, password: &str, from| {
             access.check(&caller(name, password), from, &[Permission::Query])
         };
-        assert_eq!(check("ann", "ann", here), Verdict::Permitted);
+        assert_eq!(check("ann", "ann", here), AccessDecision::Permitted);
         // The same wrong password is not a new guess.
         for _ in 0..100 {
-            assert_eq!(check("ann", "old", here), Verdict::Refused);
+            assert_eq!(check("ann", "old", here), AccessDecision::Refused);
         }
-        let refused = (0..100).filter(|n| check("ann", &n.to_string(), here) == Verdict::Refused);
+        let refused =
+            (0..100).filter(|n| check("ann", &n.to_string(), here) == AccessDecision::Refused);
         assert!((5..20).contains(&refused.count()));
-        assert!(matches!(check("ann", "more", here), Verdict::Later(wait) if !wait.is_zero()));
-        assert_eq!(check("ann", "ann", here), Verdict::Permitted, "it is known from there");
-        assert_eq!(check("ann", "ann", there), Verdict::Permitted);
+        assert!(
+            matches!(check("ann", "more", here), AccessDecision::Later(wait) if !wait.is_zero())
+        );
+        assert_eq!(check("ann", "ann", here), AccessDecision::Permitted, "it is known from there");
+        assert_eq!(check("ann", "ann", there), AccessDecision::Permitted);
         // Other nodes forward what they have checked themselves.
         for n in 0..100 {
-            assert_eq!(check("ann", &n.to_string(), None), Verdict::Refused);
+            assert_eq!(check("ann", &n.to_string(), None), AccessDecision::Refused);
         }
     }
 
@@ -833,11 +836,17 @@ mod tests {
         let access = AccessControl::of(&mixed()).expect("random numbers");
         let here = client("10.0.0.1");
         let check = |name| access.check(&caller(name, name), here, &[Permission::Query]);
-        assert_eq!((check("ann"), check("new")), (Verdict::Permitted, Verdict::Refused));
+        assert_eq!(
+            (check("ann"), check("new")),
+            (AccessDecision::Permitted, AccessDecision::Refused)
+        );
         let text = r#"[{"username": "new", "password": "new", "perms": ["query"]}]"#;
         let file = CredentialFile::parse(text.as_bytes()).expect("valid");
         access.replace(&file).expect("random numbers");
-        assert_eq!((check("ann"), check("new")), (Verdict::Refused, Verdict::Permitted));
+        assert_eq!(
+            (check("ann"), check("new")),
+            (AccessDecision::Refused, AccessDecision::Permitted)
+        );
         AccessControl::off().replace(&file).expect("nothing happens");
     }
 
@@ -847,7 +856,7 @@ mod tests {
         let access = AccessControl::of(&file).expect("random numbers");
         let check = |name, origin| access.check(&caller(name, name), origin, &[Permission::Query]);
         for name in ["ann", "bob"] {
-            assert_eq!(check(name, client("10.0.0.1")), Verdict::Permitted);
+            assert_eq!(check(name, client("10.0.0.1")), AccessDecision::Permitted);
         }
         file.entries.retain(|entry| entry.username != "bob");
         access.replace(&file).expect("random numbers");
@@ -858,7 +867,7 @@ mod tests {
         assert_eq!((recheck("bob", "bob"), recheck("ann", "x")), (Some(None), None));
         assert_eq!(
             (check("ann", None), check("bob", None)),
-            (Verdict::Permitted, Verdict::Refused)
+            (AccessDecision::Permitted, AccessDecision::Refused)
         );
 
         // With another hash, the old password proves nothing.
@@ -866,7 +875,7 @@ mod tests {
         let ann = file.entries.iter_mut().find(|entry| entry.username == "ann").expect("listed");
         ann.password = other.expect("listed").password;
         access.replace(&file).expect("random numbers");
-        assert_eq!(check("ann", None), Verdict::Refused);
+        assert_eq!(check("ann", None), AccessDecision::Refused);
     }
 
     #[test]
@@ -878,12 +887,12 @@ mod tests {
         };
         let mut guesses =
             (0..1000).map(|guess| check(&guess.to_string(), Origin::of_node(address)));
-        assert!(guesses.any(|verdict| matches!(verdict, Verdict::Later(_))));
-        assert_eq!(check("a", Origin::new(address)), Verdict::Permitted);
+        assert!(guesses.any(|verdict| matches!(verdict, AccessDecision::Later(_))));
+        assert_eq!(check("a", Origin::new(address)), AccessDecision::Permitted);
         access
             .replace(&CredentialFile::parse(file.as_bytes()).expect("valid"))
             .expect("random numbers");
-        assert_eq!(check("a", Origin::of_node(address)), Verdict::Permitted);
+        assert_eq!(check("a", Origin::of_node(address)), AccessDecision::Permitted);
     }
 
     #[test]
@@ -897,16 +906,16 @@ mod tests {
         let verdict = access.check_replicate(&caller("ann", "ann"), client("10.0.0.1"));
         assert_eq!(
             (verdict, check("ann", "10.0.0.1")),
-            (Verdict::Later(hash_queue::BUSY_WAIT), Verdict::Permitted)
+            (AccessDecision::Later(hash_queue::BUSY_WAIT), AccessDecision::Permitted)
         );
 
         waiting.store(WAITING_MAX, Ordering::Relaxed);
-        assert_eq!(check("ann", "10.0.0.2"), Verdict::Permitted);
+        assert_eq!(check("ann", "10.0.0.2"), AccessDecision::Permitted);
         // An old password counts once, but a full queue gives no free guesses.
         (0..20).for_each(|_| _ = check("old", "10.0.0.4"));
-        assert_eq!(check("ann", "10.0.0.4"), Verdict::Permitted);
+        assert_eq!(check("ann", "10.0.0.4"), AccessDecision::Permitted);
         (0..10).for_each(|guess| _ = check(&guess.to_string(), "10.0.0.3"));
-        assert!(matches!(check("ann", "10.0.0.3"), Verdict::Later(_)));
+        assert!(matches!(check("ann", "10.0.0.3"), AccessDecision::Later(_)));
     }
 
     #[test]
@@ -931,7 +940,7 @@ mod tests {
                 })
                 .collect();
             for thread in threads {
-                assert_eq!(thread.join().expect("no panic"), Verdict::Permitted);
+                assert_eq!(thread.join().expect("no panic"), AccessDecision::Permitted);
             }
         });
         let guard = access.guard.as_ref().expect("on");

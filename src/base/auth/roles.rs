@@ -214,7 +214,7 @@ impl AccessControl {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{CredentialFile, Verdict};
+    use super::super::{AccessDecision, CredentialFile};
     use super::*;
     use crate::sys::clock::simulated::{self, Time};
     use std::time::{Duration, Instant};
@@ -263,8 +263,14 @@ mod tests {
         let access = AccessControl::of(&file(&format!("{}, {SENSOR}", users.join(","))).unwrap());
         let access = access.unwrap();
         let check = |needed| access.check(&caller("pump", "p"), None, &[needed]);
-        assert_eq!([Permission::Query, Permission::Ready].map(check), [Verdict::Permitted; 2]);
-        assert_eq!([Permission::Backup, Permission::Changes].map(check), [Verdict::Refused; 2]);
+        assert_eq!(
+            [Permission::Query, Permission::Ready].map(check),
+            [AccessDecision::Permitted; 2]
+        );
+        assert_eq!(
+            [Permission::Backup, Permission::Changes].map(check),
+            [AccessDecision::Refused; 2]
+        );
         let grants = |name, operation| access.grants(&caller(name, "p").into(), operation);
         assert_eq!(grants("pump", Operation::Query), Ok(Some(Grants::of("insert:readings"))));
         assert_eq!(grants("reader", Operation::Query), Ok(None));
@@ -312,7 +318,7 @@ mod tests {
             seen
         };
         let (before, after) = (at(midnight - 1), at(midnight));
-        assert_eq!((before.0, after.0), (Verdict::Permitted, Verdict::Refused));
+        assert_eq!((before.0, after.0), (AccessDecision::Permitted, AccessDecision::Refused));
         assert!(after.1 > before.1);
     }
 }

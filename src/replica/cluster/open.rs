@@ -7,7 +7,7 @@ use super::histories::conflicts;
 use super::histories::neighbours::{HistoryRequest, Neighbour, inquire, inquire_with_leaders};
 use super::histories::superseded::Superseded;
 use super::histories::watch::Suspects;
-use super::histories::{Own, Verdict, decide};
+use super::histories::{HistoryDecision, Own, decide};
 use super::identity;
 use super::identity::IdentityError;
 use super::recovery::claimed;
@@ -217,18 +217,20 @@ impl Opener {
         let settings = &cx.settings;
         let by = |other| Superseded::by(settings, &own, other);
         match decide(settings, &own, found) {
-            Verdict::Serve | Verdict::Resume | Verdict::Remove(_) => {}
-            Verdict::Unite => return self.unite(cx, store),
-            Verdict::Follow(other) => return self.leave(cx, store, by(other).followed()),
-            Verdict::RefuseRequests(other) => return self.leave(cx, store, by(other)),
-            Verdict::ClonedWith(other) => return self.refuse_requests(cx, why_cloned_with(other)),
-            Verdict::Behind(other) => {
+            HistoryDecision::Serve | HistoryDecision::Resume | HistoryDecision::Remove(_) => {}
+            HistoryDecision::Unite => return self.unite(cx, store),
+            HistoryDecision::Follow(other) => return self.leave(cx, store, by(other).followed()),
+            HistoryDecision::RefuseRequests(other) => return self.leave(cx, store, by(other)),
+            HistoryDecision::ClonedWith(other) => {
+                return self.refuse_requests(cx, why_cloned_with(other));
+            }
+            HistoryDecision::Behind(other) => {
                 return self.refuse_requests(cx, why_rolled_back(cx, store.log_end().index, other));
             }
-            Verdict::CloneOf(other) if own.is_unused => {
+            HistoryDecision::CloneOf(other) if own.is_unused => {
                 return self.refuse_requests(cx, why_same_id(cx, other));
             }
-            Verdict::CloneOf(other) => {
+            HistoryDecision::CloneOf(other) => {
                 let why = clone_text(&settings.node, &settings.address, &other.address)
                     + ". To move the node instead, stop the first process and start this one again. To make a separate cluster of it, \
                        run ferrolite recover on its directory";
@@ -328,11 +330,11 @@ impl Opener {
             let settings = &cx.settings;
             let dir = &cx.settings.data_dir;
             match decide(settings, &own, &found) {
-                Verdict::Resume => {
+                HistoryDecision::Resume => {
                     log::info!(target: "store", "the cluster of this node has kept its quorum: the node serves again");
                     check!(Superseded::forget(dir));
                 }
-                Verdict::Follow(other) => {
+                HistoryDecision::Follow(other) => {
                     check!(Superseded::by(settings, &own, other).followed().write(dir));
                 }
                 _ => {

@@ -90,11 +90,11 @@ pub fn holds_archive(file: &Path) -> Result<bool, String> {
 }
 
 /// An error, or perhaps a warning.
-type Verdict = Result<Option<String>, BackupError>;
+type CheckResult = Result<Option<String>, BackupError>;
 
 impl Findings {
     /// On a thread of its own, because a file server may hang.
-    fn add(&mut self, flag: &str, test: impl FnOnce() -> Verdict + Send + 'static) {
+    fn add(&mut self, flag: &str, test: impl FnOnce() -> CheckResult + Send + 'static) {
         let verdict = task::spawn("check", test).map_err(BackupError::Io).and_then(|verdict_rx| {
             let silence = |_| Err(Failed("the destination does not answer".into()));
             verdict_rx.recv_timeout(3 * PROBE_TIME_MAX).unwrap_or_else(silence)
@@ -106,7 +106,7 @@ impl Findings {
     }
 }
 
-fn destination(file: &Path) -> Verdict {
+fn destination(file: &Path) -> CheckResult {
     let (directory, needs_list, keys, verify, marker) =
         match Settings::read(file).map_err(BackupError::other)? {
             Some(settings) => {
@@ -137,7 +137,7 @@ fn destination(file: &Path) -> Verdict {
 }
 
 /// The first start creates what is missing of `dir`.
-fn writable(dir: &Path) -> Verdict {
+fn writable(dir: &Path) -> CheckResult {
     let exists = |path: &&Path| match path.symlink_metadata() {
         Err(error) => error.kind() != io::ErrorKind::NotFound,
         Ok(_) => true,
@@ -154,7 +154,7 @@ fn writable(dir: &Path) -> Verdict {
     }))
 }
 
-fn bucket(directory: &Location, needs_list: bool) -> Verdict {
+fn bucket(directory: &Location, needs_list: bool) -> CheckResult {
     let storage = directory.open_directory(&Cancel::default())?;
     // A prefix without objects keeps the response short.
     match storage.list("ferrolite-check", PROBE_TIME_MAX) {
@@ -166,7 +166,7 @@ fn bucket(directory: &Location, needs_list: bool) -> Verdict {
     }
 }
 
-fn source(file: &Path, has_data: bool) -> Verdict {
+fn source(file: &Path, has_data: bool) -> CheckResult {
     let settings = RestoreSettings::read(file).map_err(BackupError::other)?;
     let keys = settings::read_keys("auto-restore", file).map_err(BackupError::other)?;
     // Such a node ignores the flag.

@@ -70,7 +70,7 @@ fn precedence(own: &OwnHistory, other: &Description) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum RivalStatus {
     Follow,
     /// Nothing shows that it has a leader.
     Unproven,
@@ -158,17 +158,17 @@ impl Rivals {
     }
 
     /// Judges what the source at `url` has sent in response to a request that was sent at `asked`.
-    pub fn judge(&self, found: &Description, url: &str, asked: Instant) -> Verdict {
+    pub fn judge(&self, found: &Description, url: &str, asked: Instant) -> RivalStatus {
         let heartbeats = 2 * self.interval();
         let state = &mut *self.state.lock();
         let heard = found.leader_age.flatten().and_then(|age| asked.checked_sub(age));
         let Some(own) = state.own.as_ref().filter(|own| own.cluster != found.cluster) else {
             state.heard = state.heard.max(heard);
-            return Verdict::Follow;
+            return RivalStatus::Follow;
         };
         let is_ordered = found.adopted.contains(&own.cluster);
         if !is_ordered && !own.is_related_to(found) {
-            return Verdict::Stranger;
+            return RivalStatus::Stranger;
         }
         let goes_first =
             (is_ordered || precedence(own, found)) && !state.adopted.contains(&found.cluster);
@@ -177,7 +177,7 @@ impl Rivals {
         if found.leader_age.is_none() {
             // Release 0.4.0 can give no proof.
             let follows = is_new_successor || goes_first && !own.left.contains(&found.cluster);
-            return if follows { Verdict::Follow } else { Verdict::Stranger };
+            return if follows { RivalStatus::Follow } else { RivalStatus::Stranger };
         }
 
         state.rivals.retain(|_, rival| asked < rival.seen + self.memory());
@@ -187,7 +187,7 @@ impl Rivals {
         });
         rival.seen = rival.seen.max(asked);
         let Some(heard) = heard.filter(|it| *it >= rival.met) else {
-            return Verdict::Unproven;
+            return RivalStatus::Unproven;
         };
         rival.heard = rival.heard.max(Some(heard));
         rival.url = url.to_owned();
@@ -196,8 +196,8 @@ impl Rivals {
         let patience =
             heartbeats + if is_new_successor { PATIENCE_FOR_SUCCESSOR } else { PATIENCE };
         match goes_first || outlived >= patience {
-            true => Verdict::Follow,
-            false => Verdict::Outranked(outlived >= PATIENCE_FOR_SUCCESSOR + heartbeats),
+            true => RivalStatus::Follow,
+            false => RivalStatus::Outranked(outlived >= PATIENCE_FOR_SUCCESSOR + heartbeats),
         }
     }
 
@@ -234,7 +234,7 @@ impl Rivals {
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::*;
+    use super::RivalStatus::*;
     use super::*;
     use ferrolite_base::command::FeatureLevel;
     use ferrolite_replica::node::history::epoch::Cause;
@@ -274,7 +274,7 @@ mod tests {
             self.1 + Duration::from_secs(second)
         }
 
-        fn sees(&self, found: &Description, second: u64) -> Verdict {
+        fn sees(&self, found: &Description, second: u64) -> RivalStatus {
             self.0.judge(found, "url", self.at(second))
         }
     }

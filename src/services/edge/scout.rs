@@ -4,7 +4,7 @@
 use super::SNAPSHOT_PATH;
 use super::frame::{self, Description};
 use super::progress::Progress;
-use super::rivals::{Rivals, Verdict};
+use super::rivals::{RivalStatus, Rivals};
 use super::upstream::Upstream;
 use ferrolite_base::sys::{clock, random};
 use raft::ClusterId;
@@ -70,7 +70,7 @@ impl Scout {
         let (kind, payload) = frame::read(&mut self.upstream.get(SNAPSHOT_PATH).ok()?).ok()??;
         let found = Description::decode(&payload).filter(|_| kind == frame::DESCRIPTION)?;
         let verdict = self.rivals.judge(&found, self.upstream.url(), asked);
-        (verdict == Verdict::Follow && found.cluster != own && found.leader_age.is_some())
+        (verdict == RivalStatus::Follow && found.cluster != own && found.leader_age.is_some())
             .then_some(found.cluster)
     }
 }

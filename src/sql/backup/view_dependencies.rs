@@ -2,7 +2,7 @@
 //! view.
 
 use crate::language::quote::identifier;
-use crate::sqlite::{AuthRequest, Connection, Verdict, code};
+use crate::sqlite::{AuthRequest, AuthResponse, Connection, code};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ thread_local! {
     static READ: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-fn note(request: &AuthRequest<'_>) -> Verdict {
+fn note(request: &AuthRequest<'_>) -> AuthResponse {
     if request.action == code::SQLITE_READ
         && let Some(table) = request.first
     {
         READ.with_borrow_mut(|read| read.insert(table.to_owned()));
     }
-    Verdict::Allow
+    AuthResponse::Allow
 }
 
 /// The names of the tables and views that `view` reads. The view itself may be among them. `None`:

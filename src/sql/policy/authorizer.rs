@@ -11,7 +11,7 @@ use crate::policy::facts::{Control, StatementFacts};
 use crate::policy::pragma::{self, Rule};
 use crate::policy::{callable, shadow};
 use crate::scoped::Scoped;
-use crate::sqlite::{AuthRequest, Verdict, code};
+use crate::sqlite::{AuthRequest, AuthResponse, code};
 use std::cell::{Cell, RefCell};
 
 /// The table that holds the applied index. The prefix is reserved by SQLite: no client can create,
@@ -187,24 +187,24 @@ fn is_one_of(name: &str, names: &[&str]) -> bool {
 }
 
 /// For the connection that applies entries.
-pub fn authorize_write(request: &AuthRequest<'_>) -> Verdict {
+pub fn authorize_write(request: &AuthRequest<'_>) -> AuthResponse {
     AUTHORIZER.with_borrow(|state| match state.authority.get() {
-        Authority::Internal => Verdict::Allow,
+        Authority::Internal => AuthResponse::Allow,
         Authority::Vacuum => vacuum(state, request),
         Authority::Client | Authority::Running | Authority::Altering => client(state, request),
     })
 }
 
 /// VACUUM runs SQL of SQLite's own. The only thing that it may not do is write to a named file.
-fn vacuum(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
+fn vacuum(state: &Authorizer, request: &AuthRequest<'_>) -> AuthResponse {
     if request.action == code::SQLITE_ATTACH && !request.first.unwrap_or("").is_empty() {
         return refuse_with_later_statements(state, TEXT_VACUUM_INTO);
     }
-    Verdict::Allow
+    AuthResponse::Allow
 }
 
 /// What a client may do in the temporary database, which ends with its entry.
-fn temporary(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
+fn temporary(state: &Authorizer, request: &AuthRequest<'_>) -> AuthResponse {
     let name = request.first.unwrap_or("");
     match request.action {
         code::SQLITE_CREATE_VTABLE | code::SQLITE_ANALYZE => {
@@ -227,10 +227,10 @@ fn temporary(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
         // An ordinary table that is dropped takes its temporary triggers along.
         _ => note_fact(state, |n| n.temporary |= !n.drops),
     }
-    Verdict::Allow
+    AuthResponse::Allow
 }
 
-fn client(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
+fn client(state: &Authorizer, request: &AuthRequest<'_>) -> AuthResponse {
     if state.allows_temporary.get() {
         let alters = request.action == code::SQLITE_ALTER_TABLE;
         if Some("temp") == if alters { request.first } else { request.database } {
@@ -243,7 +243,7 @@ fn client(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
         let is_scan = [code::SQLITE_READ, code::SQLITE_UPDATE].contains(&request.action)
             && matches!(request.first, Some("sqlite_temp_master" | "sqlite_temp_schema"));
         return if is_scan {
-            Verdict::Allow
+            AuthResponse::Allow
         } else {
             refuse_with_later_statements(state, TEXT_TEMP)
         };
@@ -256,18 +256,18 @@ fn client(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
             Some(name)
                 if is_one_of(name, &FUNCTIONS_OF_THE_NODE) || !callable::is_callable(name) =>
             {
-                Verdict::Deny
+                AuthResponse::Deny
             }
             Some(name) if is_one_of(name, &FUNCTIONS_OF_TIME) => {
                 note_fact(state, |n| n.asks_clock = true);
-                Verdict::Allow
+                AuthResponse::Allow
             }
-            _ => Verdict::Allow,
+            _ => AuthResponse::Allow,
         },
         code::SQLITE_PRAGMA => pragma_verdict(state, request),
         // FTS3 protects its `optimize` in this way. A client's words about transactions are
         // compiled and never run.
-        code::SQLITE_SAVEPOINT if state.authority.get() != Authority::Client => Verdict::Allow,
+        code::SQLITE_SAVEPOINT if state.authority.get() != Authority::Client => AuthResponse::Allow,
         code::SQLITE_TRANSACTION | code::SQLITE_SAVEPOINT => {
             let control = match (request.action, request.first) {
                 (code::SQLITE_TRANSACTION, Some("BEGIN")) => Control::Begin,
@@ -279,7 +279,7 @@ fn client(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
                 _ => return refuse_with_later_statements(state, TEXT_TRANSACTION),
             };
             note_fact(state, |n| n.control = Some(control));
-            Verdict::Allow
+            AuthResponse::Allow
         }
         code::SQLITE_ATTACH | code::SQLITE_DETACH => {
             refuse_with_later_statements(state, TEXT_ATTACH)
@@ -297,16 +297,16 @@ fn client(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
             if shows_pages(request.second.unwrap_or("")) {
                 refuse(state, TEXT_PHYSICAL)
             } else {
-                Verdict::Allow
+                AuthResponse::Allow
             }
         }
         code::SQLITE_SELECT => {
             note_fact(state, |n| n.selects = true);
-            Verdict::Allow
+            AuthResponse::Allow
         }
         code::SQLITE_CREATE_TABLE => {
             note_fact(state, |n| n.creates_table = true);
-            Verdict::Allow
+            AuthResponse::Allow
         }
         code::SQLITE_CREATE_INDEX if shadow::is_shadow(request.second.unwrap_or("")) => {
             refuse(state, shadow::TEXT_SHADOW)
@@ -316,24 +316,24 @@ fn client(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
             if shadow::with_names(|names| names.is_virtual(name)) {
                 note_fact(state, |n| n.writes_virtual = true);
             }
-            Verdict::Allow
+            AuthResponse::Allow
         }
         code::SQLITE_DROP_VTABLE => {
             note_fact(state, |n| (n.writes_virtual, n.drops) = (true, true));
-            Verdict::Allow
+            AuthResponse::Allow
         }
         code::SQLITE_DROP_INDEX
         | code::SQLITE_DROP_TABLE
         | code::SQLITE_DROP_TRIGGER
         | code::SQLITE_DROP_VIEW => {
             note_fact(state, |n| n.drops = true);
-            Verdict::Allow
+            AuthResponse::Allow
         }
         code::SQLITE_ANALYZE => {
             note_fact(state, |n| n.statistics = true);
-            Verdict::Allow
+            AuthResponse::Allow
         }
-        _ => Verdict::Allow,
+        _ => AuthResponse::Allow,
     }
 }
 
@@ -378,7 +378,7 @@ fn shows_pages(module: &str) -> bool {
     ["dbstat", "sqlite_dbpage"].iter().any(|m| m.eq_ignore_ascii_case(module))
 }
 
-fn table(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
+fn table(state: &Authorizer, request: &AuthRequest<'_>) -> AuthResponse {
     let name = request.first.unwrap_or("");
     if request.action == code::SQLITE_READ {
         note_fact(state, |n| n.reads = true);
@@ -405,20 +405,24 @@ fn table(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
                 state.authority.get() == Authority::Altering || state.facts.get().drops;
             let is_page = !is_of_sqlite && request.second == Some("rootpage");
             note_fact(state, |n| n.reads_rootpage |= is_page);
-            if is_page && state.hides_rootpage.get() { Verdict::Ignore } else { Verdict::Allow }
+            if is_page && state.hides_rootpage.get() {
+                AuthResponse::Ignore
+            } else {
+                AuthResponse::Allow
+            }
         }
         Some(b's') if request.action != code::SQLITE_READ && is_statistics(name) => {
             note_fact(state, |n| n.statistics = true);
-            Verdict::Allow
+            AuthResponse::Allow
         }
         Some(b'p') if name.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("pragma_")) => {
             // ALTER TABLE uses this to check the new rows. It only tells whether a row violates the
             // definition.
             if state.authority.get() == Authority::Altering {
-                return Verdict::Allow;
+                return AuthResponse::Allow;
             }
             match pragma::rule(&name[7..]) {
-                Rule::Schema | Rule::Data | Rule::Unknown => Verdict::Allow,
+                Rule::Schema | Rule::Data | Rule::Unknown => AuthResponse::Allow,
                 _ => refuse(state, TEXT_LIST),
             }
         }
@@ -426,7 +430,7 @@ fn table(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
         // may see it (`read::policy`): it shows names of tables and sizes, but no content, and a
         // read ends at its deadline.
         Some(b'd') if name.eq_ignore_ascii_case("dbstat") => refuse(state, TEXT_PHYSICAL),
-        _ => Verdict::Allow,
+        _ => AuthResponse::Allow,
     }
 }
 
@@ -434,31 +438,31 @@ fn is_statistics(name: &str) -> bool {
     ["sqlite_stat1", "sqlite_stat3", "sqlite_stat4"].iter().any(|s| s.eq_ignore_ascii_case(name))
 }
 
-fn pragma_verdict(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
+fn pragma_verdict(state: &Authorizer, request: &AuthRequest<'_>) -> AuthResponse {
     let name = request.first.unwrap_or("");
     if request.second.is_some_and(is_reserved) {
-        return Verdict::Ignore;
+        return AuthResponse::Ignore;
     }
     if name.eq_ignore_ascii_case("table_list") {
         note_fact(state, |n| n.lists_tables = true);
     }
     match (pragma::rule(name), request.second) {
-        (Rule::Schema | Rule::Report | Rule::Data, _) => Verdict::Allow,
-        (Rule::Hint, Some(_)) => Verdict::Ignore,
-        (Rule::Fixed(_), Some(value)) if pragma::is_usual(name, value) => Verdict::Ignore,
+        (Rule::Schema | Rule::Report | Rule::Data, _) => AuthResponse::Allow,
+        (Rule::Hint, Some(_)) => AuthResponse::Ignore,
+        (Rule::Fixed(_), Some(value)) if pragma::is_usual(name, value) => AuthResponse::Ignore,
         (Rule::Fixed(why), Some(_)) => refuse_with_later_statements(state, why),
         (Rule::Holds(setting), Some(value)) => {
             note_fact(state, |n| n.setting = Some((setting, pragma::value(setting, value))));
-            Verdict::Ignore
+            AuthResponse::Ignore
         }
         // Virtual tables read some of these themselves. If a client's query wants to store one,
         // `table` refuses it.
-        (Rule::Hint | Rule::Fixed(_) | Rule::Holds(_), None) => Verdict::Allow,
-        (Rule::Unknown, _) => Verdict::Ignore,
+        (Rule::Hint | Rule::Fixed(_) | Rule::Holds(_), None) => AuthResponse::Allow,
+        (Rule::Unknown, _) => AuthResponse::Ignore,
         (Rule::Optimize, _) => {
             let mask = optimize_mask(request.second);
             note_fact(state, |n| n.optimize = Some(mask));
-            Verdict::Ignore
+            AuthResponse::Ignore
         }
         (Rule::Never, _) => refuse_with_later_statements(state, TEXT_PRAGMA),
     }
@@ -476,13 +480,13 @@ fn optimize_mask(argument: Option<&str>) -> u32 {
     parsed.unwrap_or(OPTIMIZE_MASK_DEFAULT)
 }
 
-fn refuse(state: &Authorizer, text: &'static str) -> Verdict {
+fn refuse(state: &Authorizer, text: &'static str) -> AuthResponse {
     state.refusal.set(Some(text));
-    Verdict::Deny
+    AuthResponse::Deny
 }
 
 /// Refuses a statement on which later statements of the request rely. Those must not run either.
-fn refuse_with_later_statements(state: &Authorizer, text: &'static str) -> Verdict {
+fn refuse_with_later_statements(state: &Authorizer, text: &'static str) -> AuthResponse {
     note_fact(state, |n| n.affects_later_statements = true);
     refuse(state, text)
 }

@@ -13,7 +13,9 @@ use crate::policy::random::Random;
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{callable, geopoly, work};
 use crate::scoped::Scoped;
-use crate::sqlite::{Arguments, AuthRequest, Connection, SqliteError, Verdict, Volatility, code};
+use crate::sqlite::{
+    Arguments, AuthRequest, AuthResponse, Connection, SqliteError, Volatility, code,
+};
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 
@@ -124,9 +126,9 @@ pub fn take_facts() -> StatementFacts {
     FACTS.replace(StatementFacts::NOTHING)
 }
 
-fn refuse(text: &'static str) -> Verdict {
+fn refuse(text: &'static str) -> AuthResponse {
     REFUSAL.set(Some(text));
-    Verdict::Deny
+    AuthResponse::Deny
 }
 
 /// Installs the policy and functions on a new connection.
@@ -139,9 +141,9 @@ pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.create_function(c"randomblob", 1, Volatility::PerRow, randomblob)
 }
 
-fn authorize(request: &AuthRequest<'_>) -> Verdict {
+fn authorize(request: &AuthRequest<'_>) -> AuthResponse {
     if IS_OURS.with_borrow(|is_ours| *is_ours) {
-        return Verdict::Allow;
+        return AuthResponse::Allow;
     }
     note_dependency(request);
     match request.action {
@@ -156,21 +158,21 @@ fn authorize(request: &AuthRequest<'_>) -> Verdict {
                 if is(start, "pragma_") {
                     notice_check(pragma);
                 }
-                Verdict::Allow
+                AuthResponse::Allow
             }
-            None => Verdict::Allow,
+            None => AuthResponse::Allow,
         },
         code::SQLITE_FUNCTION if !callable::is_callable(request.second.unwrap_or("")) => {
-            Verdict::Deny
+            AuthResponse::Deny
         }
         code::SQLITE_PRAGMA => judge_pragma(request.first.unwrap_or(""), request.second),
         // A client's BEGIN would hold a snapshot on a connection that the next client gets.
         code::SQLITE_TRANSACTION | code::SQLITE_SAVEPOINT => {
             note_fact(|n| n.is_control = true);
-            Verdict::Ignore
+            AuthResponse::Ignore
         }
         code::SQLITE_ATTACH | code::SQLITE_DETACH => refuse(TEXT_ATTACH),
-        _ => Verdict::Allow,
+        _ => AuthResponse::Allow,
     }
 }
 
@@ -212,7 +214,7 @@ fn notice_check(pragma: &str) {
 /// A connection of the pool serves other clients next, so a pragma must not change it. A pragma
 /// that would change results is refused, as on writes. A pragma that only affects speed is ignored:
 /// the client sees it succeed without rows.
-fn judge_pragma(name: &str, argument: Option<&str>) -> Verdict {
+fn judge_pragma(name: &str, argument: Option<&str>) -> AuthResponse {
     let among = |names: &[&str]| names.iter().any(|other| is(name, other));
     let has_argument = argument.is_some();
     notice_check(name);
@@ -220,7 +222,7 @@ fn judge_pragma(name: &str, argument: Option<&str>) -> Verdict {
         note_fact(|n| n.acts_if_logged = true);
     }
     if argument.is_some_and(is_reserved) {
-        return Verdict::Ignore;
+        return AuthResponse::Ignore;
     }
     if is(name, "table_list") {
         note_fact(|n| n.reads_catalogue = true);
@@ -230,11 +232,11 @@ fn judge_pragma(name: &str, argument: Option<&str>) -> Verdict {
     }
     let is_plain = !has_argument && !among(&ACTING) && rule(name) != Rule::Never;
     if among(&WRITING) || among(&INSPECTING) || is_plain {
-        return Verdict::Allow;
+        return AuthResponse::Allow;
     }
     match rule(name) {
         Rule::Never | Rule::Fixed(_) | Rule::Holds(PragmaSetting::Flag(_)) => refuse(TEXT_PRAGMA),
-        _ => Verdict::Ignore,
+        _ => AuthResponse::Ignore,
     }
 }
 
@@ -291,21 +293,21 @@ mod tests {
 
     #[test]
     fn pragmas() {
-        assert_eq!(judge_pragma("journal_mode", None), Verdict::Allow);
-        assert_eq!(judge_pragma("journal_mode", Some("off")), Verdict::Deny);
-        assert_eq!(judge_pragma("WAL_CHECKPOINT", None), Verdict::Deny);
-        assert_eq!(judge_pragma("foreign_keys", Some("ON")), Verdict::Ignore);
-        assert_eq!(judge_pragma("foreign_keys", None), Verdict::Allow);
-        assert_eq!(judge_pragma("table_info", Some("t")), Verdict::Allow);
-        assert_eq!(judge_pragma("user_version", Some("7")), Verdict::Allow);
-        assert_eq!(judge_pragma("optimize", None), Verdict::Ignore);
-        assert_eq!(judge_pragma("nonsense", Some("1")), Verdict::Ignore);
-        assert_eq!(judge_pragma("Case_Sensitive_Like", Some("1")), Verdict::Deny);
-        assert_eq!(judge_pragma("case_sensitive_like", None), Verdict::Allow);
-        assert_eq!(judge_pragma("cache_size", Some("1")), Verdict::Ignore);
+        assert_eq!(judge_pragma("journal_mode", None), AuthResponse::Allow);
+        assert_eq!(judge_pragma("journal_mode", Some("off")), AuthResponse::Deny);
+        assert_eq!(judge_pragma("WAL_CHECKPOINT", None), AuthResponse::Deny);
+        assert_eq!(judge_pragma("foreign_keys", Some("ON")), AuthResponse::Ignore);
+        assert_eq!(judge_pragma("foreign_keys", None), AuthResponse::Allow);
+        assert_eq!(judge_pragma("table_info", Some("t")), AuthResponse::Allow);
+        assert_eq!(judge_pragma("user_version", Some("7")), AuthResponse::Allow);
+        assert_eq!(judge_pragma("optimize", None), AuthResponse::Ignore);
+        assert_eq!(judge_pragma("nonsense", Some("1")), AuthResponse::Ignore);
+        assert_eq!(judge_pragma("Case_Sensitive_Like", Some("1")), AuthResponse::Deny);
+        assert_eq!(judge_pragma("case_sensitive_like", None), AuthResponse::Allow);
+        assert_eq!(judge_pragma("cache_size", Some("1")), AuthResponse::Ignore);
         assert_eq!(
             judge_pragma("schema_version", Some("1")),
-            Verdict::Allow,
+            AuthResponse::Allow,
             "refused as the write that it is"
         );
     }

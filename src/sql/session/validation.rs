@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// A winner gets the hash of the rows that it has written here. That they differ from those of its
 /// first run is no conflict, or two concurrent increments could not both commit.
-pub type Verdict = Result<Option<u64>, Rejection>;
+pub type ValidationResult = Result<Option<u64>, Rejection>;
 
 /// The validation of one group of transactions. No write may be applied meanwhile.
 pub struct Validation<'a> {
@@ -41,7 +41,7 @@ impl<'a> Validation<'a> {
 
     /// Whether the transaction commits after the winners so far. `None`: it must wait for another
     /// group, which the first one never has to. It stops when [`cancel::is_work_unwanted`].
-    pub fn judge(&mut self, commit: &Commit) -> Option<Verdict> {
+    pub fn judge(&mut self, commit: &Commit) -> Option<ValidationResult> {
         let Commit { state, seed, time_us, vm_steps_max, .. } = *commit;
         let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
         let (mut overlay, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {

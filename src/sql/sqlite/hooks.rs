@@ -30,7 +30,7 @@ pub struct AuthRequest<'a> {
 /// The authorizer's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
-pub enum Verdict {
+pub enum AuthResponse {
     Allow = ffi::SQLITE_OK,
     /// The statement fails to compile with `SQLITE_AUTH`.
     Deny = ffi::SQLITE_DENY,
@@ -206,7 +206,7 @@ impl Arguments<'_> {
 impl Connection {
     /// Sets the function that SQLite asks about every action of every statement that it compiles
     /// from now on.
-    pub fn set_authorizer(&self, authorize: fn(&AuthRequest<'_>) -> Verdict) {
+    pub fn set_authorizer(&self, authorize: fn(&AuthRequest<'_>) -> AuthResponse) {
         // SAFETY: the user data is a plain function, which always exists.
         unsafe { ffi::sqlite3_set_authorizer(self.db, Some(authorizer), authorize as *mut c_void) };
     }
@@ -322,7 +322,7 @@ unsafe extern "C" fn authorizer(
 ) -> c_int {
     // SAFETY: `data` is what `set_authorizer` stored; the strings are NULL or live for the call.
     unsafe {
-        let authorize: fn(&AuthRequest<'_>) -> Verdict = mem::transmute(data);
+        let authorize: fn(&AuthRequest<'_>) -> AuthResponse = mem::transmute(data);
         let request = AuthRequest {
             action,
             first: text(first),

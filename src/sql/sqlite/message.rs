@@ -40,12 +40,12 @@ impl Message<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sqlite::{Access, AuthRequest, Connection, Verdict, code};
+    use crate::sqlite::{Access, AuthRequest, AuthResponse, Connection, code};
     use std::path::Path;
 
-    fn refuse_abs(request: &AuthRequest<'_>) -> Verdict {
+    fn refuse_abs(request: &AuthRequest<'_>) -> AuthResponse {
         let is_abs = request.action == code::SQLITE_FUNCTION && request.second == Some("abs");
-        if is_abs { Verdict::Deny } else { Verdict::Allow }
+        if is_abs { AuthResponse::Deny } else { AuthResponse::Allow }
     }
 
     #[test]

@@ -50,7 +50,7 @@ pub use definitions::is_complete;
 pub(crate) use descriptors::sharing_descriptors;
 pub use error::SqliteError;
 pub use extension::{Function, Library, replaced_collations};
-pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Volatility};
+pub use hooks::{Arguments, AuthRequest, AuthResponse, RowAccess, ScalarFunction, Volatility};
 pub(crate) use inspection::{Object, Use};
 pub(crate) use message::Message;
 pub(crate) use patched::Aftermath;

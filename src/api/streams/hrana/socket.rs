@@ -14,7 +14,7 @@ use crate::reply::{self, ApiReply};
 use crate::revocation::{Admission, Needs, readable};
 use crate::streams::{Streams, admission};
 use crate::{basic, sites};
-use ferrolite_base::auth::{Credentials, Origin, Verdict};
+use ferrolite_base::auth::{AccessDecision, Credentials, Origin};
 use ferrolite_base::command::{Code, Grants};
 use ferrolite_base::sys::budget::is_common_scarce;
 use ferrolite_replica::coordinator::{Answer, Progress, RequestOptions, Session};
@@ -232,12 +232,12 @@ impl Connection {
         let version = self.shared.streams.access.version();
         let caller = token.and_then(basic::of_token).unwrap_or_else(|| self.caller.clone());
         let fault = match admission(&self.shared.streams.access, &caller, self.origin) {
-            Verdict::Permitted
+            AccessDecision::Permitted
                 if self.is_greeted && caller.username() != self.caller.username() =>
             {
                 HranaError::new("AUTH_JWT_INVALID", "a connection cannot change its user")
             }
-            Verdict::Permitted => {
+            AccessDecision::Permitted => {
                 let admission = Admission::new(
                     &self.shared.streams.access,
                     version,
@@ -255,11 +255,11 @@ impl Connection {
                 );
                 return Ok(());
             }
-            Verdict::Refused => {
+            AccessDecision::Refused => {
                 self.shared.streams.access.audit_refusal(&caller, self.origin);
                 HranaError::unauthorized(&caller)
             }
-            Verdict::Later(wait) => {
+            AccessDecision::Later(wait) => {
                 let seconds = wait.as_secs_f64().ceil();
                 let text = format!("too many passwords to check, try again in {seconds} s");
                 HranaError::new("AUTH_LATER", text)

@@ -43,7 +43,7 @@ pub(super) struct Own {
 
 /// What a node does, and because of which other node.
 #[derive(Debug)]
-pub(super) enum Verdict<'a> {
+pub(super) enum HistoryDecision<'a> {
     /// Nothing is proven. Other histories only raise an alarm.
     Serve,
     /// Its cluster has outlived any recovery, so even a barred node serves again.
@@ -69,16 +69,16 @@ pub(super) fn decide<'a>(
     settings: &ClusterSettings,
     own: &'a Own,
     found: &'a [Neighbour],
-) -> Verdict<'a> {
+) -> HistoryDecision<'a> {
     let view = View { settings, own, found };
     let verdict = view
         .among_clones()
         .or_else(|| view.with_quorum())
         .or_else(|| view.without_leader())
         .or_else(|| view.as_old_copy())
-        .unwrap_or(Verdict::Serve);
+        .unwrap_or(HistoryDecision::Serve);
     match verdict {
-        Verdict::Follow(other) | Verdict::RefuseRequests(other) => {
+        HistoryDecision::Follow(other) | HistoryDecision::RefuseRequests(other) => {
             debug_assert!(own.leader.is_none(), "a cluster with a leader gives way to nobody");
             debug_assert!(other.voters.contains(&other.info.id), "only a voter is proof");
             debug_assert_ne!(
@@ -87,14 +87,14 @@ pub(super) fn decide<'a>(
                 "a successor is another cluster"
             );
         }
-        Verdict::Remove(member) => {
+        HistoryDecision::Remove(member) => {
             debug_assert_eq!(own.leader.as_ref(), Some(&settings.address), "only a leader removes");
             debug_assert_ne!(
                 member.id, settings.node,
                 "a leader never removes itself for a successor"
             );
         }
-        Verdict::Unite => debug_assert!(own.is_unused, "a used cluster is never given up"),
+        HistoryDecision::Unite => debug_assert!(own.is_unused, "a used cluster is never given up"),
         _ => {}
     }
     verdict
@@ -109,7 +109,7 @@ struct View<'a, 's> {
 }
 
 impl<'a> View<'a, '_> {
-    fn among_clones(self) -> Option<Verdict<'a>> {
+    fn among_clones(self) -> Option<HistoryDecision<'a>> {
         let View { settings, own, found } = self;
         let me = &self.settings.node;
         // Of two unused clusters that seek each other, the one with the lower address stays.
@@ -117,11 +117,11 @@ impl<'a> View<'a, '_> {
         if own.seeks(settings) && found.iter().any(|it| own.is_foreign(settings, it) && stays(it)) {
             let clone = found.iter().find(|it| own.is_clone(settings, it));
             let original = clone.filter(|it| it.lists(me) && own.files.is_some());
-            return Some(original.map_or(Verdict::Unite, Verdict::CloneOf));
+            return Some(original.map_or(HistoryDecision::Unite, HistoryDecision::CloneOf));
         }
         let originals = || self.ours().filter(|it| self.member_at(it).is_some());
         if let Some(original) = originals().find(|it| it.has_id(me) && own.members.len() > 1) {
-            return Some(Verdict::CloneOf(original));
+            return Some(HistoryDecision::CloneOf(original));
         }
         // Its own original may just be restarting.
         let has_moved =
@@ -135,18 +135,18 @@ impl<'a> View<'a, '_> {
                 && originals()
                     .any(|it| it.info.id == other.info.id && it.advertised != other.advertised)
         };
-        found.iter().find(is_clone).map(Verdict::ClonedWith)
+        found.iter().find(is_clone).map(HistoryDecision::ClonedWith)
     }
 
     /// A cluster that has kept its quorum gives way to nobody.
-    fn with_quorum(self) -> Option<Verdict<'a>> {
+    fn with_quorum(self) -> Option<HistoryDecision<'a>> {
         let View { settings, own, found } = self;
         if own.leader.is_none() && !self.ours().any(|it| it.info.is_leader) {
             // This node may have missed the removal of a recovered member.
             let is_removed = |it: &Neighbour| {
                 it.outlived_by.contains(&own.cluster) && self.member_named(it).is_some()
             };
-            return found.iter().any(is_removed).then_some(Verdict::Resume);
+            return found.iter().any(is_removed).then_some(HistoryDecision::Resume);
         }
         // A removal shrinks the quorum at once, so the voters must have one before it.
         let (present, absent): (Vec<_>, Vec<_>) =
@@ -156,13 +156,15 @@ impl<'a> View<'a, '_> {
         let gone =
             found.iter().filter(|it| it.succeeds(own.cluster)).find_map(|it| self.member_at(it));
         match gone {
-            Some(member) if may_remove && !self.responds(member) => Some(Verdict::Remove(member)),
-            _ => Some(Verdict::Resume),
+            Some(member) if may_remove && !self.responds(member) => {
+                Some(HistoryDecision::Remove(member))
+            }
+            _ => Some(HistoryDecision::Resume),
         }
     }
 
     /// Given a proven successor, voters refuse all requests and read replicas follow.
-    fn without_leader(self) -> Option<Verdict<'a>> {
+    fn without_leader(self) -> Option<HistoryDecision<'a>> {
         let View { settings, own, found } = self;
         let me = &self.settings.node;
         // The leader knows best how much of this history its cluster has.
@@ -178,21 +180,21 @@ impl<'a> View<'a, '_> {
         let can_join = is_wanted && other.leader.is_some() && !other.has_id(me) && !is_spare;
         let is_replica = own.is_replica(settings);
         Some(if can_join && (is_replica || is_expected) {
-            Verdict::Follow(other)
+            HistoryDecision::Follow(other)
         } else if is_replica {
-            Verdict::Serve
+            HistoryDecision::Serve
         } else {
-            Verdict::RefuseRequests(other)
+            HistoryDecision::RefuseRequests(other)
         })
     }
 
-    fn as_old_copy(self) -> Option<Verdict<'a>> {
+    fn as_old_copy(self) -> Option<HistoryDecision<'a>> {
         let starts_alone = self.own.files.is_some() && self.own.is_only_voter(self.settings);
         if !starts_alone {
             return None;
         }
         let ahead = self.ours().find(|it| it.info.commit_index > self.own.log_end);
-        ahead.map(Verdict::Behind)
+        ahead.map(HistoryDecision::Behind)
     }
 
     /// Whether `other` is a voter of a cluster that has taken the place of this one.

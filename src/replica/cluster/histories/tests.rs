@@ -169,15 +169,15 @@ fn a_node_gives_way_only_on_proof() {
     for (here, there, expected) in table {
         let (own, found) = (own(here), Vec::from_iter(there.split(", ").map(neighbour)));
         let verdict = match decide(&settings, &own, &found) {
-            Verdict::Serve => "serve".to_owned(),
-            Verdict::Resume => "resume".to_owned(),
-            Verdict::Unite => "unite".to_owned(),
-            Verdict::Remove(member) => format!("remove {}", member.id),
-            Verdict::Follow(other) => format!("follow {}", other.info.id),
-            Verdict::RefuseRequests(other) => format!("bar {}", other.info.id),
-            Verdict::CloneOf(other) => format!("clone {}", other.info.id),
-            Verdict::ClonedWith(other) => format!("cloned with {}", other.info.id),
-            Verdict::Behind(other) => format!("behind {}", other.info.id),
+            HistoryDecision::Serve => "serve".to_owned(),
+            HistoryDecision::Resume => "resume".to_owned(),
+            HistoryDecision::Unite => "unite".to_owned(),
+            HistoryDecision::Remove(member) => format!("remove {}", member.id),
+            HistoryDecision::Follow(other) => format!("follow {}", other.info.id),
+            HistoryDecision::RefuseRequests(other) => format!("bar {}", other.info.id),
+            HistoryDecision::CloneOf(other) => format!("clone {}", other.info.id),
+            HistoryDecision::ClonedWith(other) => format!("cloned with {}", other.info.id),
+            HistoryDecision::Behind(other) => format!("behind {}", other.info.id),
         };
         assert_eq!(verdict, expected, "{here} finds {there}");
     }

@@ -7,7 +7,7 @@
 use super::conflicts::{self, Conflict, Conflicts};
 use super::neighbours::{HistoryRequest, Neighbour, inquire, inquire_with_leaders};
 use super::superseded::Superseded;
-use super::{Own, Verdict, decide};
+use super::{HistoryDecision, Own, decide};
 use crate::cluster::membership::changes::remove_member;
 use crate::cluster::membership::reaped::ReapedList;
 use crate::cluster::runtime::step::{Context, Step, look_up, read_entry};
@@ -221,7 +221,7 @@ impl Watch {
             inquire_with_leaders(cx, targets, ASK_TIMEOUT).then(cx, move |cx, mut found| {
                 // Only the nodes that the flags lead to can end an unused cluster.
                 let own = own_history(cx).expect("the node runs");
-                if matches!(decide(&cx.settings, &own, &found), Verdict::Unite) {
+                if matches!(decide(&cx.settings, &own, &found), HistoryDecision::Unite) {
                     cx.restart();
                     return Step::Done(());
                 }
@@ -249,14 +249,16 @@ impl Watch {
         let settings = &cx.settings;
         let by = |other| Superseded::by(settings, &own, other);
         let removal = match decide(settings, &own, found) {
-            Verdict::Follow(it) if is_leaderless => return self.leave(cx, &by(it).followed()),
-            Verdict::RefuseRequests(it) if is_leaderless => return self.leave(cx, &by(it)),
+            HistoryDecision::Follow(it) if is_leaderless => {
+                return self.leave(cx, &by(it).followed());
+            }
+            HistoryDecision::RefuseRequests(it) if is_leaderless => return self.leave(cx, &by(it)),
             // An election may still end, and the members have not been asked.
-            Verdict::Follow(it) | Verdict::RefuseRequests(it) => {
+            HistoryDecision::Follow(it) | HistoryDecision::RefuseRequests(it) => {
                 self.suspects.insert(it.address.clone());
                 return self.wait(cx);
             }
-            Verdict::Remove(member) => {
+            HistoryDecision::Remove(member) => {
                 remove(cx, Arc::clone(&self.reaped), member.clone(), members)
             }
             _ => Step::Done(()),

@@ -1,7 +1,9 @@
 //! The users in whose name another node calls: their rate limit, and their audit lines. Runs on the
 //! thread of the connection.
 
-use ferrolite_base::auth::{AccessControl, Callers, Credentials, Operation, Origin, Verdict};
+use ferrolite_base::auth::{
+    AccessControl, AccessDecision, Callers, Credentials, Operation, Origin,
+};
 use ferrolite_transport::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind,
 };
@@ -19,10 +21,10 @@ pub(in crate::coordinator) fn permits(
 ) -> bool {
     let permits = |caller: &Credentials| {
         let verdict = access.check(caller, origin(), operation.permissions());
-        if let (Verdict::Refused, Some(origin)) = (verdict, origin()) {
+        if let (AccessDecision::Refused, Some(origin)) = (verdict, origin()) {
             access.audit_refusal(caller, origin);
         }
-        verdict == Verdict::Permitted
+        verdict == AccessDecision::Permitted
     };
     match callers.as_slice() {
         [] => permits(&Credentials::anonymous()),
@@ -45,7 +47,7 @@ pub(in crate::coordinator) fn may_guess(
         Call::Activity(_) => access.check_activity(caller, origin()),
         _ => return true,
     };
-    !matches!(verdict, Verdict::Later(_))
+    !matches!(verdict, AccessDecision::Later(_))
 }
 
 /// Logs a change of membership with its response, if this node decides about it.

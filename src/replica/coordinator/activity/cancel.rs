@@ -63,7 +63,7 @@ pub enum CancelTarget {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CancelOutcome {
     Cancelled,
     NotRunning,
     /// A write that is not being applied. With the name of its entry, or empty if it has none.
@@ -74,39 +74,39 @@ pub enum Verdict {
     Unavailable(String),
 }
 
-impl Verdict {
+impl CancelOutcome {
     pub(super) fn encode(&self) -> Value {
         match self {
-            Verdict::Cancelled => json!(["cancelled", ""]),
-            Verdict::NotRunning => json!(["not running", ""]),
-            Verdict::Waiting(name) => json!(["waiting", name]),
-            Verdict::Impossible(why) => json!(["impossible", why]),
-            Verdict::Unavailable(why) => json!(["unavailable", why]),
+            CancelOutcome::Cancelled => json!(["cancelled", ""]),
+            CancelOutcome::NotRunning => json!(["not running", ""]),
+            CancelOutcome::Waiting(name) => json!(["waiting", name]),
+            CancelOutcome::Impossible(why) => json!(["impossible", why]),
+            CancelOutcome::Unavailable(why) => json!(["unavailable", why]),
         }
     }
 
-    fn of_response(node: &str, response: Result<Value, super::NoReport>) -> Verdict {
+    fn of_response(node: &str, response: Result<Value, super::NoReport>) -> CancelOutcome {
         let response = match response {
             Ok(response) => response,
-            Err(why) => return Verdict::Unavailable(format!("no answer from {node}: {why}")),
+            Err(why) => return CancelOutcome::Unavailable(format!("no answer from {node}: {why}")),
         };
         let text = response[1].as_str().unwrap_or_default().to_owned();
         match response[0].as_str() {
-            Some("cancelled") => Verdict::Cancelled,
-            Some("not running") => Verdict::NotRunning,
-            Some("waiting") => Verdict::Waiting(text),
-            Some("impossible") => Verdict::Impossible(text),
-            _ => Verdict::Unavailable(text),
+            Some("cancelled") => CancelOutcome::Cancelled,
+            Some("not running") => CancelOutcome::NotRunning,
+            Some("waiting") => CancelOutcome::Waiting(text),
+            Some("impossible") => CancelOutcome::Impossible(text),
+            _ => CancelOutcome::Unavailable(text),
         }
     }
 }
 
 /// On the leader: cancels a write that is being applied, or that waits for the write lock.
-pub(super) fn cancel_write(node: &NodeHandle, name: &str) -> Verdict {
+pub(super) fn cancel_write(node: &NodeHandle, name: &str) -> CancelOutcome {
     let verdict = cancel_applying(node, name);
     let lock = &node.shared().write_lock;
     // Below level 6, the barrier that replaces the write would be stored as its success.
-    if verdict != Verdict::NotRunning
+    if verdict != CancelOutcome::NotRunning
         || lock.holder.load(Ordering::Relaxed) == 0
         || node.level() < FeatureLevel::SIXTH
     {
@@ -117,23 +117,23 @@ pub(super) fn cancel_write(node: &NodeHandle, name: &str) -> Verdict {
     // This only wakes the raft thread.
     let _ = node.raft_tx.try_send(RaftInput::Applied);
     match cancelled.recv_timeout(COMMIT_WAIT_MAX) {
-        Ok(()) => Verdict::Cancelled,
-        Err(RecvTimeoutError::Disconnected) => Verdict::NotRunning,
-        Err(RecvTimeoutError::Timeout) => Verdict::Unavailable(TEXT_UNDECIDED.to_owned()),
+        Ok(()) => CancelOutcome::Cancelled,
+        Err(RecvTimeoutError::Disconnected) => CancelOutcome::NotRunning,
+        Err(RecvTimeoutError::Timeout) => CancelOutcome::Unavailable(TEXT_UNDECIDED.to_owned()),
     }
 }
 
 /// On the leader: cancels the statement that is being applied, if `name` is its id or names its
 /// entry. Blocks until that is committed. `name` may also be that of a commit that is validated.
-pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
+pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> CancelOutcome {
     let registry = &node.shared().activity;
     if let Some(validation) = registry.validation()
         && validation.write.is_some_and(|write| write.name() == name)
         && registry.cancel(Target::Serial(validation.serial)) == Found::Cancelled
     {
-        return Verdict::Cancelled;
+        return CancelOutcome::Cancelled;
     }
-    let Some(running) = node.shared().applying.current() else { return Verdict::NotRunning };
+    let Some(running) = node.shared().applying.current() else { return CancelOutcome::NotRunning };
     let id = applying_id(node, &running);
     let names_entry = refs_of(&running).iter().any(|it| it.name() == name);
     let entry_of = |id: &str| id.rsplit_once('-').map(|(entry, _)| entry.to_owned());
@@ -147,27 +147,27 @@ pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
         && clock::since(running.since) < POLL_INTERVAL
         && clock::since(running.entry_since) >= SHORT_STATEMENTS_TIME;
     if has_short_statements && (names_entry || entry_of(&id) == entry_of(name)) {
-        return Verdict::Impossible(TEXT_SHORT.to_owned());
+        return CancelOutcome::Impossible(TEXT_SHORT.to_owned());
     }
     if !names_entry && id != name {
-        return Verdict::NotRunning;
+        return CancelOutcome::NotRunning;
     }
     cancel_on_all_replicas(node, &running)
 }
 
-fn cancel_on_all_replicas(node: &NodeHandle, running: &Running) -> Verdict {
+fn cancel_on_all_replicas(node: &NodeHandle, running: &Running) -> CancelOutcome {
     if !node.is_leader() {
-        return Verdict::Unavailable(Error::NotLeader.to_string());
+        return CancelOutcome::Unavailable(Error::NotLeader.to_string());
     }
     if node.level() < FeatureLevel::FOURTH {
-        return Verdict::Impossible(TEXT_LEVEL.to_owned());
+        return CancelOutcome::Impossible(TEXT_LEVEL.to_owned());
     }
     let id = StatementId { entry: running.entry.index, number: running.statement };
     match node.shared().applying.cancel(id, STEPS_WAIT_MAX, COMMIT_WAIT_MAX) {
-        Cancellation::Committed => Verdict::Cancelled,
-        Cancellation::NotRunning => Verdict::NotRunning,
-        Cancellation::TooFewSteps => Verdict::Impossible(TEXT_FEW_STEPS.to_owned()),
-        Cancellation::Undecided => Verdict::Unavailable(TEXT_UNDECIDED.to_owned()),
+        Cancellation::Committed => CancelOutcome::Cancelled,
+        Cancellation::NotRunning => CancelOutcome::NotRunning,
+        Cancellation::TooFewSteps => CancelOutcome::Impossible(TEXT_FEW_STEPS.to_owned()),
+        Cancellation::Undecided => CancelOutcome::Unavailable(TEXT_UNDECIDED.to_owned()),
     }
 }
 
@@ -178,7 +178,7 @@ impl Coordinator {
         &self,
         wanted: CancelTarget,
         callers: Callers,
-        done: impl FnOnce(Verdict) + Send + 'static,
+        done: impl FnOnce(CancelOutcome) + Send + 'static,
     ) {
         let coordinator = self.shared_self();
         let work = move |node: &NodeHandle| {
@@ -202,8 +202,8 @@ impl Cancellers {
 
     pub(super) fn run(
         &self,
-        work: impl FnOnce(&NodeHandle) -> Verdict + Send + 'static,
-        done: impl FnOnce(Verdict) + Send + 'static,
+        work: impl FnOnce(&NodeHandle) -> CancelOutcome + Send + 'static,
+        done: impl FnOnce(CancelOutcome) + Send + 'static,
     ) {
         let running = Arc::clone(&self.running);
         let done = Arc::new(Mutex::new(Some(done)));
@@ -214,16 +214,18 @@ impl Cancellers {
             }
         };
         if self.running.fetch_add(1, Ordering::Relaxed) >= THREADS_MAX {
-            return finish(Verdict::Unavailable("too many cancellations are in progress".into()));
+            return finish(CancelOutcome::Unavailable(
+                "too many cancellations are in progress".into(),
+            ));
         }
         let replica = Arc::clone(&self.replica);
         let at_end = finish.clone();
         let run = move || {
-            let unavailable = |error: Error| Verdict::Unavailable(error.to_string());
+            let unavailable = |error: Error| CancelOutcome::Unavailable(error.to_string());
             at_end(replica.node().map_or_else(unavailable, work));
         };
         if let Err(error) = std::thread::Builder::new().name("cancel".into()).spawn(run) {
-            finish(Verdict::Unavailable(format!(
+            finish(CancelOutcome::Unavailable(format!(
                 "cannot start a thread for the cancellation: {error}"
             )));
         }
@@ -239,7 +241,7 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    fn anywhere(&self) -> Verdict {
+    fn anywhere(&self) -> CancelOutcome {
         let began = Instant::now();
         loop {
             let (verdict, wait_max) = match self.wanted {
@@ -247,14 +249,15 @@ impl Attempt<'_> {
                     (self.on_leader(id), RESTART_WAIT_MAX)
                 }
                 _ => match self.on_its_node() {
-                    Verdict::Waiting(name) => match self.on_leader(&name) {
-                        Verdict::NotRunning => (Verdict::Waiting(name), START_WAIT_MAX),
+                    CancelOutcome::Waiting(name) => match self.on_leader(&name) {
+                        CancelOutcome::NotRunning => (CancelOutcome::Waiting(name), START_WAIT_MAX),
                         verdict => return verdict,
                     },
                     verdict => return verdict,
                 },
             };
-            let may_start = matches!(verdict, Verdict::NotRunning | Verdict::Waiting(_));
+            let may_start =
+                matches!(verdict, CancelOutcome::NotRunning | CancelOutcome::Waiting(_));
             if !may_start || began.elapsed() >= wait_max {
                 return verdict;
             }
@@ -262,7 +265,7 @@ impl Attempt<'_> {
         }
     }
 
-    pub(super) fn here(&self, is_vouched: bool) -> Verdict {
+    pub(super) fn here(&self, is_vouched: bool) -> CancelOutcome {
         let Attempt { coordinator, node, wanted, callers } = *self;
         let target = match wanted {
             CancelTarget::Id(id) => {
@@ -279,19 +282,19 @@ impl Attempt<'_> {
             }
         };
         match target.map_or(Found::Nothing, |target| node.shared().activity.cancel(target)) {
-            Found::Nothing => Verdict::NotRunning,
-            Found::Cancelled => Verdict::Cancelled,
+            Found::Nothing => CancelOutcome::NotRunning,
+            Found::Cancelled => CancelOutcome::Cancelled,
             Found::Write(write) => {
-                Verdict::Waiting(write.as_ref().map(WriteRef::name).unwrap_or_default())
+                CancelOutcome::Waiting(write.as_ref().map(WriteRef::name).unwrap_or_default())
             }
         }
     }
 
     /// Asks the nodes that may have it. The first one that has it decides.
-    fn on_its_node(&self) -> Verdict {
+    fn on_its_node(&self) -> CancelOutcome {
         let Attempt { coordinator, node, wanted, callers } = *self;
         let mut verdict = self.here(false);
-        if verdict != Verdict::NotRunning {
+        if verdict != CancelOutcome::NotRunning {
             return verdict;
         }
         let mut others = node.members();
@@ -306,31 +309,31 @@ impl Attempt<'_> {
         for member in &others {
             let tx = tx.clone();
             let name = format!("node {}", member.id);
-            let done = move |response| drop(tx.send(Verdict::of_response(&name, response)));
+            let done = move |response| drop(tx.send(CancelOutcome::of_response(&name, response)));
             ask_node(coordinator, &member.address, (&request, callers), CANCEL_TIME, done);
         }
         drop(tx);
         for response in responses {
             match response {
-                Verdict::NotRunning => {}
-                Verdict::Unavailable(_) => verdict = response,
+                CancelOutcome::NotRunning => {}
+                CancelOutcome::Unavailable(_) => verdict = response,
                 _ => return response,
             }
         }
         verdict
     }
 
-    fn on_leader(&self, name: &str) -> Verdict {
+    fn on_leader(&self, name: &str) -> CancelOutcome {
         let Attempt { coordinator, callers, .. } = *self;
         let address = match coordinator.route() {
             Ok(Route::Here(node)) => return cancel_write(node, name),
             Ok(Route::Leader(leader)) => leader.address,
-            Err(error) => return Verdict::Unavailable(error.to_string()),
+            Err(error) => return CancelOutcome::Unavailable(error.to_string()),
         };
         let request = ActivityRequest::CancelWrite(name.to_owned());
         let (done, response) = oneshot::channel();
         ask_node(coordinator, &address, (&request, callers), COMMIT_TIME, done);
         let response = response.recv().unwrap_or(Err(super::NoReport::Stopping));
-        Verdict::of_response("the leader", response)
+        CancelOutcome::of_response("the leader", response)
     }
 }

@@ -7,7 +7,7 @@ mod list;
 mod revoke;
 
 pub(super) use cancel::Cancellers;
-pub use cancel::{CancelTarget, Verdict};
+pub use cancel::{CancelOutcome, CancelTarget};
 
 use super::routing::relay;
 use super::{Coordinator, RequestOptions};

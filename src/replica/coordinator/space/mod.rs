@@ -166,11 +166,11 @@ impl Watcher {
             .map(|member| member.id)
             .collect();
         let verdict = verdict(&self.own_id, is_short, &voters, &short);
-        let deletes_grow = verdict == Verdict::Refuse && !self.limit_changes();
+        let deletes_grow = verdict == GrowthDecision::Refuse && !self.limit_changes();
         space.deletes_grow.store(deletes_grow, Ordering::Relaxed);
         match verdict {
-            Verdict::Accept => space.refuse(None),
-            Verdict::Refuse => {
+            GrowthDecision::Accept => space.refuse(None),
+            GrowthDecision::Refuse => {
                 space.refuse(Some(match deletes_grow {
                     true => TEXT_BACKLOG.to_owned(),
                     false => refusal(&self.node, is_short, &short),
@@ -184,7 +184,7 @@ impl Watcher {
                     self.hand_over(&stalled);
                 }
             }
-            Verdict::HandOver => {
+            GrowthDecision::HandOver => {
                 space.refuse(Some(refusal(&self.node, true, &[])));
                 self.hand_over(&short);
             }
@@ -252,22 +252,22 @@ impl Watcher {
 
 /// What the leader does with writes that make the database larger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum GrowthDecision {
     Accept,
     Refuse,
     /// Refuse them until another node leads.
     HandOver,
 }
 
-fn verdict(own_id: &NodeId, is_short: bool, voters: &[NodeId], short: &[NodeId]) -> Verdict {
+fn verdict(own_id: &NodeId, is_short: bool, voters: &[NodeId], short: &[NodeId]) -> GrowthDecision {
     let with_space = voters
         .iter()
         .filter(|id| if *id == own_id { !is_short } else { !short.contains(id) })
         .count();
     match with_space > voters.len() / 2 {
-        true if is_short => Verdict::HandOver,
-        true => Verdict::Accept,
-        false => Verdict::Refuse,
+        true if is_short => GrowthDecision::HandOver,
+        true => GrowthDecision::Accept,
+        false => GrowthDecision::Refuse,
     }
 }
 
@@ -351,14 +351,14 @@ mod tests {
         let decide = |voters: &[&str], is_short, short: &[&str]| {
             verdict(&NodeId("a".into()), is_short, &ids(voters), &ids(short))
         };
-        assert_eq!(decide(&["a"], false, &[]), Verdict::Accept);
-        assert_eq!(decide(&["a"], true, &[]), Verdict::Refuse);
-        assert_eq!(decide(&["a", "b"], false, &["b"]), Verdict::Refuse);
-        assert_eq!(decide(&["a", "b", "c"], false, &["b"]), Verdict::Accept);
-        assert_eq!(decide(&["a", "b", "c"], false, &["b", "c"]), Verdict::Refuse);
-        assert_eq!(decide(&["a", "b", "c"], true, &[]), Verdict::HandOver);
-        assert_eq!(decide(&["a", "b", "c"], true, &["b"]), Verdict::Refuse);
+        assert_eq!(decide(&["a"], false, &[]), GrowthDecision::Accept);
+        assert_eq!(decide(&["a"], true, &[]), GrowthDecision::Refuse);
+        assert_eq!(decide(&["a", "b"], false, &["b"]), GrowthDecision::Refuse);
+        assert_eq!(decide(&["a", "b", "c"], false, &["b"]), GrowthDecision::Accept);
+        assert_eq!(decide(&["a", "b", "c"], false, &["b", "c"]), GrowthDecision::Refuse);
+        assert_eq!(decide(&["a", "b", "c"], true, &[]), GrowthDecision::HandOver);
+        assert_eq!(decide(&["a", "b", "c"], true, &["b"]), GrowthDecision::Refuse);
         // A read replica has no vote.
-        assert_eq!(decide(&["a", "b", "c"], false, &["b", "reader"]), Verdict::Accept);
+        assert_eq!(decide(&["a", "b", "c"], false, &["b", "reader"]), GrowthDecision::Accept);
     }
 }

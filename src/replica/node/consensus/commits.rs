@@ -20,7 +20,7 @@ use ferrolite_base::command::{
     Action, Code, Command, Commit, Payload, Rejection, RequestId, SqlError, codec,
 };
 use ferrolite_base::sys::mutant::mutant;
-use ferrolite_sql::session::validation::Verdict;
+use ferrolite_sql::session::validation::ValidationResult;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ enum Window {
     /// The validator has this group, on a snapshot whose last write is `base`.
     Validating { base: LogId, group: Vec<Candidate> },
     /// The verdicts hold while `base` is the last write.
-    Proposing { base: LogId, judged: VecDeque<(Candidate, Verdict)> },
+    Proposing { base: LogId, judged: VecDeque<(Candidate, ValidationResult)> },
 }
 
 impl Commits {

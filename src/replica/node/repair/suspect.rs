@@ -81,25 +81,25 @@ fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
     while !state.is_stopping() && state.copy.suspect.lock().is_some() {
         let voices = ask(node, net, own_id, suspect.entry.index);
         match verdict(&voices, began.elapsed()) {
-            Verdict::Past if suspect.ends < CRASHES_BEFORE_SNAPSHOT => {
+            EntryDecision::Past if suspect.ends < CRASHES_BEFORE_SNAPSHOT => {
                 log::warn!(target: "store", "other nodes have applied entry {}: retrying it once", suspect.entry);
                 return node.try_again();
             }
-            Verdict::Past => {
+            EntryDecision::Past => {
                 let text = format!(
                     "entry {} has crashed this node {} times, and others have applied it",
                     suspect.entry, suspect.ends
                 );
                 return node.distrust(&text);
             }
-            Verdict::Skip if node.is_leader() => {
+            EntryDecision::Skip if node.is_leader() => {
                 if suspect.damaged && voices.len() == 1 {
                     check_file(node);
                 }
                 log::warn!(target: "store", "entry {} has crashed a majority of the nodes: skipping it", suspect.entry);
                 propose(node, suspect);
             }
-            Verdict::Skip | Verdict::Wait => {}
+            EntryDecision::Skip | EntryDecision::Wait => {}
         }
         std::thread::sleep(ASK_INTERVAL);
     }
@@ -113,7 +113,7 @@ struct MemberFate {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum EntryDecision {
     Wait,
     /// The entry must fail.
     Skip,
@@ -122,17 +122,17 @@ enum Verdict {
 }
 
 /// Decides from the responses of all members, this node included.
-fn verdict(voices: &[MemberFate], waited: Duration) -> Verdict {
+fn verdict(voices: &[MemberFate], waited: Duration) -> EntryDecision {
     if voices.iter().any(|voice| voice.fate == Some(Fate::Past)) {
-        return Verdict::Past;
+        return EntryDecision::Past;
     }
     let voters = voices.iter().filter(|voice| voice.is_voter);
     let withheld = voters.clone().filter(|voice| voice.fate == Some(Fate::Withheld)).count();
     let voters = voters.count();
     if 2 * withheld > voters && (withheld == voters || waited >= VOTER_WAIT_MAX) {
-        Verdict::Skip
+        EntryDecision::Skip
     } else {
-        Verdict::Wait
+        EntryDecision::Wait
     }
 }
 
@@ -176,22 +176,22 @@ mod tests {
         let past = voter(Some(Fate::Past));
         let soon = |voices: &[MemberFate]| verdict(voices, Duration::ZERO);
         let late = |voices: &[MemberFate]| verdict(voices, VOTER_WAIT_MAX);
-        assert_eq!(soon(&[withheld]), Verdict::Skip, "a node alone");
-        assert_eq!(soon(&[withheld; 3]), Verdict::Skip);
+        assert_eq!(soon(&[withheld]), EntryDecision::Skip, "a node alone");
+        assert_eq!(soon(&[withheld; 3]), EntryDecision::Skip);
         for other in [open, silent] {
-            assert_eq!(soon(&[withheld, withheld, other]), Verdict::Wait);
-            assert_eq!(late(&[withheld, withheld, other]), Verdict::Skip);
-            assert_eq!(late(&[withheld, other, other]), Verdict::Wait, "one bad machine");
+            assert_eq!(soon(&[withheld, withheld, other]), EntryDecision::Wait);
+            assert_eq!(late(&[withheld, withheld, other]), EntryDecision::Skip);
+            assert_eq!(late(&[withheld, other, other]), EntryDecision::Wait, "one bad machine");
             assert_eq!(
                 late(&[withheld, withheld, other, other]),
-                Verdict::Wait,
+                EntryDecision::Wait,
                 "half is no majority"
             );
         }
-        assert_eq!(late(&[withheld, withheld, past]), Verdict::Past);
+        assert_eq!(late(&[withheld, withheld, past]), EntryDecision::Past);
         let replica = MemberFate { is_voter: false, ..past };
-        assert_eq!(late(&[withheld, withheld, withheld, replica]), Verdict::Past);
+        assert_eq!(late(&[withheld, withheld, withheld, replica]), EntryDecision::Past);
         let replica = MemberFate { is_voter: false, ..withheld };
-        assert_eq!(late(&[replica, replica, open]), Verdict::Wait, "they have no vote");
+        assert_eq!(late(&[replica, replica, open]), EntryDecision::Wait, "they have no vote");
     }
 }

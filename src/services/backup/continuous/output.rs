@@ -1,7 +1,7 @@
 //! Where `ferrolite backups` and `ferrolite verify` put their findings: on stdout as they come, or
 //! into one JSON object, which is printed at the end.
 
-use super::periodic_backups::{PeriodicBackups, Verdict};
+use super::periodic_backups::{BackupHealth, PeriodicBackups};
 use super::table::{self, Damage, Part};
 use crate::backup::error::BackupError;
 use ferrolite_base::config::command_line::say;
@@ -55,7 +55,7 @@ impl Output {
         }
     }
 
-    pub(super) fn periodic(&self, periodic: &PeriodicBackups, verdicts: Option<&[Verdict]>) {
+    pub(super) fn periodic(&self, periodic: &PeriodicBackups, verdicts: Option<&[BackupHealth]>) {
         self.set("periodic", || periodic.as_json(verdicts), || Some(periodic.table(verdicts)));
     }
 

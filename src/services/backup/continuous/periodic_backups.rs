@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// What is known of a backup that was restored.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum BackupHealth {
     Good,
     /// It is a sound database. Nobody has noted what it must contain.
     Readable,
@@ -112,7 +112,7 @@ impl PeriodicBackups {
     }
 
     /// A table of them. `verdicts`: one for each; `None`: they were not tested.
-    pub fn table(&self, verdicts: Option<&[Verdict]>) -> String {
+    pub fn table(&self, verdicts: Option<&[BackupHealth]>) -> String {
         let row = |(backup, verified): (&PeriodicBackup, &str)| {
             let Entry { name, bytes, .. } = &backup.entry;
             [name.clone(), utc_us(backup.stored_us()), friendly(*bytes), verified.to_owned()]
@@ -120,7 +120,7 @@ impl PeriodicBackups {
         table::of_periodic(&self.rows(verdicts).map(row).collect::<Vec<_>>())
     }
 
-    pub(super) fn as_json(&self, verdicts: Option<&[Verdict]>) -> Value {
+    pub(super) fn as_json(&self, verdicts: Option<&[BackupHealth]>) -> Value {
         let row = |(backup, verified): (&PeriodicBackup, &str)| {
             let Entry { name, bytes, .. } = &backup.entry;
             let time = utc_us(backup.stored_us());
@@ -131,20 +131,20 @@ impl PeriodicBackups {
 
     fn rows(
         &self,
-        verdicts: Option<&[Verdict]>,
+        verdicts: Option<&[BackupHealth]>,
     ) -> impl Iterator<Item = (&PeriodicBackup, &'static str)> {
         let verified = move |at: usize| match verdicts.map(|verdicts| &verdicts[at]) {
             None => objects::verified(&self.listing.backups[at].metadata),
-            Some(Verdict::Good) => "yes",
-            Some(Verdict::Readable) => "readable",
-            Some(Verdict::Bad(_)) => "damaged",
-            Some(Verdict::Locked(_)) => "no key",
+            Some(BackupHealth::Good) => "yes",
+            Some(BackupHealth::Readable) => "readable",
+            Some(BackupHealth::Bad(_)) => "damaged",
+            Some(BackupHealth::Locked(_)) => "no key",
         };
         self.listing.backups.iter().enumerate().map(move |(at, backup)| (backup, verified(at)))
     }
 
     /// Restores each into a temporary file, and compares its content with what the node has noted.
-    pub fn verify(&self) -> Vec<Verdict> {
+    pub fn verify(&self) -> Vec<BackupHealth> {
         let verify = |backup @ PeriodicBackup { entry, metadata, .. }: &PeriodicBackup| {
             let content = objects::content(metadata);
             let dir = std::env::temp_dir();
@@ -155,11 +155,11 @@ impl PeriodicBackups {
                 None => Restored::Load(fetch()?).test(content.as_ref()),
             };
             tested.map_err(|failure| BackupError::Failed(failure.text))?;
-            Ok(if content.is_some() { Verdict::Good } else { Verdict::Readable })
+            Ok(if content.is_some() { BackupHealth::Good } else { BackupHealth::Readable })
         };
         let failed = |error: BackupError| match error.is_key() {
-            true => Verdict::Locked(error.into()),
-            false => Verdict::Bad(error.into()),
+            true => BackupHealth::Locked(error.into()),
+            false => BackupHealth::Bad(error.into()),
         };
         self.listing.backups.iter().map(|entry| verify(entry).unwrap_or_else(failed)).collect()
     }

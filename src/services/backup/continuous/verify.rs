@@ -5,7 +5,7 @@ use super::catalog::{Backups, Catalog, Moment, Segment};
 use super::inventory::{Inventory, RestoreTarget};
 use super::name::SegmentName;
 use super::output::Output;
-use super::periodic_backups::{PeriodicBackups, Verdict};
+use super::periodic_backups::{BackupHealth, PeriodicBackups};
 use super::progress::Meter;
 use super::recovery;
 use super::restore::{RestoreOptions, find_with, load_extensions, temporary_work_dir};
@@ -123,14 +123,14 @@ fn verify_periodic(periodic: &PeriodicBackups, output: &Output) -> Result<String
     let mut locked = 0;
     for (backup, verdict) in periodic.listing.backups.iter().zip(&verdicts) {
         let (count, problem) = match verdict {
-            Verdict::Bad(problem) => (&mut damaged, problem),
-            Verdict::Locked(problem) => (&mut locked, problem),
-            Verdict::Good | Verdict::Readable => continue,
+            BackupHealth::Bad(problem) => (&mut damaged, problem),
+            BackupHealth::Locked(problem) => (&mut locked, problem),
+            BackupHealth::Good | BackupHealth::Readable => continue,
         };
         output.problem(format_args!("{}: {problem}", backup.entry.name));
         *count += 1;
     }
-    if verdicts.contains(&Verdict::Readable) {
+    if verdicts.contains(&BackupHealth::Readable) {
         output.note(
             "\"readable\": it is a sound database. It was made without \"verify\" or by a newer release, so nobody knows what it must contain.",
         );

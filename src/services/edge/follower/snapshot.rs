@@ -6,7 +6,7 @@ use crate::edge::download::Download;
 use crate::edge::frame::{self, Description};
 use crate::edge::log_stream::pace;
 use crate::edge::report::{FOLLOWING, SNAPSHOT};
-use crate::edge::rivals::Verdict;
+use crate::edge::rivals::RivalStatus;
 use crate::edge::upstream::{FollowError, Upstream};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::{clock, durable, random};
@@ -126,18 +126,18 @@ impl Following {
                  It moves there if the leader of its own stays silent"
             )
         };
-        if matches!(verdict, Verdict::Outranked(_)) {
+        if matches!(verdict, RivalStatus::Outranked(_)) {
             // Its own cluster gets many chances to respond.
             self.pause = self.pause.min(2 * pace(self.is_metered).0);
         }
         match verdict {
-            Verdict::Follow => Ok(()),
-            Verdict::Unproven => Err(FollowError::Declined(format!(
+            RivalStatus::Follow => Ok(()),
+            RivalStatus::Unproven => Err(FollowError::Declined(format!(
                 "it belongs to cluster {other}, and has not heard from a leader of that lately"
             ))),
-            Verdict::Outranked(false) => Err(broken(outranked())),
-            Verdict::Outranked(true) => Err(self.stop_at_other_history(outranked())),
-            Verdict::Stranger => Err(self.stop_at_other_history(format!(
+            RivalStatus::Outranked(false) => Err(broken(outranked())),
+            RivalStatus::Outranked(true) => Err(self.stop_at_other_history(outranked())),
+            RivalStatus::Stranger => Err(self.stop_at_other_history(format!(
                 "it belongs to cluster {other}, which is not cluster {own} and was not restored or \
                  recovered from it. To follow it, start its members with -adopt-edges={own}"
             ))),

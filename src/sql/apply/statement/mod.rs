@@ -80,7 +80,7 @@ pub(crate) struct Core<'a> {
 }
 
 /// The result of a statement, before anything is undone.
-enum Verdict {
+enum RunOutcome {
     Done(Option<Rows>),
     Failed(String, Undo),
 }
@@ -137,11 +137,11 @@ impl Core<'_> {
 
     /// Adds what the statement has written to the digest and the row hash, unless it is undone:
     /// replicas may have stopped it at different rows.
-    fn digest_writes(&mut self, verdict: &Verdict, has_effects: bool, meta: &StatementInfo) {
+    fn digest_writes(&mut self, verdict: &RunOutcome, has_effects: bool, meta: &StatementInfo) {
         let written = self.db.connection.take_written();
         let stays = match verdict {
-            Verdict::Done(_) => true,
-            Verdict::Failed(_, undo) => {
+            RunOutcome::Done(_) => true,
+            RunOutcome::Failed(_, undo) => {
                 *undo == Undo::Nothing && has_effects && !self.db.connection.is_autocommit()
             }
         };
@@ -183,9 +183,9 @@ impl Core<'_> {
         let verdict = self.judge(executed, meta)?;
         self.digest_writes(&verdict, has_effects, meta);
         Ok(match verdict {
-            Verdict::Done(rows) => StatementEnd::Done(rows),
-            Verdict::Failed(text, Undo::Nothing) => self.failed(text, meta),
-            Verdict::Failed(..) => StatementEnd::NeedsAlone,
+            RunOutcome::Done(rows) => StatementEnd::Done(rows),
+            RunOutcome::Failed(text, Undo::Nothing) => self.failed(text, meta),
+            RunOutcome::Failed(..) => StatementEnd::NeedsAlone,
         })
     }
 
@@ -213,12 +213,12 @@ impl Core<'_> {
         let ending = executed.ending;
         let verdict = match ending {
             Ending::Done => self.judge(executed, meta)?,
-            _ => Verdict::Failed(self.undo_cancelled(ending, &before)?, Undo::Transaction),
+            _ => RunOutcome::Failed(self.undo_cancelled(ending, &before)?, Undo::Transaction),
         };
         self.digest_writes(&verdict, has_effects, meta);
         let (ran, undo) = match verdict {
-            Verdict::Done(rows) => (StatementEnd::Done(rows), Undo::Nothing),
-            Verdict::Failed(text, undo) => (self.failed(text, meta), undo),
+            RunOutcome::Done(rows) => (StatementEnd::Done(rows), Undo::Nothing),
+            RunOutcome::Failed(text, undo) => (self.failed(text, meta), undo),
         };
         match undo {
             Undo::Nothing => self.scope.has_effects |= has_effects,
@@ -252,31 +252,31 @@ impl Core<'_> {
     }
 
     /// The table at the top of this file.
-    fn judge(&mut self, executed: Executed, meta: &StatementInfo) -> Result<Verdict, Fatal> {
+    fn judge(&mut self, executed: Executed, meta: &StatementInfo) -> Result<RunOutcome, Fatal> {
         let Executed { stepped, is_stopped, has_effects, aftermath, .. } = executed;
         let if_written = |undo| if meta.readonly && !has_effects { Undo::Nothing } else { undo };
         if is_stopped {
-            return Ok(Verdict::Failed(self.limit_text(meta), if_written(Undo::Transaction)));
+            return Ok(RunOutcome::Failed(self.limit_text(meta), if_written(Undo::Transaction)));
         }
         let is_violated = !self.in_transaction && self.db.violates_foreign_keys();
         let would_commit = matches!(aftermath, None | Some(Aftermath::Kept));
         Ok(match stepped {
             _ if is_violated && would_commit => {
-                Verdict::Failed(TEXT_FOREIGN_KEY.to_owned(), Undo::Statement)
+                RunOutcome::Failed(TEXT_FOREIGN_KEY.to_owned(), Undo::Statement)
             }
             Ok(Stepped::Rows(rows)) => match self.complete(meta)? {
-                None => Verdict::Done(rows),
-                Some(text) => Verdict::Failed(text, Undo::Statement),
+                None => RunOutcome::Done(rows),
+                Some(text) => RunOutcome::Failed(text, Undo::Statement),
             },
             Ok(Stepped::TooLarge) => {
-                Verdict::Failed(TEXT_TOO_LARGE.to_owned(), if_written(Undo::Statement))
+                RunOutcome::Failed(TEXT_TOO_LARGE.to_owned(), if_written(Undo::Statement))
             }
             Err(error) => {
                 let is_half_done = (has_effects || is_violated) && !would_commit;
                 // SQLite does not take back the text of a schema that it cannot read.
                 let must_undo = meta.ddl || is_half_done && !self.in_transaction;
                 let undo = if must_undo { Undo::Statement } else { Undo::Nothing };
-                Verdict::Failed(self.sql_error(error)?, undo)
+                RunOutcome::Failed(self.sql_error(error)?, undo)
             }
         })
     }
