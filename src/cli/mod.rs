@@ -1,6 +1,7 @@
-//! The commands of the program, one module each: its row of `COMMANDS`, and the call that does
-//! its work. The name of the program or its first argument chooses one, which runs on the main
-//! thread.
+//! The commands of the program, one module each. `main` calls [`run`], which chooses a command by
+//! the program's name or first argument, and runs it on the main thread.
+//!
+//! They share `command`, which parses arguments, and `access`, which has the flags to reach a node.
 
 mod access;
 mod backup_now;

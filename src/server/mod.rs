@@ -1,6 +1,10 @@
-//! Builds every part of a node, and starts and stops every thread. Runs on the main thread.
+//! Runs a node: builds its parts, waits for a signal, and stops them in reverse order. The way in
+//! is `serve`, which the command of that name calls on the main thread.
 //!
-//! The parts stop in the opposite order of their start.
+//! A node is a *member* of a Raft cluster (`start`, `startup`), or an *edge replica*, which follows
+//! a cluster over HTTP (`edge`). Both start the `api`, and a member also `optional` services.
+//! `check`, `directory`, `lost_disk` and `warnings` find mistakes before a start. Before a stop,
+//! `drain` moves the clients away, or `grace` lets open transactions finish.
 //!
 //! # Threads
 //!
@@ -117,7 +121,7 @@ use std::sync::Arc;
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
-/// Between two attempts to take a port. An earlier process may not have released it yet.
+/// The pause between attempts to bind a port, which an earlier process may still hold.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
 
@@ -148,7 +152,7 @@ pub(crate) fn serve(config: &ServerConfig, launch: &Launch) -> i32 {
 }
 
 fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
-    // Before any thread: a signal must find its handler.
+    // The handlers are installed before any thread starts, so that no signal is missed.
     let signals =
         Signals::new([SIGHUP, SIGINT, SIGTERM]).context("failed to install signal handlers")?;
     busy_poll::allow(config.busy_poll);
@@ -169,6 +173,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
     }
     let config = &lost_disk::guard(config);
     let mut watch = lan_address::Watch::before_start();
+    // A member restarts within this process after `Event::Claimed` and `Event::Moved`.
     loop {
         systemd::starting();
         let waiting = Cancel::default();
@@ -185,13 +190,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
                 return Ok(());
             }
             Err(_) if has_moved => continue,
-            Err(error)
-                if space::is_used_up()
-                    || space::is_watched()
-                        && error
-                            .downcast_ref()
-                            .is_some_and(cluster::open::StartError::is_of_full_disk) =>
-            {
+            Err(error) if is_disk_full(&error) => {
                 log::error!(target: "rqlited", "{error:#}");
                 let waiting = Cancel::default();
                 events.cancel_also(waiting.clone());
@@ -205,19 +204,23 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
             true => Event::Moved,
             false => events.wait(&mut watch, &server, &resolved.node_id),
         };
-        let is_signal = matches!(event, Event::Signal(_));
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
             systemd::stopping();
             server.drain(&resolved, &events.second_signal);
-        }
-        // The node starts again at once.
-        server.background.last_backup.take_if(|_| !is_signal);
-        server.stop(&resolved);
-        if is_signal {
+            server.stop(&resolved);
             return Ok(());
         }
+        // The node restarts at once, so it needs no final backup.
+        server.background.last_backup = None;
+        server.stop(&resolved);
     }
+}
+
+fn is_disk_full(start_error: &Error) -> bool {
+    let cause = start_error.downcast_ref::<cluster::open::StartError>();
+    let blames_disk = cause.is_some_and(cluster::open::StartError::is_of_full_disk);
+    space::is_used_up() || (space::is_watched() && blames_disk)
 }
 
 /// Why a node stops.
@@ -236,8 +239,7 @@ enum Event {
 struct Events {
     tx: Sender<Event>,
     rx: Receiver<Event>,
-    /// A signal also ends the waiting of a node that is still starting. The flag says whether a
-    /// signal has come.
+    /// The token that cancels the current wait of a starting node, and whether a signal has come.
     waiting: Arc<Mutex<(Cancel, bool)>>,
     second_signal: Cancel,
 }
@@ -246,20 +248,25 @@ impl Events {
     /// The first signal stops the node, and the second skips the drain. SIGHUP only reads files
     /// again.
     fn watch(mut signals: Signals, reloader: Reloader) -> io::Result<Events> {
-        // One signal, and one claim by the node that runs.
+        // The channel has room for one signal and one `Event::Claimed`.
         let (tx, rx) = bounded(2);
-        let waiting = Arc::default();
         let second_signal = Cancel::default();
-        let events = Events { tx: tx.clone(), rx, waiting, second_signal: second_signal.clone() };
+        let events = Events {
+            tx: tx.clone(),
+            rx,
+            waiting: Arc::default(),
+            second_signal: second_signal.clone(),
+        };
         let waiting = Arc::clone(&events.waiting);
         Builder::new().name("signals".into()).stack_size(128 * 1024).spawn(move || {
-            let mut stops = signals.forever().filter(|signal| {
-                if *signal == SIGHUP {
-                    reloader.reload_all();
+            let mut received = signals.forever();
+            let mut next_stop = || loop {
+                match received.next() {
+                    Some(SIGHUP) => reloader.reload_all(),
+                    signal => break signal,
                 }
-                *signal != SIGHUP
-            });
-            let name = match stops.next() {
+            };
+            let name = match next_stop() {
                 Some(SIGTERM) => "terminated",
                 _ => "interrupt",
             };
@@ -268,7 +275,7 @@ impl Events {
             waiting.1 = true;
             waiting.0.cancel();
             drop(waiting);
-            stops.next();
+            next_stop();
             second_signal.cancel();
         })?;
         Ok(events)
@@ -287,8 +294,8 @@ impl Events {
         self.waiting.lock().1
     }
 
-    /// Runs `start`, which would wait in vain for a cluster at a wrong address. Also returns
-    /// whether it was cancelled because the machine has a better one.
+    /// Runs `start`, and cancels it if the machine's address changes, because no cluster would find
+    /// the node at the old one. The bool says whether the address has changed.
     fn cancel_on_move<T>(
         &self,
         watch: &mut lan_address::Watch,
@@ -332,7 +339,7 @@ impl Events {
     }
 }
 
-/// Everything that runs.
+/// The running parts of a member.
 struct Server {
     core: Core,
     background: Background,
@@ -374,8 +381,8 @@ fn https(config: &Config, reloader: &Reloader) -> Result<Option<Arc<Https>>> {
     Ok(Some(https))
 }
 
-/// The permissions of the clients, and the user in whose name this node asks other nodes. Both
-/// follow the file.
+/// Reads the clients' permissions, and the user as whom this node calls other nodes. Both are
+/// reloaded when the file changes.
 fn credentials(config: &Config, reloader: &Reloader) -> Result<(Arc<AccessControl>, OwnUser)> {
     let Some(path) = config.auth.file.clone() else {
         return Ok((Arc::new(AccessControl::off()), OwnUser::default()));
@@ -415,14 +422,10 @@ fn read_credentials(path: &Path, join_as: Option<&str>) -> Result<(CredentialFil
     for warning in &file.warnings {
         log::warn!(target: "rqlited", "credentials in {}: {warning}", path.display());
     }
-    let user = join_as.map_or_else(
-        || Ok(Credentials::anonymous()),
-        |name| {
-            let lacks = |what| anyhow!("{}: -join-as needs user {name:?} {what}", path.display());
-            file.credentials_of(name).map_err(lacks)
-        },
-    );
-    Ok((file, user?))
+    let Some(name) = join_as else { return Ok((file, Credentials::anonymous())) };
+    let lacks = |what| anyhow!("{}: -join-as needs user {name:?} {what}", path.display());
+    let user = file.credentials_of(name).map_err(lacks)?;
+    Ok((file, user))
 }
 
 impl Server {
@@ -432,9 +435,9 @@ impl Server {
         let grace_began = *self.core.coordinator.restart.grace_began.lock();
         let leaves = config.raft.cluster_remove_shutdown;
         let leave_time = if leaves { cluster::LEAVE_TIME_MAX } else { Duration::ZERO };
-        // The process ends because somebody wants it. If it must be killed, no entry is the reason.
+        // If the process is killed from here on, the next start must not blame a log entry.
         blame_machine();
-        // The grace period has just tried it, and leaves no time for a second attempt.
+        // A grace period has already tried to transfer leadership, and used up the time for it.
         let hands_over = hands_over(config) && grace_began.is_none();
         if let Some(archiving) = self.background.archiving.as_ref().filter(|_| hands_over) {
             archiving.send_last();
@@ -459,18 +462,18 @@ impl Server {
         if let Some(last_backup) = self.background.last_backup {
             last_backup.make(&self.core.coordinator, self.core.node.handle());
         }
-        // While this node still leads, it can send the last entries.
+        // The archiver can upload the last entries only while this node still leads.
         if let Some(archiving) = self.background.archiving {
             archiving.stop();
         }
         if let Some(sending) = self.background.sending.and_then(Optional::end) {
             sending.stop();
         }
-        // Not earlier: queued writes need a leader, and only a member knows it.
+        // The node leaves only now, because it had to be a member to send its queued writes.
         if leaves && let Err(why) = self.core.cluster.leave() {
             log::error!(target: "rqlited", "failed to remove this node from cluster before shutdown: {why}");
             log::logger().flush();
-            // The flag promises to end at once. No acknowledged write is lost by it.
+            // The flag promises an immediate exit on failure, which loses no acknowledged write.
             std::process::exit(1);
         }
         if let Some(backups) = self.background.backups {
@@ -492,14 +495,7 @@ impl Server {
         self.core.timer.stop();
         log::info!(target: "store", "store closed with node ID {}, listening on {}", config.node_id, config.raft.addr);
     }
-}
 
-/// Whether a leader transfers the leadership before it stops. One that leaves does so by itself.
-fn hands_over(config: &Config) -> bool {
-    config.raft.shutdown_stepdown && !config.raft.cluster_remove_shutdown
-}
-
-impl Server {
     /// Ends the process when a stop takes longer than `limit` and `is_stuck`: the applier may be in
     /// a long statement, which must not be interrupted. Dropping the result ends the watch.
     fn watch_stop(
@@ -530,7 +526,12 @@ impl Server {
     }
 }
 
-/// Reads the key or the certificates for the traffic between nodes, and follows their files.
+/// Whether a stop begins by transferring leadership. Leaving the cluster includes its own transfer.
+fn hands_over(config: &Config) -> bool {
+    config.raft.shutdown_stepdown && !config.raft.cluster_remove_shutdown
+}
+
+/// Reads the key or the certificates for the traffic between nodes, now and whenever they change.
 fn protect(config: &Config, reloader: &Reloader) -> Result<Option<Arc<NodeTls>>> {
     let tls = match &config.cluster.protection {
         NodeProtection::None => return Ok(None),
@@ -581,10 +582,10 @@ fn warn_of_openness(config: &Config) {
     }
 }
 
-/// The addresses to listen on. `flags` is the beginning of the names of the flags, for the warning.
+/// Resolves the addresses to listen on. `flags` is `http` or `raft`, for the warning.
 fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
-    // Usually the first covers both families, and the second is then in use. It is for machines
-    // without IPv6, or with `net.ipv6.bindv6only`.
+    // `[::]` usually covers IPv4 too, and binding `0.0.0.0` then fails harmlessly. The latter is
+    // for machines without IPv6, or with `net.ipv6.bindv6only`.
     let hosts: &[&str] = if addr.starts_with(':') { &["[::]", "0.0.0.0"] } else { &[""] };
     let mut addresses = Vec::new();
     for host in hosts {

@@ -10,7 +10,7 @@
 //! | `load` | one measurement: starts the threads, and adds up what they have measured |
 //! | `sender` | one thread with its connections: sends requests and takes their times |
 //! | `connection`, `stream`, `response` | one connection, one socket, one response |
-//! | `histogram` | counts times |
+//! | `histogram` | records latencies |
 //! | `report`, `chart` | the table, the JSON and the picture |
 
 mod chart;
@@ -63,8 +63,8 @@ fn main(args: &ParsedArgs) -> i32 {
     })
 }
 
-/// The first Ctrl-C ends the measurement, so that the table is removed. The second ends the
-/// process.
+/// Returns a flag that the first Ctrl-C sets, so that the measurement ends and its table is
+/// dropped. The second Ctrl-C ends the process.
 fn stop_on_signal() -> Result<Arc<AtomicBool>> {
     let stop = Arc::new(AtomicBool::new(false));
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
@@ -86,7 +86,7 @@ fn measure(options: &Options, stop: &AtomicBool) -> Result<String> {
     let servers = options.urls.iter().map(find).collect::<Result<Vec<_>, _>>()?;
     let mut tables = Vec::new();
     let measured = measure_in_rounds(options, &servers, stop, &mut tables);
-    // Also after a failure.
+    // The benchmark's tables are dropped even if the measurement has failed.
     let removed: Vec<_> = tables.into_iter().map(OwnTable::remove).collect();
     let (measured, ratio) = measured?;
     removed.into_iter().collect::<Result<(), _>>()?;
@@ -109,6 +109,7 @@ fn total_failure(tally: &Tally) -> Option<&str> {
     tally.first_error.as_deref().filter(|_| tally.all().responses == 0)
 }
 
+/// The results of each server, and their ratio if two are compared.
 type Outcome<'a> = (Vec<Measured<'a>>, Option<Ratio>);
 
 fn measure_in_rounds<'a>(
@@ -163,7 +164,7 @@ fn in_json(options: &Options, measured: &[Measured], ratio: Option<Ratio>) -> St
     let values: Vec<_> = measured.iter().map(|one| report::json_of(one, &options.load)).collect();
     let value = match values.as_slice() {
         [one] => one.clone(),
-        // The first server's requests per second divided by the second's; with a rate, the times.
+        // The ratio is first server to second: of throughput, or of latency at a fixed rate.
         _ => json!({"servers": values, "ratio": ratio}),
     };
     format!("{value:#}\n")
@@ -172,7 +173,7 @@ fn in_json(options: &Options, measured: &[Measured], ratio: Option<Ratio>) -> St
 fn chart_svg(options: &Options, measured: &[Measured]) -> String {
     let mut lines = Vec::new();
     for one in measured {
-        // The line for all would only lie between the others.
+        // A third series combines the first two, and would only lie between them.
         for (name, series) in report::series(&one.tally).into_iter().take(2) {
             let endpoint =
                 if measured.len() > 1 { format!(" of {}", one.endpoint) } else { String::new() };
@@ -184,7 +185,7 @@ fn chart_svg(options: &Options, measured: &[Measured]) -> String {
     chart::draw(&title, &lines)
 }
 
-/// A line that changes, where a person watches. Nothing elsewhere.
+/// A progress line on stderr that is redrawn in place. It appears only on a terminal.
 struct LiveLine {
     prefix: String,
     is_watched: bool,
@@ -204,7 +205,7 @@ impl LiveLine {
 
     fn write(&self, text: &str) {
         if self.is_watched {
-            // Clears what was on the line. Whether anybody sees it does not matter to the work.
+            // The escape sequence clears the line. A failed write must not stop the measurement.
             let _ = write!(io::stderr().lock(), "\r\x1b[K{text}");
         }
     }

@@ -1,5 +1,6 @@
-//! What a row of the table of commands holds, how it reads a command line, and how a command ends.
-//! `help`, `manual` and `completions` write the rows for people and shells.
+//! Describes a subcommand of the program and its flags. `cli::run` calls `Command::main`, which
+//! parses the arguments, runs the subcommand and returns its exit status. `help`, `manual` and
+//! `completions` generate their texts from the same description.
 
 pub(super) mod completions;
 pub(super) mod help;
@@ -27,17 +28,17 @@ pub(crate) struct Command {
     pub operands: &'static str,
     /// The first paragraph of the help.
     pub about: &'static str,
-    /// What each does, and the words after the command's name.
+    /// Each example's description, and its arguments after the command's name.
     pub examples: &'static [(&'static str, &'static str)],
     pub flags: &'static [Flag],
     /// The paragraphs after the flags.
     pub notes: &'static [&'static str],
     pub syntax: Syntax,
-    /// It also takes the flags of `config::flags`, and reports their mistakes itself.
+    /// Whether the command also takes a node's flags. It then reports all usage errors itself.
     pub takes_node_flags: bool,
     /// A wrong flag is reported, but the command runs and succeeds.
     pub is_lenient: bool,
-    /// Gives the exit status.
+    /// Runs the command and returns the exit status.
     pub run: fn(&ParsedArgs) -> i32,
 }
 
@@ -114,7 +115,7 @@ impl Command {
         ParsedArgs { command: self, words, line: command_line::read(words, self.syntax, find) }
     }
 
-    /// Go's text of the error, with what was probably meant or expected.
+    /// Words the error as Go's flag parser does for rqlite, and adds what was probably meant.
     pub fn explain(&self, error: &ParseError) -> String {
         let text = escape_controls(&error.to_string(), &[]).into_owned();
         match error {
@@ -123,10 +124,7 @@ impl Command {
                 let is_address = self.takes_node_flags && ADDRESS_WORDS.contains(&word.as_str());
                 let names = self.flags.iter().map(|it| it.name).chain(of_node);
                 match is_address.then_some("http-addr").or_else(|| suggest::meant(word, names)) {
-                    Some(name) => format!(
-                        "{text}
-Did you mean -{name}?"
-                    ),
+                    Some(name) => format!("{text}\nDid you mean -{name}?"),
                     None => text,
                 }
             }
@@ -140,11 +138,7 @@ Did you mean -{name}?"
 
     /// Reports a wrong command line. The help is not printed: the error would scroll out of sight.
     pub fn misused(&self, error: impl fmt::Display) -> i32 {
-        misused(format_args!(
-            "{error:#}
-Run 'ferrolite {} -h' for usage.",
-            self.name
-        ))
+        misused(format_args!("{error:#}\nRun 'ferrolite {} -h' for usage.", self.name))
     }
 }
 
@@ -156,7 +150,8 @@ pub(crate) struct ParsedArgs<'a> {
 }
 
 impl<'a> ParsedArgs<'a> {
-    /// `false`: the help is wanted. The values of a node's flags are not checked here.
+    /// Fails for a wrong flag, and returns false if parsing stopped at a request for help. The
+    /// values of a node's flags are not checked here.
     pub fn is_complete(&self) -> Result<bool> {
         // The shell's switches take `=false`.
         let switches = self.command.flags.iter().filter(|flag| flag.value.is_empty());
@@ -173,15 +168,15 @@ impl<'a> ParsedArgs<'a> {
     }
 
     pub fn has(&self, name: &str) -> bool {
-        self.line.flags.iter().any(|(args, _)| *args == name)
+        self.line.flags.iter().any(|(flag, _)| *flag == name)
     }
 
     /// The last value of the flag.
     pub fn value(&self, name: &str) -> Option<&'a str> {
-        self.line.flags.iter().rev().find_map(|(args, value)| value.filter(|_| *args == name))
+        self.line.flags.iter().rev().find_map(|(flag, value)| value.filter(|_| *flag == name))
     }
 
-    /// The operands, if there are `N`.
+    /// Returns the operands, or fails unless there are exactly `N`.
     pub fn operands<const N: usize>(&self) -> Result<&[String; N]> {
         let Command { name, operands, .. } = self.command;
         match (self.line.operands[..].try_into(), self.line.operands.len()) {
@@ -192,7 +187,7 @@ impl<'a> ParsedArgs<'a> {
         }
     }
 
-    /// `-extensions-path` and `-extensions-trust`, which may be repeated.
+    /// Collects `-extensions-path` and `-extensions-trust`, which may be repeated.
     pub fn extensions(&self) -> ExtensionsConfig {
         let mut extensions = ExtensionsConfig::default();
         for (name, value) in &self.line.flags {

@@ -1,4 +1,7 @@
-//! `ferrolite init`: writes the files of a secure cluster, and prints the next steps.
+//! `ferrolite init`: writes the files of a secure cluster, and prints the next `steps`.
+//!
+//! A `site` is a directory with a certificate authority, the files of the `users`, and a `folder`
+//! for each `host`. `changes` buffers the writes until all input has proved valid.
 
 mod changes;
 mod folder;

@@ -1,5 +1,5 @@
-//! `ferrolite shell`: a shell for people and scripts, and for those who know rqlite's. It runs on
-//! the main thread and talks HTTP to a node, like any other client.
+//! `ferrolite shell`: an SQL shell for people and scripts, which imitates rqlite's when called as
+//! `rqlite`. The way in is [`run`], on the main thread. It is an ordinary HTTP client of a node.
 //!
 //! | part | what it does |
 //! |---|---|
@@ -8,12 +8,13 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | an interactive transaction |
-//! | `held` | a script's transaction; `rebuild` and `effects` tell what it does to tables, `batch` commits a large rebuild |
+//! | `held` | a script's transaction, buffered until COMMIT; `rebuild` and `effects` tell what it does to tables, `batch` commits a large rebuild |
 //! | `spelling` | `BEGIN WORK` and the like |
-//! | `nodes` | the node that is asked, and others if it goes away |
-//! | `results`, `printer`, `format`, `sanitize` | results: how they arrive, and how they are printed |
+//! | `pragmas`, `lost_state` | connection state that a node forgets between requests |
+//! | `nodes` | sends requests, and fails over to other nodes |
+//! | `results`, `ordered_object` | parse responses |
+//! | `printer`, `format`, `sanitize`, `output` | print results |
 //! | `interrupt` | Ctrl-C |
-//! | `suggest` | what a misspelled word may mean |
 
 mod batch;
 mod commands;
@@ -94,7 +95,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     let done = match is_interactive {
         true => run_interactive(&mut session, &interrupt),
         false => {
-            // Without the thread, Ctrl-C just ends the process.
+            // If the signal thread cannot start, Ctrl-C just ends the process.
             let _ = interrupt.listen(true);
             run_script(&mut session, &flags);
             if session.is_interrupted() {
@@ -111,7 +112,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
         session.print_message("bye~");
         return 0;
     }
-    // After a conversation, the errors were seen.
+    // An interactive user has seen the errors, so only a script's errors set the exit status.
     let status = if session.has_failed && !is_interactive { FAILED } else { 0 };
     session.status.map_or(status, i32::from)
 }
@@ -156,7 +157,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
     session.end_script();
 }
 
-/// Talks with a person until they leave.
+/// Reads and runs input at the prompt until the user quits.
 fn run_interactive(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
     interrupt.listen(false)?;
     session.nodes.discover();
@@ -170,7 +171,7 @@ fn run_interactive(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
             Typed::End => break,
         };
         editor.save();
-        // A Ctrl-C that came before the text does not hold for it.
+        // A Ctrl-C from before this input must not cancel it.
         session.nodes.begin();
         let mut script = Script::new(session.flavor == Flavor::Rqlite);
         session.run(script.lines(&text));
@@ -180,7 +181,7 @@ fn run_interactive(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
     Ok(())
 }
 
-/// `localhost:4001 leader> `. A star marks an open transaction.
+/// Builds a prompt such as `localhost:4001 leader> `. A star marks an open transaction.
 fn prompt(session: &mut Session) -> String {
     let role = match session.flavor {
         Flavor::Rqlite => None,

@@ -1,4 +1,5 @@
-//! `ferrolite status`: the state of a cluster on one screen. `survey` asks, `report` concludes.
+//! `ferrolite status`: the state of a cluster on one screen. `survey` queries the nodes, `report`
+//! evaluates the responses, and `fleet` lists the edge replicas, which follow from outside Raft.
 
 mod fleet;
 mod report;
@@ -42,7 +43,7 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("status", main)
 };
 
-/// The node, how to reach it, and the timeout.
+/// Parses the node's URL, the credentials and TLS settings, and the timeout.
 pub(super) fn options(args: &ParsedArgs, default: Duration) -> Result<(String, Access, Duration)> {
     let url = match &args.line.operands[..] {
         [] => Defaults::of_process().url(),

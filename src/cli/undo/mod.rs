@@ -1,4 +1,7 @@
-//! `ferrolite undo`: prints the script that takes writes back, or sends it to a node.
+//! `ferrolite undo`: prints an SQL script that reverts chosen writes, or runs it on a `cluster`.
+//!
+//! The script is derived from the *archive* (the continuous backups), and tried on a local copy of
+//! the database: the *rehearsal*. `interrupt` handles Ctrl-C.
 
 mod cluster;
 mod interrupt;
@@ -23,7 +26,7 @@ const BY_VALUES: &str = "Writes after the archive's end are checked only by thei
                          key or a write of an equal value goes unnoticed.";
 const SAVED: &str = "Warning: these rows were saved as a whole since, with the wrong values in them. \
                      That is no conflict, so check whether a save meant those values:";
-/// So many entries of a range are shown.
+/// The most entries that are listed before they are undone.
 const SHOWN_MAX: usize = 10;
 
 pub(super) const COMMAND: Command = Command {
@@ -88,7 +91,7 @@ struct UndoRequest<'a> {
     cluster: Option<Cluster<'a>>,
 }
 
-fn order<'a>(args: &ParsedArgs<'a>) -> Result<UndoRequest<'a>> {
+fn parse<'a>(args: &ParsedArgs<'a>) -> Result<UndoRequest<'a>> {
     let (source, [_, text]) = restore::options(args)?;
     let entries = Entries::parse(text).with_context(|| {
         format!("{text:?} is no log index such as 4711, and no range such as 4711-4720, nor a list of those")
@@ -116,11 +119,11 @@ fn order<'a>(args: &ParsedArgs<'a>) -> Result<UndoRequest<'a>> {
 }
 
 fn main(args: &ParsedArgs) -> i32 {
-    args.run(order(args), |order| {
-        // Deep SQL needs that stack.
+    args.run(parse(args), |request| {
+        // Replaying deeply nested SQL needs as much stack as it had on the node.
         let thread = std::thread::Builder::new().stack_size(WORKER_STACK_BYTES);
         std::thread::scope(|scope| {
-            let thread = thread.spawn_scoped(scope, || run(order))?;
+            let thread = thread.spawn_scoped(scope, || run(request))?;
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     })
@@ -130,7 +133,7 @@ struct Planned {
     comparison: Comparison,
     script: File,
     rehearsal: Report,
-    /// The archive follows the cluster of `-apply`.
+    /// Whether the archive has caught up with the cluster of `-apply`.
     is_followed: bool,
 }
 
@@ -153,6 +156,7 @@ fn run(UndoRequest { source, options, mut cluster }: UndoRequest<'_>) -> Result<
     progress.lock().stage = Stage::Sent;
     let entry = cluster.run(&mut script)?;
     progress.lock().stage = Stage::Applied(entry);
+    // Other writes may have come between the rehearsal and the script, and changed its effect.
     let review = is_followed.then(|| {
         cluster.archive(&mut undo, Some(entry - 1))?;
         anyhow::Ok(undo.review(&comparison, entry)?)
@@ -201,13 +205,13 @@ fn plan(
         }
     })?;
     let comparison = undo.compare(options)?;
-    // As late as possible, so that the script misses few writes.
+    // The archive catches up as late as possible, so that the script misses few writes.
     let is_followed = cluster.map_or(Ok(false), |cluster| catch_up(cluster, undo))?;
     let (script, rehearsal) = undo.script(&comparison, is_followed)?;
     Ok(Planned { comparison, script, rehearsal, is_followed })
 }
 
-/// False: the archive may lack writes of the cluster.
+/// Brings the archive up to date. Returns false, after a warning, if it may still lack writes.
 fn catch_up(cluster: &mut Cluster<'_>, undo: &mut Undo<'_>) -> Result<bool> {
     let Err(error) = cluster.catch_up(undo) else { return Ok(true) };
     cluster.refuse_if_unrelated()?;
@@ -217,7 +221,7 @@ fn catch_up(cluster: &mut Cluster<'_>, undo: &mut Undo<'_>) -> Result<bool> {
     Ok(false)
 }
 
-/// Leaves out what was `shown` before.
+/// Prints the warnings of `report` that were not already in `shown`.
 fn warn(report: &Report, shown: &Report) {
     let shown = BTreeSet::from_iter(shown.warnings.iter().chain(&shown.saved));
     let is_new = |line: &&String| !shown.contains(line);
@@ -225,7 +229,7 @@ fn warn(report: &Report, shown: &Report) {
     show(SAVED, report.saved.iter().filter(is_new));
 }
 
-/// Unlike `complain`, it waits for a slow reader, so that no row goes unnamed.
+/// Prints a list to stderr. Unlike `complain`, it waits for a slow reader and drops no line.
 fn show<'a>(title: &str, lines: impl IntoIterator<Item = &'a String>) {
     let lines = Vec::from_iter(lines.into_iter().map(|it| escape_controls(it, &[])));
     if !lines.is_empty() {

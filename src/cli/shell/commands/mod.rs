@@ -1,4 +1,8 @@
-//! The dot commands: their names, their help, and how a line becomes a call.
+//! The table of the shell's dot commands, which `cluster`, `files`, `schema` and `settings`
+//! implement. The session calls `run` for each such line.
+//!
+//! A script's transaction is *held*: buffered until COMMIT. Most commands first *catch up*, that
+//! is, run the held statements, so that the lines take effect in order.
 
 mod cluster;
 mod files;
@@ -28,7 +32,7 @@ const fn command(
     Command { name, arguments, help, run }
 }
 
-/// In the order of the alphabet.
+/// Sorted by name, as `.help` prints them.
 const COMMANDS: &[Command] = &[
     command(".activity", "", "List what runs in the cluster", cluster::activity),
     command(".backup", "FILE", "Write a backup of the database into FILE", files::backup),
@@ -95,7 +99,7 @@ const COMMANDS: &[Command] = &[
     command(".timer", "[on|off]", "Show how long each statement takes", settings::timer),
 ];
 
-/// For completion.
+/// The names of all commands, for completion and suggestions.
 pub fn names() -> impl Iterator<Item = &'static str> {
     COMMANDS.iter().map(|command| command.name)
 }
@@ -105,7 +109,7 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
     let words = words(line)?;
     let Some((name, arguments)) = words.split_first() else { return Ok(()) };
     let is = |known: &&Command| known.name == name;
-    // Like sqlite3, it takes the begin of a name if only one command begins so.
+    // As in sqlite3, an unambiguous prefix selects a command.
     let mut similar = COMMANDS.iter().filter(|known| known.name.starts_with(name.as_str()));
     let found = COMMANDS.iter().find(is).or_else(|| match (similar.next(), similar.next()) {
         (Some(only), None) if name.len() > 2 => Some(only),
@@ -116,7 +120,8 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
         None => format!("unknown command: {name}. \".help\" lists all commands"),
     })?;
     let caught_up = match command.name {
-        // Held statements remember these settings, and a file may end the transaction.
+        // These need not catch up: held statements remember their settings, and the file of `.read`
+        // may contain the COMMIT.
         ".bail" | ".blobarray" | ".changes" | ".consistency" | ".exit" | ".forcewrites"
         | ".headers" | ".maxrows" | ".mode" | ".nullvalue" | ".quit" | ".read" | ".timer" => {
             return (command.run)(session, arguments);
@@ -129,7 +134,7 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
         _ => session.catch_up(Need::Command),
     };
     session.note(caught_up);
-    // `.output` also holds for what follows a failed transaction.
+    // The rest of a failed transaction is skipped, except `.output`, whose effect outlasts it.
     let is_skipped = session.held.as_ref().is_some_and(|held| held.has_failed);
     if session.must_stop() || is_skipped && command.name != ".output" {
         return Ok(());

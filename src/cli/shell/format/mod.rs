@@ -1,5 +1,5 @@
-//! How results are printed: one file for tables, which need all rows to know their widths, and one
-//! for the modes that print each row when it arrives.
+//! The shell's output modes. `Style::format` makes the printer of one result: `table` collects rows
+//! to find the column widths, and `rows` prints each row as it arrives.
 
 mod rows;
 mod table;
@@ -19,7 +19,7 @@ pub enum Mode {
     Csv,
     /// CSV with tabs.
     Tsv,
-    /// CSV in which no text is a formula.
+    /// CSV with text escaped so that a spreadsheet does not run it as a formula.
     Spreadsheet,
     Json,
     Line,
@@ -60,7 +60,7 @@ impl Mode {
 
     pub fn named(name: &str) -> Option<Mode> {
         let name = match name {
-            // As other shells call them.
+            // These are the names that other shells use.
             "box" | "duckbox" => "table",
             "columns" => "column",
             "lines" => "line",
@@ -75,17 +75,17 @@ impl Mode {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Style {
     pub mode: Mode,
-    /// For CSV, tables and Markdown.
+    /// Whether CSV, tables and Markdown begin with the column names.
     pub with_header: bool,
-    /// Shown for NULL; `None`: what is usual in the mode.
+    /// The text for NULL. `None` selects the mode's default.
     pub null: Option<String>,
-    /// BLOBs as a list of bytes, and not as `x'00ff'`.
+    /// Whether BLOBs are printed as `[0,255]` instead of `x'00ff'`.
     pub blob_array: bool,
     /// The table that mode `insert` names.
     pub table: String,
-    /// Columns of characters; `None` if it is no terminal, and everything is printed whole.
+    /// The terminal's width in characters. `None`: there is no terminal, so nothing is truncated.
     pub width: Option<usize>,
-    /// Most rows of a table on a terminal.
+    /// The most rows that a table shows on a terminal.
     pub rows_max: usize,
     pub with_colours: bool,
 }
@@ -105,7 +105,7 @@ impl Style {
         }
     }
 
-    /// A value for people.
+    /// Formats a value for display, without quotes.
     fn text<'a>(&self, value: &'a Value) -> Cow<'a, str> {
         match value {
             Value::Null => Cow::Owned(self.null_text().to_owned()),
@@ -120,25 +120,25 @@ impl Style {
     fn null_text(&self) -> &str {
         match (&self.null, self.mode) {
             (Some(text), _) => text,
-            // An empty text has quotes there, so that the two differ.
+            // These modes quote an empty string, so it differs from NULL.
             (None, Mode::Csv | Mode::Tsv | Mode::Spreadsheet | Mode::List) => "",
             (None, _) => "NULL",
         }
     }
 }
 
-/// `[0,255]`.
+/// Formats bytes as `[0,255]`.
 fn list(bytes: &[u8]) -> String {
     let bytes: Vec<String> = bytes.iter().map(ToString::to_string).collect();
     format!("[{}]", bytes.join(","))
 }
 
-/// `x'00ff'`, as SQL and the HTTP API read it.
+/// Formats bytes as `x'00ff'`, which SQL and the HTTP API accept.
 pub fn hexadecimal(bytes: &[u8]) -> String {
     format!("x'{}'", hex::encode(bytes))
 }
 
-/// Control characters of the data must not command the terminal.
+/// Replaces control characters, so that data cannot send commands to the terminal.
 pub fn without_controls(text: &str) -> Cow<'_, str> {
     match text.contains('\t') {
         true => Cow::Owned(for_terminal(text).replace('\t', "    ")),
@@ -153,7 +153,7 @@ pub fn literal(value: &Value) -> Cow<'_, str> {
         Value::Boolean(value) => Cow::Borrowed(if *value { "1" } else { "0" }),
         Value::Number(digits) => Cow::Borrowed(digits),
         // SQL text would end at a NUL, sqlite3 omits a CR at the end of a line, and a terminal
-        // would not show the others.
+        // would not show other control characters.
         Value::Text(text) if for_terminal(text) != text.as_str() => {
             Cow::Owned(format!("CAST({} AS TEXT)", hexadecimal(text.as_bytes())))
         }

@@ -1,5 +1,8 @@
-//! `.import`: the command line and the reports of [`ferrolite_import`]. The file is read here, and
-//! `target` sends it as ordinary statements, which every server understands.
+//! The shell's `.import`: `run` parses the options, has [`ferrolite_import`] read the file, and
+//! reports the outcome. `target` sends the rows as ordinary statements; `dump` handles SQL dumps.
+//!
+//! Within a script's transaction, earlier statements may be *held*: buffered until COMMIT. They are
+//! run first. If the transaction grows too large, `held` rolls it back and repeats the import.
 
 mod dump;
 mod target;
@@ -50,7 +53,7 @@ those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
   --keep-going yes|no     go on after a bad row (default yes)
 ";
 
-/// The summary of an import leaves out these decisions.
+/// Detected settings that are too common to mention in the summary.
 const USUAL: [&str; 8] = [
     "encoding UTF-8",
     "quote double",
@@ -89,7 +92,8 @@ fn parse(arguments: &[String]) -> Result<Arguments<'_>> {
                 .or_else(|| Some((flag, words.next()?.as_str())))
                 .with_context(|| format!("{word} needs a value"))?,
         };
-        if !options.set(&name.replace('-', "_"), value).map_err(|why| anyhow!("--{name} {why}"))? {
+        let is_known = options.set(&name.replace('-', "_"), value);
+        if !is_known.map_err(|why| anyhow!("--{name} {why}"))? {
             bail!("unknown option: {word}. \".help import\" explains them");
         }
     }
@@ -101,7 +105,7 @@ fn parse(arguments: &[String]) -> Result<Arguments<'_>> {
     Ok(Arguments { file, table, options, is_dry })
 }
 
-/// A pipe can be read only once, so it is copied.
+/// Opens the input. An import reads it more than once, so a pipe is copied to a temporary file.
 fn open(path: &str) -> io::Result<Input> {
     let mut file = File::open(path)?;
     let metadata = file.metadata()?;
@@ -148,7 +152,8 @@ fn located(file: &str, message: Message) -> String {
 pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Arguments { file, is_dry, .. } = parse(arguments)?;
     let open = || open(file).map_err(|error| anyhow!(located(file, error.into())));
-    // A slow pipe must not hold the write lock, but a held query may still write to a file.
+    // A slow pipe is read before the held statements take the write lock. A file is opened again
+    // afterwards, because a held query may have written to it.
     let input = open()?;
     session.catch_up(if is_dry { Need::Command } else { Need::Import(input.progress().1) })?;
     let input = if Path::new(file).is_file() { open()? } else { input };
@@ -159,8 +164,9 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
     let began = Instant::now();
     let Arguments { file, table, options, is_dry } = parse(arguments)?;
     let locate = |message| anyhow!(located(file, message));
-    let copies = (arguments.to_vec(), input.clone());
-    let again: Load = Box::new(move |session| import(session, &copies.0, copies.1));
+    let saved_arguments = arguments.to_vec();
+    let saved_input = input.clone();
+    let again: Load = Box::new(move |session| import(session, &saved_arguments, saved_input));
     if let Some(dump) = Dump::open(&input, file, &options).map_err(locate)? {
         return dump::run(session, dump, file, table, is_dry, again);
     }
@@ -168,6 +174,7 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
     let table = table.or_else(stem).unwrap_or("data");
     let mut reader = TableReader::open(input, file, &options).map_err(locate)?;
     if !is_dry && !session.admit(vec![table.to_owned()], again)? {
+        // The import is postponed, and `again` will run it.
         return Ok(());
     }
     let existing = columns_of(session, table)?;
@@ -205,14 +212,14 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
     )
 }
 
-/// Fails if the import would.
+/// Fails if the real import would fail or refuse rows.
 fn finish_dry_run(file: &str, obstacle: Option<Message>, refused: u64) -> Result<()> {
     obstacle.map_or(Ok(()), |obstacle| Err(anyhow!(located(file, obstacle))))?;
     ensure!(refused == 0, "{refused} rows would be refused");
     Ok(())
 }
 
-/// Says what has become of the rows. A dump has no single table.
+/// Reports how many rows were stored, ignored and refused. `table` is `None` for a dump.
 fn finish(
     session: &mut Session,
     outcome: Outcome,
@@ -245,7 +252,7 @@ fn finish(
     Ok(())
 }
 
-/// `format csv, separator tab; item TEXT, stock INTEGER`
+/// Describes a plan, as in `format csv, separator tab; item TEXT, stock INTEGER`.
 fn summary(plan: &Plan, left_out: &[&str]) -> String {
     let decisions = plan.decisions.iter().map(|(option, value)| format!("{option} {value}"));
     let decisions: Vec<_> = decisions.filter(|text| !left_out.contains(&text.as_str())).collect();
