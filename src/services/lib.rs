@@ -1,4 +1,5 @@
-//! What carries the data of a replica elsewhere: backups, the change stream and edge replicas.
+//! The services that copy a replica's data elsewhere: backups, the stream of row changes, and edge
+//! replicas, which follow a cluster over HTTP without taking part in Raft.
 //!
 //! This crate is internal, and may change in any release. Programs use `ferrolite`.
 //!
@@ -17,7 +18,7 @@
 //!
 //! - Only committed entries leave the node.
 //! - A backup or an edge replica's directory of any release opens in every later one.
-//! - It serves no HTTP itself: the handlers of `ferrolite-api` call it.
+//! - This crate serves no HTTP itself: the handlers of `ferrolite-api` call it.
 //!
 //! # Formats
 //!
@@ -36,8 +37,10 @@
 //!   `edge-position`, `backup-directory` and `started-empty` have none.
 //! - `edge::outbox`: `outbox.sqlite` and a batch have version 1. Release 0.5.0 ignores the file.
 //!
-//! Backups of release 0.1.0 record no ancestry. In those up to 0.2.0, two histories show only if
-//! their segments overlap, or if a periodic backup has an earlier term than the one before it.
+//! Backups of release 0.1.0 do not record from which cluster theirs was restored. In those up to
+//! 0.2.0, the diverging logs of a cluster and its clone are detected only if their segments
+//! (batches of entries) overlap, or if a periodic backup has an earlier term than the one before
+//! it.
 
 pub mod backup;
 pub mod changes;

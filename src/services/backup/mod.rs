@@ -1,4 +1,4 @@
-//! Backups and restores.
+//! Backups and restores, for the server and the commands. The first two modules are the ways in.
 //!
 //! - [`periodic`]: a whole SQLite file at intervals
 //! - [`continuous`]: base backups and the log, for point-in-time recovery
@@ -7,16 +7,16 @@
 //! - `audit`: whether the destination still has a backup as it was stored
 //! - `restore_test`: whether a backup gives the database that it was made of
 //! - `schedule`: which node makes the next backup of either kind, and when
-//! - `last`: the last backup, when a stop ends the cluster
-//! - `destination`: a storage with its keys
+//! - `last`: the final backup when the whole cluster stops
+//! - `destination`: a storage with its encryption keys
 //! - `report`: what `/status` and the alarms show of either kind
 //! - `age`, `access`: retention, and the check that a destination takes writes
 //! - `check`, `warnings`: find mistakes in the configuration before a start
 //! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
-//! - `encryption`: encrypts and decrypts backups with age
+//! - `encryption`: encrypts and decrypts backups in the age file format
 //! - `empty_start`: remembers that `-auto-restore` has restored nothing
-//! - `work_dir`, `files`, `task`: temporary directories, small steps with files, and threads
-//! - `error`: why any of this has failed
+//! - `work_dir`, `files`, `task`: temporary directories, file helpers, and background threads
+//! - `error`: the error type of these modules
 //! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
 //! - [`rqlite`]: takes over the data of a stopped rqlite node
 

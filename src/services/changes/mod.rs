@@ -1,14 +1,13 @@
-//! Hands the changes of the database to those who follow them: clients of `GET /db/changes`.
+//! Delivers row changes to subscribers, such as clients of `GET /db/changes` and the webhook of
+//! [`cdc`]. A subscriber is a [`Follower`] (unrelated to Raft's), made by [`Hub::follow`].
 //!
-//! `sql::changes` reads the list that the log entries leave. Reading it for each of thousands of
-//! followers would take too long. So the thread `changes` reads new changes once and keeps the last
-//! ones in memory ([`Hub`]). Who is further behind reads the database itself. A slow follower costs
-//! nobody else anything: it only asks later.
+//! Applied entries leave a list of changes in the database (`sql::changes`). The thread `changes`
+//! reads new ones once into a `cache` for all followers. A follower that is further behind reads
+//! the database itself, so it delays no other.
 //!
-//! Who watches the result of a query waits here, too, until a table that it reads is written
-//! ([`Basis`]). This needs no list of changes.
+//! A *watcher* of a query needs no such list: it waits for a write to a table of its [`Basis`].
 //!
-//! Nobody waits in a thread. A follower that has seen everything leaves a [`Wake`] and goes away.
+//! Neither blocks a thread: each registers a [`Wake`] callback and returns.
 
 mod cache;
 pub mod cdc;
@@ -42,7 +41,7 @@ const RETRY_TIME: Duration = Duration::from_millis(100);
 /// How many entries a reader may be ahead of a replica's applied index.
 const REPLICA_LAG_MAX: u64 = 1 << 24;
 
-/// An edge replica that is older than this does not know how far its cluster has come.
+/// An edge replica without news of a leader for this long does not know where the log ends.
 const EDGE_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Whether `cursor` belongs to another cluster than the one whose leader has committed `commit`.
@@ -50,17 +49,16 @@ pub fn is_foreign(cursor: Cursor, commit: Index) -> bool {
     epoch::is_of_later_epoch(cursor.index, commit)
 }
 
-/// Called once when there may be something new. It must return at once.
+/// A callback that runs once when there may be something new. It must not block.
 pub type Wake = Box<dyn FnOnce() + Send>;
 
 /// What a follower gets.
 pub enum Next {
-    /// At least one change behind the position. They are in order.
+    /// One or more changes after the cursor, in order.
     Changes(Vec<Arc<ListedChange>>),
     /// There is nothing new. The wake is called when there may be.
     Nothing,
-    /// Some changes behind the position are no longer kept. The first ones that are there come
-    /// after this entry.
+    /// Some changes after the cursor were discarded. The retained ones begin after this entry.
     Gone(Index),
     /// The nodes keep no changes.
     Off,
@@ -76,31 +74,31 @@ pub struct Basis {
 }
 
 impl Basis {
-    /// For a result that may have other reasons than the tables that it reads, such as an error.
+    /// Makes the result depend on every table, as an error may.
     pub fn on_all_tables(self) -> Basis {
         Basis { tables: TableSet::ALL, ..self }
     }
 }
 
-/// Somebody who follows the changes. Nothing of it is left when it is dropped.
+/// A subscription to the changes. Dropping it removes its callbacks.
 pub struct Follower {
     hub: Arc<Hub>,
     number: u64,
-    /// Everything up to here was seen.
+    /// The position up to which changes were delivered.
     cursor: Cursor,
-    /// [`Hub::history`] when it began.
+    /// The value of [`Hub::history`] when the subscription began.
     history: u64,
 }
 
-/// The meeting point of the applier and the followers of the change stream. Any thread.
+/// The state that the thread `changes` shares with all followers. Any thread may use it.
 pub struct Hub {
     node: OnceLock<NodeHandle>,
     cache: Mutex<ChangeCache>,
-    /// Numbers the followers.
+    /// The number that the next follower gets.
     followers: AtomicU64,
-    /// How many there are.
+    /// How many followers exist now.
     live: AtomicU32,
-    /// Rises when an edge replica moves to a history that does not continue the one before.
+    /// Rises when an edge replica moves to a history (a log) that does not continue its last one.
     history: AtomicU64,
     is_on_edge: AtomicBool,
     /// Wakes the thread.
@@ -118,7 +116,7 @@ impl Following {
     /// Starts a hub. It returns [`Next::NotReady`] until it has a node.
     ///
     /// # Errors
-    /// There are no more threads.
+    /// The thread cannot be spawned.
     pub fn start() -> io::Result<Following> {
         let (notify_tx, notify_rx) = bounded(1);
         let hub = Arc::new(Hub::new(notify_tx));
@@ -142,14 +140,14 @@ impl Following {
 }
 
 impl Follower {
-    /// Everything up to here was seen.
+    /// The position up to which changes were delivered.
     #[doc(hidden)]
     pub fn cursor(&self) -> Cursor {
         self.cursor
     }
 
-    /// Whether what it has seen belongs to a history that this replica has left. Then it gives the
-    /// index at which the replica is now.
+    /// Returns the applied index if the replica has left the history that this follower was
+    /// reading, so that its cursor is meaningless.
     #[doc(hidden)]
     pub fn is_abandoned(&self) -> Option<Index> {
         let is_left = self.hub.history.load(Ordering::Acquire) != self.history;
@@ -175,9 +173,8 @@ impl Follower {
         next
     }
 
-    /// How long this follower should wait after it got so many changes. Thousands of followers of a
-    /// busy database would otherwise take all processors, and the writers none. So all of them
-    /// together use about half of one.
+    /// How long to pause after receiving this many changes. The pauses limit all followers together
+    /// to about half a processor, so that thousands of them cannot starve the writers.
     pub fn rest_after(&self, changes: usize) -> Duration {
         let changes = u32::try_from(changes).unwrap_or(u32::MAX);
         let rest = REST_PER_ROUND.saturating_add(REST_PER_CHANGE.saturating_mul(changes));
@@ -197,6 +194,7 @@ impl Drop for Follower {
         debug_assert!(live > 0, "every follower was counted");
         let mut cache = self.hub.cache.lock();
         let wakes = (cache.followers.remove(&self.number), cache.watchers.remove(&self.number));
+        // The callbacks' destructors run outside the lock.
         drop(cache);
         drop(wakes);
     }
@@ -223,7 +221,7 @@ impl Hub {
         }
     }
 
-    /// From now on there is a database to read.
+    /// Gives the hub the node whose database it reads.
     pub fn attach(&self, node: NodeHandle) {
         let _ = self.node.set(node);
         self.notify();
@@ -233,8 +231,8 @@ impl Hub {
         self.is_on_edge.store(true, Ordering::Relaxed);
     }
 
-    /// The edge replica has moved to another history, whose indexes may be lower. If that
-    /// `continues` the one before, its own list of changes tells the followers what has happened.
+    /// Notes that the edge replica has moved to another history, whose indexes may be lower.
+    /// Cursors stay valid only if the new history `continues` the old one.
     pub(crate) fn change_history(&self, continues: bool) {
         if !continues {
             self.history.fetch_add(1, Ordering::AcqRel);
@@ -244,15 +242,15 @@ impl Hub {
         self.notify();
     }
 
-    /// On an edge replica that hears a leader: the index that it has applied.
+    /// The applied index, if this is an edge replica with recent news of a leader.
     #[doc(hidden)]
     pub fn end_on_edge(&self) -> Option<Index> {
         let node = self.node.get().filter(|_| self.is_on_edge.load(Ordering::Relaxed))?;
         node.shared().leader_silence().filter(|it| *it < EDGE_AGE_MAX).map(|_| node.applied())
     }
 
-    /// Follows the changes behind `cursor`; `None`: those from now on. Gives nothing if this node
-    /// has no database yet.
+    /// Subscribes to the changes after `cursor`, or from now on without one. Returns `None` if this
+    /// node has no database yet.
     pub fn follow(self: &Arc<Self>, cursor: Option<Cursor>) -> Option<Follower> {
         let history = self.history.load(Ordering::Acquire);
         let cursor = cursor.unwrap_or(Cursor::behind(self.node.get()?.applied()));
@@ -286,15 +284,14 @@ impl Hub {
         Some(Basis { tables: readers.tables_read(request), time })
     }
 
-    /// Whether the result may be another one now.
+    /// Whether a table of `basis` has been written since the basis was taken.
     pub fn is_outdated(&self, basis: &Basis) -> bool {
         self.node
             .get()
             .is_some_and(|node| node.readers().written().is_written_since(basis.tables, basis.time))
     }
 
-    /// What is in memory. `None`: this node's replica has diverged, so that nobody may see
-    /// its changes.
+    /// Locks the cache. `None`: this replica has diverged, so its changes must not be served.
     fn cache(&self, node: &NodeHandle) -> Option<MutexGuard<'_, ChangeCache>> {
         let mut cache = self.cache.lock();
         let copy = &node.shared().copy;
@@ -327,8 +324,7 @@ impl Hub {
                 }
                 Ok(ChangesFound::Next(_, applied)) => {
                     let applied = applied.expect("without changes, the list was read to its end");
-                    // The follower may know a later position, from a node that is ahead of this
-                    // one.
+                    // The cursor may come from a node that is ahead, and must not move back.
                     *cursor = Cursor::behind(applied).max(*cursor);
                     self.cache.lock().begin_at(Cursor::behind(applied));
                 }
@@ -337,7 +333,7 @@ impl Hub {
     }
 
     fn notify(&self) {
-        // If the channel is full, the thread polls anyway.
+        // If the channel is full, a wake-up is already pending.
         let _ = self.notify_tx.try_send(());
     }
 
@@ -371,7 +367,7 @@ impl Hub {
         due.into_iter().for_each(|wake| wake());
     }
 
-    /// Reads what is new, and wakes those who wait for it. `false`: that is not possible now.
+    /// Caches new changes and wakes their followers. Returns false if the database is unreadable.
     fn read_new(&self, node: &NodeHandle) -> bool {
         loop {
             let (from, generation) = {
@@ -397,7 +393,7 @@ impl Hub {
                     }
                     followers
                 }
-                // They find out themselves.
+                // The woken followers read the database, and get the same result there.
                 Ok(ChangesFound::Off | ChangesFound::Gone(_)) => self.cache.lock().forget(),
             };
             followers.into_iter().for_each(|wake| wake());

@@ -1,14 +1,17 @@
 //! Edge replicas: nodes outside of Raft, which follow a cluster as clients of its HTTP API.
 //!
-//! Every member and every edge replica is a [`Source`]. It serves the applied log (`log_stream`,
-//! from the segments in `segment_cache`) and the pages of its database (`pages`, in the order of
-//! `scans`), and knows who follows it (`fleet`, from each one's `report`). On the device, the
-//! thread of `follower` asks for both (`upstream`), puts snapshots together (`download`), and hands
-//! the results to `node::edge`. `rivals` decides which history it follows, of those that it and
-//! `scout` find. `frame` has the bytes on the wire. [`outbox`] carries a device's writes back.
+//! Every member and every edge replica is a [`Source`], which the HTTP handlers call. It serves the
+//! applied log (`log_stream`) in batches called segments (`segment_cache`, `encoded`), with news of
+//! the leader (`contact`). It also serves database pages for snapshots (`pages`, `scans`), and
+//! lists its followers (`fleet`, `report`). `frame` defines the wire format.
 //!
-//! A source trusts its followers with nothing. It gives none a thread, keeps no log for them, and
-//! holds a read transaction only while it computes, never while it waits.
+//! On an edge replica, the server starts a [`Follower`]. It requests log and pages (`upstream`),
+//! assembles snapshots (`download`), hands both to `node::edge`, and records its state (`marker`,
+//! `progress`). If the sources' logs diverge, as after a restore, `scout` finds these histories and
+//! `rivals` chooses one. [`outbox`] carries the replica's writes to the cluster.
+//!
+//! A follower cannot tie up a source: it gets no thread, no log is retained for it, and a read
+//! transaction is never held while waiting for it.
 
 mod contact;
 mod download;

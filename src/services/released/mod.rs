@@ -1,4 +1,5 @@
-//! Old names and signatures that releases offered. New code does not use them.
+//! Old names and signatures of this crate's items, kept so that programs written for earlier
+//! releases still compile. New code does not use them.
 
 pub(crate) mod backup;
 mod changes;

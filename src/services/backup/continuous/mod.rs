@@ -1,4 +1,4 @@
-//! Continuous backups: the database of any moment.
+//! Continuous backups, for point-in-time recovery.
 //!
 //! The state machine is deterministic. So a base backup (a snapshot of the database) and the
 //! entries of the log after it give exactly the database that every node had at any later moment.
@@ -6,12 +6,12 @@
 //! - [`Archive`] starts the thread that sends both to a destination (`backup::storage`).
 //! - `list`, `verify`, `restore`, `log_listing` and `undo` serve the commands of those names.
 //!
-//! Reading order: `name` (what lies at the destination), `segment` and `base` (the objects),
-//! `archiver` (how they get there), `audit` and `idle_watch` (whether they stay), `inventory` and
-//! `timeline` (which backup a restore takes), `catalog` (which objects a moment needs), `recovery`,
-//! `replay` and `data_dir` (the way back). `fingerprint` says which build has applied an entry.
-//! `forks`, `fork_detection` and `move_history` find a second history of a cluster, raise the
-//! alarm, and move it away.
+//! Reading order: `name` (the layout of the destination), `segment` (a batch of entries) and
+//! `base`, `archiver` (uploads both), `audit` and `idle_watch` (detect lost objects), `inventory`
+//! and `timeline` (which backup a restore takes), `catalog` (which objects a moment needs), then
+//! `recovery`, `replay` and `data_dir` (rebuild the database). `fingerprint` says which build has
+//! applied an entry. `forks`, `fork_detection` and `move_history` find the diverging log of a
+//! cluster's clone, raise the alarm, and move its objects away.
 
 mod archiver;
 mod audit;
@@ -77,7 +77,7 @@ pub use verify::verify;
 #[doc(hidden)]
 pub use crate::released::backup::continuous::*;
 
-/// Clocks differ by less.
+/// The largest clock skew between machines that counts as normal.
 const CLOCK_ERROR_MAX_US: i64 = 600 * 1_000_000;
 
 /// Whether the time of an entry is still to come: the clock of a leader was ahead.

@@ -1,4 +1,6 @@
-//! Encrypts and decrypts backups in the age format (the key `encrypt`). Any thread.
+//! Encrypts and decrypts backups in the age format (the setting `encrypt`). Backups and restores
+//! call `Keys`, on any thread. In age, a *recipient* is a public key and an *identity* a private
+//! one.
 //!
 //! A reader tells an encrypted stream by its first bytes, so a destination may hold both kinds.
 //!
@@ -21,7 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 const RECIPIENTS_MAX: usize = 20;
-/// The library would collect a header without an end in memory.
+/// Limits the header, which the age library would otherwise buffer without bound.
 const HEADER_BYTES_MAX: u64 = 64 * 1024;
 /// The last line of a header begins like this.
 const HEADER_END: &[u8] = b"\n--- ";
@@ -35,18 +37,18 @@ type Recipient = Arc<dyn age::Recipient + Send + Sync>;
 pub struct KeyError(String);
 
 impl KeyError {
-    /// The one in an error of [`Keys::decrypt`].
+    /// Extracts the key error, if any, from an error of [`Keys::decrypt`].
     pub fn of(error: &io::Error) -> Option<&KeyError> {
         error.get_ref()?.downcast_ref()
     }
 
-    /// Names the object.
+    /// Prefixes the message with the name of the object.
     pub fn within(&self, name: &str) -> KeyError {
         KeyError(format!("{name}: {self}"))
     }
 }
 
-/// The default encrypts nothing, and reads only plain backups.
+/// The keys of a backup destination. The default encrypts nothing, and reads only plain backups.
 #[derive(Clone, Default)]
 pub struct Keys {
     recipients: Vec<Recipient>,
@@ -107,7 +109,7 @@ impl Keys {
         })
     }
 
-    /// The same for a node that makes backups. `verify`: it runs restore tests.
+    /// Like `from_settings`, for a node that makes backups. `verify`: it also tests restoring them.
     pub(crate) fn for_backups(keys: &Object, verify: bool) -> Result<Keys, SettingsError> {
         let found = Keys::from_settings(keys)?;
         match (found.encrypts(), found.has_identities()) {
@@ -121,7 +123,7 @@ impl Keys {
         }
     }
 
-    /// Reads only. The file is read once and now, because it may be a pipe.
+    /// Makes keys that only decrypt. The file is read once and now, because it may be a pipe.
     pub fn of_identity_file(path: &Path) -> Result<Keys, KeyError> {
         Ok(Keys { identities: Identities::read_now(path)?, ..Keys::default() })
     }
@@ -134,12 +136,12 @@ impl Keys {
         self.identities.path().is_some()
     }
 
-    /// A hash of the recipients, which a backup records. A leader with others makes a new backup.
+    /// A hash of the recipients. Backups record it, so that a change of keys triggers a new backup.
     pub fn label(&self) -> Option<&str> {
         self.label.as_deref()
     }
 
-    /// Without recipients, the bytes pass unchanged.
+    /// Wraps `output` in an encrypting writer. Without recipients, the bytes pass unchanged.
     pub fn encrypt<W: Write>(&self, output: W) -> io::Result<Encrypting<W>> {
         if !self.encrypts() {
             return Ok(Encrypting::Plain(output));
@@ -195,7 +197,7 @@ impl Keys {
         })
     }
 
-    /// Whether all users of the machine may read the identity file, for a warning.
+    /// Returns a warning if all users of the machine may read the identity file.
     pub fn exposure(&self) -> Option<String> {
         self.identities.exposure()
     }
@@ -203,7 +205,7 @@ impl Keys {
 
 /// The error never quotes the text, which may be a private key.
 fn parse_recipient(text: &str) -> Result<Recipient, &'static str> {
-    // It has a valid checksum, but the library panics when it encrypts to it.
+    // The all-zero key can have a valid checksum, but the library panics when it encrypts to it.
     if text.to_ascii_lowercase().starts_with(&format!("age1{}", "q".repeat(51))) {
         return Err("is a placeholder that consists of zeros");
     }
@@ -228,7 +230,7 @@ pub enum Encrypting<W> {
 }
 
 impl<W: Write> Encrypting<W> {
-    /// Without this call, an encrypted stream is incomplete, and every reader notices that.
+    /// Writes the last chunk. Without it, readers refuse an encrypted stream as truncated.
     pub fn finish(self) -> io::Result<W> {
         match self {
             Encrypting::Plain(output) => Ok(output),
@@ -261,7 +263,7 @@ impl<R: Read> Read for Decrypting<R> {
     }
 }
 
-/// The library reports damage with these kinds. Errors of a destination have others.
+/// Turns the age library's errors for corrupt data into `Damaged`. Storage errors have other kinds.
 fn explained(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => damaged(),

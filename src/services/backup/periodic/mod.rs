@@ -1,12 +1,13 @@
-//! Periodic backups (`-auto-backup`) and the automatic restore (`-auto-restore`).
+//! Periodic backups of the whole SQLite file (`-auto-backup`), and the automatic restore
+//! (`-auto-restore`). The server starts them through [`Plan`] and [`Restore`].
 //!
 //! - `settings`: reads the configuration files
 //! - `service`: the thread that uploads backups while this node leads
 //! - `pipe`: carries a backup from the thread that makes it to the one that uploads it
 //! - `objects`: the names and metadata of backups, and which are too old
 //! - `listing`: the backups at a destination, in their order
-//! - `forks`: the histories among them, if a clone has used the destination
-//! - `fetch`: makes a database file of a backup
+//! - `forks`: separates a cluster's backups from those of a clone with the same cluster ID
+//! - `fetch`: downloads a backup into a database file
 //! - `restore`: gives a new cluster its data, before anybody can use it
 //!
 //! Nobody waits for these threads: not Raft, not the applier, and no client.

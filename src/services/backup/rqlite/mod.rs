@@ -1,6 +1,6 @@
 //! `ferrolite import`: takes the data of a stopped rqlite node over into a new data directory.
 //!
-//! 1. `import` chooses a state, and says what it took.
+//! 1. `import` is the way in. It chooses which copy of the database to take, and reports it.
 //! 2. `data_dir` finds what the files of rqlite hold: the live database and the newest snapshot. It
 //!    never writes there. SQLite opens none of these files, because it would make others beside
 //!    them. `backup::wal_file` reads a WAL and copies its pages instead.

@@ -1,5 +1,6 @@
-//! Destinations outside of the node that hold named objects: a directory, or a bucket of a cloud.
-//! Backups go there.
+//! Object storage for backups. A [`Location`] opens a [`Storage`]: a `directory`, or a bucket of
+//! `s3` or `gcs`, which share `web` and `download`. `deferred` opens a storage at its first use,
+//! and `mount` notices a directory whose file system is no longer mounted.
 //!
 //! ```
 //! use ferrolite_base::sys::cancel::Cancel;
@@ -19,8 +20,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Every call may wait for a disk or a network, up to its limit of time. Only a thread for which
-//! nobody waits may call.
+//! Every call may block on a disk or network until its timeout, so only background threads call.
 
 mod deferred;
 mod directory;
@@ -48,9 +48,9 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// The limit for a question about an object, and for a small object.
+/// The timeout of a request for metadata or for a small object.
 pub(crate) const ASK_TIME_MAX: Duration = Duration::from_secs(60);
-/// The limit for one upload or download. A silent connection ends much earlier.
+/// The timeout of one upload or download. A silent connection times out much earlier.
 pub(crate) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Short texts that are stored with an object. Names are lowercase letters, digits and `-`; values
@@ -69,7 +69,7 @@ pub struct Head {
 pub struct Entry {
     pub name: String,
     pub bytes: u64,
-    /// By the clock of the storage.
+    /// When the object was last written, by the storage's clock.
     pub modified: SystemTime,
 }
 
@@ -128,7 +128,7 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// Checks that `name` could be written, without writing it.
     ///
     /// # Errors
-    /// If it says that trying again makes no sense, the configuration is wrong.
+    /// An error that is not worth a retry means that the configuration is wrong.
     fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error>;
 
     /// The object that [`DESCRIPTION`] names. Only a directory has one.
@@ -156,7 +156,7 @@ pub fn probe_in_time(
     let name = name.to_owned();
     let started = task::spawn("probe", move || storage.probe(&name, timeout));
     let done_rx = started.map_err(|error| Error::new(ErrorKind::Temporary, error))?;
-    // A storage that keeps its limit says more than this function can.
+    // The extra time lets the storage report its own timeout, with a more precise message.
     let silence = |_| Err(Error::new(ErrorKind::Timeout, "there is no answer"));
     done_rx.recv_timeout(timeout + timeout / 2).unwrap_or_else(silence)
 }

@@ -1,11 +1,10 @@
-//! Sends the changes of the database to another service (`-cdc-config`).
+//! Change data capture: sends row changes to another service (`-cdc-config`). The server reads the
+//! `settings` into a [`Cdc`], and starts the thread `cdc` (`service`).
 //!
-//! Every node has the thread `cdc`, and only that of the leader sends. It sends the changes of each
-//! entry of the log once, in their order, and waits for the receiver before it goes on. Which entry
-//! was the last is part of the replicated state. So a new leader continues there, and only what was
-//! sent in the last moment is sent twice. Changes stay in the list until they are sent.
-//!
-//! The messages are those of rqlite.
+//! Only the leader sends. It posts each log entry's changes in order (`webhook`), in rqlite's
+//! format (`message`), and waits for the receiver's response. The last delivered index is
+//! replicated, so a new leader resumes there and repeats only the latest messages. The database
+//! retains changes until they are delivered.
 
 mod message;
 mod schema;

@@ -1,5 +1,11 @@
-//! The thread `follow` of an edge replica: asks a source for the log or for a snapshot, applies
-//! what arrives, and turns to the next source when something fails.
+//! The thread `follow` of an edge replica, a node outside Raft. The server calls `Follower::start`.
+//!
+//! The thread asks a *source* (a member, or another edge replica acting as a *relay*) for the log
+//! over HTTP, and applies it in *segments*, which are batches of entries. Where the log cannot
+//! continue, it fetches a `snapshot`. After a failure it tries the next source.
+//!
+//! A restored or copied cluster has another *history*, that is, a diverging log. The thread `scout`
+//! looks for those, and `Rivals` chooses one. A *metered* link saves traffic by rarer heartbeats.
 
 mod snapshot;
 
@@ -36,16 +42,16 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// If a source has brought no news for so long, the next one may know more.
+/// A source without news of the leader for this long is stale, so the next one is tried.
 const SOURCE_AGE_MAX: Duration = Duration::from_secs(5);
-/// If so many responses in a row break so deep within a segment, it is too large for the link. The
-/// pages that differ are fetched instead, because that transfer can be resumed.
+/// A *stall* is a response that breaks after `STALL_BYTES_MIN` of a segment. After this many in a
+/// row, a snapshot is fetched instead, because that transfer can be resumed.
 const STALLS_MAX: u32 = 3;
 const STALL_BYTES_MIN: u64 = 64 * 1024;
-/// So long a replica may be out of date without an alarm.
+/// How long a replica may be out of date without an alarm.
 const OFFLINE_MAX: Duration = Duration::from_secs(60);
 const METERED_OFFLINE_MAX: Duration = Duration::from_secs(900);
-/// Heartbeats that wait until their index is applied.
+/// The most heartbeats that wait for their index to be applied.
 const HEARTBEATS_MAX: usize = 16;
 
 /// The running threads.
@@ -56,7 +62,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Opens the database if there is one. `serve` is called once, when there is.
+    /// Starts the threads. `serve` is called once, as soon as the replica has a database.
     ///
     /// # Errors
     /// The directory cannot be used.
@@ -87,9 +93,6 @@ impl Follower {
             progress: Arc::clone(&progress),
             is_metered,
         };
-        let replica = None;
-        let hash = None;
-        let heartbeats = VecDeque::new();
         let mut thread = Following {
             upstream,
             options,
@@ -103,9 +106,9 @@ impl Follower {
             serve,
             progress,
             outbox: None,
-            replica,
-            hash,
-            heartbeats,
+            replica: None,
+            hash: None,
+            heartbeats: VecDeque::new(),
             is_log_gone: false,
             segment_bytes_max: budget::commit_bytes_max().unwrap_or(u64::MAX),
             other_cluster: None,
@@ -160,8 +163,10 @@ struct Following {
     options: NodeOptions,
     level_max: FeatureLevel,
     is_metered: bool,
+    /// The file that records which cluster this replica follows, and how far.
     marker: Marker,
     rivals: Arc<Rivals>,
+    /// This node's own role as a source for other edge replicas.
     source: Arc<Source>,
     hub: Arc<Hub>,
     coordinator: Weak<Coordinator>,
@@ -169,17 +174,18 @@ struct Following {
     progress: Arc<Progress>,
     outbox: Option<Arc<Outbox>>,
     replica: Option<EdgeReplica>,
-    /// Of the last applied entry, if it is known.
+    /// The hash of the last applied entry, if it is known.
     hash: Option<EntryHash>,
-    /// Each index, with the moment at which the leader had nothing newer.
+    /// Indexes that are not applied yet, each with a moment at which the leader had nothing newer.
     heartbeats: VecDeque<(Index, Instant)>,
+    /// The log cannot continue from here, so the next request is for a snapshot.
     is_log_gone: bool,
     /// A larger segment would not fit into memory beside its unpacked entries.
     segment_bytes_max: u64,
-    /// The source has just said that it belongs to this one.
+    /// The cluster that the source has just named as its own, instead of sending the log.
     other_cluster: Option<ClusterId>,
-    /// When a source's history has last stopped it. Only later news of its own leader end that
-    /// alarm, because another source may be a relay that is stranded too.
+    /// When another history last stopped this replica. Only later news of its own leader clears
+    /// that alarm, because the next source may be a relay that is cut off too.
     other_history_met: Option<Instant>,
     /// The source is an old copy of the cluster, and an operator has ordered to follow it.
     is_rewinding: bool,
@@ -220,7 +226,7 @@ impl Following {
         self.source.attach(replica.handle().clone());
         self.progress.0.lock().node = Some(replica.handle().clone());
         (self.serve)(replica.handle().clone());
-        // Those that followed it before its restart may be back in a moment.
+        // Replicas that followed this one before its restart may reconnect in a moment.
         self.source.keep_segments(replica.handle());
         let hash = self.marker.hash_of(replica.applied());
         self.replica = Some(replica);
@@ -228,7 +234,7 @@ impl Following {
         Ok(())
     }
 
-    /// The database does not continue the segments before it.
+    /// Resets the recorded position and the segment cache to the database's last applied entry.
     fn begin_at_replica(&mut self, hash: Option<EntryHash>) {
         self.hash = hash;
         let cluster = self.replica().cluster();
@@ -253,7 +259,7 @@ impl Following {
                 self.upstream.switch_to(source);
             }
             self.upstream.url().clone_into(&mut self.progress.0.lock().source);
-            // It may have moved since.
+            // The replica may already have moved to the cluster that the scout or the source named.
             let own = self.replica.as_ref().map(EdgeReplica::cluster);
             let wanted = better_source.map(|(_, cluster)| cluster).or(self.other_cluster.take());
             let wanted = wanted.filter(|cluster| Some(*cluster) != own);
@@ -287,9 +293,8 @@ impl Following {
         let was_connected = std::mem::take(&mut state.is_connected);
         match follow_error {
             _ if self.upstream.cancel.is_cancelled() => {}
-            FollowError::Stopped(_)
-                if state.alarm.replace(text.clone()).as_ref() != Some(&text) =>
-            {
+            FollowError::Stopped(_) if state.alarm.as_ref() != Some(&text) => {
+                state.alarm = Some(text.clone());
                 log::error!(target: "edge", "{} cannot be followed: {text}", state.source);
             }
             FollowError::Offline(_) | FollowError::Declined(_)
@@ -327,12 +332,13 @@ impl Following {
 
     fn next_frame(&self, response: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, FollowError> {
         let frame = frame::read(response).map_err(broken)?;
-        // A source that only describes itself may still refuse all else.
+        // These frames do not count as a connection: the source may still refuse to send data.
         let describes = |kind: &u8| [frame::DESCRIPTION, frame::GONE].contains(kind);
         if let Some((_, payload)) = frame.as_ref().filter(|(kind, _)| !describes(kind)) {
             let mut state = self.progress.0.lock();
             state.received_bytes += payload.len() as u64;
-            if !std::mem::replace(&mut state.is_connected, true) && state.alarm.is_none() {
+            let was_connected = std::mem::replace(&mut state.is_connected, true);
+            if !was_connected && state.alarm.is_none() {
                 log::info!(target: "edge", "connected to {}", state.source);
                 state.error = None;
             }
@@ -352,7 +358,8 @@ impl Following {
         self.replica.as_ref()?.stalled_at()
     }
 
-    /// If the disk twice has no room for an entry, its result may still fit as a snapshot.
+    /// Follows the log. If the disk twice has no room for an entry, tries a snapshot, which may
+    /// fit.
     fn follow_or_bypass(&mut self) -> Result<(), FollowError> {
         let before = self.stalled_at();
         match self.follow_log() {
@@ -380,7 +387,8 @@ impl Following {
         while let Some((kind, payload)) = self.next_log_frame(&mut response)? {
             if kind == frame::ADOPTED {
                 adopted = frame::decode_clusters(&payload);
-            } else if kind != frame::GONE && std::mem::take(&mut is_first) {
+            } else if kind != frame::GONE && is_first {
+                is_first = false;
                 self.adopt(std::mem::take(&mut adopted));
             }
             match kind {
@@ -396,7 +404,7 @@ impl Following {
                     self.source
                         .is_metered
                         .store(self.is_metered || heartbeat.is_metered, Ordering::Relaxed);
-                    // What this replica had before it asked, the leader must have had afterwards.
+                    // A leader heard after the request must have all that this replica had then.
                     let is_new = heartbeat.age.is_some_and(|age| age < heartbeat.sent_after);
                     is_source_behind = is_new && heartbeat.index < began_at;
                     if heartbeat.index >= began_at {
@@ -415,7 +423,7 @@ impl Following {
             if self.replica().needs_repair() || is_called_away || self.is_log_gone {
                 return Ok(());
             }
-            // The next report of a metered link would come minutes later.
+            // Reconnect to report a recovery, which on a metered link would otherwise take minutes.
             let may_have_recovered = is_fresh && self.is_metered && troubles(&report) > 0;
             if may_have_recovered && troubles(&self.own_report()) < troubles(&report) {
                 return Ok(());
@@ -456,13 +464,14 @@ impl Following {
         self.is_log_gone = true;
     }
 
+    /// Records the clusters whose edge replicas the source takes over (`-adopt-edges`).
     fn adopt(&mut self, clusters: Vec<ClusterId>) {
         self.marker.adopt(&clusters);
         self.source.adopt(clusters.clone());
         self.rivals.set_adopted(clusters);
     }
 
-    /// The source has the ID of this replica's cluster, but another log.
+    /// Handles a source with this cluster's ID but another log: rewinds if ordered to, or fails.
     fn meet_old_copy(&mut self) -> Result<(), FollowError> {
         let cluster = self.replica().cluster();
         let index = self.replica().applied().index;
@@ -483,7 +492,7 @@ impl Following {
         FollowError::Stopped(why)
     }
 
-    /// False: the segment belongs to another log.
+    /// Applies the new entries of a segment. Returns false if it contradicts this replica's log.
     fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, FollowError> {
         let segment = Segment::open_unnamed(bytes).map_err(broken)?;
         let head = &segment.head;
@@ -527,7 +536,7 @@ impl Following {
         asked: Instant,
     ) {
         self.progress.0.lock().source_index = index;
-        // The source cannot have got the request before it was sent.
+        // Counting from `asked` ignores the network delay, so the data never seem too fresh.
         let sent = (asked + sent_after).min(clock::boot_now());
         if let Some(moment) = age.and_then(|age| sent.checked_sub(age)) {
             self.rivals.hear_own(index, moment);
@@ -537,7 +546,7 @@ impl Following {
         }
     }
 
-    /// True: it has applied all that a heartbeat has named.
+    /// Updates the data's age from heartbeats whose index is applied. Returns whether any was.
     fn note_freshness(&mut self) -> bool {
         if self.replica().needs_repair() {
             return false;
@@ -558,7 +567,8 @@ impl Following {
                 Download::discard(&self.options.data_dir);
             }
             self.other_history_met.take_if(|met| moment >= *met);
-            if self.other_history_met.is_none() && state.alarm.take().is_some() {
+            if self.other_history_met.is_none() && state.alarm.is_some() {
+                state.alarm = None;
                 log::info!(target: "edge", "following {} again", state.source);
             }
         }

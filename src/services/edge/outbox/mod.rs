@@ -1,8 +1,9 @@
-//! The outbox of an edge replica: writes that the device stores, and the cluster runs later.
+//! The outbox of an edge replica (a node outside Raft, which may be offline): writes that are
+//! stored locally, and that the cluster runs later. Those that it *rejects* stay for an operator.
 //!
 //! HTTP workers call [`Outbox::accept`], which appends to the `store`. Its `file` is separate from
 //! the replica, so no snapshot or repair touches it. The thread of `sender` posts one [`batch`] at
-//! a time to a member. The cluster runs each number of a stream once, so repeating is always safe.
+//! a time to a member. Writes are numbered and the cluster runs each once, so a retry is safe.
 
 pub mod batch;
 mod error;
@@ -131,7 +132,7 @@ impl Outbox {
         let applied_us =
             node.map_or(0, |it| it.shared().applier.last_entry_time_us.load(Ordering::Relaxed));
         let id = self.with_store(|store| {
-            // A repetition must not be refused, whatever has changed since it was accepted.
+            // A retry of an accepted write must succeed, so it is looked up before any check.
             if let Some(key) = key
                 && let Some(id) = store.find(key)?
             {
@@ -160,7 +161,7 @@ impl Outbox {
 
     /// Queues the rejected writes anew, page by page. Returns how many.
     pub fn retry(&self) -> Result<u64, OutboxError> {
-        // Those that are rejected again meanwhile have higher ids.
+        // Stopping at `end` skips writes that are rejected again meanwhile, under higher ids.
         let end = self.with_store(|store| Ok(store.settled()))?;
         let mut after = 0;
         let mut queued = 0;
@@ -183,7 +184,7 @@ impl Outbox {
     }
 }
 
-/// Fails for a mistake in the SQL. A replica that cannot be read leaves the judging to the cluster.
+/// Checks that the SQL compiles. If the replica cannot be read, the check is left to the cluster.
 fn compile(node: &NodeHandle, statements: &[Statement]) -> Result<(), OutboxError> {
     if node.is_quarantined() || node.readers().is_unavailable(Duration::ZERO) {
         return Ok(());

@@ -1,9 +1,9 @@
-//! The thread `archive`: sends the log, and now and then a base backup, to the destination.
+//! The thread `archive`: uploads the log in *segments* (batches of entries), and now and then a
+//! *base* backup (a snapshot), to the *destination* (a directory or bucket).
 //!
-//! It runs on every node, and works on the leader. A new leader looks up where the last one has
-//! stopped, and goes on there. Two leaders do no harm to each other: what is committed is the same
-//! on both, and the names of their objects never collide with other content. A clone is no such
-//! leader: see `forks`.
+//! The server calls `Archive::start` on every node, but only the leader uploads, resuming where the
+//! last one stopped. Two leaders do no harm: they upload only committed entries, and objects of one
+//! name have the same content. A clone of the cluster has another *history*: see `forks`.
 //!
 //! Nobody waits for this thread. While the destination does not respond, the log is kept for it up
 //! to `ARCHIVE_LOG_BYTES_MAX`. Entries that this node lacks come from another member. If none has
@@ -65,19 +65,19 @@ use std::time::{Duration, Instant};
 
 /// The interval of the check whether this node leads.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// So long after its start, a node with data polls more often: they may not be backed up yet.
+/// A node with data polls more often for this long after its start, as it may have no backup yet.
 const EAGER_TIME: Duration = Duration::from_secs(10);
 /// The interval of the check whether a base backup is compressed.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses after failures: the first, and the longest.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// The log says again that the destination does not work.
+/// How often the warning about a failing destination is repeated.
 const REMIND_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long a stop waits for entries that the next leader could send too. If the cluster ends,
 /// `LastBackup` waits longer.
 const STOP_TIME_MAX: Duration = Duration::from_secs(3);
-/// The other nodes keep the log for so long. One of them may have to go on with it.
+/// How long followers retain applied entries, which they may have to upload as the next leader.
 const FOLLOWER_KEEPS: Duration = Duration::from_secs(3600);
 const FOLLOWER_NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -91,8 +91,8 @@ pub struct Archive {
 
 /// The running thread.
 pub struct Archiving {
-    /// Asks the thread to send everything now. It drops what it gets when that is done. Dropped to
-    /// stop the thread.
+    /// Asks the thread to upload everything now. The thread drops the enclosed sender when it is
+    /// done. Closing this channel stops the thread.
     send_tx: Sender<Sender<()>>,
     done_rx: Receiver<()>,
     cancel: Cancel,
@@ -103,7 +103,7 @@ impl Archive {
     /// asked over the network.
     ///
     /// # Errors
-    /// The text for the operator.
+    /// The configuration is unreadable or invalid.
     pub fn read(path: &Path) -> Result<Option<Archive>, String> {
         let Some(settings) = Settings::read(path)? else { return Ok(None) };
         let guard = Arc::new(mount_guard(path));
@@ -137,10 +137,10 @@ impl Archive {
         LastBackup { stored, cancel: self.destination.cancel.clone(), is_continuous: true }
     }
 
-    /// Starts the thread. `foreign_keys`: they are enforced (`-fk`).
+    /// Starts the thread. `foreign_keys` is the value of `-fk`.
     ///
     /// # Errors
-    /// The data directory cannot be written, or there is no thread.
+    /// The data directory cannot be written, or the thread cannot be spawned.
     pub fn start(
         self,
         coordinator: &Coordinator,
@@ -192,7 +192,7 @@ impl Archive {
 
 impl Archiving {
     /// Sends the last entries if this node leads and the destination responds soon. Call it before
-    /// another node is to lead: that one may be about to stop too.
+    /// a leadership transfer, because the next leader may be about to stop too.
     pub fn send_last(&self) {
         let (sent_tx, sent_rx) = bounded(0);
         if self.send_tx.try_send(sent_tx).is_ok() {
@@ -205,17 +205,17 @@ impl Archiving {
         drop(self.send_tx);
         let _ = self.done_rx.recv_timeout(STOP_TIME_MAX);
         self.cancel.cancel();
-        // A file system that does not respond can hold the thread for ever. It may be left.
+        // A hung file system can block the thread for ever, so it is left behind.
         let _ = self.done_rx.recv_timeout(POLL_INTERVAL);
     }
 }
 
-/// Up to where the destination has the log.
+/// The end of the log at the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Position {
     log_chain: Index,
     last: LogId,
-    /// Of that entry, if this node still has it.
+    /// The hash of the entry `last`, if this node still has that entry.
     hash: Option<EntryHash>,
     time_us: i64,
 }
@@ -233,40 +233,41 @@ struct Archiver {
     node: NodeHandle,
     /// The data directory.
     dir: PathBuf,
+    /// Which build and settings have applied which entries on this node.
     history: History,
-    /// What this node has found out as the leader. `None`: it has not asked yet.
+    /// The leader's view of the destination. `None`: it has not been listed yet.
     state: Option<ArchiveState>,
     /// The term in which this node has last checked the marker of encryption.
     admitted: Option<Term>,
     started: Instant,
-    /// When it has not found an end of the log at the destination that it can continue.
+    /// Since when this node has found no end of the log at the destination that it can continue.
     log_end_missing_since: Option<Instant>,
-    /// The last one of this leader.
+    /// The result of this leader's last trial restore of a base backup.
     restore_test: Option<RestoreTest>,
     failures: u32,
     /// The failure that was logged last, and when.
     logged_failure: Option<(String, Instant)>,
-    /// On other nodes: what was applied some time ago, for the hour that is kept.
+    /// A follower's samples of its applied index. It retains the log after the oldest one.
     applied: VecDeque<(Instant, Index)>,
 }
 
 /// What the destination has, and what is on its way there.
 struct ArchiveState {
-    /// `None`: the log cannot go on there. A new base must begin.
+    /// `None`: the uploaded log cannot be continued, so a new base backup is needed.
     position: Option<Position>,
-    /// Complete ones, in log order.
+    /// The complete base backups, in log order.
     bases: Vec<BaseName>,
-    /// Until the next one is due.
+    /// The time until the next base backup is due.
     base_wait: Wait,
-    /// Why the last one could not be made.
+    /// Why the last base backup failed.
     base_problem: Option<String>,
-    /// Another history has left the destination, so all this must be looked up again.
+    /// Another history was moved out of the destination, so this state must be read again.
     is_outdated: bool,
     /// The newest base belongs to another history, whose leader has not been told of this one.
     owes_fork_notice: bool,
     maintenance: Maintenance,
     work: BaseWork,
-    /// A base is needed although there is one.
+    /// New entries cannot be restored until another base backup is made.
     is_broken: bool,
     /// A complete base that must still be tested.
     untested: Option<BaseName>,
@@ -321,15 +322,17 @@ impl Archiver {
         }
     }
 
+    /// Serves a request to back up now. A node that does not lead drops it without a response.
     fn serve_demand(&mut self, demand: &Demand) {
         if let Some(sent) = self.send_until(demand.until) {
-            self.show(true);
-            let _ = demand.done_tx.send(sent.and_then(|()| self.find_ends()).map_err(String::from));
+            self.publish(true);
+            let checked = sent.and_then(|()| self.check_newest_objects());
+            let _ = demand.done_tx.send(checked.map_err(String::from));
         }
     }
 
-    /// Where nothing had to be sent, nothing has shown yet that the destination is still there.
-    fn find_ends(&self) -> Result<(), BackupError> {
+    /// Checks that the newest base and segment still exist, as a demand may have uploaded nothing.
+    fn check_newest_objects(&self) -> Result<(), BackupError> {
         let Some(state) = &self.state else { return Ok(()) };
         let segment = state.maintenance.segments.keys().next_back().cloned();
         for name in state.bases.last().map(BaseName::text).into_iter().chain(segment) {
@@ -348,13 +351,16 @@ impl Archiver {
     fn send_until(&mut self, until: Instant) -> Option<Result<(), BackupError>> {
         // The cause may be gone, so a missing base backup is tried again at once.
         if let Some(state) = self.state.as_mut().filter(|state| state.is_broken)
-            && state.base_problem.take().is_some()
+            && state.base_problem.is_some()
         {
+            state.base_problem = None;
             state.next_base = Instant::now();
         }
         while self.node.is_leader() {
             let sent = if self.leads() { self.send_all() } else { Ok(false) };
-            let Ok(false) = sent else { return Some(sent.map(drop)) };
+            if !matches!(sent, Ok(false)) {
+                return Some(sent.map(drop));
+            }
             let broken = self.state.as_ref().filter(|state| state.is_broken);
             let problem = broken.and_then(|state| state.base_problem.clone());
             if problem.is_some() || Instant::now() >= until {
@@ -365,12 +371,12 @@ impl Archiver {
             if self.archive.destination.cancel.sleep(BUSY_POLL_INTERVAL) {
                 break;
             }
-            self.show(true);
+            self.publish(true);
         }
         None
     }
 
-    /// Returns whether the last entry can be restored now. If not, the next call goes on.
+    /// Uploads what is missing. Returns false if more calls are needed to make it restorable.
     fn send_all(&mut self) -> Result<bool, BackupError> {
         self.admit()?;
         if self.state.is_none() {
@@ -423,8 +429,8 @@ impl Archiver {
         if self.state.is_none()
             && let Some((_, oldest)) = self.applied.front().copied()
         {
-            // The destination does not tell what it has. So this node needs all that it has kept,
-            // also when it does not lead any more.
+            // What the destination has is unknown. Renew the oldest sample, so that the retained
+            // log survives even if this node loses the leadership.
             self.applied = VecDeque::from([(Instant::now(), oldest)]);
         }
         let wait = match done {
@@ -432,13 +438,13 @@ impl Archiver {
                 self.note_success();
                 wait.min(POLL_INTERVAL)
             }
-            Err(error) => self.fails(error.to_string()),
+            Err(error) => self.note_failure(error.to_string()),
         };
-        self.show(true);
+        self.publish(true);
         wait
     }
 
-    /// Another node leads. If this one must go on, it needs the log.
+    /// On a follower: drops the leader's state, and retains the log of the last `FOLLOWER_KEEPS`.
     fn follow(&mut self) {
         let now = Instant::now();
         if let Some(position) = self.state.take().and_then(|state| state.position) {
@@ -456,7 +462,7 @@ impl Archiver {
         self.failures = 0;
         self.restore_test = None;
         self.log_end_missing_since = None;
-        self.show(false);
+        self.publish(false);
     }
 
     fn note_success(&mut self) {
@@ -469,10 +475,11 @@ impl Archiver {
         }
     }
 
-    fn fails(&mut self, text: String) -> Duration {
+    /// Returns the pause before the retry.
+    fn note_failure(&mut self, text: String) -> Duration {
         counters::NUM_FAILURES.add(1);
         self.failures += 1;
-        // Credentials that did not work may have hidden the marker.
+        // Bad credentials may have hidden the marker of encryption, so it is checked again.
         self.admitted = None;
         if self.logged_failure.as_ref().is_none_or(|(_, at)| at.elapsed() >= REMIND_INTERVAL) {
             log::warn!(
@@ -486,7 +493,8 @@ impl Archiver {
         retry_pause(self.failures)
     }
 
-    fn show(&self, is_active: bool) {
+    /// Publishes the state for `/status`, the metrics and the alarms.
+    fn publish(&self, is_active: bool) {
         let state = self.state.as_ref();
         // Without a base before it, nobody can restore what was sent.
         let whole = state.filter(|state| !state.is_broken);

@@ -1,12 +1,12 @@
-//! The thread that uploads backups. Every node has it, and only the leader does something.
+//! The thread `backup`, which uploads periodic backups to a *destination* (a directory or bucket).
+//! The server starts it on every node with `Plan::start`, but only the leader uploads.
 //!
-//! A backup is made when the database has changed since the last one. The index of the last entry
-//! that could change it tells this, also after a restart and on another node: it stands in the
-//! metadata of the backup.
+//! A backup is due at each interval and on a *demand* (a request to back up now), if the database
+//! has changed. Each backup records its last write's index, so a new leader can tell that too.
 //!
 //! - `upload`: makes and stores one backup
-//! - `checks`: makes sure that a restore would give it, and deletes older ones
-//! - `fork_detection`: finds the backups of a clone
+//! - `checks`: makes sure that a restore would yield that backup, and deletes older ones
+//! - `fork_detection`: finds backups of a clone, which has this cluster's ID but a diverging log
 //! - `report`: `/status` and the alarms
 
 mod checks;
@@ -44,12 +44,12 @@ use std::time::{Duration, SystemTime};
 
 /// The interval of the check whether this node leads.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The destination is checked at least so often, however long the interval is.
+/// The longest time between checks of the destination, however long the backup interval is.
 const CHECK_INTERVAL: Duration = Duration::from_secs(900);
 /// After a failure, the next attempt does not wait for a long interval.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(30);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// How long a stop waits for the thread: so long an upload is cleaned up.
+/// How long a stop waits for the thread to clean up a cancelled upload.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Backups that are configured, but not begun.
@@ -71,7 +71,7 @@ impl Plan {
     /// Reads the configuration file. Nothing is asked over the network.
     ///
     /// # Errors
-    /// The text for the operator.
+    /// The configuration is unreadable or invalid.
     pub fn read(path: &Path) -> Result<Plan, String> {
         let (settings, keys) = BackupSettings::read_with_keys(path)?;
         let (directory, name) =
@@ -112,7 +112,7 @@ impl Plan {
     /// Starts the thread.
     ///
     /// # Errors
-    /// There is no thread.
+    /// The thread cannot be spawned.
     pub fn start(
         self,
         coordinator: &Arc<Coordinator>,
@@ -122,7 +122,7 @@ impl Plan {
         let cancel = self.destination.cancel.clone();
         let report = Arc::clone(&self.report);
         let origin = Origin::read(&dir, node.shared().facts.cluster);
-        // Only a node without data has been through `check`.
+        // Only a node without data runs `check`. Unless it was restored, its first backup can wait.
         let is_new = origin.is_none() && report.access.is_proven();
         let first_wait = Wait::new(if is_new { self.settings.interval } else { Duration::ZERO });
         self.guard.arm(&dir);
@@ -152,7 +152,7 @@ impl Backups {
     /// Ends an upload that is under way, and gives it a moment to clean up.
     pub fn stop(self) {
         self.cancel.cancel();
-        // A file server that does not respond can hold the thread. Nothing needs its end.
+        // A hung file server can block the thread, which is then left behind.
         let _ = self.ended.recv_timeout(STOP_TIME_MAX);
     }
 }
@@ -162,18 +162,18 @@ struct LatestBackup {
     name: String,
     index: u64,
     bytes: u64,
-    /// As the destination lists it. `None`: it has not been asked yet.
+    /// The backup's entry in the destination's listing. `None`: it has not been listed yet.
     listed: Option<Entry>,
     /// The hash of its content, while its restore test is still to be done.
     untested: Option<LogicalHash>,
-    /// Retention has not yet deleted what this backup makes needless.
+    /// Whether retention has yet to delete the backups that this one supersedes.
     has_older: bool,
 }
 
 /// What this node has found out as the leader of one term.
 #[derive(Default)]
 struct LeaderState {
-    /// `None`: there is none that can be restored.
+    /// The newest backup. `None`: this cluster has none that can be restored.
     current: Option<LatestBackup>,
     listing: BackupListing,
     /// The last attempt to renew the listing has succeeded.
@@ -185,7 +185,7 @@ struct LeaderState {
 }
 
 impl LeaderState {
-    /// Whether the backup is from before two histories parted.
+    /// Whether the backup predates a fork, and so belongs to both the cluster and its clone.
     fn is_shared(&self, name: &String) -> bool {
         let mut forks = self.listing.forks.values().flatten();
         forks.any(|it| it.backups.contains(name) && !it.own.contains(name))
@@ -198,8 +198,9 @@ struct Uploader {
     node: NodeHandle,
     dir: PathBuf,
     report: Arc<Report>,
+    /// The clusters that this one replaces, if it was restored from a backup.
     origin: Option<Origin>,
-    /// Until the first backup of a cluster is due.
+    /// The time until the first backup of a cluster is due.
     first_wait: Wait,
     leader_state: LeaderState,
 }
@@ -244,6 +245,7 @@ impl Uploader {
             let began = Wait::new(interval);
             let had_one = self.leader_state.current.is_some();
             self.check_destination();
+            // The check may have found that the backup is lost, or must be replaced.
             let is_urgent = std::mem::take(&mut self.leader_state.is_urgent);
             let is_due = is_due || is_urgent || had_one && self.leader_state.current.is_none();
             if is_due {
@@ -272,7 +274,7 @@ impl Uploader {
         }
     }
 
-    /// Continues the schedule of the last process or leader.
+    /// Resumes the schedule of the last process or leader. Returns the wait for the next backup.
     fn take_over(&mut self) -> Wait {
         self.check_destination();
         let cluster = self.cluster();
@@ -293,7 +295,7 @@ impl Uploader {
         };
         self.report.state.lock().inherited = Some(newest.entry.modified);
         if id.index > index {
-            // A recovery by hand has given up what it holds.
+            // The backup holds writes that a manual recovery has discarded.
             return Wait::new(Duration::ZERO);
         }
         if newest.recipients() != self.plan.destination.keys.label() {
@@ -302,7 +304,7 @@ impl Uploader {
         }
         let interim = self.interim_metadata(&newest.entry.name);
         if interim.is_some_and(|path| path.exists() || path.with_extension("next").exists()) {
-            // Its process ended before it had written the description.
+            // The uploading process ended before it had stored the backup's metadata.
             return Wait::new(Duration::ZERO);
         }
         if id.index == index {
@@ -313,7 +315,7 @@ impl Uploader {
             index: id.index,
             bytes: newest.entry.bytes,
             listed: None,
-            // The process that has made it may have ended before its restore test.
+            // The uploading process may have ended before it had tested the backup.
             untested: objects::content(&newest.metadata).filter(|_| settings.verify),
             has_older: true,
         });
@@ -328,7 +330,7 @@ impl Uploader {
         self.node.shared().applier.changed_index.load(Ordering::Relaxed)
     }
 
-    /// After [`Uploader::back_up`]: why the destination may lack a write.
+    /// Says why the destination may still lack a write after [`Uploader::back_up`], if it may.
     fn shortfall(&self) -> Option<String> {
         if self.plan.destination.cancel.is_cancelled() {
             return Some("the leader is stopping".to_owned());
@@ -339,12 +341,8 @@ impl Uploader {
         let is_unsure = !is_listing_current || found.is_some_and(|it| !it.is_of(&cluster));
         let state = self.report.state.lock();
         let loss = state.loss.as_ref().filter(|_| current.is_none());
-        state
-            .problem
-            .as_ref()
-            .or(loss)
-            .or(state.restore_risk.as_ref().filter(|_| is_unsure))
-            .cloned()
+        let risk = state.restore_risk.as_ref().filter(|_| is_unsure);
+        state.problem.as_ref().or(loss).or(risk).cloned()
     }
 
     /// Makes a backup if there is something new.
@@ -373,7 +371,7 @@ impl Uploader {
     }
 }
 
-/// What is left of the interval after this backup, by the earlier of its times.
+/// The rest of the interval, counted from the earlier of the backup's upload and its timestamp.
 fn time_to_next_backup(backup: &PeriodicBackup, interval: Duration, now_us: i64) -> Duration {
     let rest = |since_us| rest_of(interval, since_us, now_us);
     rest(backup.stored_us()).min(backup.stamp_us.map_or(interval, rest))

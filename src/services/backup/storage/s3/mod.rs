@@ -1,9 +1,11 @@
 //! Objects in a bucket of Amazon S3, or of a service that speaks the same protocol (MinIO, Ceph,
 //! Cloudflare R2, Backblaze B2 and others).
 //!
-//! A larger object is uploaded in parts, and it appears when the last one is there. If that fails,
-//! the parts are deleted; after a crash they stay, invisible,
-//! until a lifecycle rule of the bucket deletes them.
+//! `Location` opens this `Storage` for backups. `credentials` finds the `keys` in the `environment`
+//! or through `sts`, `sign` signs requests, and `xml` and `refusal` parse responses.
+//!
+//! A large object is a multipart upload, which is aborted on failure. After a crash its parts stay,
+//! invisible, until a lifecycle rule of the bucket deletes them.
 
 mod credentials;
 mod environment;
@@ -39,10 +41,10 @@ use std::time::{Duration, Instant};
 use xml::element;
 
 const METADATA_PREFIX: &str = "x-amz-meta-";
-/// An object has at most 10,000 parts. So their size doubles each time after so many.
+/// The part size doubles after every so many parts, because an object has at most `PARTS_MAX`.
 const EQUAL_PARTS: usize = 2000;
 const PARTS_MAX: usize = 10_000;
-/// So much of a body tells whether it is an error.
+/// How much of a body is read to tell whether it is an error document.
 const ERROR_START_BYTES: u64 = 4096;
 
 /// The size of the part that follows `sent` others. Cloudflare R2 refuses parts of unequal size,
@@ -55,14 +57,14 @@ fn part_bytes(endpoint: Option<&str>, sent: usize) -> usize {
 /// Where the bucket is, and perhaps the keys for it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct S3Settings {
-    /// `https://host`; `None`: that of the environment, or Amazon.
+    /// The service's URL. `None` selects the environment's endpoint, or else Amazon's.
     pub endpoint: Option<String>,
-    /// `None`: it is found out.
+    /// `None`: the region comes from the environment, or from the service's responses.
     pub region: Option<String>,
     pub bucket: String,
-    /// The name of the bucket stands in the path, and not in the name of the host.
+    /// Whether the bucket is named in the URL's path instead of its host.
     pub path_style: bool,
-    /// The id and the secret of an access key. Without both, the environment knows them.
+    /// The id and the secret of an access key. If both are `None`, the environment is searched.
     pub keys: (Option<String>, Option<String>),
 }
 
@@ -76,7 +78,7 @@ impl S3Settings {
 }
 
 impl fmt::Debug for S3Settings {
-    /// Without the keys.
+    /// Omits the keys, which are secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("S3Settings")
             .field("endpoint", &self.endpoint)
@@ -90,13 +92,13 @@ impl fmt::Debug for S3Settings {
 pub struct S3 {
     clients: Clients,
     settings: S3Settings,
-    /// Stands before the name of every object.
+    /// The prefix of every object's key.
     prefix: String,
     credentials: Arc<CredentialsProvider>,
     corrections: Arc<Mutex<Corrections>>,
 }
 
-/// What responses of the service have corrected.
+/// The region and clock offset for signing, as learned from the service's error responses.
 #[derive(Clone, Debug)]
 struct Corrections {
     region: String,
@@ -125,7 +127,7 @@ struct Object<'a> {
     first: Vec<u8>,
     /// What follows the first part.
     content: &'a mut dyn Read,
-    /// The announced size of all.
+    /// The size of the whole object, if the caller has announced it.
     bytes: Option<u64>,
     metadata: &'a Metadata,
 }
@@ -148,7 +150,7 @@ impl S3 {
         if settings.endpoint.is_none()
             && let Some(url) = environment.endpoint("s3")
         {
-            // A host such as `localhost` has no name for each bucket.
+            // A host such as `localhost` has no subdomain for each bucket.
             settings.path_style |=
                 environment.wants_path_style() || !split_url(&url).1.contains('.');
             settings.endpoint = Some(url);
@@ -176,7 +178,7 @@ impl S3 {
         })
     }
 
-    /// Most services that are not Amazon's have no host with the name of the bucket.
+    /// Adds a hint at path style, because most services but Amazon's have no subdomain per bucket.
     fn with_advice(&self, error: Error) -> Error {
         let S3Settings { endpoint, bucket, .. } = &self.settings;
         let url = self.bucket(&self.corrections.lock().region).scheme_and_host;
@@ -199,7 +201,7 @@ impl S3 {
         let endpoint = endpoint.unwrap_or_else(|| amazon("s3", region));
         let (scheme, host, base) = split_url(&endpoint);
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-        // An address cannot have a name before it.
+        // An IP address cannot have a subdomain.
         let is_address = name.parse::<IpAddr>().is_ok() || name.starts_with('[');
         match *path_style || !is_label(bucket) || is_address {
             true => BucketUrl {
@@ -217,7 +219,7 @@ impl S3 {
         check_name(name).map(|()| format!("{}{name}", self.prefix))
     }
 
-    /// Sends a request and demands success.
+    /// Sends a request. Retries after temporary errors, and after correcting clock, region or keys.
     fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
         let mut retries = self.clients.retries(until);
         let mut has_renewed = false;
@@ -225,7 +227,7 @@ impl S3 {
             let corrections = self.corrections.lock().clone();
             let response = self.try_once(client, call, &corrections, until)?;
             let is_success = (200..300).contains(&response.status());
-            // A response without a tag may be an error, whatever its status says.
+            // A response without an ETag may be an error, whatever its status says.
             let needs_tag = matches!(call.method, "PUT" | "HEAD");
             if is_success && (!needs_tag || response.header("etag").is_some()) {
                 return Ok(response);
@@ -238,12 +240,13 @@ impl S3 {
                 }
                 return Err(self.unexpected_response("no ETag"));
             }
-            let may_improve = was_skewed
+            let mut may_improve = was_skewed
                 || refusal.needs_retry()
-                || self.learn_region(client, &refusal, &corrections, until)
-                || refusal.may_be_stale_keys()
-                    && !std::mem::replace(&mut has_renewed, true)
-                    && self.credentials.forget();
+                || self.learn_region(client, &refusal, &corrections, until);
+            if !may_improve && refusal.may_be_stale_keys() && !has_renewed {
+                has_renewed = true;
+                may_improve = self.credentials.forget();
+            }
             if !(may_improve && retries.wait()) {
                 return Err(self.refused(call.key, &refusal));
             }
@@ -282,7 +285,7 @@ impl S3 {
         web::send(client, call.method, &url, headers, call.body, until)
     }
 
-    /// Takes the time from a refusal. Returns whether the request was signed with a wrong one.
+    /// Corrects the clock offset from an error response. Returns whether it was wrong.
     fn learn_clock(&self, response: &Answer, before: &Corrections) -> bool {
         let error_s = clock_error_s(response, before.clock_s);
         let (400 | 401 | 403, Some(error_s)) = (response.status(), error_s) else { return false };
@@ -295,7 +298,7 @@ impl S3 {
         true
     }
 
-    /// Takes the region from a refusal, or asks the bucket. Returns whether it is another one.
+    /// Corrects the region from an error response, or asks the bucket. Returns whether it changed.
     fn learn_region(
         &self,
         client: &Client,
@@ -308,7 +311,7 @@ impl S3 {
             ErrorResponse::read(self.try_once(client, &call, before, until).ok()?).region
         };
         let region = match &refusal.region {
-            // Some services name it only in a body, and `HEAD` gets none.
+            // Some services name the region only in a body, and `HEAD` gets none.
             None if refusal.may_be_wrong_region() => ask("HEAD", &[][..])
                 .or_else(|| ask("GET", &[("list-type", "2"), ("max-keys", "1")])),
             region => region.clone(),
@@ -351,8 +354,8 @@ impl S3 {
         Error::new(ErrorKind::Temporary, text)
     }
 
-    /// The tag of an object. Without one, it is not the service that has responded: a proxy or the
-    /// portal of a network may say "200 OK" to everything.
+    /// Returns the ETag, which shows that the service itself has responded: a proxy or a captive
+    /// portal may say "200 OK" to everything.
     fn tag(&self, response: &Answer) -> Result<String, Error> {
         let tag = response.header("etag").ok_or_else(|| self.unexpected_response("no ETag"))?;
         Ok(tag.to_owned())
@@ -434,7 +437,7 @@ impl S3 {
         let query = &[("uploadId", id)];
         let call = Call { method: "POST", key, query, headers: &[], body: body.as_bytes() };
         match self.text(&call, "ETag", until) {
-            // It was done already, and the response was lost.
+            // An earlier attempt completed the upload, but its response was lost.
             Err(error)
                 if error.kind() == ErrorKind::NotFound
                     && self.is_last_upload(key, sent, metadata, until) =>
@@ -446,7 +449,7 @@ impl S3 {
     }
 }
 
-/// How operators know this destination.
+/// The URL of an object, for messages.
 pub fn display_url(settings: &S3Settings, key: &str) -> String {
     let S3Settings { endpoint, bucket, .. } = settings;
     match endpoint.as_deref().filter(|endpoint| !endpoint.ends_with("amazonaws.com")) {
@@ -512,7 +515,7 @@ impl Storage for S3 {
                 let resume = move |range: &str| get(&[("range", range)]);
                 return Ok(Box::new(Download::new(response, self.clients.retries(until), resume)));
             }
-            // A proxy has dropped the tag, or this is an error in spite of its status.
+            // A proxy has dropped the ETag, or this is an error in spite of its status.
             let mut start = Vec::new();
             let read = response.by_ref().take(ERROR_START_BYTES).read_to_end(&mut start);
             let refusal = ErrorResponse::of(500, &String::from_utf8_lossy(&start));
@@ -598,7 +601,7 @@ impl Storage for S3 {
         let key = self.key(name)?;
         let begun = self.begin(&key, &[], end_of(timeout));
         let id = begun.map_err(|error| self.with_advice(error))?;
-        // An upload without parts costs nothing.
+        // A failed abort is harmless, because an upload without parts costs nothing.
         let _ = self.abort(&key, &id);
         Ok(())
     }
