@@ -1,8 +1,11 @@
-//! Checks each request and calls the handler of its endpoint.
+//! Checks each request and calls its handler. The engine calls [`Front`] on an HTTP worker.
 //!
 //! The order of the checks is part of the API, because it decides which error a client gets:
-//! `OPTIONS`, the query string, the path, the site, the permissions, the name of the node, the
-//! method. Nothing here reads a body.
+//! `OPTIONS`, the query string, the path, cross-site requests, the permissions, the `Host` header,
+//! the method. None of these checks reads the body.
+//!
+//! *Streams* are sessions that span requests: transactions, and libSQL's protocol Hrana. An *edge
+//! replica* follows the cluster from outside Raft, and stores writes for it in an *outbox*.
 
 use crate::audit;
 use crate::basic;
@@ -68,8 +71,7 @@ pub struct ApiCall {
     /// The client. This node has checked its permissions; the leader checks them again.
     pub caller: Credentials,
     pub started: Instant,
-    /// Only a few requests with a large body are handled at the same time. This is the permission
-    /// for one of them, until the response is made.
+    /// The memory reserved for a large body, which is held until the response is made.
     pub turn: Option<Permit>,
 }
 
@@ -94,7 +96,7 @@ impl ApiCall {
 pub struct Front {
     api: Arc<Api>,
     common: Arc<CommonHeaders>,
-    /// What needs a real coordinator.
+    /// The parts that need a real coordinator. `None` until `with_streams` is called.
     services: Option<Arc<Services>>,
 }
 
@@ -140,7 +142,8 @@ impl Front {
         Front { services: Some(Arc::new(Services { streams, source, outbox })), ..self }
     }
 
-    /// Runs the checks. It changes nothing, because it may be called twice for a request.
+    /// Runs the checks, and words a refusal for the route's clients. It may run twice for one
+    /// request, so it does not count the request.
     fn admit(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
         self.check(head).map_err(|Refused { route, response }| {
             match params::decode_path(head.path).and_then(|path| router::find_for(head, &path)) {
@@ -172,23 +175,8 @@ impl Front {
         }
         let caller = basic::caller(head.headers);
         let origin = Origin::new(head.peer.ip());
-        let verdict = match route.has_sessions() {
-            true => streams::admission(access, &caller, origin),
-            false if route.is_activity() => match route.cancels_own(head.method) {
-                true => streams::admission(access, &caller, origin),
-                false => access.check_activity(&caller, Some(origin)),
-            },
-            false if route.is_for_edges() => access.check_replicate(&caller, Some(origin)),
-            false => match access.check(&caller, Some(origin), route.permissions) {
-                // Whoever may load must be able to ask which cluster this is, as `undo` does.
-                AccessDecision::Refused
-                    if (head.path, head.query) == ("/status", "key=lineage") =>
-                {
-                    access.check(&caller, Some(origin), &[Permission::Load])
-                }
-                verdict => verdict,
-            },
-        };
+        let verdict = self.authorize(route, head, &caller, origin);
+        // These responses reveal whether the password is right, even if the route is open to all.
         let shows_user = || {
             route.permissions == [Permission::Changes]
                 || head.headers.get("idempotency-key").is_some()
@@ -219,7 +207,7 @@ impl Front {
             && let Some(reason) = sites::host_refusal(http, head.headers)
             && !access.knows(&caller, origin)
         {
-            // With users, the browser asks for a password.
+            // Status 401 makes the browser ask for a password, which helps only if there are users.
             let status = if access.is_on() { 401 } else { 403 };
             return Err(without_route(reply::text_error(status, reason)));
         }
@@ -227,6 +215,32 @@ impl Front {
             return Err(Refused::by(route, 405));
         }
         Ok(Admitted { route, params, caller })
+    }
+
+    fn authorize(
+        &self,
+        route: &Route,
+        head: &HeadView<'_>,
+        caller: &Credentials,
+        origin: Origin,
+    ) -> AccessDecision {
+        let access = &self.api.access;
+        if route.has_sessions() || (route.is_activity() && route.cancels_own(head.method)) {
+            return streams::admission(access, caller, origin);
+        }
+        if route.is_activity() {
+            return access.check_activity(caller, Some(origin));
+        }
+        if route.is_for_edges() {
+            return access.check_replicate(caller, Some(origin));
+        }
+        match access.check(caller, Some(origin), route.permissions) {
+            // Whoever may load must be able to ask which cluster this is, as `undo` does.
+            AccessDecision::Refused if (head.path, head.query) == ("/status", "key=lineage") => {
+                access.check(caller, Some(origin), &[Permission::Load])
+            }
+            decision => decision,
+        }
     }
 
     /// Counts a request to an endpoint. To be called once for each request.
@@ -254,9 +268,11 @@ impl Front {
     }
 }
 
+/// Calls the route's handler. While the node restarts or awaits a leader, a timer retries instead.
 fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
     let streams = &services.streams;
     let coordinator = &services.streams.coordinator;
+    // An edge replica refuses what needs the leader, and reads locally by default.
     if let Some(refusal) = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect)) {
         match route.on_edge() {
             OnEdge::Served => {}
@@ -337,7 +353,7 @@ impl Handler for Front {
                 file_bytes_max(&self.api.config.data_dir)
             }
             Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
-            // A device cannot split a write that it has accepted.
+            // An outbox cannot split a write that it has accepted.
             Some(path) if path == WRITES_PATH => BATCH_BYTES_MAX as u64,
             Some(path) if path == SNAPSHOT_PATH => {
                 self.services.as_ref().map_or(0, |it| it.source.hashes_bytes_max())

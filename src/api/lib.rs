@@ -1,4 +1,4 @@
-//! The HTTP API, Hrana and the web console.
+//! The HTTP API, the web console, and Hrana, which is the protocol of libSQL's drivers.
 //!
 //! This crate is internal, and may change in any release. Programs use `ferrolite`.
 //!
@@ -13,7 +13,7 @@
 //!   (the table of paths), `dry_run` and `sites` (what pages of other sites may not do).
 //! - `handlers` has one file for each endpoint. They read the body with `statements` and `scan`
 //!   (JSON), and `rewrite` is for `/db/sql`.
-//! - `streams` has the requests that belong together: transactions, and libSQL's protocol.
+//! - `streams` has the sessions that span requests: interactive transactions and Hrana.
 //! - `coordinator::Backend` lists what the handlers need from the node.
 //! - `results`, `exact`, `errors`, `reply` and `headers` make the response.
 //!
@@ -39,8 +39,9 @@
 //! # Formats
 //!
 //! A request that is forwarded to the node of its stream (`streams::relay`) needs the feature
-//! bit `STREAMS`. From feature level 5 on it has a proof instead of the password. From level 6 on
-//! it has the lifetime of its key, and the baton of an open transaction has a log index.
+//! bit `STREAMS`. The rest depends on the feature level, the protocol version that all members
+//! share. From level 5 on, a hash replaces the password. From level 6 on, an idempotency key has a
+//! lifetime, and the baton (Hrana's session token) of an open transaction has a log index.
 
 mod audit;
 mod basic;

@@ -1,4 +1,5 @@
-//! Makes and sends the responses of the API.
+//! Builds and sends the responses of the API. `front` gives each handler an [`ApiReply`], which may
+//! be used later and from any thread. Sending also updates the metrics and the audit log.
 
 use crate::audit::Pending;
 use crate::engine::{PROXY_BUFFERING, Responder, Response, ResponseBody, Subprotocol};
@@ -12,9 +13,10 @@ use std::time::Instant;
 pub struct ApiReply {
     responder: Responder,
     common: Arc<CommonHeaders>,
-    /// Counts the response.
+    /// The metrics that record the response's status and latency.
     endpoint: &'static Endpoint,
     started: Instant,
+    /// The audit record, if any, that waits for the response's status.
     pub(crate) audit: Pending,
 }
 

@@ -1,5 +1,6 @@
-//! Makes the responses of `/db/execute`, `/db/query` and `/db/request`. Runs on workers, because it
-//! may block and take some time.
+//! Makes the JSON responses for the handlers of `/db/execute`, `/db/query` and `/db/request`.
+//! Reading and encoding may block, so they run on HTTP workers. A `ReadPermit` says that this
+//! replica is current enough for the requested consistency level.
 
 use crate::engine::Response;
 use crate::errors;
@@ -18,8 +19,8 @@ use ferrolite_sql::language::tokens::mentions;
 const TEXT_ROWS_DROPPED: &str = "the statement has run, but its rows were dropped: too many writes \
                                  return large results at once (-memory-budget)";
 
-/// If the SQL has one of `keywords`, it may return rows, and this waits while those of other writes
-/// pile up. The error is the response.
+/// Waits for a slot if the SQL has one of `keywords` and so may return rows. Slots limit the rows
+/// that await encoding. `Ok(None)`: the write needs no slot. The error is the response.
 pub(crate) fn admit_write(
     call: &ApiCall,
     request: &Request,
@@ -28,25 +29,24 @@ pub(crate) fn admit_write(
     if !request.statements.iter().any(|it| keywords.iter().any(|word| mentions(&it.sql, word))) {
         return Ok(None);
     }
-    // The other workers encode the rows.
+    // At most half of the workers wait, because the others must encode rows to free slots.
     let waiters_max = call.api.config.http.workers_max / 2;
     let text = "busy with the large results of other writes (-memory-budget): try again";
     let slot = RETURNED_ROWS.enter(waiters_max, budget::get().large_bytes / 2);
     slot.map(Some).ok_or_else(|| reply::text_error(503, text))
 }
 
-/// Responds to a request when it has gone through the log. The function never blocks.
+/// Returns the callback that responds to a write. It may run on the applier, so it never blocks.
 pub(crate) fn when_written(call: ApiCall, reply: ApiReply, mut slot: Option<Slot>) -> WriteDone {
     Box::new(move |mut outcome| {
-        if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome)
-            && !slot.count(
-                results.iter().map(StatementResult::row_bytes).sum(),
-                budget::get().work_bytes(),
-            )
-        {
-            for result in results.iter_mut().filter(|result| result.row_bytes() > 0) {
-                *result =
-                    StatementResult::Error { text: TEXT_ROWS_DROPPED.to_owned(), is_read: false };
+        if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome) {
+            let bytes = results.iter().map(StatementResult::row_bytes).sum();
+            let fits = slot.count(bytes, budget::get().work_bytes());
+            if !fits {
+                for result in results.iter_mut().filter(|result| result.row_bytes() > 0) {
+                    let text = TEXT_ROWS_DROPPED.to_owned();
+                    *result = StatementResult::Error { text, is_read: false };
+                }
             }
         }
         reply.send_with(move || {
@@ -104,7 +104,7 @@ fn encoder(call: &ApiCall) -> ResultEncoder {
     })
 }
 
-/// `served_by` is the leader, if it was asked.
+/// Finishes a response with status 200. `served_by` is the leader, or `None` for this node.
 fn success(
     call: &ApiCall,
     mut encoder: ResultEncoder,

@@ -1,4 +1,8 @@
-//! The table of the API's paths.
+//! The table of the API's routes, in which `front` looks up each request.
+//!
+//! `front` itself dispatches the routes whose handler is `unavailable`: that is only the fallback
+//! of a node without the service. Hrana is libSQL's protocol, an *activity* is a running statement
+//! or transaction, and an *edge replica* is a node outside Raft, with an *outbox* for writes.
 
 use crate::engine::HeadView;
 use crate::front::ApiCall;
@@ -21,7 +25,7 @@ use ferrolite_services::edge::{LOG_PATH, SNAPSHOT_PATH};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Match {
     Exact,
-    /// The path of the request only has to begin with it.
+    /// The request's path only has to begin with the route's.
     Prefix,
 }
 
@@ -38,7 +42,8 @@ pub struct Route {
     pub kind: Match,
     /// Empty means every method.
     pub methods: &'static [&'static str],
-    /// The client needs all of them. Empty means that everybody may use the endpoint.
+    /// The client needs all of these. Empty means public, except for sessions, activities and edge
+    /// replicas, which `front` checks separately.
     pub permissions: &'static [Permission],
     /// The content type of the response if permission or method are refused.
     pub content_type: Option<&'static str>,
@@ -49,9 +54,9 @@ pub struct Route {
     pub handle: fn(ApiCall, ApiReply),
 }
 
-/// What `/metrics` tells apart. The endpoints of operators and unknown paths are one.
+/// The endpoints that `/metrics` reports. Administrative and unknown paths share `OTHER`.
 pub static ENDPOINTS: [&Endpoint; 6] = [&EXECUTE, &QUERY, &REQUEST, &BACKUP, &LOAD, &OTHER];
-/// The same for the routes with sessions.
+/// The endpoints of the routes with sessions, which `/metrics` also reports.
 pub(crate) static SESSION_ENDPOINTS: [&Endpoint; 2] = [&TRANSACTION, &HRANA];
 static TRANSACTION: Endpoint = Endpoint::new("transaction");
 static HRANA: Endpoint = Endpoint::new("hrana");
@@ -61,7 +66,7 @@ static REQUEST: Endpoint = Endpoint::new("request");
 static BACKUP: Endpoint = Endpoint::new("backup");
 static LOAD: Endpoint = Endpoint::new("load");
 pub static OTHER: Endpoint = Endpoint::new("other");
-/// `/metrics` leaves it out: a probe that gets status 503 has its response, and is no server error.
+/// `/metrics` omits readiness probes, whose status 503 is a valid answer and no server error.
 static PROBE: Endpoint = Endpoint::new("probe");
 
 impl Route {
@@ -69,8 +74,8 @@ impl Route {
         self.methods.is_empty() || self.methods.contains(&method)
     }
 
-    /// Whether `streams` serves it. The client needs the permission to read or to write, and the
-    /// session checks each statement.
+    /// Whether `streams` serves this route. The client needs the permission to read or to write,
+    /// and its SQL session checks each statement.
     pub(crate) fn has_sessions(&self) -> bool {
         SESSION_ENDPOINTS.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
     }
@@ -80,12 +85,12 @@ impl Route {
         std::ptr::eq(&HRANA, self.endpoint)
     }
 
-    /// Whether it lists or cancels activities. That needs the permission `activity`.
+    /// Whether this route lists or cancels activities, which needs the permission `activity`.
     pub(crate) fn is_activity(&self) -> bool {
         self.permissions.is_empty() && self.path.starts_with(ACTIVITY)
     }
 
-    /// Whether edge replicas ask it. That needs the permission `replicate`.
+    /// Whether edge replicas call this route, which needs the permission `replicate`.
     pub(crate) fn is_for_edges(&self) -> bool {
         self.permissions.is_empty() && self.path.starts_with("/db/edge/")
     }
@@ -108,7 +113,7 @@ impl Route {
         }
     }
 
-    /// Whether it only reports on the node.
+    /// Whether this route only reports on the node.
     pub(crate) fn is_for_monitoring(&self) -> bool {
         matches!(self.permissions, [Ready | Status])
     }
@@ -131,7 +136,7 @@ pub fn find(path: &str) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.matches(path))
 }
 
-/// The same for a request with this head. Only `/` has a route that depends on it.
+/// Like [`find`], but `POST /` with a body is libSQL's older API instead of the console.
 pub(crate) fn find_for(head: &HeadView<'_>, path: &str) -> Option<&'static Route> {
     let has_statements = (head.method, path) == ("POST", "/") && head.body_bytes != Some(0);
     if has_statements { Some(&STATEMENTS) } else { find(path) }
@@ -139,11 +144,11 @@ pub(crate) fn find_for(head: &HeadView<'_>, path: &str) -> Option<&'static Route
 
 /// Whether the body of a request to this path may be a whole database.
 pub fn takes_database(path: &str) -> bool {
-    // Each request asks, so the table is not searched.
+    // This runs for every request, so it avoids a search of the table.
     path == BOOT_PATH || path.starts_with(LOAD_PATH)
 }
 
-/// Its body is a file that is never in memory as a whole, like a database.
+/// The body of an import is a file that is never in memory as a whole.
 pub(crate) const IMPORT: &str = "/db/import";
 pub(crate) const LOAD_PATH: &str = "/db/load";
 const BOOT_PATH: &str = "/boot";

@@ -1,4 +1,4 @@
-//! Reads the body of a request: a JSON list of statements, or the text of one statement.
+//! Parses a request body for the handlers: a JSON list of statements, or plain SQL text.
 //!
 //! This runs for every write. So it reads the body only once, builds no tree of JSON values, and
 //! allocates once for each string. The error texts are part of the API. The client gets the first
@@ -11,15 +11,14 @@ use ferrolite_base::text;
 use ferrolite_base::text::blob_literal;
 use std::borrow::Cow;
 
-/// Most statements and parameters in one body, counted together. One of them may have only two
-/// bytes in the body, but needs about a hundred bytes of memory, and its result as much again. So
-/// the limit of the body's size is not enough.
+/// The limit of statements and parameters in one body, together. A size limit is not enough: an
+/// item of two bytes needs about a hundred bytes of memory, and its result as much again.
 pub const ITEMS_MAX: usize = 250_000;
 
-/// Up to this number of names, each is compared with all others. More names are sorted first.
+/// Up to this many names are checked for duplicates pairwise. More are sorted first.
 const NAMES_COMPARED_PAIRWISE_MAX: usize = 16;
 
-/// Most characters of the body that an error text contains.
+/// The most characters of the body that an error message quotes.
 const SPELLING_CHARS_MAX: usize = 400;
 
 /// Why a body is refused. `Display` is the text that the client gets.
@@ -43,7 +42,7 @@ pub enum BodyError {
     /// The number with this text is too large for a REAL.
     #[error("invalid number {0}")]
     InvalidNumber(String),
-    /// An object has two values for this name, and nobody knows which one is right.
+    /// An object has two values for the parameter with this name.
     #[error("duplicate parameter {}", text::quote(.0))]
     DuplicateName(String),
     #[error("body is not valid UTF-8")]
@@ -242,7 +241,7 @@ fn text_or_blob(text: Cow<'_, str>) -> Value {
     }
 }
 
-/// The beginning of a text, for an error text.
+/// Truncates a text for an error message.
 fn shorten(text: &str) -> String {
     match text.char_indices().nth(SPELLING_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),

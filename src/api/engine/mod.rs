@@ -1,5 +1,5 @@
 //! The HTTP/1.1 engine. It reads requests from sockets, calls a [`Handler`] with each
-//! [`HttpRequest`], and writes the [`Response`]s.
+//! [`HttpRequest`], and writes the [`Response`]s. The server starts it as an [`Engine`].
 //!
 //! It knows nothing about SQL or Raft. A handler may respond at once, or keep the [`Responder`] and
 //! respond later from any thread. So a write that waits for the log needs no worker.
@@ -10,7 +10,7 @@
 //!   (`pool`).
 //! - `http-N` (`worker`) all wait on one epoll instance (`poller`). The worker that gets an event
 //!   reads and parses the request, runs the handler and writes the response itself.
-//! - `http-spare` (`spare`) responds to health probes while all of those are busy.
+//! - `http-spare` (`spare`) responds to health probes while all workers are busy.
 //!
 //! Only one worker at a time works on a connection (`slots`). Other threads leave signals there, or
 //! send a response through the queue of jobs (`shared`, `responder`).
@@ -18,10 +18,9 @@
 //! # Files
 //!
 //! - a connection: `conn` (its state), `receive` (reads bodies), `respond`, `stream` and `feed`
-//!   (write responses), `socket`, `handshake` (begins encrypted ones), `websocket`
+//!   (write responses), `socket`, `handshake` (TLS), `websocket`, `presence` (detects disconnects)
 //! - formats, as pure functions: `head`, `chunked`, `reply`, `frames`
-//! - limits: `config`, `budget`; and where bodies and responses wait when they are large: `body`,
-//!   `output`
+//! - limits: `config`, `budget`, `admission`; buffers for large messages: `body`, `output`
 //! - `server` starts and stops everything, and `drain` sends the clients away before a stop
 //! - `authorization` ends the requests of clients that have lost their access
 //! - `executor` runs work that belongs to no connection
@@ -115,8 +114,7 @@ pub struct HttpRequest {
 pub struct Headers(pub Vec<(String, Vec<u8>)>);
 
 impl Headers {
-    /// The value of the first header with this name, if it is UTF-8. Upper and lower case are the
-    /// same.
+    /// The value of the first header with this name, ignoring case. `None` also if it is not UTF-8.
     pub fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(n, _)| n.eq_ignore_ascii_case(name));
         found.and_then(|(_, v)| std::str::from_utf8(v).ok())
@@ -209,8 +207,7 @@ pub trait Handler: Send + Sync + 'static {
         None
     }
 
-    /// Most bytes of the body of a request to this path. `others_max` is the usual limit. Must not
-    /// block.
+    /// The size limit of a request body for this path, by default `others_max`. Must not block.
     fn body_bytes_max(&self, _path: &str, others_max: u64) -> u64 {
         others_max
     }

@@ -1,5 +1,5 @@
-//! `POST /db/execute`: writes. With the parameter `queue`, they are collected and written in
-//! batches.
+//! `POST /db/execute`: passes writes to the backend, which commits them through the Raft log and
+//! calls back with the results. With the parameter `queue`, they are buffered and batched instead.
 
 use super::{json_or_plain_statements, json_statements, to_request};
 use crate::engine::Response;
@@ -22,6 +22,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     };
     vars::http::EXECUTE_STMTS_RX.add(statements.len() as u64);
     let request = to_request(&call, statements);
+    // A user whose roles allow no write is served as a reader, and adds nothing to the log.
     if call.api.access.may_only_read(&call.caller) {
         return super::query::read(call, reply, request, ReadPurpose::Request);
     }
@@ -42,7 +43,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
 fn queue(mut call: ApiCall, reply: ApiReply) {
     vars::http::QUEUED_EXECUTIONS.add(1);
     if call.request.headers.get("idempotency-key").is_some() {
-        // A queued write has no outcome that a repetition could be given.
+        // A queued write has no stored outcome to return to a retry.
         let text = "Idempotency-Key cannot be used with queue: leave out one of them";
         return reply.send(reply::text_error(400, text));
     }

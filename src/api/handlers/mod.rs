@@ -1,5 +1,7 @@
-//! The handlers of the endpoints, one file for each, and the functions that they share. Handlers
-//! run on workers. They do not wait there for the log, but pass a function that is called later.
+//! The handlers of the endpoints, one module each, and their helpers for bodies and options.
+//!
+//! `front` calls a handler on an HTTP worker. A handler does not wait for a commit, but passes a
+//! callback that responds. An `Err(Response)` is the refusal to send to the client.
 
 pub(crate) mod activity;
 pub mod admin;
@@ -45,12 +47,11 @@ use ferrolite_replica::coordinator::{
 use std::io::{self, Seek};
 use std::os::unix::fs::FileExt;
 
-/// Most bytes of a body that is one small JSON object.
+/// The size limit of a body that is one small JSON object.
 const SMALL_BODY_BYTES_MAX: u64 = 64 * 1024;
 
-/// Most bytes of an `Idempotency-Key`.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 200;
-/// From this age on, a short-lived key may expire before its repetition reaches the log.
+/// From this age on, a short-lived idempotency key may expire before its retry reaches the log.
 const SHORT_KEY_LATE_SECONDS: f64 = 180.0;
 
 /// Reads the body as a JSON list of statements. The error is the response for the client.
@@ -59,7 +60,7 @@ fn json_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
     statements::parse_statements(&body).map_err(bad_body)
 }
 
-/// The same. But if the content type is `text/plain`, the body is one string of SQL.
+/// Like `json_statements`, but a `text/plain` body is one string of SQL.
 fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
     if !is_plain_text(call) {
         return json_statements(call);
@@ -90,6 +91,7 @@ pub(crate) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
         let memory =
             memory.saturating_mul(budget::BODY_COPIES).saturating_add(items * budget::ITEM_BYTES);
         let start = call.request.body.start(BODY_START_BYTES).unwrap_or_default();
+        // Other large requests may be waiting for an open transaction, so it has its own budget.
         let gate = match streams::continues(&call.request.path, &call.caller, &start) {
             true => &admission::TRANSACTION_BODIES,
             false => &admission::LARGE_BODIES,
@@ -104,7 +106,7 @@ pub(crate) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
     call.take_body().map_err(|error| cannot_read_body(&error))
 }
 
-/// Most statements and parameters that a body can have: there is a separator between any two.
+/// An upper bound of the statements and parameters in a body, from a count of its separators.
 fn items_max(body: &Body) -> io::Result<usize> {
     let separators = |bytes: &[u8]| memchr::memchr2_iter(b',', b';', bytes).count();
     let mut items = 1;
@@ -126,12 +128,12 @@ fn cannot_read_body(error: &io::Error) -> Response {
     reply::text_error(500, format_args!("cannot read the request body: {error}"))
 }
 
-/// The first bytes of a body that may be a database, also a compressed one.
+/// The first bytes of a body, decompressed if necessary, to tell whether it is a database.
 fn start(body: &Body) -> io::Result<Vec<u8>> {
     body.start(PACKED_START_BYTES).map(unpacked_start)
 }
 
-/// Why the body must not be loaded, if it is the dump of another database.
+/// Returns a refusal if the body is a dump of another database system, such as PostgreSQL.
 fn foreign_dump(body: &Body) -> Option<Response> {
     let refusal = match body {
         Body::Memory(bytes) => dump_refusal(bytes.as_slice()),
@@ -177,7 +179,7 @@ pub(crate) fn idempotency_key(call: &ApiCall) -> Result<Option<Box<[u8]>>, Respo
     Ok(Some([key.as_bytes(), lifetime_mark(call)?].concat().into()))
 }
 
-/// What `Idempotency-Key-Lifetime` and `Idempotency-Key-Age` add to a key.
+/// The suffix that encodes `Idempotency-Key-Lifetime` and `Idempotency-Key-Age` in a key.
 fn lifetime_mark(call: &ApiCall) -> Result<&'static [u8], Response> {
     let header = |name| call.request.headers.get(name);
     let Some(lifetime) = header("idempotency-key-lifetime") else { return Ok(b"") };

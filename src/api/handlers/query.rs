@@ -1,4 +1,5 @@
 //! `GET` and `POST /db/query`: reads at the chosen consistency level, on a read-only connection.
+//! The backend grants a *permit* once this replica is current enough for that level.
 
 use super::{json_or_plain_statements, read_options, to_request};
 use crate::front::ApiCall;
@@ -35,7 +36,7 @@ struct Waiting {
 /// needed while it waits.
 pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: ReadPurpose) {
     let mut options = read_options(&call, purpose);
-    // With it, the client can cancel the read.
+    // The client can cancel the read by this key. An invalid key is ignored.
     options.idempotency_key = super::idempotency_key(&call).unwrap_or_default();
     let backend = call.api.backend.clone();
     let read = Box::new(Waiting { call, request, options: options.clone() });

@@ -1,5 +1,5 @@
 //! `POST /db/request`: reads and writes in one request. If there are only reads, it is handled like
-//! a query. Otherwise all of it goes through the log.
+//! a query, except at level `strong`. Otherwise all of it goes through the Raft log.
 
 use super::{json_statements, query, to_request};
 use crate::front::ApiCall;
@@ -15,6 +15,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     };
     vars::http::REQUEST_STMTS_RX.add(statements.len() as u64);
     let request = to_request(&call, statements);
+    // A user whose roles allow no write is served as a reader, and adds nothing to the log.
     if call.api.access.may_only_read(&call.caller) {
         return query::read(call, reply, request, ReadPurpose::Request);
     }

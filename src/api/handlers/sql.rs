@@ -1,5 +1,5 @@
-//! `/db/sql`: checks the syntax of statements, and shows them with calls of random and of time
-//! replaced by values. Nothing is executed, so that the tables in the statements may not exist.
+//! `/db/sql`: checks the syntax of statements, and shows them with random and time functions
+//! replaced by values, as rqlite's clients expect. Nothing runs, so the tables need not exist.
 //!
 //! With the parameter `split`, a string may contain several statements, and each of them has its
 //! own result. So a client can split a text from a user at the right positions.

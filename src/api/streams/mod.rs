@@ -1,10 +1,10 @@
-//! Requests that belong together: the streams of libSQL's protocol (`hrana`), and the transactions
-//! of `/db/transactions` (`transactions`). Each has a [`Session`], which runs the SQL and checks
-//! the permissions.
+//! A *stream* is a series of requests that share a [`Session`], which runs their SQL and checks
+//! permissions. It belongs to libSQL's protocol (`hrana`) or to `/db/transactions`
+//! (`transactions`). The way in is `Streams::handle`, which `front` calls.
 //!
-//! Between two requests the client has a `ticket`, and the session waits in the `registry` of the
-//! node that began it. Other nodes send their requests there (`relay`), and fetch large
-//! responses in `parts`.
+//! Between requests the client has a `ticket` (in Hrana, a *baton*), and the session waits in the
+//! `registry` of one node, its *holder*. Other nodes forward requests there (`relay`), and fetch
+//! large responses in `parts`.
 //!
 //! No worker waits for the log, for the write lock or for another node: see [`when_done`].
 
@@ -61,19 +61,21 @@ pub struct Streams {
 
 /// A request, from a client or from the node that the client has reached.
 struct StreamRequest {
-    /// Decoded.
+    /// The path, percent-decoded.
     path: String,
     query: String,
     params: Params,
     caller: Credentials,
+    /// The idempotency key, followed by the mark of its lifetime if it has one.
     key: Option<Box<[u8]>>,
     body: Vec<u8>,
 }
 
 /// Where the response goes.
 enum ReplyTo {
-    /// With the permission for a large body.
+    /// To the client. The permit reserves the memory of a large body until the response is sent.
     Client(ApiReply, Option<Permit>),
+    /// To the node that has forwarded the request.
     Node(AnswerSender, Executor),
 }
 
@@ -139,7 +141,7 @@ impl Streams {
             Ok(read) => read,
             Err(response) => return reply.send(readable(route, response)),
         };
-        // The request may go to a node that knows no lifetimes.
+        // The request may be forwarded to an older node, which cannot read a key's lifetime.
         let has_lifetimes = || self.coordinator.replica.has_level(FeatureLevel::SIXTH);
         let key =
             key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
@@ -188,7 +190,8 @@ pub(crate) fn admission(
     origin: Origin,
 ) -> AccessDecision {
     let check = |needed: &[Permission]| access.check(caller, Some(origin), needed);
-    // Both come first, so that every password that a session will check counts as a guess.
+    // The strictest check comes first, so that any password that the session will verify later is
+    // counted by the limit on guesses.
     match check(&[Permission::Query, Permission::Execute]) {
         AccessDecision::Refused => match check(&[Permission::Query]) {
             AccessDecision::Refused => check(&[Permission::Execute]),
@@ -212,8 +215,8 @@ pub(crate) fn readable(route: &Route, refusal: Response) -> Response {
     }
 }
 
-/// The key with which a COMMIT asks for its verdict: only the lifetime, because the client's own
-/// part may stand for another request.
+/// Reduces an idempotency key to its lifetime, for a retried COMMIT that looks up its outcome. The
+/// client's part is dropped, because another request may have used it.
 fn without_own_part(key: &[u8]) -> Box<[u8]> {
     split_at_lifetime(key)[1].into()
 }
@@ -223,7 +226,7 @@ pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
     reply.send(reply::text_error(501, "transactions are not available on this server"));
 }
 
-/// `GET /v2` and the like.
+/// `GET /v1`, `/v2` and `/v3`, by which drivers find out which versions of Hrana are supported.
 pub(crate) fn version(_: ApiCall, reply: ApiReply) {
     reply.send(reply::body(200, "text/plain", "This is Hrana over HTTP, with JSON.\n"));
 }
@@ -234,13 +237,13 @@ pub(crate) fn server_version(_: ApiCall, reply: ApiReply) {
     reply.send(reply::body(200, "text/plain", version));
 }
 
-/// `GET /info`, the first request of an embedded replica. After an error here, some drivers change
-/// to gRPC, where they report every refusal as a timeout. So the next request is refused.
+/// `GET /info`, the first request of libSQL's embedded replicas. Only their next one is refused:
+/// after an error here, some drivers switch to gRPC and report a misleading timeout.
 pub(crate) fn replica_info(_: ApiCall, reply: ApiReply) {
     reply.send(reply::json("{\"current_generation\":1}"));
 }
 
-/// The downloads and uploads of an embedded replica. Drivers would retry after a status of 5xx.
+/// Refuses to sync an embedded replica. The status is 404, because drivers would retry after 5xx.
 pub(crate) fn refuse_replica(_: ApiCall, reply: ApiReply) {
     let text = "Ferrolite does not support embedded replicas: remove syncUrl or sync_url, and \
                 connect to this URL directly";
@@ -272,7 +275,7 @@ impl ReplyTo {
         }
     }
 
-    /// If the client goes during the coming wait, the work that would resume is dropped.
+    /// Makes a disconnect during the coming wait drop the work that `resume` would run.
     fn watch_client(&self) {
         if let ReplyTo::Client(reply, _) = self {
             reply.watch_client();

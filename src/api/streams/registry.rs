@@ -1,4 +1,8 @@
-//! The streams that wait on this node for their next request. Any thread.
+//! Keeps *streams* (SQL sessions that span HTTP requests) between their requests. Any thread.
+//!
+//! A handler calls `claim` with the client's *ticket*, runs the request, and returns the stream
+//! with `hold`. A timer rolls idle streams back. The tickets of libSQL's protocol, *batons*, are
+//! valid once, so recently *spent* ones are remembered.
 
 use super::hrana::SqlStore;
 use super::ticket::{Kind, StreamId, Ticket};
@@ -12,9 +16,9 @@ use std::time::{Duration, Instant};
 
 /// A used baton is remembered for one to two of these periods.
 const SPENT_PERIOD: Duration = Duration::from_secs(10);
-/// Most streams. Those without a transaction or stored SQL do not count: they are not kept.
+/// The limit of held streams. Those without a transaction or stored SQL are not held at all.
 const STREAMS_MAX: usize = 4096;
-/// Most used batons that are remembered from one period.
+/// The most streams whose spent baton is remembered from one period.
 const SPENT_MAX: usize = 14_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,18 +27,27 @@ pub(super) struct Stream {
     pub texts: SqlStore,
 }
 
-/// Why a ticket does not give its stream. The stream stays as it is.
+/// Why a ticket was refused. The stream stays as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The password differs.
+    /// The credentials differ from those that began the stream.
     WrongPassword,
-    /// A request has used the ticket. It may still run.
+    /// Another request has used the ticket, and may still be running.
     Used,
     /// The stream has ended or expired, or this process never had it.
     Gone,
 }
 
-/// There are [`STREAMS_MAX`] streams.
+/// Whose a stream is, as far as this node knows.
+pub(super) enum Owner {
+    User(Credentials),
+    /// The stream is not held here. `last_spent` is its last used baton, if that is remembered.
+    Gone {
+        last_spent: Option<u32>,
+    },
+}
+
+/// The registry already holds [`STREAMS_MAX`] streams.
 pub(super) struct Full;
 
 impl Full {
@@ -66,7 +79,7 @@ struct Entry {
     stream: Option<Stream>,
 }
 
-/// The slot of a stream while its request runs. If it is dropped, the stream has ended.
+/// Reserves a stream's entry while its request runs. Dropping it, outside `hold`, ends the stream.
 pub(super) struct Lease {
     registry: Option<Arc<Registry>>,
     id: StreamId,
@@ -87,19 +100,15 @@ impl Registry {
         self.state.lock().held.keys().copied().collect()
     }
 
-    /// The user of a stream.
-    ///
-    /// # Errors
-    /// This node does not hold it. With the last baton that it is known to have used.
-    pub fn user_of(&self, id: &StreamId) -> Result<Credentials, Option<u32>> {
+    pub fn owner_of(&self, id: &StreamId) -> Owner {
         let state = self.state.lock();
-        state.held.get(id).map(|entry| entry.user.clone()).ok_or_else(|| state.last_spent(id))
+        match state.held.get(id) {
+            Some(entry) => Owner::User(entry.user.clone()),
+            None => Owner::Gone { last_spent: state.last_spent(id) },
+        }
     }
 
-    /// Uses up a baton of the kind `Free`.
-    ///
-    /// # Errors
-    /// This node remembers that it was used.
+    /// Records the use of a baton whose stream is not held here. Fails if it is known to be spent.
     pub fn spend(self: &Arc<Self>, ticket: &Ticket) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         if state.is_spent(ticket) {
@@ -111,9 +120,6 @@ impl Registry {
     }
 
     /// Takes a stream out for one request.
-    ///
-    /// # Errors
-    /// See [`Refusal`].
     pub fn claim(
         self: &Arc<Self>,
         ticket: &Ticket,
@@ -137,27 +143,29 @@ impl Registry {
         Ok((stream, Lease { registry: Some(Arc::clone(self)), id: ticket.id }))
     }
 
-    /// Ends the stream if `ticket` is the last one that it has used, and says whether it is. A
+    /// Ends the stream if `ticket` is its most recently used one, and returns whether that is so. A
     /// request that still runs is not interrupted.
     pub fn abandon(&self, ticket: &Ticket, user: &Credentials) -> bool {
         let mut state = self.state.lock();
         let last_used = match state.held.get(&ticket.id) {
             Some(entry) if entry.user != *user => None,
-            Some(entry) => entry.sequence.checked_sub(entry.stream.is_some().into()),
+            // An idle stream's entry already has the sequence of the next, unused baton.
+            Some(entry) if entry.stream.is_some() => entry.sequence.checked_sub(1),
+            Some(entry) => Some(entry.sequence),
             None => state.last_spent(&ticket.id),
         };
         let is_last = last_used == Some(ticket.sequence);
         let ended = if is_last { state.held.remove(&ticket.id) } else { None };
-        // The session rolls back when it is dropped, which needs no lock of ours.
+        // Dropping the session rolls it back, which is done outside the lock.
         drop(state);
         drop(ended);
         is_last
     }
 
-    /// Keeps a stream until `ticket` comes. A new stream has no lease.
+    /// Keeps a stream until a request presents `ticket`. A new stream has no lease.
     ///
     /// # Errors
-    /// There is no capacity for a new one. It is rolled back.
+    /// There is no room for a new stream, which is then rolled back.
     pub fn hold(
         self: &Arc<Self>,
         ticket: &Ticket,
@@ -165,11 +173,15 @@ impl Registry {
         stream: Stream,
         lease: Option<Lease>,
     ) -> Result<(), Full> {
-        let is_known = lease.is_some_and(|mut lease| lease.registry.take().is_some());
+        let is_known = lease.is_some();
+        if let Some(mut lease) = lease {
+            // Without its registry, the dropped lease leaves the entry in place.
+            lease.registry.take();
+        }
         let mut state = self.state.lock();
         let is_full = state.held.len() >= STREAMS_MAX;
         let slot = state.held.entry(ticket.id);
-        // It was abandoned while its request ran.
+        // The stream was abandoned while its request ran.
         if is_known && matches!(slot, hash_map::Entry::Vacant(_)) {
             return Ok(());
         }
@@ -186,7 +198,8 @@ impl Registry {
     }
 
     fn keep_sweeping(self: &Arc<Self>, state: &mut State) {
-        if !std::mem::replace(&mut state.is_sweeping, true) {
+        if !state.is_sweeping {
+            state.is_sweeping = true;
             let registry = Arc::downgrade(self);
             self.timer.after(SWEEP_INTERVAL, move || {
                 if let Some(registry) = registry.upgrade() {
@@ -209,7 +222,7 @@ impl Registry {
         if !state.held.is_empty() || state.spent.iter().any(|spent| !spent.is_empty()) {
             self.keep_sweeping(&mut state);
         }
-        // Sessions roll back when they are dropped, which needs no lock of ours.
+        // Dropping the sessions rolls them back, which is done outside the lock.
         drop(state);
         drop(expired);
     }

@@ -1,4 +1,6 @@
-//! Forwards a request to the node that holds its stream, and brings the response back.
+//! Forwards a request of a *stream* (an SQL session that spans requests) to its *holder*, the node
+//! that keeps the session. The client's ticket, or *baton*, names both. The node that the client
+//! has reached calls `forward`, and the holder calls `receive`.
 //!
 //! ```text
 //! request  = path, "\n", query, "\n", idempotency key, "\n", body
@@ -7,15 +9,16 @@
 //!
 //! The line break before the lifetime of a key (feature level 6) travels as "\r".
 //!
-//! From feature level 5 on, the password stays here. The holder has it from the request that began
-//! the stream, and gets a proof that this request has the same one. If the stream has ended, the
-//! forwarding node goes on, because that may take the password.
+//! From feature level 5 on, the password is not forwarded. The holder has it from the stream's
+//! first request, and gets a hash as *proof* that this request has the same. If the stream has
+//! ended, the forwarding node handles the request itself, because that may need the password.
 //!
 //! ```text
 //! request  = "@", stream id (16 bytes), proof (32 bytes), the request as above
 //! response = as above, or "@" and perhaps the sequence u32 of the last baton that was used
 //! ```
 
+use super::registry::Owner;
 use super::ticket::{Kind, StreamId, Ticket};
 use super::{ReplyTo, StreamRequest, Streams, parts};
 use crate::engine::{Response, ResponseBody};
@@ -26,12 +29,12 @@ use ferrolite_transport::net::{AnswerSender, CallAnswer, CallError};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// No path and no status begins with it.
+/// Marks the second form of a request or response. No path or status begins with this byte.
 const VOUCHED: u8 = b'@';
 
 /// Why the holder has not served a request.
 pub(super) enum RelayError {
-    /// It no longer has the stream. This node's registry now gives the same refusal.
+    /// The holder no longer has the stream. This node's registry now refuses as the holder's would.
     Ended,
     Failed(CallError),
 }
@@ -60,8 +63,8 @@ impl Request {
     }
 }
 
-/// A response on its way to the client. If it is dropped, the client has gone, and its transaction
-/// is rolled back, because that may just have got the write lock.
+/// A response on its way to the client. If it is dropped unsent, the client has gone. Its
+/// transaction is then rolled back, because it may just have acquired the write lock.
 struct Delivery {
     streams: Arc<Streams>,
     ticket: Ticket,
@@ -106,7 +109,7 @@ fn vouched(bytes: &[u8]) -> Option<(StreamId, blake3::Hash, usize)> {
     Some((*id, blake3::Hash::from_bytes(*proof), bytes.len() - rest.len()))
 }
 
-/// Responds with what the holder says. Without a response from there, `failed` runs on a worker.
+/// Passes the holder's response to the client. If there is none, `failed` runs on a worker.
 pub(super) fn forward(
     streams: &Arc<Streams>,
     request: Request,
@@ -125,7 +128,7 @@ pub(super) fn forward(
         move |relayed| {
             if let Ok([VOUCHED, spent @ ..]) = relayed.as_deref() {
                 if let Ok(sequence) = spent.try_into().map(u32::from_le_bytes) {
-                    // An error means that this node knows it already.
+                    // An error only means that the baton is already recorded as spent.
                     let _ = delivery.streams.registry.spend(&Ticket { sequence, ..ticket });
                 }
                 return reply_to.resume(move |reply_to| failed(RelayError::Ended, reply_to));
@@ -159,14 +162,16 @@ pub(super) fn receive(
 ) {
     if let Some((id, claimed, length)) = vouched(&bytes) {
         bytes.drain(..length);
-        match streams.registry.user_of(&id) {
-            Ok(user) if user.username() == caller.username() && proof(&id, &user) == claimed => {
+        match streams.registry.owner_of(&id) {
+            Owner::User(user)
+                if user.username() == caller.username() && proof(&id, &user) == claimed =>
+            {
                 caller = user;
             }
-            // Without the password, the caller is a stranger to the stream.
-            Ok(_) => {}
-            Err(spent) => {
-                let spent = spent.into_iter().flat_map(u32::to_le_bytes);
+            // The caller stays without a password, so the registry will refuse it.
+            Owner::User(_) => {}
+            Owner::Gone { last_spent } => {
+                let spent = last_spent.into_iter().flat_map(u32::to_le_bytes);
                 return to.send(CallAnswer::Stream([VOUCHED].into_iter().chain(spent).collect()));
             }
         }
@@ -207,7 +212,7 @@ fn response(bytes: Vec<u8>) -> Option<Response> {
     Some(reply::body(status.parse().ok()?, &content_type, body))
 }
 
-/// The first lines, and the rest.
+/// Splits a message into its first `N` lines and the rest.
 fn split<const N: usize>(mut bytes: Vec<u8>) -> Option<([String; N], Vec<u8>)> {
     let mut lines = [const { String::new() }; N];
     let mut start = 0;
@@ -220,7 +225,7 @@ fn split<const N: usize>(mut bytes: Vec<u8>) -> Option<([String; N], Vec<u8>)> {
     Some((lines, bytes))
 }
 
-/// What is read from another node is written again in the same way.
+/// Checks that no decoder panics, and that a decoded request encodes to the same bytes.
 pub(super) fn fuzz(bytes: &[u8]) {
     if let Some(asked) = decode(Credentials::anonymous(), bytes.to_vec()) {
         assert_eq!(encode(&asked), bytes);

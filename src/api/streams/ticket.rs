@@ -1,4 +1,6 @@
-//! What a client holds between two requests: a baton of Hrana, or the id of a transaction.
+//! Encodes the token with which a client continues a *stream*, an SQL session that spans requests.
+//! It is a *baton* of libSQL's protocol Hrana, or the ID in `/db/transactions/ID`. The *holder* is
+//! the node that keeps the session. A feature level is the cluster's protocol version.
 //!
 //! ```text
 //! ticket = kind u8, holder (8 bytes), id (16 bytes), details, check (8 bytes)
@@ -9,7 +11,7 @@
 //!
 //! The id is random, and it alone guards an open transaction. The check needs no secret, so that
 //! every node can read a ticket: it only refuses damaged ones and those of another user. Whoever
-//! makes up a ticket gets at most a new session with his own permissions.
+//! forges a ticket gets at most a new session with their own permissions.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -25,7 +27,7 @@ const BYTES_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The ticket has all that the stream consists of. Any node continues it, at any time.
+    /// The ticket carries the stream's whole state, so any node can continue it at any time.
     Free = 1,
     /// The stream has a transaction or stored SQL, and only the holder continues it.
     Held = 2,
@@ -43,7 +45,8 @@ pub(super) struct Ticket {
     pub state: SessionState,
     /// An index of the log that lies before the commit of the open transaction. 0: none is known.
     pub began_after: Index,
-    /// The verdict is kept under [`Ticket::commit_name`], whatever key the commit has.
+    /// Whether the commit's outcome is stored under [`Ticket::commit_name`], so that a retry finds
+    /// it whatever idempotency key the client sends.
     pub has_own_verdict: bool,
 }
 
@@ -72,7 +75,7 @@ impl Ticket {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// `None`: no node has given this to `user`.
+    /// Returns `None` if the text is malformed, or was issued to another user.
     pub fn decode(text: &str, user: &Credentials) -> Option<Ticket> {
         let mut bytes = [0; BYTES_MAX];
         let length = URL_SAFE_NO_PAD.decode_slice(text, &mut bytes).ok()?;
@@ -99,10 +102,16 @@ impl Ticket {
                 (sequence, SessionState::decode(*state), index, !rest.is_empty())
             }
         };
-        let holder = *holder;
-        let id = *id;
         let began_after = Index(index);
-        Some(Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict })
+        Some(Ticket {
+            kind,
+            holder: *holder,
+            id: *id,
+            sequence,
+            state,
+            began_after,
+            has_own_verdict,
+        })
     }
 }
 

@@ -1,6 +1,10 @@
 //! `POST /db/transactions`, `/db/transactions/ID`, `.../commit` and `.../rollback`: a transaction
 //! over several requests, with the statements and results of `/db/request`.
 //!
+//! `Streams` calls `serve` on a worker. The ID is a *ticket* that names the *holder*: the node
+//! whose registry keeps the session between requests. Other nodes forward there. A commit's
+//! *verdict* (its outcome) is replicated, so any node can answer a retry.
+//!
 //! These are paths of their own and not a parameter of `/db/execute`, which an older node would
 //! ignore: it would commit the statement at once.
 
@@ -35,7 +39,7 @@ enum Verb {
     Rollback,
 }
 
-/// A request for a transaction.
+/// One request of a transaction, while it is served.
 struct Exchange {
     streams: Arc<Streams>,
     asked: StreamRequest,
@@ -44,7 +48,7 @@ struct Exchange {
     started: Instant,
 }
 
-/// Makes a list of statements of a body with the type `text/plain`.
+/// Converts an SQL script (`text/plain`) into a JSON list of statements.
 pub(super) fn of_script(mut body: Vec<u8>) -> Result<Vec<u8>, Response> {
     if body.trim_ascii().is_empty() {
         return Ok(body);
@@ -94,7 +98,7 @@ fn continue_here(exchange: Exchange, steps: Vec<Step>, reply_to: ReplyTo) {
     }
 }
 
-/// What the path asks for.
+/// Parses the path into the verb and the ticket. A new transaction gets a fresh ticket.
 fn target(streams: &Streams, asked: &StreamRequest) -> Result<(Verb, Ticket), Response> {
     let rest = asked.path[router::TRANSACTIONS.len()..].trim_end_matches('/');
     if rest.is_empty() {
@@ -143,7 +147,7 @@ impl Exchange {
         Ok(first.map(Step::new).into_iter().chain(guarded).collect())
     }
 
-    /// Every commit has a key, so that every commit can be repeated.
+    /// The request's options, always with an idempotency key, so that any commit can be retried.
     fn options(&self) -> RequestOptions {
         let mut options = self.asked.options();
         if self.ticket.has_own_verdict {
@@ -173,7 +177,7 @@ impl Exchange {
         });
     }
 
-    /// Without its transaction, a COMMIT asks the log what has become of its key.
+    /// Answers a COMMIT whose session is gone or unreachable, by looking up its outcome in the log.
     fn inquire(mut self, steps: Vec<Step>, reply_to: ReplyTo) {
         if self.ticket.has_own_verdict {
             self.asked.key = self.asked.key.as_deref().map(without_own_part);
@@ -197,15 +201,15 @@ impl Exchange {
         results: Vec<Option<StepResult>>,
     ) -> Response {
         let mut results = results.into_iter();
-        if self.verb != Verb::Work
-            && let Some(Some(Err(error))) = results.next()
-        {
+        // The first result is that of BEGIN, COMMIT or ROLLBACK, and is reported only as an error.
+        let control = if self.verb == Verb::Work { None } else { results.next().flatten() };
+        if let Some(Err(error)) = control {
             return failure(status(&error), error.code.name(), &error.message);
         }
         let raft_index = session.raft_index().filter(|_| self.asked.params.has(Flag::RaftIndex));
         let is_open = !session.is_autocommit();
         if is_open {
-            // Only now: a node that has just started learns the level while it serves the request.
+            // This is decided after BEGIN, during which a starting node learns the feature level.
             self.ticket.has_own_verdict |=
                 self.verb == Verb::Begin && session.level() >= FeatureLevel::FIFTH;
             let stream = Stream { session, texts: SqlStore::new(&self.streams.texts) };
@@ -249,7 +253,7 @@ impl Exchange {
     }
 }
 
-/// The state after each `pragma=NAME:VALUE`.
+/// Builds the session's settings from the parameters `pragma=NAME:VALUE`.
 fn initial_state(query: &str) -> Result<SessionState, Response> {
     let mut state = SessionState::native();
     for given in query.split('&').filter_map(|pair| pair.strip_prefix("pragma=")) {
@@ -275,8 +279,8 @@ fn mode(query: &str) -> Option<&str> {
     query.split('&').find_map(|pair| pair.strip_prefix("mode="))
 }
 
-/// Whether `-transaction-mode` applies. The shell asks for that beside a `mode`, which is all that
-/// an older node reads.
+/// Whether `-transaction-mode` may override the mode. The shell sends both `overridable` and a
+/// `mode`, because an older node reads only the latter.
 fn is_overridable(query: &str) -> bool {
     mode(query).is_none()
         || query.split('&').any(|pair| pair.split('=').next() == Some("overridable"))

@@ -1,6 +1,6 @@
 //! `POST /db/import`: loads the file in the body into a table, or a dump into its tables. This node
 //! reads it, and `target` writes the rows like any client, so the leader need not know the
-//! endpoint. The worker serves only this import until it ends, as for a load.
+//! endpoint. An import occupies its HTTP worker until it ends. `report` builds the response.
 
 mod report;
 mod target;
@@ -30,7 +30,7 @@ const COMMON: [&str; 7] =
 #[derive(Default)]
 struct ImportParams {
     table: String,
-    /// That of the file.
+    /// The name of the uploaded file.
     name: String,
     options: Options,
     is_dry: bool,
@@ -40,13 +40,14 @@ struct ImportParams {
 struct Import {
     params: ImportParams,
     input: Input,
-    /// `Ok(None)`: the file has the rows of one table.
+    /// The opened SQL dump. `Ok(None)`: the file is no dump, but has the rows of one table.
     dump: Result<Option<Dump>, Message>,
+    /// The columns of the target table. Empty if it does not exist yet.
     existing: Vec<TableColumn>,
     cluster: Cluster,
 }
 
-/// A misspelled option is refused: the import would store something else without it.
+/// Parses the query string. Unknown options are refused: ignoring one could store wrong data.
 fn import_params(call: &ApiCall) -> Result<ImportParams, Response> {
     let bad = |text: &str| reply::text_error(400, text);
     if call.request.headers.get("idempotency-key").is_some() {
@@ -63,11 +64,11 @@ fn import_params(call: &ApiCall) -> Result<ImportParams, Response> {
             "dry_run" => params.is_dry = true,
             "progress" => params.shows_progress = true,
             name if COMMON.contains(&name) => {}
-            name if params
-                .options
-                .set(name, &value)
-                .map_err(|why| bad(&format!("{name} {why}")))? => {}
-            name => return Err(bad(&format!("unknown parameter {}", quote(name)))),
+            name => match params.options.set(name, &value) {
+                Ok(true) => {}
+                Ok(false) => return Err(bad(&format!("unknown parameter {}", quote(name)))),
+                Err(why) => return Err(bad(&format!("{name} {why}"))),
+            },
         }
     }
     Ok(params)
@@ -135,7 +136,7 @@ fn import_response(call: &ApiCall, import: Import) -> Response {
 }
 
 impl Import {
-    /// Writes lines of progress to `out`. Gives the status and the report.
+    /// Runs the import, and writes lines of progress to `out`. Returns the HTTP status and report.
     fn run(mut self, out: &mut dyn Write) -> (u16, Value) {
         let mut report = json!({ "rows": 0 });
         if !self.params.table.is_empty() {
@@ -205,7 +206,7 @@ impl Import {
 fn finish(report: &mut Value, outcome: Outcome, table: Option<&str>) -> Result<(), Message> {
     report::add_outcome(report, &outcome, table);
     if let (Some(error), 1..) = (&outcome.error, outcome.stored) {
-        // The client may have gone.
+        // A partial import is logged, because the client may have gone and never see the report.
         log::warn!(target: "http", "an import has ended early: {}. {}", error.text, outcome.state(table));
     }
     outcome.error.map_or(Ok(()), Err)

@@ -1,8 +1,9 @@
 //! Hrana, the protocol of libSQL's drivers, with JSON.
 //!
-//! `decode` reads requests and `texts` puts stored SQL into them. `pipeline` (HTTP) and `socket`
-//! (WebSocket) hand them to sessions, and `encode` writes the results. `statements` has the forms
-//! of `POST /`, and `pragmas` replaces those that a node does not need.
+//! The ways in are `pipeline` (HTTP) and `socket` (WebSocket). Both parse requests (`decode`), fill
+//! in SQL that the client has stored (`texts`), run them as a `Task` on an SQL session, and
+//! `encode` the results. `statements` has the JSON of the older `POST /`, and `pragmas` neutralizes
+//! the PRAGMAs that drivers send but a node does not need.
 
 mod decode;
 mod encode;
@@ -18,12 +19,12 @@ pub(super) use texts::SqlStore;
 use ferrolite_base::command::{SessionState, Step};
 use ferrolite_replica::coordinator::{Progress, RequestOptions, Session};
 
-/// libSQL's drivers count on foreign keys being enforced, whatever `-fk` says.
+/// A new stream's settings. libSQL's drivers expect enforced foreign keys, whatever `-fk` says.
 fn first_state() -> SessionState {
     SessionState::new(Some(true))
 }
 
-/// The request that has asked for SQL. It decides the form of the response.
+/// The type of an SQL request, which decides the form of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     Execute,
@@ -60,7 +61,7 @@ impl Task {
     }
 }
 
-/// For `fuzz/`: no decoder of this module or of `streams` panics, and none takes what is not JSON.
+/// For `fuzz/`: checks that no decoder of `streams` panics, and that Hrana's accept only JSON.
 #[doc(hidden)]
 pub fn fuzz_hrana(bytes: &[u8]) {
     super::relay::fuzz(bytes);

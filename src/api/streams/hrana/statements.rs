@@ -1,5 +1,6 @@
-//! The forms of `POST /`, the API that libSQL's server had before Hrana. DBeaver's JDBC driver uses
-//! it.
+//! The JSON of `POST /`, the API that libSQL's server had before its protocol Hrana. DBeaver's JDBC
+//! driver uses it. `decode` and `encode` call these methods, named *plain* because values have no
+//! type tags. In the response, `null` is a statement that was skipped after an error.
 //!
 //! ```text
 //! {"statements": ["SQL", {"q": "SQL", "params": [1, "a"]}, {"q": "SQL", "params": {"a": 1}}]}
@@ -14,7 +15,7 @@ use ferrolite_sql::session::nesting::leaves_transaction_open;
 use std::time::Duration;
 
 impl Reader<'_> {
-    /// Steps of which each runs only if the one before has succeeded.
+    /// Reads the statements as a batch, in which each runs only if the one before has succeeded.
     pub fn plain_statements(&mut self) -> Read<Batch> {
         let statements = self.list("statements", Reader::plain_statement)?;
         if leaves_transaction_open(statements.iter().map(|statement| &*statement.sql)) {
@@ -100,17 +101,21 @@ impl Encoder<'_> {
         for (number, step) in steps.into_iter().enumerate() {
             self.put(if number == 0 { "" } else { "," });
             let start = self.out.len();
-            match step.map(|step| self.plain_rows(&step?, durations[number])) {
-                None => self.put("null"),
-                Some(Ok(())) => {}
-                Some(Err(fault)) => {
-                    self.out.truncate(start);
-                    self.put("{\"error\":");
-                    write_string(self.out, fault.message.as_bytes());
-                    self.put(",\"code\":");
-                    write_string(self.out, fault.code.as_bytes());
-                    self.put("}");
-                }
+            let Some(step) = step else {
+                self.put("null");
+                continue;
+            };
+            let written = match step {
+                Ok(rows) => self.plain_rows(&rows, durations[number]),
+                Err(error) => Err(error.into()),
+            };
+            if let Err(fault) = written {
+                self.out.truncate(start);
+                self.put("{\"error\":");
+                write_string(self.out, fault.message.as_bytes());
+                self.put(",\"code\":");
+                write_string(self.out, fault.code.as_bytes());
+                self.put("}");
             }
         }
         self.put("]");

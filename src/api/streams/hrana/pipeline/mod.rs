@@ -1,5 +1,10 @@
-//! Hrana over HTTP: `/v2/pipeline`, `/v3/pipeline`, `/v3/cursor`, `/v1/execute` and `/v1/batch`.
-//! `POST /` is served like the last two.
+//! Hrana (libSQL's protocol) over HTTP: `/v2/pipeline`, `/v3/pipeline`, `/v3/cursor`,
+//! `/v1/execute`, `/v1/batch` and `POST /`. `Streams` calls `serve` on a worker.
+//!
+//! A *pipeline* is a list of requests that run in order on one *stream*, an SQL session. Each
+//! response has a single-use *baton* that continues the stream. A stream with a transaction or
+//! stored SQL is *held* by one node. Otherwise it is *free*: the baton has all its state.
+//! `recovery` handles stale batons, and `cursor` sends large results.
 
 mod cursor;
 mod recovery;
@@ -59,11 +64,11 @@ impl Form {
 /// A request whose stored SQL is resolved.
 pub(super) enum Action {
     Task(Task),
-    /// The ROLLBACK of a transaction that is gone already.
-    Forget(Shape, usize),
+    /// Reports success for this many steps, which roll back a transaction that is already gone.
+    ConfirmRollback(Shape, usize),
     GetAutocommit,
     Close,
-    /// The type of the response of a request that is done.
+    /// A request that `actions` has already carried out, with the type of its response.
     Settled(Result<&'static str, HranaError>),
 }
 
@@ -100,7 +105,7 @@ fn read<'a>(path: &str, body: &'a [u8]) -> decode::Read<(Form, decode::Body<'a>)
     Ok((form, decode::body(text, single)?))
 }
 
-/// SQL that an earlier request has stored may be a write too.
+/// Whether the body may contain a write. Stored SQL and unreadable bodies count as writes.
 pub(crate) fn may_write(path: &str, body: &[u8]) -> bool {
     let writes = |sql: &str| split::each(sql).any(|sql| kind::Kind::of(sql).writes());
     let is_write = |request: &Request| match request {
@@ -129,7 +134,7 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
             ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &reply_to)
         })
         .map(|ticket| relay::Request::of(streams, &asked, ticket));
-    // Each step passes it on by value.
+    // The pipeline is boxed, because each step passes it on by value.
     let pipeline = Box::new(Pipeline {
         streams: Arc::clone(streams),
         form,
@@ -160,7 +165,7 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
     });
 }
 
-/// Stores and resolves texts for all requests before any runs: that depends on no result.
+/// Turns requests into actions. Stored SQL is resolved up front, as it depends on no result.
 ///
 /// # Errors
 /// The client has violated the protocol.
@@ -230,6 +235,7 @@ impl Pipeline {
             && let Some(key) = &mut self.options.idempotency_key
             && recovery::only_commits(&actions)
         {
+            // The outcome is stored under the baton's name, so that a retry finds it on any node.
             *key = commit_key(key, &ticket.commit_name());
         }
         // An older node expects the response to a forwarded request in one piece.
@@ -252,7 +258,7 @@ impl Pipeline {
             };
             let bytes_max = self.streams.result_bytes_max;
             match action {
-                // A batch that writes is answered in full, so none begins above the limit.
+                // The results of a batch that writes are never cut, so none starts above the limit.
                 Action::Task(Task::Run(Shape::Batch, _)) if self.results.len() > bytes_max => {
                     let text = format!(
                         "the batch has not run: the answer is already larger than {bytes_max} bytes \
@@ -283,7 +289,7 @@ impl Pipeline {
                     self.record_plain(Ok("close"));
                     continue;
                 }
-                Action::Forget(shape, count) => {
+                Action::ConfirmRollback(shape, count) => {
                     let results = vec![Some(Ok(StepRows::default())); count];
                     let result = Answer::Steps { results, has_written: false };
                     self.record_result(shape, result, &vec![Duration::ZERO; count]);
@@ -304,8 +310,8 @@ impl Pipeline {
         }
     }
 
-    /// Each request of a pipeline needs a key of its own, or the second would be taken for a
-    /// repetition of the first.
+    /// The options of the next task. Each gets an idempotency key of its own, or the second would
+    /// be taken for a retry of the first.
     fn next_options(&mut self) -> RequestOptions {
         self.tasks += 1;
         match self.tasks {
@@ -354,10 +360,10 @@ impl Pipeline {
 
     fn finish(mut self, stream: Option<Session>) -> Response {
         if let Some(fault) = &self.fault {
-            let is_later = [Code::BUSY, Code::UNAVAILABLE, Code::OUTCOME_UNKNOWN, Code::LIMIT]
+            let is_temporary = [Code::BUSY, Code::UNAVAILABLE, Code::OUTCOME_UNKNOWN, Code::LIMIT]
                 .iter()
                 .any(|code| code.name() == fault.code);
-            return fault.response(if is_later { 503 } else { 400 });
+            return fault.response(if is_temporary { 503 } else { 400 });
         }
         let form = self.form;
         let results = std::mem::take(&mut self.results);
@@ -372,7 +378,7 @@ impl Pipeline {
         response
     }
 
-    /// Keeps the stream if it has something to lose, and returns the next baton.
+    /// Holds the stream if it has a transaction or stored SQL, and returns the next baton.
     fn keep(self, session: Session) -> Result<String, HranaError> {
         // The requests have run, and some may have written.
         let failed = |why: &str| {
@@ -391,7 +397,7 @@ impl Pipeline {
         let kind = if is_free { Kind::Free } else { Kind::Held };
         let holder = self.streams.own;
         let state = session.state();
-        // Older nodes cannot read such a baton.
+        // Nodes below feature level 6 cannot read a baton with a log index.
         let has_own_verdict = !session.is_autocommit() && session.level() >= FeatureLevel::SIXTH;
         let applied = has_own_verdict.then(|| self.streams.coordinator.replica.applied_index());
         let began_after = applied.unwrap_or_default();

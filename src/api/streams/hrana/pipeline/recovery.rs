@@ -97,7 +97,7 @@ impl Pipeline {
             Some(Action::Close) => {}
             Some(action) => match action {
                 Action::Task(Task::Run(shape, steps)) if is_rollback(steps) => {
-                    *action = Action::Forget(*shape, steps.len());
+                    *action = Action::ConfirmRollback(*shape, steps.len());
                 }
                 _ => return reply_to.send(refusal),
             },
