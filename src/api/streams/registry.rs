@@ -64,7 +64,8 @@ pub(super) struct Registry {
 }
 
 struct State {
-    held: HashMap<StreamId, Entry>,
+    /// This node has drawn these ids at random, so a fast hash is safe.
+    held: HashMap<StreamId, Entry, foldhash::fast::RandomState>,
     /// The last baton that each stream has used, in this period and in the one before.
     spent: [HashMap<StreamId, u32>; 2],
     period_began: Instant,
@@ -88,7 +89,7 @@ pub(super) struct Lease {
 impl Registry {
     pub fn new(timer: TimerHandle, silence_max: Duration) -> Arc<Registry> {
         let state = State {
-            held: HashMap::new(),
+            held: HashMap::default(),
             spent: Default::default(),
             period_began: Instant::now(),
             is_sweeping: false,

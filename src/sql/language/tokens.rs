@@ -160,12 +160,13 @@ pub fn statement_tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
 }
 
 /// Whether the first statement begins with one of these keywords.
-#[inline]
+///
+/// Each run of a statement asks this many times. Inlined, it compares with constants.
+#[inline(always)]
 pub fn begins_with(sql: &str, keywords: &[&str]) -> bool {
-    // Each run of a statement asks this many times, and most texts begin with their first word.
+    // Most texts begin with their first word, and need no lexer.
     let Some(letter) = sql.bytes().next().filter(u8::is_ascii_alphabetic) else {
-        let first = statement_tokens(sql).next();
-        return first.is_some_and(|first| keywords.iter().any(|it| first.is(it)));
+        return is_first_token(sql, keywords);
     };
     const CASE_BIT: u8 = b'a' ^ b'A';
     keywords.iter().any(|keyword| {
@@ -174,6 +175,13 @@ pub fn begins_with(sql: &str, keywords: &[&str]) -> bool {
     })
 }
 
+#[cold]
+fn is_first_token(sql: &str, keywords: &[&str]) -> bool {
+    let first = statement_tokens(sql).next();
+    first.is_some_and(|first| keywords.iter().any(|keyword| first.is(keyword)))
+}
+
+#[inline]
 fn is_first_word(sql: &[u8], word: &[u8]) -> bool {
     let Some((start, rest)) = sql.split_at_checked(word.len()) else { return false };
     rest.first().is_none_or(|next| !IS_WORD_BYTE[usize::from(*next)])
