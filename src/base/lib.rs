@@ -27,7 +27,8 @@
 //!
 //! # Formats
 //!
-//! All are in `command`. A format that names a feature level has no version of its own.
+//! All formats are in `command`. A *feature level* is the cluster-wide version of the rules for log
+//! entries. A format that names one is written from that level on, and has no version of its own.
 //!
 //! - `codec`: the payload of a log entry, version 2 (reads 1). Kinds 1 to 14 belong to level 1, 15
 //!   to level 2, 16 to level 3, and later ones to level 4.

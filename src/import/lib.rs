@@ -16,14 +16,14 @@
 //! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
 //! | `first_pass`, `column_stats` | the first pass: which records are rows, and what each column holds |
-//! | `affinity`, `infer`, `column`, `row_size`, `plan` | the decisions |
+//! | `affinity`, `infer`, `column`, `row_size`, `plan` | choose the columns' types and make the plan |
 //! | `load`, `batches`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
 //!
 //! # Invariants
 //!
-//! - It knows no node and no socket, so a file gives the same rows by either route.
-//! - What it cannot import is reported, never dropped in silence.
+//! - This crate knows no node and no socket, so the shell and the API import the same rows.
+//! - Data that cannot be imported is reported, never dropped in silence.
 
 mod affinity;
 mod batches;

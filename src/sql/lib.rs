@@ -22,13 +22,16 @@
 //! | `own_table` | the reserved table: the applied entry, and how the table is hidden from clients |
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |
 //! | `transfer` | the database as a snapshot for another node, out and in |
-//! | [`undo`] | the SQL that takes back the difference between two states |
+//! | [`undo`] | the SQL that reverts the difference between two states |
 //! | [`json`] | results and changes as JSON |
 //! | [`language`] | SQL as text: tokens, statements, quoting, placeholders |
 //! | [`sqlite`] | a safe layer over SQLite's C interface |
 //!
 //! `writer` uses `apply`, which uses `policy` and `own_table`, and all of them use `sqlite`. `load`
 //! and `transfer` use the writer.
+//!
+//! An *entry* is a record of the Raft log. An *overlay* is a private copy-on-write view of a
+//! snapshot. A *feature level* is the cluster-wide version of the rules for applying entries.
 //!
 //! # Invariants
 //!
@@ -72,12 +75,12 @@
 //! - A cached statement is used only under the policy and the PRAGMAs with which it was compiled.
 //! - The random numbers of a statement depend on its position, which counts statements that do not
 //!   compile. Random rowids come from those numbers, and generated column names from the position.
-//! - A request may crash between two commits. So each records the counters, the PRAGMAs and the
-//!   changed pages of temporary tables.
-//! - The authorizer keeps what describes the node out of writes. A response with such rows is not
-//!   stored.
-//! - The applier does not limit the steps or bytes of a commit, because failing there would
-//!   overturn the leader's decision. The overlay has kept the limits.
+//! - A node may crash between two commits of one request. So each commit records the counters, the
+//!   PRAGMAs and the changed pages of temporary tables.
+//! - The authorizer keeps node-specific values out of writes. A response that contains such values
+//!   is not stored.
+//! - The applier does not limit the steps or bytes of an interactive transaction, because failing
+//!   there would overturn the leader's decision to commit. Its overlay has enforced the limits.
 //!
 //! The digests that validate a transaction cover only the data. They leave out results that
 //! describe the node, `sqlite_master.rootpage`, and the suffixes of duplicate column names. The

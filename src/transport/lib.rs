@@ -15,7 +15,7 @@
 //!
 //! # Invariants
 //!
-//! - It knows neither SQLite nor the state of a replica. Higher crates implement its traits.
+//! - This crate knows neither SQLite nor a replica's state. Higher crates implement its traits.
 //! - Frames and queues have limits, so a slow or faulty peer cannot exhaust the memory.
 //! - Nodes of different releases understand each other.
 //!

@@ -96,21 +96,21 @@ pub struct HttpsConfig {
     pub files: CertificateFiles,
     /// The file of `-http-ca-cert`.
     pub authorities: Option<PathBuf>,
-    /// What clients must show. `None`: they need no certificate.
+    /// How client certificates are verified. `None`: clients need none.
     pub clients: Option<ClientCheck>,
 }
 
 /// How a node finds its cluster, and its role there.
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
-    /// Raft addresses of nodes through which to join, in the given order. They are not resolved
-    /// yet, so that they may not exist.
+    /// Raft addresses of nodes through which to join, in the given order. Names are resolved later,
+    /// so the hosts need not exist yet.
     pub join: Vec<String>,
     /// How many times the whole list is tried; at least 1.
     pub join_attempts: usize,
     /// Pause between two tries of the whole list.
     pub join_interval: Duration,
-    /// The service that says where other nodes are. `None`: only `join` does.
+    /// The discovery service that finds other nodes. `None`: only `join` names them.
     pub disco: Option<DiscoConfig>,
     /// Number of voters that must have announced themselves before they form a cluster. 0: the
     /// node does not wait for others to form one.
@@ -126,15 +126,14 @@ pub struct ClusterConfig {
     /// Compress snapshots on their way to other nodes.
     pub compress_snapshots: bool,
     pub protection: NodeProtection,
-    /// Time between two comparisons of all replicas, which the leader makes. `None`:
-    /// never.
+    /// How often the leader compares the databases of all replicas. `None`: never.
     pub verify_interval: Option<Duration>,
 }
 
 /// What protects the traffic between nodes. The files are not read yet.
 #[derive(Debug, Clone)]
 pub enum NodeProtection {
-    /// Nothing: whoever reaches the port is heard.
+    /// No encryption or authentication: anyone who reaches the port is accepted.
     None,
     /// The key file of the cluster.
     Key(PathBuf),
@@ -174,7 +173,7 @@ pub struct DiscoConfig {
 }
 
 impl std::fmt::Debug for DiscoConfig {
-    /// Without the configuration, which may have passwords in it.
+    /// Omits `config`, which may contain passwords.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DiscoConfig").field("mode", &self.mode).finish_non_exhaustive()
     }
@@ -228,7 +227,7 @@ pub struct RaftConfig {
     pub remove_shutdown: bool,
     /// Remove voters that could not be reached for this long. `None`: never.
     pub reap_timeout: Option<Duration>,
-    /// The same for read replicas.
+    /// Like `reap_timeout`, for read replicas.
     pub reap_read_only_timeout: Option<Duration>,
 }
 
@@ -270,7 +269,7 @@ pub struct DbConfig {
     pub slow_limit: Option<Duration>,
     /// Most steps of SQLite's virtual machine for one write. `None`: no limit.
     pub write_steps_max: Option<u64>,
-    /// How much the nodes shall keep of the list of changes. `None`: as much as they do now.
+    /// The retention of the change stream. `None`: the cluster's current setting stays.
     pub changes: Option<ChangesConfig>,
     pub extensions: ExtensionsConfig,
 }
@@ -285,7 +284,7 @@ pub struct ExtensionsConfig {
 }
 
 impl ExtensionsConfig {
-    /// For commands with few flags. `false`: this flag is not about extensions.
+    /// Parses one flag for a subcommand. Returns false if the flag is not about extensions.
     pub fn take_flag(&mut self, name: &str, value: &str) -> bool {
         let parts = value.split(',').map(str::trim).filter(|part| !part.is_empty());
         match name {
@@ -306,7 +305,7 @@ pub struct ChangesConfig {
     pub age_max: Option<Duration>,
 }
 
-/// The value of `-cdc-config` with which nobody receives the changes any more.
+/// The value of `-cdc-config` that stops the delivery of changes.
 pub const CDC_OFF: &str = "off";
 
 /// What a node does beside its main work.
@@ -316,8 +315,7 @@ pub struct ServicesConfig {
     pub auto_backup: Option<PathBuf>,
     /// The configuration file of the backup with which a new cluster begins.
     pub auto_restore: Option<PathBuf>,
-    /// Who receives the changes: the value of `-cdc-config`, or [`CDC_OFF`]. `None`: this node does
-    /// not know.
+    /// The receiver of changes (`-cdc-config`), or [`CDC_OFF`]. `None`: the flag is not set here.
     pub cdc: Option<String>,
     /// Where metrics are pushed to. `None`: nowhere.
     pub otlp: Option<OtlpConfig>,
@@ -328,12 +326,13 @@ pub struct ServicesConfig {
 pub struct OtlpConfig {
     /// host:port.
     pub endpoint: String,
-    /// Plain HTTP.
+    /// Whether to use plain HTTP.
     pub is_insecure: bool,
-    /// Certificates that sign the collector's. `None`: those of the system.
+    /// The CA certificates that verify the collector. `None`: those of the system.
     pub authorities: Option<PathBuf>,
-    /// Shown to the collector.
+    /// The client certificate for mTLS.
     pub certificate: Option<CertificateFiles>,
+    /// Whether to skip verifying the collector's certificate.
     pub accepts_any: bool,
     pub interval: Duration,
 }

@@ -1,4 +1,5 @@
-//! Old names and signatures that releases offered. New code does not use them.
+//! Old names and signatures, kept so that programs written for earlier releases still compile. Each
+//! submodule serves the module of the same name. New code does not use them.
 
 pub(crate) mod sys;
 pub(crate) mod tls;

@@ -10,7 +10,7 @@
 //! - `files`: calls on files that may be missing
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread polls for work for a moment before it sleeps
-//! - [`cancel`], [`random`]: the end of waiting, random numbers
+//! - [`cancel`], [`random`]: cancellation, random numbers
 //! - `oneshot`: a thread waits for a callback
 //! - `clock`, `mutant`: the time and deliberate faults, which the simulator controls
 

@@ -1,4 +1,5 @@
-//! What a node tells about itself: log and audit lines, alarms, metrics, counters of `/debug/vars`.
+//! What a node reports to operators: [`logging`] and [`audit`] write log lines, [`alarms`] feeds
+//! `/readyz?alarms`, [`metrics`] feeds `/metrics`, and [`vars`] has the counters of `/debug/vars`.
 
 pub mod alarms;
 pub mod audit;

@@ -1,6 +1,6 @@
-//! Text in the forms that Go programs print and read. Clients and scripts of this API depend on
-//! these forms. All functions are pure, except that `time` reads the time zone of the machine and
-//! `expand` its environment. `file`, `json_config` and `lint` are for what people write.
+//! Parses and formats text. `duration`, `time` and [`quote`] follow Go, because rqlite's clients
+//! depend on its forms. `file`, `json_config` and `lint` handle hand-written files. `time` reads
+//! the machine's time zone, and `expand` its environment. This file escapes untrusted text.
 
 pub mod columns;
 pub mod duration;

@@ -1,11 +1,11 @@
 //! Encryption. All certificates and keys are read and checked here. The HTTP engine and the traffic
 //! between nodes get a [`Session`] and know nothing of certificates.
 //!
-//! - `session`: one encrypted connection, without waiting
+//! - `session`: one encrypted, non-blocking connection
 //! - `material`: reads certificates and keys from files
 //! - `authority`: issues the certificates of `ferrolite init`
-//! - `error`: what can be wrong with them, and with a connection
-//! - `expiry`: the end of a certificate
+//! - `error`: the errors of certificates, keys and connections
+//! - `expiry`: when a certificate expires
 //! - `chain`: which of the certificates that a port needs expires first
 //! - `warnings`: warnings about certificates that others will refuse
 //! - `https`: the HTTP API as a server
@@ -15,7 +15,7 @@
 //! - `key`: the cluster key
 //! - `advice`: what an operator should do when two nodes do not understand each other
 //! - `outgoing`: this node as a client of other services
-//! - `digest`: sums and signatures that those services demand
+//! - `digest`: hashes and signatures that those services demand
 //!
 //! The library is OpenSSL. It is the one that accepts the certificates that operators have: those
 //! that `openssl req -x509` makes by default are refused by some younger libraries.

@@ -1,4 +1,5 @@
-//! Imports plain dumps and scripts for PostgreSQL and MySQL.
+//! Imports plain dumps and scripts for PostgreSQL and MySQL. The shell and the HTTP API call
+//! [`Dump::open`], [`Dump::plan`] and [`Dump::load`], in this order.
 //!
 //! None of their SQL is run. As for other files, a first pass sees every value and makes a plan,
 //! and a second pass writes ordinary INSERTs. No SQL parser from a library is used, because those
@@ -7,11 +8,11 @@
 //! | part | what it does |
 //! |---|---|
 //! | `engine`, `sql_or_table`, `dialect`, `charset` | recognise a dump, its dialect and its encoding |
-//! | `statements`, `shape` | split SQL for that, and find patterns in it |
-//! | `lexer`, `tokens`, `reader`, `copy` | turn it into statements and rows |
+//! | `statements`, `shape` | split SQL and find the patterns by which it is recognised |
+//! | `lexer`, `tokens`, `reader`, `copy` | turn a dump into statements and rows |
 //! | `ddl`, `table_parser`, `column_default`, `schema` | find the tables in the statements |
 //! | `value`, `time`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
-//! | `catalog`, `destination`, `create`, `plan` | the decisions |
+//! | `catalog`, `destination`, `create`, `plan` | decide which tables to create and where rows go |
 //! | `load` | the second pass |
 
 mod catalog;
@@ -65,10 +66,10 @@ pub struct Dump {
     input: Input,
     content: Content,
     options: Options,
-    /// PowerShell saves the output of a program so.
+    /// The encoding if the file is UTF-16, as output redirected by PowerShell is.
     utf16: Option<&'static Encoding>,
     notes: Vec<Message>,
-    /// Only its statements show that it is a dump.
+    /// The format was guessed from the statements alone, so errors suggest trying CSV.
     is_guessed: bool,
 }
 
@@ -77,8 +78,8 @@ fn or_table(error: Message) -> Message {
 }
 
 impl Dump {
-    /// `None`: the file is no SQL, or the options name another format. `name` is that of the file,
-    /// or empty.
+    /// Recognises a dump. Returns `None` if the file is not SQL, or the options name another
+    /// format. `name` is the file's name, or empty.
     pub fn open(input: &Input, name: &str, options: &Options) -> Result<Option<Dump>, Message> {
         let named = match options.format {
             Some(Format::Postgres) => Some(Engine::Postgres),
@@ -99,8 +100,8 @@ impl Dump {
             _ => sql_or_table::has_header(&utf16.unwrap_or(UTF_8).decode(&start).0),
         };
         let recognised = recognise(content.open()?, is_named_table)?;
-        let is_guessed = named.is_none() && recognised.as_ref().is_some_and(|it| it.1.is_some());
-        let engine = match (recognised.map(|it| it.0), named) {
+        let is_guessed = named.is_none() && matches!(recognised, Some((_, Some(_))));
+        let engine = match (recognised.map(|(kind, _)| kind), named) {
             (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),
             (_, Some(engine)) => engine,
             (Some(Recognised::Dump(engine) | Recognised::Portable(engine)), _) => engine,
@@ -152,7 +153,7 @@ impl Dump {
         }
     }
 
-    /// Reads the whole dump. `only` names the one table to import.
+    /// The first pass: reads the whole dump and writes nothing. `only` selects a single table.
     pub fn plan(
         &mut self,
         only: Option<&str>,
@@ -211,7 +212,7 @@ impl Dump {
         let engine = self.engine;
         let keeps_going = self.options.keeps_going;
         let mut work = || {
-            plan.obstacle.clone().map_or(Ok(()), Err)?;
+            if let Some(obstacle) = &plan.obstacle { return Err(obstacle.clone()); }
             run_all(database, plan.statements.clone())?;
             outcome.has_created = plan.tables().any(|(_, table)| table.is_new());
             write_rows(database, &mut outcome, plan.rows, progress, |batcher| {
@@ -232,7 +233,7 @@ impl Dump {
     }
 }
 
-/// A text as UTF-8, and the bytes of it that wait to be read.
+/// Reads a text as UTF-8. The vector holds the bytes that are decoded but not yet read.
 struct Decoded<'a>(Text<'a>, Vec<u8>);
 
 impl Read for Decoded<'_> {

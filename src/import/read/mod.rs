@@ -1,4 +1,6 @@
-//! Recognises the format of a file, and streams its records as often as they are asked for.
+//! Recognises the format of a file to import, and streams its records once for each pass. The way
+//! in is [`TableReader`]. `input` decompresses, `text` decodes, and `csv`, `json` and `workbook`
+//! parse.
 
 mod backslashes;
 mod csv;
@@ -44,10 +46,10 @@ const FOREIGN: [(&[u8], &str); 15] = [
     (b"7z\xbc\xaf", OTHER_PACKING),
     (b"BZh91AY", OTHER_PACKING),
 ];
-/// A message names no more sheets or files.
+/// The most sheets or files that a message lists.
 const LISTED_MAX: usize = 10;
 
-/// One of the files of an archive, the sheets of a workbook or the arrays of an object.
+/// Which file of an archive, sheet of a workbook or array of a JSON object is imported.
 pub struct Choice {
     pub option: &'static str,
     pub names: Vec<String>,
@@ -56,7 +58,7 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// `wanted` is a name, or a number from 1.
+    /// `wanted` is the user's choice: a name, or a number from 1. `best` is the default index.
     fn new(
         option: &'static str,
         names: Vec<String>,
@@ -91,9 +93,10 @@ impl Choice {
             return None;
         }
         let mut others = self.names.clone();
-        let text =
-            format!("the rows are those of the {} {}", self.option, shown(&others.remove(self.at)));
-        if others.pop_if(|last| last == json::WHOLE).is_some() && others.is_empty() {
+        let chosen = others.remove(self.at);
+        let text = format!("the rows are those of the {} {}", self.option, shown(&chosen));
+        let whole_object = others.pop_if(|last| last == json::WHOLE);
+        if whole_object.is_some() && others.is_empty() {
             return Some(Message::new(text).hint(
                 "key",
                 json::WHOLE,
@@ -121,12 +124,13 @@ pub struct TableReader {
     pub input: Input,
     pub choices: Vec<Choice>,
     pub notes: Vec<Message>,
-    /// For CSV. At first it has only the separator that the file declares.
+    /// The CSV dialect. After `open` it has only the separator that the file declares.
     pub dialect: Dialect,
 }
 
 impl TableReader {
-    /// `name` is that of the file, or empty. Where its ending says nothing, the content decides.
+    /// `name` is the file's name, or empty. Without a known extension, the content decides the
+    /// format.
     pub fn open(input: Input, name: &str, options: &Options) -> Result<TableReader, Message> {
         let mut choices = Vec::new();
         let mut notes = Vec::new();
@@ -212,7 +216,7 @@ impl TableReader {
         Ok(Backslashes::of(Text::new(content, encoding)?)?)
     }
 
-    /// Visits the records from the first one. Gives their keys, if they have some.
+    /// Visits all records from the start. Returns the keys of JSON objects, and otherwise nothing.
     pub fn read(&mut self, visit: &mut Visit) -> Result<Vec<String>, Message> {
         match &mut self.reader {
             Reader::Json(content, encoding, shape) => {
@@ -233,7 +237,7 @@ pub fn ending(name: &str, choices: &[Choice]) -> String {
     name.trim_end_matches(".gz").rsplit_once('.').map_or("", |(_, end)| end).to_owned()
 }
 
-/// `None`: the file is a workbook.
+/// Opens the content of a plain, gzip or zip file. Returns `None` for a workbook.
 pub fn unpack(
     input: &Input,
     options: &Options,
@@ -274,6 +278,7 @@ pub fn sql_error() -> Message {
         .hint("format", "csv", "reads it as a table")
 }
 
+/// Fails with advice if the file begins like a format that cannot be imported.
 fn refuse_foreign(start: &[u8], options: &Options) -> Result<(), Message> {
     let start = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start).trim_ascii_start();
     let has = |at: usize, magic: &[u8]| {

@@ -1,15 +1,14 @@
-//! Backups: one state of the database as clients know it, written to a stream while writes
-//! continue.
+//! Writes a consistent backup of the database to a stream while writes continue. The node calls
+//! [`Backup::open`] and then [`Backup::write_to`]. `pages`, `vacuum` and `text` write the formats.
 //!
 //! Runs on the thread that sends the backup. The snapshot is a read transaction, as for a transfer
 //! (`super::transfer`). Memory use does not grow with the database. Only the vacuumed format needs
 //! a file, whose name is removed as soon as it is made.
 //!
-//! No format contains our own table. That table tells to which cluster a database belongs, up to
-//! which entry it is applied, and which requests it has seen. All of this would be wrong in any
-//! other database into which the backup is loaded, and clients have written none of it. The text
-//! format leaves it out. For the binary formats, SQLite drops it in an overlay over the snapshot
-//! (`pages`), so the result is a database that only SQLite has written.
+//! No format contains our own table, in which a node records its cluster, the last applied log
+//! entry and the requests that it has seen. These would be wrong wherever the backup is loaded. The
+//! text format skips the table. For the binary formats, SQLite drops it in an overlay, a private
+//! copy-on-write view of the snapshot, so the result is a database that only SQLite has written.
 
 mod mirror;
 mod options;
@@ -39,7 +38,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 pub use vacuum::discard;
 
-/// The value in the header of a database for the WAL as its journal.
+/// The journal mode in the header of a database that uses a WAL.
 const JOURNAL_WAL: u8 = 2;
 /// Bytes that are collected before they are sent.
 const BUFFER_BYTES: usize = 128 * 1024;
@@ -83,9 +82,8 @@ impl Backup {
         Ok(Backup { content, compress: options.compress, may_go_on })
     }
 
-    /// The hash of the content, which is that of the file when it is restored. Reads everything
-    /// once. Our own table is not part of it, so it is not the hash by which nodes compare their
-    /// databases.
+    /// Reads the whole backup and returns the logical hash that a restored copy will have. The hash
+    /// omits our own table, so it is not the one by which nodes compare their databases.
     ///
     /// # Errors
     /// The database cannot be read, `may_go_on` has ended the backup, or it is text.
@@ -107,8 +105,8 @@ impl Backup {
     /// used. Does not flush `out`, which may take long: the snapshot must be dropped first.
     ///
     /// # Errors
-    /// The errors of `out`, the database cannot be read, or `may_go_on` has ended the backup. It
-    /// can do so while `out` waits, if `out` then returns `Interrupted` now and then.
+    /// `out` fails, the database cannot be read, or `may_go_on` has ended the backup. A blocked
+    /// `out` should return `Interrupted` now and then, so that `may_go_on` is checked.
     pub fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         let may_go_on = Arc::clone(&self.may_go_on);
         let out = &mut CancellableWriter { out, may_go_on: &*may_go_on };
@@ -177,6 +175,7 @@ impl Write for AbortableWriter<'_> {
     }
 }
 
+/// Opens a read transaction on a state in which no log entry is half applied.
 fn pin(path: &Path, may_go_on: &MayGoOn) -> Result<crate::sqlite::Connection, Fatal> {
     let deadline = Instant::now() + HALF_APPLIED_WAIT_MAX;
     loop {

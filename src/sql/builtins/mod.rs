@@ -1,11 +1,12 @@
-//! SQL functions that applications expect and that SQLite lacks. Any thread.
+//! SQL functions that applications expect and that SQLite lacks. The submodules implement them, and
+//! [`add_for_reads`] and [`add_for_writes`] register them on a connection. Any thread.
 //!
-//! Reads always have them. Writes have the first set from feature level 4 on, and the second from
-//! level 6 on, because an older entry that called one has failed and must fail again. From then on
-//! their results, their errors and what they charge (`policy::work`, `memory::MemoryCharge`) are
-//! part of the state machine.
+//! Reads have all of them. Writes get the first set at feature level 4 and the second at level 6,
+//! because an older log entry that called one has failed and must fail again when it is replayed.
+//! Their results, their errors and the work and memory that they charge (`policy::work`,
+//! `memory::MemoryCharge`) must be equal on all replicas, so changing those needs a new level.
 //!
-//! A name that an extension defines stays the extension's, for every number of arguments.
+//! If an extension defines one of these names, ours is left out, for every number of arguments.
 
 mod aggregates;
 mod automaton;
@@ -29,7 +30,7 @@ use ferrolite_base::tls::digest;
 use std::ffi::CStr;
 use variance::{Exact, Rounded, Sums, Variance};
 
-/// Name, number of arguments (-1: any), and code.
+/// A function's name, number of arguments (-1: any), and implementation.
 type Scalar = (&'static CStr, i32, ScalarFunction);
 
 const GENERAL: [Scalar; 2] =
@@ -69,7 +70,7 @@ fn second_aggregates<S: Sums>() -> [(&'static CStr, Create); 8] {
 
 const HASHED_BYTES_PER_STEP: usize = 8;
 
-/// Adds the functions to a connection that only reads, and that has its extensions.
+/// Adds the functions to a read-only connection, whose extensions must be loaded already.
 pub(crate) fn add_for_reads(
     connection: &Connection,
     extensions: &Extensions,
@@ -78,12 +79,12 @@ pub(crate) fn add_for_reads(
         Ok(bytes) => call.return_text(&uuid(bytes)),
         Err(error) => call.return_error(&SqliteError::in_sql(&format!("uuid4: {error}"))),
     };
-    add(connection, &names_in_use(connection, extensions)?, Rules::of(FeatureLevel::NEWEST), uuid4)
-        .map(drop)
+    let taken = names_in_use(connection, extensions)?;
+    add(connection, &taken, Rules::of(FeatureLevel::NEWEST), uuid4).map(drop)
 }
 
-/// The same for a connection that writes. `refused` are the names of extensions that writes may not
-/// use. Returns whether the vector functions were added.
+/// Adds the functions to a connection that writes. `refused` lists the functions and tables of
+/// extensions that writes may not use. Returns whether the vector functions were added.
 pub(crate) fn add_for_writes(
     connection: &Connection,
     extensions: &Extensions,
@@ -91,7 +92,7 @@ pub(crate) fn add_for_writes(
     rules: Rules,
 ) -> Result<bool, SqliteError> {
     let mut taken = names_in_use(connection, extensions)?;
-    // Ours must not run in writes where the extension's runs in reads, unless both are random.
+    // A name must mean the same function in reads and writes. Only `uuid4` is random either way.
     taken.extend(refused.iter().filter(|name| *name != "uuid4").cloned());
     add(connection, &taken, rules, |call| {
         let mut bytes = [0; 16];
@@ -113,6 +114,7 @@ fn names_in_use(
     Ok(names)
 }
 
+/// Adds the functions whose names are not `taken`. Returns whether the vector functions were added.
 fn add(
     connection: &Connection,
     taken: &[String],

@@ -1,5 +1,9 @@
-//! Reads the list of changes (`apply::changes`) for clients that follow them, and starts a new
-//! history of it. Any thread.
+//! Reads the change list: the recent row changes, which `apply::changes` stores in the database.
+//! The change stream calls [`read`] with a position in the list (`cursor`), on any thread. `tables`
+//! tracks when each table was last written.
+//!
+//! A restore or a recovery starts a new *history*: the log continues at a later index, and writes
+//! of the old history may be lost. `Writer::skip_to` records this.
 
 pub(crate) mod cursor;
 pub mod tables;
@@ -18,37 +22,37 @@ pub use crate::changes::cursor::{Cursor, ListedChange};
 #[doc(hidden)]
 pub use crate::released::changes::*;
 
-/// What was found behind a position.
+/// What the change list holds after a cursor.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChangesFound {
     /// No changes are kept.
     Off,
-    /// Some changes behind this position are no longer kept. The first ones that are there come
-    /// after this entry.
+    /// Some changes after the cursor were removed. The list now begins after this log index.
     Gone(Index),
-    /// The next changes in order, and the applied entry if these are all up to that one.
+    /// The next changes in order, and the applied index if they reach the end of the list.
     Next(Vec<ListedChange>, Option<Index>),
 }
 
-/// What the nodes keep of the changes.
+/// The retention limits of the change list, and how far it has been delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
     pub limits: KeepChanges,
-    /// The last entry whose changes were sent on, if somebody receives them.
+    /// The last log entry whose changes were delivered. `None`: there is no receiver.
     pub sent: Option<Index>,
 }
 
 /// The list can hold the entries below this index.
 pub const INDEX_END: u64 = 1 << 49;
-/// A bit in the index of the last entry that was sent. It also lets all changes be removed.
+/// Set in the index of the last delivered entry when delivery stops. The index then exceeds all
+/// real ones, so no change is retained for the receiver.
 const STOPPED: u64 = 1 << 63;
 
-/// Whether somebody receives the changes in the list.
+/// Whether the changes are delivered to a receiver (`-cdc-config`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
     Never,
     Running,
-    /// It was turned off after this entry. From feature level 2 on.
+    /// Delivery was turned off after this log entry. Needs feature level 2.
     Stopped(Index),
 }
 
@@ -59,7 +63,7 @@ impl Delivery {
     }
 }
 
-/// What the flags of a node ask of the list.
+/// The settings that a node's flags request for the change list.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     pub limits: KeepChanges,
@@ -71,9 +75,9 @@ pub struct Wanted {
 pub struct ForkPoint {
     /// The old history has reached this index at least.
     pub used: Index,
-    /// Its writes after this index are lost. `None`: the data do not say how far they go.
+    /// The old history's writes after this index are lost. `None`: the index is unknown.
     pub kept: Option<Index>,
-    /// The list tells its readers that the data were replaced, if there are any.
+    /// Whether the change list, if there is one, tells its readers that the data were replaced.
     pub is_announced: bool,
 }
 
@@ -84,7 +88,7 @@ impl ForkPoint {
 }
 
 impl Writer {
-    /// `None`: no changes are kept.
+    /// The state of delivery, or `None` if no changes are kept.
     #[doc(hidden)]
     pub fn delivery(&self) -> Option<Delivery> {
         Some(match self.applier.observers.changes.setting()?.sent.0 {
@@ -94,7 +98,8 @@ impl Writer {
         })
     }
 
-    /// Makes the database a snapshot at the later entry `id`, durably.
+    /// Starts a new history: durably advances the applied entry to `id`, and records the lost
+    /// indexes.
     #[doc(hidden)]
     pub fn skip_to(
         &mut self,
@@ -128,7 +133,7 @@ impl Writer {
     }
 }
 
-/// `None`: no changes are kept.
+/// The settings of the change list, or `None` if no changes are kept.
 pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
     Ok(readers.ask(Setting::read)?.map(|setting| Kept {
         limits: KeepChanges {
@@ -160,7 +165,7 @@ pub fn tables_without_key(readers: &Readers) -> Result<Vec<String>, ReadError> {
     })
 }
 
-/// Reads the changes behind `cursor`, until they have about `bytes_max` bytes.
+/// Reads about `bytes_max` bytes of the changes after `cursor`.
 pub fn read(
     readers: &Readers,
     cursor: Cursor,
@@ -174,7 +179,7 @@ pub fn read(
     })
 }
 
-/// As [`read`], in an open transaction.
+/// Like [`read`], in an open transaction. `only_whole_entries` hides a half-applied log entry.
 pub(crate) fn find(
     connection: &Connection,
     cursor: Cursor,

@@ -4,11 +4,11 @@
 //! Which extensions the nodes use is part of the replicated state. An entry of the log changes it
 //! ([`ferrolite_base::command::Action::UseExtensions`]), so all nodes apply the same entries with
 //! the same libraries, also when they apply them later. The leader writes that entry when all
-//! members offer the same files (`node::upgrade::extensions`). Until then the nodes go on with the
-//! files before, of which each keeps a copy.
+//! members offer the same files (`node::upgrade::extensions`). Until then the nodes use the
+//! previous files, of which each keeps a copy.
 //!
-//! `files` finds the libraries that the flag names. `loaded` and `linker` bring them into the
-//! process. This file adds them to connections. Any thread.
+//! A node calls [`offer`] when it starts, and [`add_for_reads`] or [`add_for_writes`] for each
+//! connection, on any thread. `files` finds the libraries, and `loaded` and `linker` load them.
 //!
 //! # What goes through the log
 //!
@@ -42,7 +42,7 @@ static LIBRARIES: Mutex<Libraries> =
     Mutex::new(Libraries { kept_dir: None, loaded: Loaded::new(), offered: None });
 
 struct Libraries {
-    /// Where copies of all libraries are that this node has ever offered.
+    /// The directory with copies of the libraries that this node has offered.
     kept_dir: Option<PathBuf>,
     loaded: Loaded,
     offered: Option<Arc<Extensions>>,
@@ -54,10 +54,10 @@ impl Libraries {
     }
 }
 
-/// What some libraries bring.
+/// The functions and tables that a set of libraries defines.
 struct Exports {
     functions: Vec<Function>,
-    /// Names of functions and collations that SQLite has itself.
+    /// The names of SQLite's own functions and collations that the libraries replace.
     replaced: Vec<String>,
     /// Virtual tables that exist without being created.
     tables: Vec<String>,
@@ -83,7 +83,7 @@ impl Exports {
         let replaced = sorted(replaced.chain(replaced_collations(libraries)?).collect());
         let is_table = |module: &String| {
             let query = format!("SELECT 1 FROM {}", crate::language::quote::identifier(module));
-            // Another error comes from the module itself.
+            // Any error but "no such table" comes from the module, so the table exists.
             !connection
                 .prepare(&query)
                 .is_err_and(|error| matches!(Message::of(&error.text), Message::UnknownTable(_)))
@@ -93,7 +93,7 @@ impl Exports {
         Ok(Exports { functions: exported, replaced, tables })
     }
 
-    /// What writes may use only if the operator trusts it.
+    /// The names that writes may use only if the operator trusts them (`-extensions-trust`).
     fn needing_trust(self) -> Vec<String> {
         let unmarked = self.functions.into_iter().filter(|function| !function.is_deterministic);
         let names = unmarked.map(|function| function.name).chain(self.replaced).chain(self.tables);
@@ -111,7 +111,7 @@ fn sorted(mut names: Vec<String>) -> Vec<String> {
 /// start, before the database is opened. The copies of earlier libraries are in `data_dir`, too.
 ///
 /// # Errors
-/// What is wrong with the files or the flags. It is the last line in the log.
+/// A file or a flag is invalid. The text is meant for the operator.
 pub fn offer(data_dir: &Path, wanted: &ExtensionsConfig) -> Result<(), String> {
     let offered = provide(data_dir, &wanted.paths, &wanted.trusted)?;
     if offered.is_empty() {
@@ -125,7 +125,8 @@ pub fn offer(data_dir: &Path, wanted: &ExtensionsConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// As [`offer`], for a replay of the log, which says which functions are trusted.
+/// Loads the libraries like [`offer`], but does not check the trusted names. A replay calls this
+/// directly, because the log says which functions are trusted.
 pub fn provide(
     data_dir: &Path,
     paths: &[PathBuf],
@@ -138,7 +139,7 @@ pub fn provide(
     if let Some((extension, why)) = set.failed.first() {
         return Err(cannot_load(&extension.name, why));
     }
-    // A trusted file stands for its names, so the log holds only those.
+    // A trusted file is expanded to the names that it defines, so the Raft log holds only names.
     let is_name = |word: &&String| !found.iter().any(|file| origins.names(word, &file.name));
     let mut names: Vec<String> = trusted.iter().filter(is_name).cloned().collect();
     for (Extension { name, .. }, library) in &set.libraries {
@@ -162,6 +163,7 @@ fn cannot_load(name: &str, why: &str) -> String {
     format!("failed to load extension {name}: {why}")
 }
 
+/// Refuses untrusted replacements of SQLite's functions, and trusted names that nothing defines.
 fn check(exported: &Exports, offered: &Extensions) -> Result<(), ExtensionError> {
     let replaced: Vec<_> =
         exported.replaced.iter().filter(|name| !offered.trusts(name)).map(|name| &**name).collect();
@@ -175,9 +177,8 @@ fn check(exported: &Exports, offered: &Extensions) -> Result<(), ExtensionError>
     }
     let names = exported.functions.iter().map(|function| &function.name);
     let names = names.chain(&exported.tables).chain(&exported.replaced);
-    let is_there =
-        |trusted: &&String| !names.clone().any(|name| name.eq_ignore_ascii_case(trusted));
-    match offered.trusted.iter().find(is_there) {
+    let is_unknown = |trusted: &&String| !names.clone().any(|name| name.eq_ignore_ascii_case(trusted));
+    match offered.trusted.iter().find(is_unknown) {
         Some(name) => invalid(format!(
             "-extensions-trust names {name}, and no extension has such a function or file name"
         )),
@@ -229,7 +230,7 @@ fn libraries_of(extensions: &Extensions) -> Vec<Library> {
     set.libraries.into_iter().map(|(_, library)| library).collect()
 }
 
-/// Adds everything to a connection that only reads, and then the built-in functions.
+/// Adds the extensions, and then the built-in functions, to a read-only connection.
 pub fn add_for_reads(connection: &Connection, extensions: &Extensions) -> Result<(), SqliteError> {
     libraries_of(extensions).into_iter().try_for_each(|library| connection.extend(library))?;
     builtins::add_for_reads(connection, extensions)

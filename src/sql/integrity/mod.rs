@@ -1,4 +1,9 @@
 //! Finds damage in a database file, and differences between the databases of replicas.
+//!
+//! - Damage: `checksums` reports on page checksums, `structure` runs SQLite's integrity check, and
+//!   `wal_damage` deals with a damaged `-wal` file.
+//! - Differences: `hash` and `dump` cover the whole content, `digest` cheaply summarises the
+//!   results of writes, and `expected` compares an edge replica's digests with its source's.
 
 pub mod checksums;
 pub mod digest;

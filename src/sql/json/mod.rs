@@ -4,8 +4,8 @@
 //! Reading order: [`ResultEncoder`] writes the responses of `/db/execute`, `/db/query` and
 //! `/db/request`; `text`, `number`, `time` and `blob` write single values; [`to_json`] and
 //! [`ObjectWriter`] are for the other endpoints. Nothing here does I/O or panics because of the
-//! data in the database. Only [`ResultEncoder`] may block: a large response waits until few others
-//! are made.
+//! data in the database. Only [`ResultEncoder`] may block, because few large responses may be built
+//! at once.
 //!
 //! There are three intended differences from rqlite:
 //! - An infinite REAL is the string `"Infinity"` or `"-Infinity"`, as in protobuf's JSON. In rqlite

@@ -1,4 +1,5 @@
-//! SQL as text: its tokens, statements, quoting, placeholders and syntax.
+//! Helpers for SQL text. `tokens` is the lexer, `split` separates statements, `syntax` checks them,
+//! `quote` writes names and literals, and `bind` matches parameters to placeholders.
 
 pub(crate) mod bind;
 pub mod quote;

@@ -5,7 +5,7 @@
 //!    It may be damaged, or an attack. Only what can become the database of every node gets into
 //!    the log.
 //! 2. The file goes through the log in parts ([`ferrolite_base::command::LoadChunk`]). The applier
-//!    of each node keeps them as rows of the reserved table (`apply::load_parts`). So a crash, a
+//!    of each node keeps them in the database's internal table (`apply::load_parts`). So a crash, a
 //!    restart, a snapshot for another node and the divergence check need no special code for them.
 //! 3. [`ferrolite_base::command::LoadCommit`] makes a file of the parts beside the database and
 //!    adds our own table to it (`assemble`). Then the file replaces the database as a snapshot does
@@ -15,9 +15,9 @@
 //! The results of 2 and 3 depend only on the log. What depends on the machine (above all space on
 //! the disk) is checked in 1, or ends the process as for any other entry.
 //!
-//! Large SQL takes the same way in parts (`sections`), but its last entry runs it on the database
-//! (`apply::request`). Where a backup in SQL must replace the database, it is first made into
-//! a file (`dump_file`).
+//! A large SQL script also goes through the log in parts (`sections`), and its last entry runs it
+//! (`apply::request`). An SQL dump that must replace the database is first converted to a database
+//! file (`dump_file`).
 //!
 //! A restore on a single node needs no log: it adopts the file where it lies (`adopt`).
 

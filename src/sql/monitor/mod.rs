@@ -1,4 +1,5 @@
-//! What other threads see of the database: the running statement, slow SQL and its status.
+//! Lets other threads observe the database: `applying` shows the write that is running, `slow`
+//! reports slow SQL, and `status` collects the figures for `/status`.
 
 pub mod applying;
 pub mod slow;

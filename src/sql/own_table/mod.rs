@@ -1,7 +1,9 @@
-//! The reserved table, in which a node keeps what belongs to the replicated state but not to
-//! clients. This module runs internal SQL; every failure of it is a failure of the machine.
+//! The reserved table `sqlite_ferrolite`, also called "our own table". Its rows, each an id and a
+//! blob, hold replicated state that must commit together with clients' data. `catalogue` hides it
+//! from clients. Each other submodule owns some rows, such as `record` the last applied log entry.
 //!
-//! Any thread, on a connection of its own.
+//! This file has their SQL helpers, for any thread. No client causes an error in this SQL, so each
+//! is [`Fatal`]. The argument `doing` names the operation in the error's text.
 
 pub mod catalogue;
 pub mod changes;

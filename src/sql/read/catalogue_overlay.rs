@@ -1,10 +1,8 @@
-//! A reader's snapshot without our own table in its catalogue, for statements that read the
-//! catalogue.
+//! Hides the node's internal table from reads of the catalogue (`sqlite_schema` and the like).
 //!
-//! Runs on the thread that holds the reader, while a transaction is open. SQLite itself deletes the
-//! row, in an overlay in memory over the snapshot (`sqlite::overlay`). So every SQL statement sees
-//! a database without that table. Few statements need this. All others run on the reader's own
-//! connection and cost nothing more.
+//! `reader` runs such a statement on an overlay: a private copy-on-write view of its snapshot, in
+//! which SQLite has deleted that table's catalogue row. All other statements run on the reader's
+//! own connection and cost nothing more. Runs on the thread that holds the reader and its snapshot.
 
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::read::policy::without_client_policy;
@@ -24,8 +22,7 @@ pub struct CatalogueOverlay {
     /// The data version of the snapshot below the overlay. Another number means that something was
     /// committed since.
     data_version: Option<i64>,
-    /// The schema that the overlay's connection has read: its version, and the number of the
-    /// statistics.
+    /// The versions of the schema and of the planner statistics that the overlay has loaded.
     schema: Option<(i64, u64)>,
 }
 
@@ -57,8 +54,8 @@ impl CatalogueOverlay {
         Ok(CatalogueOverlay { reader, overlay, data_version: None, schema: None })
     }
 
-    /// Moves the overlay to the snapshot that the connection holds now. `statistics` is the number
-    /// of the statistics that its schema came with.
+    /// Moves the overlay to the snapshot that `connection` holds now. `statistics` is the version
+    /// of the planner statistics that `connection` has loaded.
     pub fn follow(&mut self, connection: &Connection, statistics: u64) -> Result<(), SqliteError> {
         let data_version = ask(connection, "PRAGMA data_version")?;
         let schema = ask(connection, "PRAGMA schema_version")?.map(|version| (version, statistics));
@@ -76,10 +73,10 @@ impl CatalogueOverlay {
                 "DELETE FROM sqlite_schema
                  WHERE rowid = (SELECT rowid FROM sqlite_schema WHERE name = '{RESERVED_TABLE}' LIMIT 1)"
             ))?;
-            // SQLite remembers the schema that it has read, and that still had the row.
             if is_known {
                 return Ok(());
             }
+            // The schema that SQLite has just cached still has the deleted table.
             private.forget_schema()?;
             private.allow_catalogue_writes(true)
         })?;

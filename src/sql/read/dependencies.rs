@@ -1,7 +1,8 @@
-//! Finds the tables on which the result of a query depends.
+//! Finds the tables on which a query's result depends, for `Readers::tables_read`. Its callers need
+//! not run the query again until one of these tables is written.
 //!
-//! SQLite's authorizer names every table that a statement reads, also inside views. This module
-//! adds what the names stand for. If that is not clear, the result is "all tables".
+//! SQLite's authorizer names everything that a statement reads, also inside views. This module
+//! resolves the names to stored tables. In doubt, the result is "all tables".
 
 use crate::changes::tables::TableSet;
 use crate::language::quote::literal;
@@ -25,14 +26,14 @@ pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, Sqlit
     }
     let mut all = TableSet::NONE;
     for name in &tables {
-        all.add(policy::without_client_policy(|| behind(connection, name))?);
+        all.add(policy::without_client_policy(|| resolve(connection, name))?);
     }
-    // A change of the schema writes all tables. It must also reach a query on a view of constants.
+    // A schema change counts as a write of all tables, but an empty set would miss even that.
     Ok(if all == TableSet::NONE { TableSet::of("sqlite_schema") } else { all })
 }
 
-/// What this name stands for in a query.
-fn behind(connection: &Connection, name: &str) -> Result<TableSet, SqliteError> {
+/// The stored tables that a query reads through this name.
+fn resolve(connection: &Connection, name: &str) -> Result<TableSet, SqliteError> {
     let is = |other: &str| name.eq_ignore_ascii_case(other);
     if is("sqlite_schema") || is("sqlite_master") {
         // Every change of the schema counts as a write of all tables.
@@ -50,7 +51,7 @@ fn behind(connection: &Connection, name: &str) -> Result<TableSet, SqliteError> 
     if is_there(connection, "table", name)? {
         return Ok(TableSet::of(name));
     }
-    // A view, whose tables have names of their own here, or the name of a WITH.
+    // The authorizer reports the tables inside a view or a WITH clause separately.
     let has_no_tables = is("json_each")
         || is("json_tree")
         || is_there(connection, "view", name)?
@@ -67,7 +68,7 @@ fn is_there(connection: &Connection, kind: &str, name: &str) -> Result<bool, Sql
     Ok(connection.query_integer(&sql)?.is_some())
 }
 
-/// The text that has created this virtual table, if it is one.
+/// The CREATE statement of the virtual table `name`, or `None` if there is no such virtual table.
 fn virtual_table(connection: &Connection, name: &str) -> Result<Option<String>, SqliteError> {
     let sql = format!(
         "SELECT sql FROM sqlite_schema WHERE type = 'table' AND rootpage = 0 AND name = {} COLLATE NOCASE",
@@ -97,7 +98,7 @@ fn of_virtual_table(
         tables.add(match value {
             [] | [Token::Quoted("")] => TableSet::NONE,
             [content] if is_ordinary(connection, &content.name())? => {
-                behind(connection, &content.name())?
+                resolve(connection, &content.name())?
             }
             _ => TableSet::ALL,
         });

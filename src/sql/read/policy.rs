@@ -1,5 +1,5 @@
-//! What a client's SQL may do on a read-only connection: the authorizer and the functions of
-//! readers.
+//! What a client's SQL may do on a read-only connection. `reader` installs this authorizer and
+//! these SQL functions, and collects what they have noted in thread-locals after each compilation.
 //!
 //! SQLite calls them on the thread that prepares or steps. Writes are not refused here, because
 //! EXPLAIN of a write is a read and looks the same to an authorizer. `reader` checks the finished
@@ -30,7 +30,7 @@ thread_local! {
     /// Why the authorizer refused, if SQLite's own text would say too little.
     static REFUSAL: Cell<Option<&'static str>> = const { Cell::new(None) };
     static FACTS: Cell<StatementFacts> = const { Cell::new(StatementFacts::NOTHING) };
-    /// What the compiled SQL reads, if somebody wants to know.
+    /// What the compiled SQL reads. `Some` only inside [`noting_dependencies`].
     static DEPENDENCIES: RefCell<Option<Dependencies>> = const { RefCell::new(None) };
     /// Set while a reader runs internal SQL.
     static IS_OURS: RefCell<bool> = const { RefCell::new(false) };
@@ -44,13 +44,13 @@ pub struct StatementFacts {
     /// `PRAGMA journal_mode`. SQLite does not call it read-only, because the same opcode can change
     /// the mode. Without an argument it only reads.
     pub reads_journal_mode: bool,
-    /// It does nothing here, but would do something through the log (`PRAGMA optimize`).
+    /// The statement is ignored on a reader, but has an effect as a write (`PRAGMA optimize`).
     pub acts_if_logged: bool,
-    /// BEGIN, COMMIT or the like, which does nothing here.
+    /// The statement is BEGIN, COMMIT or the like, which a reader ignores.
     pub is_control: bool,
     /// `PRAGMA integrity_check` or `quick_check`, also as a table in a query.
     pub checks_content: bool,
-    /// It reads a table or pragma that lists our own table.
+    /// The statement reads a table or pragma that would reveal the node's internal table.
     pub reads_catalogue: bool,
 }
 
@@ -75,11 +75,11 @@ fn note_fact(change: impl FnOnce(&mut StatementFacts)) {
 pub struct Dependencies {
     /// Tables, views and table-valued functions, and perhaps names of a WITH.
     pub tables: Vec<String>,
-    /// It may also read what has no name in it.
+    /// A pragma or function in the statement may read further tables.
     pub is_unclear: bool,
 }
 
-/// Runs `f`, and gives what the statements read that it has compiled.
+/// Runs `f`, and also returns the dependencies of the statements that `f` has compiled.
 pub fn noting_dependencies<T>(f: impl FnOnce() -> T) -> (T, Dependencies) {
     DEPENDENCIES.set(Some(Dependencies::default()));
     let result = f();
@@ -116,7 +116,7 @@ pub fn forget() {
     FACTS.set(StatementFacts::NOTHING);
 }
 
-/// Why the last statement that was prepared on this thread was refused, if it was. Then forgets it.
+/// Takes the reason why the authorizer last refused a statement on this thread.
 pub fn take_refusal() -> Option<&'static str> {
     REFUSAL.take()
 }

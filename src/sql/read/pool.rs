@@ -9,6 +9,10 @@
 //! A connection is opened when it is first needed. The one that was used last is lent first. So a
 //! few connections do most of the work and profit from their page caches and prepared statements,
 //! and the others can be closed.
+//!
+//! Open transactions run on *overlays*, private views of a snapshot, instead of these connections.
+//! The pool tracks them and backups too, so that the writer can pause or end whatever holds the
+//! WAL.
 
 use crate::changes::tables::{TableClock, TableSet};
 use crate::integrity::expected::ExpectedDigests;
@@ -35,7 +39,7 @@ use std::time::{Duration, Instant};
 const IDLE_KEPT: usize = 4;
 /// Other connections are closed after they were idle for this time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Those with a full cache have their share of the memory budget, and stay for this time.
+/// The idle timeout of connections with a full-size cache, whose memory is within the budget.
 const CACHED_IDLE_TIME_MAX: Duration = Duration::from_secs(300);
 /// How often reads that delay [`Readers::close`] are interrupted again: an interrupt ends only one
 /// statement.
@@ -44,11 +48,11 @@ const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 /// behind it.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The -wal file, and the temporary files of a sort. All connections share the database's.
+/// File descriptors per connection: the WAL and a sort's temporary files. The database's is shared.
 const DESCRIPTORS_EACH: usize = 1 + read_files::PREPAID;
 /// This many connections use the reserve of descriptors, so that reads always go on.
 const RESERVED_CONNECTIONS: usize = 4;
-/// The page cache of a connection that finds the share of read caches used up.
+/// The page cache of a connection that opens when the budget for read caches is used up.
 const SPARE_CACHE_KIB: u32 = 64;
 
 /// How the pool is set up.
@@ -70,7 +74,7 @@ impl Default for ReaderOptions {
         ReaderOptions {
             connections_max: 256,
             foreign_keys: false,
-            // It serves for sorts, and for pages that the shared cache lacks.
+            // This cache serves sorts, and pages that the shared cache lacks.
             cache_kib: (budget::get().read_cache_bytes / 8 / 1024).clamp(1024, 8192) as u32,
             read_time_max: Duration::from_secs(120),
         }
@@ -122,7 +126,7 @@ pub struct PoolStatus {
 pub struct Readers {
     path: PathBuf,
     options: ReaderOptions,
-    /// What new connections are extended with.
+    /// The SQLite extensions that new connections load.
     extensions: Mutex<Arc<Extensions>>,
     foreign_keys: AtomicBool,
     pool: Mutex<Pool>,
@@ -137,6 +141,7 @@ pub struct Readers {
     is_wal_held_outside: AtomicBool,
     disk_space: OnceLock<Arc<DiskSpace>>,
     overlays: Overlays,
+    /// On an edge replica, delays or refuses reads of data not yet verified against its source.
     expected: ExpectedDigests,
     pub(crate) slow: SlowReads,
 }
@@ -149,23 +154,23 @@ struct Pool {
     interrupters: Vec<(u64, Interrupter)>,
     /// Connections that are open or being opened.
     open: usize,
-    /// One for each of them beyond `RESERVED_CONNECTIONS`.
+    /// The file descriptors of each open connection beyond `RESERVED_CONNECTIONS`.
     descriptors: Vec<Descriptors>,
-    /// Those that have a page cache of the full size.
+    /// The ids of the connections that have a full-size page cache.
     with_cache: Vec<u64>,
     in_use: usize,
     /// For each connection in use, the time when it was lent.
     lent: Vec<(u64, Instant)>,
     /// Long reads that have connections of their own.
     long_reads: Vec<Arc<LongReadState>>,
-    /// See [`Readers::as_read`].
+    /// The number of running calls of [`Readers::as_read`].
     opening_overlays: usize,
     /// New reads wait for a moment; see [`Readers::hold_off`].
     is_held_off: bool,
-    /// Only new transactions do.
+    /// New transactions wait, while plain reads go on.
     holds_transactions: bool,
     last_id: u64,
-    /// Connections up to this one have other extensions or settings. They are not used again.
+    /// Connections up to this id have old extensions or settings, and are not used again.
     outdated: u64,
     is_closed: bool,
     /// Since when reads wait, because the database is being replaced.
@@ -209,7 +214,7 @@ impl Readers {
         &self.path
     }
 
-    /// From now on the writer respects the room on this disk, and may end reads for it.
+    /// Shares the disk's space accounting with the writer, which may then end reads to free space.
     #[doc(hidden)]
     pub fn use_disk_space(&self, disk_space: Arc<DiskSpace>) {
         let _ = self.disk_space.set(disk_space);
@@ -229,7 +234,7 @@ impl Readers {
         self.is_wal_large.store(is_large, Ordering::Relaxed);
     }
 
-    /// Whether the WAL has grown large because of a read that is not this node's.
+    /// Whether the WAL has grown large because another process holds a snapshot.
     #[doc(hidden)]
     pub fn is_wal_held_outside(&self) -> bool {
         self.is_wal_held_outside.load(Ordering::Relaxed)
@@ -259,8 +264,10 @@ impl Readers {
         if request.statements.iter().all(|statement| statement.sql.is_empty()) {
             return Ok(());
         }
-        // Most waiting is done here, where it holds neither a connection nor a snapshot.
-        let deadline = self.deadline(deadline) + self.expected.confirm_read()?;
+        // An edge replica waits for verification here first, while it holds no connection or
+        // snapshot.
+        let mut deadline = self.deadline(deadline);
+        deadline += self.expected.confirm_read()?;
         let texts = request.statements.iter().map(|statement| statement.sql.as_str());
         let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
         let mut lease = self.acquire(deadline)?;
@@ -278,7 +285,7 @@ impl Readers {
         outcome
     }
 
-    /// Runs a step of a session that only reads. Without a size, its rows are discarded.
+    /// Runs one read-only statement of a session. Without `response_bytes_max`, rows are discarded.
     #[doc(hidden)]
     pub fn step(
         &self,
@@ -291,11 +298,13 @@ impl Readers {
         let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
         let mut lease = self.acquire(deadline)?;
         let stepped = lease.reader().step(statement, response_bytes_max, deadline);
-        let result = stepped.inspect_err(|_| lease.discard())?;
-        self.expected.confirm_read().map(|_| result)
+        if stepped.is_err() { lease.discard(); }
+        let result = stepped?;
+        self.expected.confirm_read()?;
+        Ok(result)
     }
 
-    /// Prepares a statement of a session without running it.
+    /// Prepares a statement of a session without running it. The inner error is the statement's.
     #[doc(hidden)]
     pub fn describe(&self, sql: &str) -> Result<Result<Description, SqlError>, ReadError> {
         Ok(self.acquire(self.deadline(None))?.reader().describe(sql))
@@ -312,10 +321,10 @@ impl Readers {
         &self.overlays
     }
 
-    /// Runs `open` when a read could begin, but without a connection. The database is not replaced
-    /// meanwhile. Its argument says whether foreign keys are usually enforced.
+    /// Waits until reads are admitted, and runs `open` to open an overlay. The database is not
+    /// replaced meanwhile. `open` is told whether foreign keys are enforced by default.
     pub(crate) fn as_read<T>(&self, open: impl FnOnce(bool) -> T) -> Result<T, ReadError> {
-        /// Also after a panic.
+        /// Decrements `opening_overlays` when dropped, also after a panic.
         struct Counted<'a>(&'a Readers);
         impl Drop for Counted<'_> {
             fn drop(&mut self) {
@@ -328,7 +337,7 @@ impl Readers {
         }
         let deadline = self.deadline(None);
         let mut pool = self.pool.lock();
-        while pool.holds_transactions && !self.freed.wait_until(&mut pool, deadline).timed_out() {}
+        while pool.holds_transactions { if self.freed.wait_until(&mut pool, deadline).timed_out() { break; } }
         self.await_admission(&mut pool, deadline)?;
         pool.opening_overlays += 1;
         drop(pool);
@@ -352,7 +361,8 @@ impl Readers {
         Ok(lease.reader().only_reads(request))
     }
 
-    /// The same on an edge replica, which responds to a mistyped read with its error.
+    /// Like [`Readers::only_reads`], but an invalid read counts as a read. An edge replica uses
+    /// this to respond with the error itself.
     #[doc(hidden)]
     pub fn only_reads_or_fails(&self, request: &Request) -> Result<bool, ReadError> {
         Ok(self.acquire(self.deadline(None))?.reader().only_reads_or_fails(request))
@@ -404,7 +414,7 @@ impl Readers {
         self.overlays.renew();
     }
 
-    /// From now on, reads use these extensions of SQLite. Those under way end with the ones before.
+    /// Makes new reads use these extensions of SQLite. Running reads keep the previous ones.
     pub fn use_extensions(&self, extensions: Arc<Extensions>) {
         let before = std::mem::replace(&mut *self.extensions.lock(), Arc::clone(&extensions));
         if before != extensions {
@@ -412,7 +422,7 @@ impl Readers {
         }
     }
 
-    /// From now on, `PRAGMA foreign_keys` reads as this.
+    /// Sets the value that `PRAGMA foreign_keys` returns to new reads.
     pub(crate) fn use_foreign_keys(&self, on: bool) {
         if self.foreign_keys.swap(on, Ordering::AcqRel) != on {
             self.renew_connections();
@@ -454,6 +464,7 @@ impl Readers {
         self.empty(grace, |pool| pool.is_closed = true);
     }
 
+    /// Closes all connections and overlays, after `shut` has stopped the admission of new reads.
     fn empty(&self, grace: Duration, shut: impl FnOnce(&mut Pool)) {
         let grace_ends = Instant::now() + grace;
         let mut pool = self.pool.lock();
@@ -482,10 +493,10 @@ impl Readers {
         self.reopen_if(true);
     }
 
-    /// The same if the database can be read. Otherwise reads are refused, also those that wait.
+    /// Reopens the pool if `is_readable`. Otherwise refuses reads, including those that wait.
     #[doc(hidden)]
     pub fn reopen_if(&self, is_readable: bool) {
-        // Perhaps it is another database now.
+        // The database may have been replaced, so every table counts as written.
         self.written.note(TableSet::ALL);
         let mut pool = self.pool.lock();
         pool.is_closed = !is_readable;
@@ -521,7 +532,7 @@ impl Readers {
         HeldOff(self)
     }
 
-    /// The same for transactions alone.
+    /// Like [`Readers::hold_off`], but only new transactions wait.
     pub(crate) fn hold_transactions(&self) -> HeldOff<'_> {
         self.pool.lock().holds_transactions = true;
         HeldOff(self)
@@ -541,14 +552,18 @@ impl Readers {
     /// number.
     pub fn interrupt_older_than(&self, age: Duration) -> usize {
         let pool = self.pool.lock();
-        let long_reads = pool.long_reads.iter().filter(|state| clock::since(state.since) > age);
-        let long_reads =
-            long_reads.inspect(|state| state.is_ended.store(true, Ordering::Release)).count();
-        let old = pool.lent.iter().filter(|(_, since)| since.elapsed() > age);
-        let interrupters =
-            old.filter_map(|(id, _)| pool.interrupters.iter().find(|(other, _)| other == id));
-        long_reads
-            + interrupters.inspect(|(_, interrupter)| interrupter.interrupt_for_space()).count()
+        let mut interrupted = 0;
+        for state in pool.long_reads.iter().filter(|state| clock::since(state.since) > age) {
+        state.is_ended.store(true, Ordering::Release);
+        interrupted += 1;
+        }
+        for (id, _) in pool.lent.iter().filter(|(_, since)| since.elapsed() > age) {
+        if let Some((_, interrupter)) = pool.interrupters.iter().find(|(other, _)| other == id) {
+        interrupter.interrupt_for_space();
+        interrupted += 1;
+        }
+        }
+        interrupted
     }
 
     /// How long the oldest read has been running.
@@ -558,7 +573,7 @@ impl Readers {
         pool.lent.iter().map(|(_, since)| *since).chain(long_reads).map(clock::since).max()
     }
 
-    /// The same without transactions and backups.
+    /// Like [`Readers::oldest_read`], but ignores transactions and backups.
     pub(crate) fn oldest_statement(&self) -> Option<Duration> {
         self.pool.lock().lent.iter().map(|(_, since)| since.elapsed()).max()
     }
@@ -597,7 +612,7 @@ impl Readers {
                     is_kept: true,
                 });
             }
-            if self.may_open(&mut pool) {
+            if self.try_reserve_connection(&mut pool) {
                 let id = pool.acquire_new();
                 pool.count_wait(waiting_since);
                 let cache_kib = self.grant_cache(&mut pool, id);
@@ -631,15 +646,19 @@ impl Readers {
     }
 
     /// Whether the limits allow one more connection. If so, its descriptors are taken.
-    fn may_open(&self, pool: &mut Pool) -> bool {
+    fn try_reserve_connection(&self, pool: &mut Pool) -> bool {
         if self.options.connections_max != 0 && pool.open >= self.options.connections_max {
             return false;
         }
-        pool.open < RESERVED_CONNECTIONS
-            || descriptors::take(DESCRIPTORS_EACH).map(|it| pool.descriptors.push(it)).is_ok()
+        if pool.open >= RESERVED_CONNECTIONS {
+        let Ok(taken) = descriptors::take(DESCRIPTORS_EACH) else { return false };
+        pool.descriptors.push(taken);
+        }
+        true
     }
 
-    /// The size of a new connection's page cache.
+    /// Grants a new connection a full-size page cache if the budget allows. Returns the size in
+    /// KiB.
     fn grant_cache(&self, pool: &mut Pool, id: u64) -> u32 {
         let full_kib = self.options.cache_kib;
         if pool.with_cache.len() * full_kib as usize >= budget::get().read_cache_bytes / 1024 {
@@ -818,7 +837,7 @@ impl Drop for Lease<'_> {
         let mut pool = self.readers.pool.lock();
         let surplus = if is_kept && !pool.is_shut() && self.id > pool.outdated {
             let reader = reader.take().expect("a kept lease has a connection");
-            // Those with a full cache are lent first, and the others are closed first.
+            // Connections with a full-size cache are lent first, and the others are closed first.
             let spare = |idle: &Idle| !pool.with_cache.contains(&idle.id);
             let at = match pool.with_cache.contains(&self.id) {
                 true => pool.idle.len(),
@@ -827,8 +846,8 @@ impl Drop for Lease<'_> {
             pool.idle.insert(at, Idle { id: self.id, reader, since: now });
             pool.take_surplus(now)
         } else {
-            // It is closed before it is uncounted. So there are never more connections than
-            // allowed, and `close` does not return too early.
+            // The connection closes before the count drops, so that the limit holds and `close`
+            // does not return too early.
             MutexGuard::unlocked(&mut pool, || drop(reader.take()));
             pool.forget(self.id);
             None

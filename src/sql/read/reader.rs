@@ -4,6 +4,10 @@
 //! Runs on the thread that holds it (an HTTP worker, a peer's connection), one at a time; `pool`
 //! lends it. It must never leave a transaction, a running statement or a changed setting behind,
 //! and never judge SQL by its text.
+//!
+//! A client's SQL string may hold several statements, its *parts*. A *session* is a client's
+//! stateful connection, which sends one statement per *step*. *Our own table* holds the node's
+//! internal state, and `catalogue_overlay` hides it.
 
 use crate::changes::tables::TableSet;
 use crate::extensions;
@@ -78,13 +82,11 @@ pub struct ConnectionOptions {
 
 pub struct Reader {
     cache: StatementCache<Meta>,
-    /// `HOLD_SNAPSHOT`.
+    /// The prepared `HOLD_SNAPSHOT`.
     snapshot: PreparedStatement,
-    /// How often SQLite had prepared `snapshot` again when the cached statements were compiled:
-    /// once for each schema.
+    /// How often SQLite has recompiled `snapshot`. A change means a new schema, and clears `cache`.
     schemas_seen: i32,
-    /// The number of the planner statistics that this connection uses; see
-    /// [`Reader::follow_statistics`].
+    /// The version of the loaded planner statistics; see [`Reader::follow_statistics`].
     pub statistics: u64,
     /// Buffers that are empty between requests but keep their memory.
     parts: Vec<Cached<Meta>>,
@@ -104,14 +106,14 @@ unsafe impl Send for Reader {}
 
 /// What is remembered of a prepared statement.
 struct Meta {
-    /// EXPLAIN, or SQLite says that it changes nothing.
+    /// The statement is an EXPLAIN, or SQLite says that it changes nothing.
     is_read: bool,
     facts: policy::StatementFacts,
     allowed: grants::Allowed,
     columns: Vec<Column>,
     /// The columns with the names of their tables. They are computed when they are first needed.
     qualified: Option<Vec<Column>>,
-    /// The same with their types as they are written.
+    /// The columns for a session, with their types as declared. Also computed on first use.
     of_session: Option<Vec<Column>>,
 }
 
@@ -119,7 +121,7 @@ struct Meta {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Plain,
-    /// With the names of the tables.
+    /// Columns are named `table.column`.
     Qualified,
     Session,
 }
@@ -131,9 +133,8 @@ enum Failure {
     Sqlite(SqliteError),
     TimedOut,
     SinkFull,
-    /// The schema must be loaded again first. Full-text tables remember where their index is. They
-    /// check that when they are searched, but not when they are verified. SQLite forgets what they
-    /// remember together with the schema.
+    /// An integrity check must reload the schema first. Full-text tables cache where their index
+    /// is, and refresh that for a search but not for a check. A reload clears their cache.
     SchemaInUse,
     /// The statement must run where our own table is not listed.
     ReadsCatalogue,
@@ -244,8 +245,8 @@ impl Reader {
         self.connection.is_autocommit() && !self.connection.has_snapshot()
     }
 
-    /// The planner statistics of the database now have this number. SQLite loads them with the
-    /// schema, and does not notice when ANALYZE replaces them.
+    /// Reloads the schema if the version of the planner statistics has changed. SQLite loads them
+    /// with the schema, and does not notice when ANALYZE replaces them.
     pub fn follow_statistics(&mut self, statistics: u64) {
         if self.statistics != statistics && self.forget_schema().is_ok() {
             self.statistics = statistics;
@@ -284,7 +285,7 @@ impl Reader {
             texts.clone().next().is_some_and(|sql| tokens::leading(sql) == Leading::Protecting);
         HOLDS_TRANSACTIONS.set(begins && tokens::ends_what_it_begins(&mut texts));
         let begun = self.begin();
-        confirm().inspect_err(|_| self.end())?;
+        if let Err(error) = confirm() { self.end(); return Err(error); }
         let outcome = match begun {
             Ok(()) => statements.try_for_each(|statement| {
                 slow::watched(&statement.sql, false, || self.execute(statement, form, sink))
@@ -297,7 +298,7 @@ impl Reader {
         outcome.map_err(ReadError::Broken)
     }
 
-    /// Runs a step of a session that only reads. Without a size, its rows are discarded.
+    /// Runs one read-only statement of a session. Without `response_bytes_max`, rows are discarded.
     pub(super) fn step(
         &mut self,
         statement: &command::Statement,
@@ -307,10 +308,11 @@ impl Reader {
         let _deadline = Deadline::set(deadline);
         HOLDS_TRANSACTIONS.set(false);
         let mut sink = StepSink::new(response_bytes_max);
-        let outcome = match of_session::check_single(&statement.sql)
-            .map_err(Failure::Coded)
-            .and_then(|()| Ok(self.begin()?))
-        {
+        let begun = match of_session::check_single(&statement.sql) {
+        Ok(()) => self.begin().map_err(Failure::Sqlite),
+        Err(error) => Err(Failure::Coded(error)),
+        };
+        let outcome = match begun {
             Ok(()) => slow::watched(&statement.sql, false, || {
                 self.execute(statement, Form::Session, &mut sink)
             }),
@@ -354,11 +356,10 @@ impl Reader {
         described
     }
 
-    /// Whether every statement only reads. A statement that cannot be prepared counts as a write:
-    /// the log then tells why it fails. There are two exceptions. In a transaction, a SELECT that
-    /// cannot be prepared counts as a read. Through the log, its error would roll back nothing but
-    /// still end the request, and the later reads would get no result. The same holds for a
-    /// SELECT that needs much memory to prepare.
+    /// Whether every statement only reads. One that cannot be prepared counts as a write, so that
+    /// the write path reports its error. A SELECT still counts as a read in two cases:
+    /// - It is in a transaction, where the write path would skip the reads after the error.
+    /// - It has only exceeded the small memory budget.
     pub fn only_reads(&mut self, request: &Request) -> bool {
         self.classify(request, |sql| {
             let is_large = memory::is_budget_exceeded();
@@ -366,8 +367,8 @@ impl Reader {
         })
     }
 
-    /// The same where there is no log to tell why a statement fails. One that cannot be prepared
-    /// counts as a read, unless its verb is that of a write.
+    /// Like [`Reader::only_reads`], for an edge replica. A statement that cannot be prepared counts
+    /// as a read, unless its verb is that of a write.
     pub fn only_reads_or_fails(&mut self, request: &Request) -> bool {
         const WRITES: [&str; 9] = [
             "insert", "update", "delete", "replace", "create", "drop", "alter", "analyze",
@@ -377,7 +378,7 @@ impl Reader {
         self.classify(request, |sql| !tokens::verb(sql).is_some_and(writes))
     }
 
-    /// `is_read` judges the statements that cannot be prepared.
+    /// Whether every statement only reads. `is_read` decides for those that cannot be prepared.
     fn classify(&mut self, request: &Request, is_read: impl Fn(&str) -> bool) -> bool {
         let only_reads = self.begin().is_ok()
             && request.statements.iter().all(|statement| {
@@ -387,7 +388,8 @@ impl Reader {
                     || is_read(&statement.sql);
                 let only_reads = is_known
                     && parts.iter().all(|part| {
-                        // `DROP TRIGGER IF EXISTS` only reads where this replica has none.
+                        // SQLite calls `DROP TRIGGER IF EXISTS` read-only if this replica lacks the
+                        // trigger, but the leader may have it.
                         part.meta.is_read
                             && !tokens::begins_with(part.statement.sql(), &["create", "drop"])
                             && !part.meta.facts.acts_if_logged
@@ -430,8 +432,8 @@ impl Reader {
         self.snapshot.reset();
     }
 
-    /// Runs one string and gives its result or its error to the sink. `Err`: the database itself is
-    /// damaged.
+    /// Runs one string and gives its result or its error to the sink. A read that exceeds the small
+    /// memory budget is retried with a permit for a large one. `Err`: the database is damaged.
     fn execute(
         &mut self,
         sql: &command::Statement,
@@ -511,7 +513,7 @@ impl Reader {
                 return Err(Failure::ReadsCatalogue);
             }
             let mut run = || self.run(&mut parts, &sql.parameters, form, started, sink);
-            // A check is about the file.
+            // An integrity check must read the file, not the shared page cache.
             if checks_content { checksums::without_cache(run) } else { run() }
         });
         self.put_back(parts);
@@ -539,8 +541,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes every statement of the string from the cache, or prepares it. The content of `parts`
-    /// must be put back.
+    /// Fills `parts` with the string's statements, cached or newly prepared. The caller must return
+    /// them with [`Reader::put_back`], also after an error.
     fn prepare(
         &mut self,
         sql: &str,
@@ -635,7 +637,7 @@ impl Reader {
             let taken = sink.row(&row);
             self.row = empty(row);
             taken.map_err(|_| Failure::SinkFull)?;
-            // If the read is interrupted meanwhile, the next step says so.
+            // Waits for a slow client. If the read is interrupted meanwhile, the next step fails.
             while !sink.make_room().map_err(|_| Failure::SinkFull)?
                 && !self.connection.is_interrupted()
             {

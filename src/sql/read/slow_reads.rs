@@ -1,29 +1,31 @@
-//! Remembers which reads are slow, and defers only those while the WAL waits to start again. That
-//! needs a moment without old snapshots, which a report that is repeated would never leave.
+//! Delays slow reads so that the WAL can restart. A restart needs a moment without old snapshots,
+//! which overlapping slow reads would never leave. The applier calls `defer` and `admit` around it,
+//! and the pool calls `enter` before each read, on any thread.
 //!
-//! A read is known by the shape of its SQL, and is slow if its last run was. It waits at most a few
-//! times as long as that run took. Any thread; other reads take no lock here.
+//! A read is identified by its *shape*, a hash of its SQL without literals, and is slow if its last
+//! run was. It waits at most a few times as long as that run took. Fast reads take no lock here.
 
 use ferrolite_base::sys::clock::{self, thread_cpu_time};
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// Writes may wait for reads that take no longer.
+/// Reads up to this duration are short enough for writes to wait for them.
 pub const SHORT_READ_TIME: Duration = Duration::from_millis(10);
-/// A read that used less has taken long only because the machine was busy.
+/// A long read that used less CPU time than this was slow only because the machine was busy.
 const SLOW_CPU_TIME: Duration = Duration::from_millis(5);
 /// A slow read waits at most so many times its own duration.
 const PATIENCE: u32 = 4;
-/// The applier acts only after writes. So if those stop, reads must go on by themselves.
+/// A deferral expires after this time, because the applier cannot end it if no more writes come.
 const DEFERRAL_TIME: Duration = Duration::from_millis(100);
 const SHAPES: usize = 128;
-/// So much of the SQL decides its shape. The queries of an ORM differ only after their columns.
+/// How much SQL is hashed. It is large because an ORM's queries differ only after their columns.
 const SHAPE_BYTES: usize = 64 * 1024;
 
 pub struct SlowReads {
-    /// A shape in the upper half, and in the lower its last duration in milliseconds. 0 ms: it has
-    /// taken long once, and its next run shows why. A shape replaces another with the same slot.
+    /// A hash table in which collisions overwrite. A slot holds a shape in its upper 32 bits, and
+    /// the last duration in milliseconds below. 0 ms: one run was long, but its CPU time is
+    /// unknown.
     durations: [AtomicU64; SHAPES],
     running: AtomicUsize,
     deferred_until: Mutex<Option<Instant>>,
@@ -42,7 +44,8 @@ impl Default for SlowReads {
 }
 
 impl SlowReads {
-    /// Slow reads wait until [`SlowReads::admit`], as long as this call is repeated.
+    /// Makes slow reads wait until [`SlowReads::admit`], or for `DEFERRAL_TIME` after the last
+    /// call.
     pub fn defer(&self) {
         *self.deferred_until.lock() = Some(Instant::now() + DEFERRAL_TIME);
     }
@@ -56,7 +59,7 @@ impl SlowReads {
         self.running.load(Relaxed) > 0
     }
 
-    /// Waits if a read of this SQL must. `oldest` tells how long others have been running.
+    /// Waits if this SQL is slow and slow reads are deferred. `oldest` gives the oldest read's age.
     pub fn enter<'a>(
         &self,
         texts: impl Iterator<Item = &'a str>,
@@ -70,7 +73,7 @@ impl SlowReads {
         if is_slow {
             let now = Instant::now();
             let patience = PATIENCE * Duration::from_millis(usual.unwrap_or(0).into());
-            // It is no use to wait for a read that is much longer.
+            // Waiting is useless while a much longer read holds the WAL anyway.
             let waits = !clock::is_simulated() && oldest().is_none_or(|age| age < patience);
             let latest = now + patience.min(deadline.saturating_duration_since(now) / 4);
             let mut deferred = self.deferred_until.lock();
@@ -80,7 +83,7 @@ impl SlowReads {
             {
                 self.admitted.wait_until(&mut deferred, until);
             }
-            // Under the lock, so that whoever defers reads sees all that have passed.
+            // Counted under the lock, so that a caller of `defer` sees every read admitted before.
             self.running.fetch_add(1, Relaxed);
         }
         ReadPermit {
@@ -93,14 +96,14 @@ impl SlowReads {
     }
 }
 
-/// A read that may run. Drop it when that ends, on the same thread.
+/// Measures a running read. Drop it when the read ends, on the same thread.
 #[must_use]
 pub struct ReadPermit<'a> {
     of: &'a SlowReads,
     shape: u32,
     is_slow: bool,
     began: Instant,
-    /// It costs a system call, so it is measured only for known shapes.
+    /// The thread's CPU time at the start. Only known shapes pay for this system call.
     cpu: Option<Duration>,
 }
 

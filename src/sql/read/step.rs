@@ -1,4 +1,6 @@
-//! Collects what a reader returns for a step of a session.
+//! Collects the rows of a step, which is one statement of a client's session, for `Reader::step`. A
+//! result that grows too large is refused, unless the client reads through a cursor. Then its rows
+//! go to the cursor's buffer, the *spool*.
 
 use crate::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::session::spool;
@@ -9,11 +11,11 @@ use ferrolite_base::sys::admission::{self, LARGE_RESULT_BYTES};
 
 pub struct StepSink {
     pub result: StepResult,
-    /// The limit of the response. `None`: the step is part of a script, whose rows nobody gets.
+    /// The size limit of the response. `None`: the rows are discarded, as those of a script are.
     response_bytes_max: Option<usize>,
     response_bytes: usize,
     memory_bytes: usize,
-    /// Why a row was not taken.
+    /// Why a row was refused. It replaces the reader's generic error.
     refusal: Option<SqlError>,
     /// Large results go to the spool of a cursor.
     may_spool: bool,

@@ -1,5 +1,8 @@
-//! Disk space: which writes need it, what the writer does without it, and where open transactions
-//! spill. `sqlite::disk_space` counts the bytes, and `apply::large` refuses large transactions.
+//! Keeps a node working when disk space is short. `growth` tells which writes need space, `disk`
+//! checks for it before large operations, `shortage` handles a write that finds none, and `vacuum`
+//! estimates what a VACUUM frees. `spill` moves data of open transactions from memory to disk.
+//!
+//! `sqlite::disk_space` counts the bytes, and `apply::large` refuses large transactions.
 
 pub(crate) mod disk;
 pub(crate) mod growth;

@@ -1,8 +1,9 @@
-//! A thin, safe layer over SQLite's C interface: connections, statements, a statement cache,
-//! callbacks.
+//! A safe layer over SQLite's C interface. The way in is [`Connection`], which makes a
+//! [`PreparedStatement`]. `hooks` has the callbacks, and `patched` the calls that our patches add.
+//! Below SQLite, `vfs`, `checksums`, `disk_space` and `overlay` intercept its file access.
 //!
-//! Any thread, but one thread at a time per connection (opened NOMUTEX). All `unsafe` code of `db/`
-//! is in this folder. This layer does not interpret errors: the callers decide whether a code is a
+//! Any thread, but one at a time per connection (opened NOMUTEX). Nearly all `unsafe` code of the
+//! crate is here. This layer does not interpret errors: the callers decide whether a code is a
 //! client's SQL error or a failure of this machine.
 
 mod ballast;

@@ -1,4 +1,8 @@
-//! Snapshots of the whole database, from one node to another.
+//! Copies a snapshot of the whole database to a node that cannot catch up from the log.
+//!
+//! `reader` produces the pages, and `delta` skips those that the receiver has. There, `writer`
+//! stores them, `progress` lets an interrupted transfer resume, and `swap` installs the file.
+//! `placeholder` is an empty stand-in for the old database. The sockets are in `transport`.
 
 pub mod delta;
 mod placeholder;

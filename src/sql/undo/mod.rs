@@ -1,7 +1,11 @@
-//! Makes the SQL that takes back the difference between two states of a database. Any thread.
+//! Generates the SQL script that reverts some log entries while keeping later writes. Any thread.
 //!
-//! The script is one transaction, and checks for itself what later writes have done. Each of its
-//! statements is rehearsed on the newest state before it is written.
+//! `backup::continuous::undo` passes the states before and after the entries to [`Comparison::of`],
+//! with a [`Journal`] of the rows that were written, and then calls [`Comparison::write_script`].
+//!
+//! The script is one transaction. It stages rows in temporary tables, whose column `why` names a
+//! row's conflict with a later write, or is empty. Each statement is *rehearsed*: it runs on a copy
+//! of the newest state before it is written.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -10,9 +14,9 @@
 //! | `difference` | which rows of a table differ |
 //! | `history` | what other entries have done to a row |
 //! | `staging`, `fill` | the temporary tables for the old and new values, and how they get there |
-//! | `renumber` | gives new ids to rows whose own are taken |
+//! | `renumber` | gives new ids to deleted rows whose ids have been reused |
 //! | `conflicts` | marks the rows that later writes keep from being restored |
-//! | `changes`, `full_text` | restore the others, and their indexes |
+//! | `changes`, `full_text` | restore the rows without conflicts, and their full-text indexes |
 //! | `script` | rehearses and writes statements, and has the guard that aborts |
 
 mod changes;
@@ -45,23 +49,23 @@ use staging::{DELETED, INSERTED, SAVED, SURVIVOR, Staged, UPDATED, has};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// So many conflicts are named.
+/// The most conflicts that an error lists.
 const NAMED_MAX: usize = 10;
-/// A round follows foreign keys one step further.
+/// The most rounds of spreading conflicts. Each follows foreign keys one step further.
 const ROUNDS_MAX: usize = 100;
 
 /// A database file that nobody else uses.
 pub struct State {
     pub path: PathBuf,
     pub extensions: Extensions,
-    /// `-fk`.
+    /// Whether foreign keys are enforced (`-fk`).
     pub foreign_keys: bool,
 }
 
-/// What becomes of old rows that cannot be restored in place.
+/// Which old rows go into separate tables instead of being restored in place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Aside {
-    /// Nothing is changed if there is one.
+    /// No row is set aside, so any conflict refuses the whole undo.
     #[default]
     Nothing,
     Conflicts,
@@ -92,9 +96,9 @@ impl Options {
 pub struct Report {
     pub summary: Vec<String>,
     pub warnings: Vec<String>,
-    /// The rows that it changes although they were saved as a whole since.
+    /// The rows that the script changes although a later write has saved them as a whole.
     pub saved: Vec<String>,
-    /// The rows that it would have spared if it had known all writes.
+    /// The rows that the script would have spared if it had known all later writes.
     pub overtaken: Vec<String>,
 }
 
@@ -116,7 +120,8 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// If the entries have gaps, the journal must hold all that lies between the two states.
+    /// Finds what differs between the two states. If the entries to revert are not consecutive,
+    /// `journal` must cover everything between the states.
     pub fn of(
         [before, after]: [&State; 2],
         journal: &Journal,
@@ -138,11 +143,12 @@ impl Comparison {
         Ok(Comparison { past, plan, options })
     }
 
-    /// Writes the script that knows the journal up to the entry `known_until`, and rehearses it on
-    /// `newest`, which is changed. `is_current`: it will run right after that entry.
+    /// Writes the script, taking the journal into account up to the entry `known_until`, and
+    /// rehearses it on `newest`, which is changed. `is_current`: the script will run right after
+    /// that entry.
     ///
     /// # Errors
-    /// What was written to `out` is of no use then.
+    /// After any error, discard what was written to `out`.
     pub fn write_script(
         &self,
         newest: &State,
@@ -194,12 +200,8 @@ impl Comparison {
             let live = &script.live;
             let aside = table.count(live, &conflicts::to_set_aside())?;
             is_effective |= table.count(live, "why = ''")? + aside > 0;
-            report.summary.extend(describe(
-                table,
-                live,
-                (renumbering.count(live, table)?, aside),
-                options,
-            )?);
+            let renumbered = renumbering.count(live, table)?;
+            report.summary.extend(describe(table, live, renumbered, aside, options)?);
             let name = |condition: String| live.query_texts(&table.name_rows(&condition));
             report.saved.extend(name(format!("why = '' AND {}", has(SAVED)))?);
             report.overtaken.extend(name(conflicts::is_overtaken(table, &tables, &references))?);
@@ -213,11 +215,9 @@ impl Comparison {
 
         progress("rehearsing the changes");
         let others = changes::restore(&mut script, &tables, plan, (past, &history), options)?;
-        // An index follows the rows of its table.
-        if !is_effective
-            && (others.is_empty()
-                || !tables.is_empty() && plan.dropped.is_empty() && plan.versions.is_empty())
-        {
+        // Rebuilding an index does not count as an effect, because it only follows its table.
+        let only_rows_differ = !tables.is_empty() && plan.dropped.is_empty() && plan.versions.is_empty();
+        if !is_effective && (others.is_empty() || only_rows_differ) {
             return Err(UndoError::Refused("nothing is left that can be taken back".to_owned()));
         }
         script.commit(newest.foreign_keys)?;
@@ -285,6 +285,7 @@ fn spread_conflicts(
     )))
 }
 
+/// Fails if any row has a conflict, and names the flags that would help.
 fn refuse_conflicts(
     live: &Connection,
     tables: &[Staged<'_>],
@@ -341,10 +342,11 @@ fn refuse_conflicts(
     }))
 }
 
+/// The summary line for a table, or `None` if there is nothing to report.
 fn describe(
     table: &Staged<'_>,
     live: &Connection,
-    (renumbered, aside): (u64, u64),
+    renumbered: u64, aside: u64,
     options: &Options,
 ) -> Result<Option<String>, SqliteError> {
     let mut parts = Vec::new();
@@ -396,7 +398,7 @@ fn list<T>(
     }
 }
 
-/// Whether two values have the same type and bytes, whatever their affinity and collation.
+/// SQL that tests two values for the same type and bytes, whatever their affinity and collation.
 fn same(one: &str, other: &str) -> String {
     format!("(+{one} IS +{other} COLLATE BINARY AND typeof({one}) = typeof({other}))")
 }

@@ -11,7 +11,7 @@
 //!
 //! - A request waits for the network on the thread that sends it. It ends at its timeout, when the
 //!   other end is silent for too long, and soon after the client's [`Cancel`] is cancelled.
-//! - What is safe to repeat is repeated after a failure (see [`Request::attempts`]).
+//! - A request that is safe to repeat is retried after a failure (see [`Request::attempts`]).
 //! - Proxies come from the environment (`proxy`).
 //! - Passwords, tokens and signatures are never in an error, in `Debug` or in the log. This is why
 //!   errors name only the scheme, host and port of a URL.
@@ -21,7 +21,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | `request`, `answer`, `error` | what callers see |
-//! | `url`, `proxy`, `retry` | decisions, as pure functions |
+//! | `url`, `proxy`, `retry` | parse URLs, choose a proxy, and decide when to retry |
 //! | `link` | one connection: waits with a deadline, and can be cancelled |
 //! | `connect` | opens connections for the library `ureq`, which speaks HTTP |
 
@@ -58,16 +58,16 @@ const IDLE_CONNECTIONS_MAX: usize = 2;
 const INPUT_BYTES: usize = 32 * 1024;
 const OUTPUT_BYTES: usize = 64 * 1024;
 
-/// What holds for all requests of a client.
+/// The settings for all requests of a client.
 #[derive(Clone, Debug)]
 pub struct ClientSettings {
     pub tls: TlsSettings,
     pub proxies: Proxies,
-    /// Most time for one connection, with the name server, the proxy and the TLS handshake.
+    /// The timeout for connecting, including DNS, the proxy and the TLS handshake.
     pub connect_timeout: Duration,
     /// A request fails if nothing can be sent and nothing arrives for this long.
     pub silence_max: Duration,
-    /// Ends all requests of this client soon, also those to come.
+    /// Cancels the running and future requests of this client.
     pub cancel: Cancel,
 }
 
@@ -131,9 +131,8 @@ impl Client {
         self.request("DELETE", url)
     }
 
-    /// `url`: `http://` or `https://`, perhaps with a name and password before the host. They are
-    /// sent as `Authorization: Basic`. Everything behind the host is sent as it is, so it must be
-    /// percent-encoded already.
+    /// Begins a request to an `http://` or `https://` URL. A name and password in the URL are sent
+    /// as `Authorization: Basic`. The path and query must be percent-encoded already.
     pub fn request(&self, method: &str, url: &str) -> Request<'_> {
         Request::new(self, method, url)
     }

@@ -1,4 +1,6 @@
 //! The traffic between nodes: one port (`-raft-addr`) for Raft messages, calls and snapshots.
+//! A *call* is a request with one response, such as a forwarded write. [`Net`] owns the sockets,
+//! [`NetHandle`] sends, and the node implements [`Service`] to receive.
 //!
 //! Reading order: [`call`] and `session_call` (the calls between nodes), `service` (the interface
 //! to the rest of the node), `handle` (start, peers, stop). Then the bytes: `codec` (calls),
@@ -9,8 +11,8 @@
 //! `transfer`, `batch_queue`, `clock`, `outgoing`, `liveness`, `hosts`, `shared`, `error` and
 //! `limits`.
 //!
-//! For narrow links: `features` (what two nodes agree on), `window` and `pacer` (how fast bulk data
-//! goes), `chunks`, `bulk_out`, `bulk_in` and `packed_call` (its frames), `traffic` (the figures).
+//! For slow links: `features` (what two nodes agree on), `window` and `pacer` (flow control),
+//! `chunks`, `bulk_out`, `bulk_in` and `packed_call` (frames of bulk data), `traffic` (statistics).
 //!
 //! | connection | carries | opened by |
 //! |---|---|---|
@@ -28,7 +30,7 @@
 //! | `net-renew` | each change of the key or the certificates | the sockets of callers |
 //! | `net-in` | each incoming connection | its socket, the service |
 //! | `call-out` | each incoming connection for calls | its responses, its socket |
-//! | `peer-<id>`, `bulk-<id>` | each lane of a peer | its queue, its socket |
+//! | `peer-<id>`, `bulk-<id>` | a peer's control and bulk connection | its queue, its socket |
 //! | `fetch` | each fetch of this node, and each that it prepares for another | its socket |
 //! | `resolve` | each lookup of a host name | the name server |
 //! | `call-<address>`, `call-in` | each link for calls: writer, reader | its queue, its socket |

@@ -1,4 +1,6 @@
-//! What the process asks of the machine it runs on: memory, disk, priority of threads. Any thread.
+//! Thin wrappers around the operating system, for any thread: free space (`disk`), large files
+//! (`unnamed`, `writeback`), the allocator (`memory`), cgroups (`memory_limit`), resource usage
+//! (`process`), held ports and locks (`in_use`), priorities (`threads`) and readiness (`systemd`).
 //!
 //! This module names no other module of this crate, so that every module can use it.
 

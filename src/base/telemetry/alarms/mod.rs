@@ -1,4 +1,4 @@
-//! The alarms of one node. Only a row of `table` can be raised.
+//! The alarms of one node: conditions that an operator should know of. `table` lists all kinds.
 //!
 //! The coordinator has an [`AlarmRegistry`] from the first second, and the open store has another
 //! one in its state. `/readyz?alarms`, `/status` and `/metrics` show both. Clone a registry to hand
@@ -33,7 +33,7 @@ pub struct ActiveAlarm {
 }
 
 impl ActiveAlarm {
-    /// As in `/readyz?alarms`.
+    /// The alarm's line in `/readyz?alarms`.
     pub fn line(&self) -> String {
         format!("{}: {}", self.part, self.detail)
     }
@@ -49,7 +49,7 @@ impl ActiveAlarm {
 
 type Provider = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// Clones share their alarms. Nothing here writes to the log.
+/// The set of active alarms, which clones share. Callers do their own logging.
 #[derive(Clone, Default)]
 pub struct AlarmRegistry(Arc<Mutex<State>>);
 
@@ -80,8 +80,8 @@ impl AlarmRegistry {
         self.0.lock().raised.keys().filter(|it| it.0 == alarm).map(|it| it.1.clone()).collect()
     }
 
-    /// For a state that is kept elsewhere: the alarm is on for each detail that `details` returns.
-    /// It must not block.
+    /// Registers a callback that is polled whenever the alarms are listed. The alarm is on once for
+    /// each detail that it returns. The callback must not block.
     pub fn watch<I: IntoIterator<Item = String>>(
         &self,
         alarm: Alarm,
@@ -100,7 +100,7 @@ impl AlarmRegistry {
             state.raised.iter().map(|((alarm, _), (detail, _))| alarm.with(detail.clone()));
         let mut all: Vec<_> = raised.collect();
         let watched = state.watched.clone();
-        // A source takes locks of its own, whose holders may raise alarms.
+        // A callback takes locks whose holders may raise alarms, which would deadlock on `state`.
         drop(state);
         for (alarm, details) in watched {
             all.extend(details().into_iter().map(|detail| alarm.with(detail)));

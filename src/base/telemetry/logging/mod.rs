@@ -1,4 +1,4 @@
-//! Log lines on stderr. `line` has their forms, and `filter` chooses which are shown.
+//! Logging to stderr, set up by [`start`]. `line` formats lines, and `filter` chooses among them.
 //!
 //! Every thread logs through the macros of the `log` crate. The target is the component:
 //! `log::info!(target: "store", "...")`. Without a target the first module of the path is used.
@@ -110,7 +110,7 @@ fn log_panic(info: &PanicHookInfo, queue: &LogQueue) {
     let location = info.location().map_or_else(String::new, |location| format!(" at {location}"));
     let text = info.payload_as_str().unwrap_or("no message");
     let message = format!("thread '{}' panicked{location}: {text}", thread.name().unwrap_or("?"));
-    // A node survives the panic of a request, which a campaign would take for one of its faults.
+    // A node survives a request's panic, so fault-injection tests need this file to notice one.
     #[cfg(feature = "testing")]
     if let Some(path) = std::env::var_os("TEST_PANIC_LOG") {
         let file = std::fs::File::options().create(true).append(true).open(path);
@@ -139,7 +139,7 @@ pub fn complain(text: impl fmt::Display) {
 /// Writes the banner to stdout. It ignores errors and does not wait long, because a node must start
 /// even if its stdout is closed or not read.
 pub fn greet(text: String) {
-    // The runtime of a container merges stdout into the log.
+    // Container runtimes merge stdout into the log, where a banner would not be valid JSON.
     if style().format == Format::Json {
         return;
     }
@@ -163,7 +163,7 @@ fn run_with_timeout(limit: Duration, act: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// A target as labels and `RUST_LOG` name it. Its first part is the component.
+/// Converts a log target to its name in log lines and `RUST_LOG`, which begins with the component.
 fn path(target: &str) -> Cow<'_, str> {
     match target.split_once("::") {
         None if target == "ferrolite" => PROCESS.into(),

@@ -9,19 +9,19 @@ pub mod text;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper limits of the parts of a histogram of times, in microseconds.
+/// Upper bounds of the buckets of a histogram of times, in microseconds.
 const TIMES_US: [u64; BOUNDS] = [
     100, 250, 500, 1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
 ];
-/// The same for numbers of things.
+/// Upper bounds of the buckets of a histogram of counts.
 const COUNTS: [u64; BOUNDS] = [1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 64, 128, 256, 512, 1024, 2048];
 const BOUNDS: usize = 16;
 
 /// What the values of a histogram are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unit {
-    /// They are recorded in microseconds and shown in seconds.
+    /// Times are recorded in microseconds and shown in seconds.
     Time,
     Count,
 }
@@ -29,7 +29,7 @@ enum Unit {
 /// Counts values by their size.
 pub struct Histogram {
     unit: Unit,
-    /// Values up to each limit and above the one before; at the end, larger values.
+    /// The count of each bucket, not cumulative. The last bucket has no upper bound.
     parts: [AtomicU64; BOUNDS + 1],
     sum: AtomicU64,
 }
@@ -75,13 +75,13 @@ impl Histogram {
     }
 }
 
-/// From the moment when the raft thread gets a write to its position in the log.
+/// The time from a write's arrival at the raft thread until it has a log index.
 pub static WRITE_WAIT: Histogram = Histogram::of_times();
-/// From there until a majority has it on disk.
+/// The time from getting a log index until a quorum has the write on disk.
 pub static WRITE_LOG: Histogram = Histogram::of_times();
-/// From there until it is in the database of this node.
+/// The time from reaching a quorum until this node has applied the write.
 pub static WRITE_APPLY: Histogram = Histogram::of_times();
-/// Writing and syncing the log, once for all entries that wait.
+/// The time to write and sync one batch of log entries.
 pub static LOG_SYNC: Histogram = Histogram::of_times();
 /// Entries in one sync of the log.
 pub static LOG_ENTRIES: Histogram = Histogram::of_counts();
@@ -90,7 +90,7 @@ pub static APPLY_ENTRIES: Histogram = Histogram::of_counts();
 
 /// When the last automatic backup succeeded, in seconds since the Unix epoch; 0: never.
 pub static BACKUP_TIME: AtomicU64 = AtomicU64::new(0);
-/// The same for when the continuous backups last had all that was applied.
+/// When the continuous backup last held every applied entry, in the same unit.
 pub static ARCHIVE_TIME: AtomicU64 = AtomicU64::new(0);
 /// How often the database was found damaged.
 pub static DAMAGE_FOUND: AtomicU64 = AtomicU64::new(0);
@@ -123,9 +123,9 @@ impl Drop for OpenTransaction {
 pub enum Ending {
     Committed,
     Conflict,
-    /// By its client.
+    /// The client has rolled it back.
     RolledBack,
-    /// By the node.
+    /// The node has rolled it back.
     Aborted,
     Unknown,
 }
@@ -154,7 +154,7 @@ impl Endpoint {
         Endpoint { name, duration: Histogram::of_times(), responses }
     }
 
-    /// A response with this status is ready to be sent, so long after the request arrived.
+    /// Records a response. `after` is the time since its request arrived.
     pub fn answered(&self, status: u16, after: Duration) {
         let class = usize::from(status / 100).clamp(1, 5);
         self.responses[class - 1].fetch_add(1, Ordering::Relaxed);

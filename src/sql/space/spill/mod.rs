@@ -1,4 +1,5 @@
-//! The memory of a node's open transactions, and the disk space to which they spill. Any thread.
+//! Bounds the memory of a node's open transactions. Each keeps its changes in an overlay, a private
+//! view of the database. Blocks that exceed the shared [`Spill`] budget move to disk. Any thread.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -23,8 +24,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Beyond this a file spills whatever the budget is. The kernel's page cache serves it nearly as
-/// well, and gives the memory back when it is needed.
+/// A file spills beyond this size even if the budget has room. The kernel's page cache serves it
+/// nearly as well, and gives the memory back when it is needed.
 const FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The memory budget of open transactions. The budget has several accounts, so that no kind of use
@@ -48,14 +49,14 @@ impl Spill {
         Arc::new(Spill::with(memory_bytes, Some(Extents::new(dir, disk_min_free))))
     }
 
-    /// As on a node with these shares.
+    /// The budget of a node whose memory is divided into `shares`.
     #[cfg(test)]
     pub(crate) fn of(shares: budget::Shares, dir: &Path) -> Arc<Spill> {
         let spill = Spill::with(shares.transaction_bytes, Some(Extents::new(dir, 0)));
         Arc::new(Spill { overlays: Account::new(shares.overlay_bytes()), ..spill })
     }
 
-    /// Without a disk: a write fails where a file would spill.
+    /// A budget without a disk: a write fails once its file exceeds `file_bytes_max`.
     pub(crate) fn in_memory(file_bytes_max: usize) -> Arc<Spill> {
         Arc::new(Spill { file_bytes_max, ..Spill::with(usize::MAX, None) })
     }
@@ -71,7 +72,7 @@ impl Spill {
         }
     }
 
-    /// Fails unless the disk can take so many more bytes.
+    /// Fails unless the disk has room for `bytes` more.
     pub(crate) fn check_free(&self, bytes: u64) -> Result<(), SpillError> {
         self.extents()?.check_free(bytes)
     }

@@ -1,6 +1,10 @@
 //! Page checksums. A VFS computes them when pages are written to the WAL, and verifies each read.
 //! All connections of the process to one database share one [`PageChecksums`]. Any thread.
 //!
+//! `vfs` calls this file, `state` and `frames` hold the expected sums, `side_file` saves them
+//! beside the database, and `cache` keeps verified pages. A *frame* is one version of a page in the
+//! WAL. The *salt* changes whenever the WAL restarts. The *index* is SQLite's `-shm` file.
+//!
 //! Other programs may change the database, and that must never look like damage. In WAL mode they
 //! can do so only through the WAL. So:
 //! - The side file describes the database file as it was when the WAL got its salt. Pages that
@@ -43,7 +47,7 @@ use std::sync::{Arc, Weak};
 use vfs::Handle;
 use wal_file::{FRAME_HEADER_BYTES, Salt, WalFile};
 
-/// Of the side file.
+/// Appended to the database's name to name the side file.
 pub(crate) const SUFFIX: &str = "-sums";
 /// The size of a database that SQLite has just created.
 const NEW_DATABASE_BYTES: u64 = 4096;
@@ -57,7 +61,7 @@ thread_local! {
     pub(crate) static KEEPS_DAMAGED_FRAMES: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The checksum of a page. A page in the wrong place has another.
+/// The checksum of a page. It covers the page number, so that a misplaced page fails too.
 pub(crate) fn sum_of(page: u32, content: &[u8]) -> u32 {
     with_number(page, crc_of(content))
 }
@@ -101,7 +105,7 @@ impl Paths {
 struct Shared {
     state: State,
     trust: Trust,
-    /// Names this load of the state within the process.
+    /// Identifies this load of `state` from disk, so that a reload can be detected.
     load: u64,
     /// Another process has committed while the database was open here.
     has_other_writer: bool,
@@ -112,11 +116,11 @@ struct Shared {
 struct Place {
     is_wal: bool,
     offset: u64,
-    /// What the connection takes for the last commit, with the frames it has added since.
+    /// The last commit that the connection sees, plus the frames that it has added since.
     snapshot: Header,
 }
 
-/// What a read has given.
+/// A page or frame that SQLite has read, and that is to be verified.
 struct Read {
     place: Place,
     bytes: usize,
@@ -126,7 +130,7 @@ struct Read {
 }
 
 impl Read {
-    /// `None`: it is neither a page nor a frame.
+    /// Returns `None` if `bytes` is too short for a page or a frame, as a header is.
     fn of(place: Place, bytes: &[u8]) -> Option<Read> {
         let is_frame = place.is_wal && !bytes.len().is_power_of_two();
         let content = bytes.get(if is_frame { FRAME_HEADER_BYTES } else { 0 }..)?;
@@ -155,10 +159,12 @@ impl Read {
         let is_wanted =
             self.page.is_some() || state.is_in_snapshot(number, &self.place.snapshot, index);
         let is_known = frame.sum != UNKNOWN && self.bytes == state.table.page_bytes as usize;
-        match is_known && frame.sum != self.sum(frame.page) {
-            _ if !is_wanted => Finding::Misled,
-            true => Finding::Differs(frame.page),
-            false => Finding::Accepted,
+        if !is_wanted {
+        Finding::Misled
+        } else if is_known && frame.sum != self.sum(frame.page) {
+        Finding::Differs(frame.page)
+        } else {
+        Finding::Accepted
         }
     }
 
@@ -175,7 +181,7 @@ impl Read {
         };
         match version {
             _ if expected == sum => Finding::Accepted,
-            // It should have come from the WAL, or a checkpoint has overtaken the snapshot.
+            // The page should have come from the WAL, or a checkpoint has overtaken the snapshot.
             Some((number, _)) if number > state.checkpointed => Finding::Misled,
             _ if state.frames.versions(page).any(is_later) => Finding::Misled,
             _ if expected != UNKNOWN => Finding::Differs(page),
@@ -190,6 +196,7 @@ enum Finding {
     Accepted,
     /// The page has no sum yet.
     Unknown(u32),
+    /// The page fails its checksum.
     Differs(u32),
     /// The index has led SQLite to another version of the page, or to another page.
     Misled,
@@ -201,7 +208,7 @@ pub(crate) struct PageChecksums {
     inode: Option<u64>,
     shared: RwLock<Shared>,
     cache: Arc<Cache>,
-    /// Held while the side file is written, so that reads need not wait. It is taken first.
+    /// Held while the side file is written, so that reads need not wait. Lock it before `shared`.
     saving: Mutex<()>,
     /// A process that only reads leaves the side file alone.
     has_writer: AtomicBool,
@@ -261,25 +268,27 @@ impl PageChecksums {
         self.shared.read().state.table.is_complete
     }
 
-    /// It changes whenever sums may have been forgotten.
+    /// A number that changes whenever sums may have been forgotten.
     pub fn load_id(&self) -> u64 {
         self.shared.read().load
     }
 
-    /// Every page was read since `load`. The `sound` ones were damaged before, and are not now.
+    /// Records that every page was read since `load_id` returned `load`. The pages in `sound` were
+    /// damaged before, and are intact now.
     pub fn scrubbed(&self, load: u64, sound: &BTreeSet<u32>) {
         let mut shared = self.shared.write();
         if shared.load != load {
             return;
         }
         let state = &mut shared.state;
-        let is_news = !std::mem::replace(&mut state.table.is_complete, true) || !sound.is_empty();
+        let is_news = !state.table.is_complete || !sound.is_empty();
+        state.table.is_complete = true;
         state.table.damaged.retain(|page| !sound.contains(page));
         state.damaged_in_wal.retain(|page| !sound.contains(page));
         let salt = state.salt;
         let end = state.end;
         drop(shared);
-        // The side file can rot too.
+        // The side file may be damaged too, so it is read back and rewritten if necessary.
         let saved = salt.and_then(|salt| side_file::read(&self.paths.side, salt)?.1);
         if is_news || saved.and(end).is_none() {
             self.shared.write().state.end = None;
@@ -289,14 +298,16 @@ impl PageChecksums {
 
     fn end_write(&self, database: &Handle, index: &Index<'_>) {
         let mut shared = self.shared.write();
-        // Also while the index is suspect, so that its rebuild must reach this commit.
-        if !index.header().is_some_and(|header| shared.state.adopt(header)) {
+        // The commit is recorded even while the index is suspect, so that a rebuild must reach it.
+        let is_adopted = index.header().is_some_and(|header| shared.state.adopt(header));
+        if !is_adopted {
             self.catch_up(&mut shared, database, index);
         }
         shared.state.end_write();
     }
 
-    /// Notes a write to the WAL. False: the index has misled SQLite, and it must not be done.
+    /// Records a write to the WAL. Returns false to refuse one that a damaged index has
+    /// misdirected.
     fn admit_write(&self, offset: u64, bytes: &[u8], database: &Handle) -> bool {
         let mut shared = self.shared.write();
         let state = &mut shared.state;
@@ -315,7 +326,7 @@ impl PageChecksums {
         is_admitted
     }
 
-    /// A checkpoint has written what it has read at this offset of the WAL to the database file.
+    /// Records that a checkpoint has copied the frame at WAL offset `from` to the database file.
     fn note_copy(&self, from: u64, page: u32) {
         let state = &mut self.shared.write().state;
         let frame = state.frame_at(from).and_then(|(number, _)| state.frames.get_mut(number));
@@ -324,8 +335,8 @@ impl PageChecksums {
         }
     }
 
-    /// The newest frame and the sum of each page that has changed after the frame `after`. `None`:
-    /// the record does not end with this header, or a checkpoint has come further.
+    /// Returns (newest frame, page, sum) for each page that has changed after the frame `after`.
+    /// `None`: `header` is not the last known commit, or a checkpoint has passed `after`.
     pub(super) fn tail(&self, header: Header, after: u32) -> Option<Vec<(u32, u32, u32)>> {
         let state = &self.shared.read().state;
         let changed = state.frames.changed(after, state.committed);
@@ -333,7 +344,8 @@ impl PageChecksums {
             .then(|| changed.map(|(number, frame)| (number, frame.page, frame.sum)).collect())
     }
 
-    /// `write` replaces the commits after the frame `after` with one of these pages and sums.
+    /// Runs `write`, which replaces the commits after the frame `after` with a single commit.
+    /// `frames` holds that commit's (page, sum) pairs.
     pub(super) fn replace_tail<E>(
         &self,
         after: u32,
@@ -350,7 +362,7 @@ impl PageChecksums {
         Ok(())
     }
 
-    /// The caller has a lock of SQLite under which nobody may change what it has read.
+    /// Verifies a read. The caller holds a SQLite lock that keeps the page from changing.
     fn judge(&self, read: &Read, database: &Handle, index: &Index<'_>) -> Finding {
         if read.judge(&self.shared.read().state, index) == Finding::Accepted {
             return Finding::Accepted;
@@ -373,10 +385,12 @@ impl PageChecksums {
             true => (&mut shared.state.damaged_in_wal, &self.paths.wal),
             false => (&mut shared.state.table.damaged, &self.paths.database),
         };
-        // A failing disk may have thousands. The next record has them all.
-        let is_told = pages.insert(page) && pages.len().is_power_of_two();
+        // A failing disk may damage thousands of pages, so they are logged and saved ever more
+        // rarely.
+        let is_new = pages.insert(page);
+        let should_report = is_new && pages.len().is_power_of_two();
         drop(shared);
-        if is_told && self.has_writer.load(Relaxed) {
+        if should_report && self.has_writer.load(Relaxed) {
             log::error!(target: "store", "{}: page {page} fails its checksum", file.display());
             let _ = self.save(None);
         }
@@ -412,7 +426,8 @@ impl PageChecksums {
         Ok(())
     }
 
-    /// Empties a WAL that is checkpointed, but for a header. False: there are no sums to keep.
+    /// Truncates a checkpointed WAL to a header, whose salt keeps the sums valid. Returns false,
+    /// and does nothing, if there are no sums to keep.
     fn empty_wal(&self) -> io::Result<bool> {
         let shared = self.shared.read();
         let salt = shared.state.salt;

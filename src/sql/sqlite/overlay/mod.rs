@@ -1,8 +1,8 @@
-//! A database that is read page by page from another source, and changed privately. SQLite itself
-//! makes the changes, and the owner may then read the result page by page.
+//! An [`Overlay`] is a private copy-on-write view of a database. SQLite reads unchanged pages from
+//! a source, and its writes never reach that source. Open transactions and backups use overlays.
 //!
-//! Changed pages and journals are files of `spill`. Only one thread at a time may use an
-//! overlay. SQLite reaches it through a VFS of its own (`vfs`).
+//! `content` holds the changed pages and journals, which may spill from memory to disk. SQLite
+//! reaches them through `vfs`. Only one thread at a time may use an overlay.
 
 mod content;
 mod vfs;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Bytes 18 and 19 of a database tell which kind of journal it uses. An overlay has no WAL.
 pub const JOURNAL_BYTES: std::ops::Range<usize> = 18..20;
-/// The value of these bytes for the older kind of journal.
+/// The value of these bytes for a rollback journal.
 pub const JOURNAL_DELETE: u8 = 1;
 /// Most bytes of changed pages if they cannot spill. Beyond this, a change fails as on a full disk.
 const IN_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -36,7 +36,7 @@ impl Overlay {
         Overlay::spilling(&Spill::in_memory(IN_MEMORY_BYTES_MAX), page_bytes, pages, source)
     }
 
-    /// The same within the budget of `spill`.
+    /// Like [`Overlay::new`], but changed pages move to disk beyond the memory budget of `spill`.
     pub(crate) fn spilling(
         spill: &Arc<Spill>,
         page_bytes: usize,
@@ -70,7 +70,7 @@ impl Overlay {
         self.content.lock().is_changed()
     }
 
-    /// The blocks of all its files that are in memory.
+    /// The memory that the changed pages, journals and temporary files occupy.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.content.lock().memory_bytes()
     }
@@ -80,12 +80,12 @@ impl Overlay {
         self.content.lock().source_pages
     }
 
-    /// How much larger than the source it is.
+    /// How much larger than its source the overlay is.
     pub(crate) fn growth_bytes(&self) -> u64 {
         self.content.lock().growth_bytes()
     }
 
-    /// Moves those blocks to disk.
+    /// Moves the overlay's blocks from memory to disk.
     pub(crate) fn spill(&self) -> Result<(), SpillError> {
         self.content.lock().spill()
     }
