@@ -1,4 +1,6 @@
-//! The steps of a session, their results, and the log entry that holds them (feature level 3).
+//! The data of sessions, which are clients' stateful connections (feature level 3). The coordinator
+//! logs their [`Step`]s as a [`Batch`], together with the [`SessionState`] that every replica needs
+//! to run them alike. The applier returns a [`BatchResult`]. `batch_codec` has the encoding.
 
 use super::{Column, SqlError, Statement, VALUE_BYTES, Value};
 use byteorder::{ByteOrder, LE};
@@ -16,14 +18,14 @@ impl Step {
         Step { condition: None, statement }
     }
 
-    /// Whether the step is to run after steps with these results.
+    /// Whether the step should run, given the results of earlier steps (`None`: skipped).
     #[doc(hidden)]
     pub fn is_due(&self, results: &[Option<StepResult>], is_autocommit: bool) -> bool {
         self.condition.as_ref().is_none_or(|condition| condition.holds(results, is_autocommit))
     }
 }
 
-/// Steps are counted from 0. One that has not run yet counts as skipped.
+/// A condition on earlier steps, which are numbered from 0. One that has not run counts as skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// This step has succeeded.
@@ -65,7 +67,8 @@ impl Condition {
             }
     }
 
-    /// The same condition for a batch that begins after the steps with these results.
+    /// Rewrites the condition for the rest of a batch whose first steps gave `done`. References to
+    /// those become constants: an empty `And` is true, and an empty `Or` false.
     #[doc(hidden)]
     pub fn after(&self, done: &[Option<StepResult>]) -> Condition {
         let all = |inner: &[Condition]| inner.iter().map(|inner| inner.after(done)).collect();
@@ -91,14 +94,14 @@ pub struct StepRows {
     /// The declared types are as they are written in the schema.
     pub columns: Vec<Column>,
     pub rows: Vec<Vec<Value>>,
-    /// Only of INSERT, UPDATE and DELETE.
+    /// Set only for INSERT, UPDATE and DELETE.
     pub rows_affected: Option<u64>,
-    /// Only of INSERT.
+    /// Set only for INSERT.
     pub last_insert_rowid: Option<i64>,
 }
 
 impl StepRows {
-    /// About the memory that the rows take.
+    /// The approximate memory that the rows take.
     #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.rows.iter().flatten().map(|value| VALUE_BYTES + value.bytes()).sum()
@@ -117,7 +120,7 @@ pub struct Description {
     pub is_readonly: bool,
 }
 
-/// All that a session has outside of a transaction.
+/// The state that a session keeps between transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionState {
     #[doc(hidden)]
@@ -133,11 +136,11 @@ pub struct SessionState {
     /// The last step was a COMMIT that failed and left no transaction.
     #[doc(hidden)]
     pub has_failed_commit: bool,
-    /// The session serves our own API, and binds parameters as `/db/request` does.
+    /// The session uses the native API, not Hrana, and binds parameters as `/db/request` does.
     #[doc(hidden)]
     pub is_native: bool,
-    /// The steps are a script, whose rows nobody gets (feature level 4). Only a log entry has it
-    /// set, and a session while it runs such steps.
+    /// The steps are a script, whose rows are discarded (feature level 4). Set only in log entries
+    /// and while such steps run.
     #[doc(hidden)]
     pub ignores_rows: bool,
 }
@@ -169,7 +172,7 @@ impl SessionState {
         bytes
     }
 
-    /// Any bytes give a state that a client could also reach with SQL through one of the APIs.
+    /// Needs no validation: any bytes give a state that a client could also reach with SQL.
     pub fn decode(bytes: [u8; SessionState::BYTES]) -> SessionState {
         SessionState {
             last_insert_rowid: LE::read_i64(&bytes[..8]),
@@ -188,16 +191,16 @@ impl SessionState {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
     pub steps: Vec<Step>,
-    /// Before the first step.
+    /// The session's state before the first step.
     pub state: SessionState,
-    /// As in [`super::Request`].
+    /// The limit on SQLite's VM steps, as in [`super::Request`].
     pub vm_steps_max: u64,
     /// Set if the steps are an interactive transaction of feature level 3, from BEGIN to COMMIT.
     pub told: Option<Observed>,
 }
 
 impl Batch {
-    /// Commits nothing. Its result is that of the COMMIT with the same idempotency key.
+    /// An empty batch that only fetches the result of the COMMIT with the same idempotency key.
     #[doc(hidden)]
     pub fn outcome_query() -> Batch {
         Batch { told: Some(Observed::default()), ..Batch::default() }
@@ -213,27 +216,26 @@ impl Batch {
 /// steps give the same results again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// The time that its SQL sees, in microseconds since the Unix epoch.
+    /// The time that the transaction's SQL sees, in microseconds since the Unix epoch.
     pub time_us: i64,
-    /// The seed of its random numbers. It also names the transaction's write lock.
+    /// The seed of the transaction's random numbers, and its id at the write lock.
     pub seed: u64,
-    /// One for each step, or [`Observed::ANY`].
+    /// The hash of each step's result, or [`Observed::ANY`].
     pub digests: Vec<u128>,
 }
 
 impl Observed {
-    /// Instead of a digest: every result is accepted.
+    /// A digest that matches every result.
     pub const ANY: u128 = 0;
 }
 
 /// The outcome of a [`Batch`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchResult {
-    /// `None`: the step was skipped. If there are fewer results than steps, nothing remains of the
-    /// other steps, and the session must run them again. If there is one more, it is the error with
-    /// which the session's open transaction was aborted. An interactive transaction has one result:
-    /// that of its COMMIT.
+    /// The result of each step, or `None` if it was skipped. Steps beyond the end of this list had
+    /// no effect, and the session must run them again. One extra item is the error that aborted the
+    /// session's open transaction. An interactive transaction has only the result of its COMMIT.
     pub steps: Vec<Option<StepResult>>,
-    /// After the last of them.
+    /// The session's state after these steps.
     pub state: SessionState,
 }

@@ -1,7 +1,8 @@
 //! The commit of an interactive transaction (feature level 4), and its bytes. Pure functions.
 //!
-//! The node that holds the transaction sends all its steps to the leader. The leader decides
-//! whether it commits, and logs it without its reads.
+//! The node that holds the transaction sends all its steps (statements) to the leader. If other
+//! writes have come between, the leader *validates* it: it reruns the steps and compares their
+//! results. It then logs the transaction without its reads, or responds with a [`Rejection`].
 //!
 //! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `batch_codec`):
 //! seed u64, time i64, base u64, follows u64 (0: nothing), flags u8 (1 resent, 2 asked for the
@@ -25,29 +26,30 @@ const WITNESS_BYTES: usize = 16;
 /// request id that the transaction was not committed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Commit {
-    /// The seed of its random numbers. It also names the transaction at the write lock.
+    /// The seed of the transaction's random numbers, and its id at the write lock.
     pub seed: u64,
-    /// The time that its SQL sees, in microseconds since the Unix epoch.
+    /// The time that the transaction's SQL sees, in microseconds since the Unix epoch.
     pub time_us: i64,
-    /// The log index against which its results are known to hold.
+    /// The log index at which the steps' results are known to hold.
     pub base: Index,
-    /// It was validated on the effects of this entry, and fails if that entry has none.
+    /// The entry on whose effects this commit was validated. If that has no effect, this one fails.
     pub follows: Option<Index>,
     /// An earlier attempt may be in the log.
     pub is_resent: bool,
-    /// It has asked for the write lock, so it cannot be asked to do that.
+    /// The transaction has asked for the write lock, which exempts it from the short time limit for
+    /// validating optimistic transactions.
     pub has_asked_for_lock: bool,
-    /// All its writes have reserved rowids, so other reservations do not concern it.
+    /// All writes use reserved rowids, so the reservations of others cannot cause a conflict.
     pub is_concurrent: bool,
-    /// From feature level 6 on: the hash of the rows that its last run has written. That is its
-    /// validation, if it had one. The applier must write the same.
+    /// The hash of the rows written by the validation, or else by the original run. The applier
+    /// must write the same rows. From feature level 6 on.
     pub row_hash: Option<u64>,
-    /// From feature level 7 on: its rowids were in order only if these entries are committed. The
-    /// leader checks that, and does not log them.
+    /// Entries that, once committed, prove that the leaders who granted the rowids were not
+    /// deposed. The leader checks them and does not log them. From feature level 7 on.
     pub witnesses: Vec<LogId>,
-    /// Before the first step.
+    /// The session's state before the first step.
     pub state: SessionState,
-    /// As in [`super::Request`].
+    /// The limit on SQLite's VM steps, as in [`super::Request`].
     pub vm_steps_max: u64,
     pub steps: CommitSteps,
 }
@@ -56,16 +58,16 @@ pub struct Commit {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommitStep {
     pub statement: Statement,
-    /// With the seed, the key of its random numbers. It stays when reads are left out.
+    /// With the seed, selects the step's random numbers. Removing reads does not renumber steps.
     pub number: u32,
-    /// Of its result, or [`super::Observed::ANY`].
+    /// The hash of the result that the client saw, or [`super::Observed::ANY`].
     pub digest: u128,
-    /// No later step depends on whether it runs.
+    /// The step has no effect, so the log entry leaves it out.
     pub is_read: bool,
     pub has_failed: bool,
-    /// It is part of a script, so its result has no rows.
+    /// The step is part of a script, so its rows are discarded.
     pub ignores_rows: bool,
-    /// The reserved rowids that it has used. `None`: it gets its rowids as a plain write does.
+    /// The reserved rowids that the step has used. `None`: it gets rowids as a plain write does.
     pub rowids: Option<Vec<RowidRange>>,
 }
 
@@ -73,7 +75,7 @@ pub struct CommitStep {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rejection {
     pub error: SqlError,
-    /// The step that has another result now. 0: it is not known.
+    /// The position of the step whose result has changed, or 0 if unknown.
     pub step: usize,
 }
 
@@ -84,10 +86,10 @@ impl From<SqlError> for Rejection {
 }
 
 impl Rejection {
-    /// An outcome has an item for each step before the error, so later steps are reported as this.
+    /// The highest position that is reported, because an outcome has an item for each earlier step.
     pub const STEP_MAX: usize = 100_000;
 
-    /// The outcome of its commit, in which the error has the position of the step.
+    /// The outcome of the rejected commit, with the error at the position of the step.
     pub fn outcome(self) -> Outcome {
         let mut steps = vec![None; self.step.min(Rejection::STEP_MAX)];
         steps.push(Some(Err(self.error)));
@@ -148,11 +150,12 @@ impl Commit {
         out.extend_from_slice(self.steps.view().bytes);
     }
 
+    /// Reads `is_concurrent` from an encoded commit without decoding the rest.
     pub(super) fn begins_as_concurrent(mut input: Input<'_>) -> bool {
-        matches!(
-            input.take(BYTES_BEFORE_FLAGS).map(drop).and_then(|()| decode_flags(&mut input)),
-            Ok([_, _, true, _, _])
-        )
+        if input.take(BYTES_BEFORE_FLAGS).is_err() {
+            return false;
+        }
+        matches!(decode_flags(&mut input), Ok([_, _, true, _, _]))
     }
 
     /// Reads all that comes before the steps.
@@ -186,7 +189,7 @@ impl Commit {
 
 fn decode_witnesses(input: &mut Input<'_>) -> Result<Vec<LogId>, DecodeError> {
     let count = input.count(WITNESS_BYTES)?;
-    // A commit has only one encoding.
+    // An empty list is encoded by clearing its flag, so that each commit has only one encoding.
     if count == 0 {
         return Err(DecodeError::Tag(0));
     }

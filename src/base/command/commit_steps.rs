@@ -1,4 +1,5 @@
-//! The steps of a commit, which stay encoded as `commit` describes. Pure functions.
+//! The steps (statements) of a transaction's `Commit`, kept in the encoding that `commit`
+//! describes. The session appends them, and the leader and the applier iterate over them.
 //!
 //! Decoded steps take many times their bytes, and a small node has room for only one copy of the
 //! largest commit. So steps are decoded one at a time, and remain in the payload that brought them.
@@ -10,7 +11,7 @@ use super::{CommitStep, DecodeError, RowidRange};
 use std::sync::Arc;
 
 const STEP_BYTES_MIN: usize = 29;
-/// A short commit fits with its head, so that its buffer never moves.
+/// The initial capacity, which holds a short commit and its header without a reallocation.
 const CAPACITY_MIN: usize = 1000;
 const CHECKED: &str = "steps are checked before they are kept";
 
@@ -46,7 +47,7 @@ impl Payload {
     }
 }
 
-/// What is known of some steps without a pass over them.
+/// Totals of the encoded steps, which save a pass over them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Summary {
     bytes: usize,
@@ -54,7 +55,7 @@ pub(super) struct Summary {
     has_reads: bool,
 }
 
-/// Valid steps, which are the end of a payload.
+/// Well-formed encoded steps. They are the last `summary.bytes` bytes of `payload`.
 #[derive(Clone, Debug, Default)]
 pub struct CommitSteps {
     pub(super) payload: Payload,
@@ -124,8 +125,8 @@ impl CommitSteps {
         self.summary = kept;
     }
 
-    /// The payload of a command with these steps. `empty` is that of the same command without any,
-    /// so it ends with their number.
+    /// Turns the steps into a whole command, reusing their buffer. `empty` is the same command
+    /// encoded without steps, and so ends with the step count.
     pub(super) fn into_payload(mut self, mut empty: Vec<u8>) -> Vec<u8> {
         let count = u32::try_from(self.len()).expect("the steps fit into a command");
         *empty.last_chunk_mut().expect("a command has a head") = count.to_le_bytes();
@@ -150,7 +151,7 @@ impl FromIterator<CommitStep> for CommitSteps {
     }
 }
 
-/// Valid steps in borrowed bytes.
+/// Well-formed encoded steps in borrowed bytes.
 #[derive(Clone, Copy, Default)]
 pub struct StepsView<'a> {
     pub(super) bytes: &'a [u8],
@@ -158,7 +159,7 @@ pub struct StepsView<'a> {
 }
 
 impl<'a> StepsView<'a> {
-    /// Takes the number of steps and the steps, with which the input must end.
+    /// Checks that the rest of `input` is a count followed by exactly that many steps.
     pub(super) fn check(input: &mut Input<'a>) -> Result<StepsView<'a>, DecodeError> {
         let count = input.count(STEP_BYTES_MIN)?;
         let bytes = input.rest();
@@ -195,7 +196,7 @@ pub struct StepText<'a> {
     pub is_read: bool,
 }
 
-/// Accepts the same bytes as [`decode`].
+/// Advances over one step without copying its statement. Accepts the same bytes as [`decode`].
 fn skip<'a>(input: &mut Input<'a>) -> Result<StepText<'a>, DecodeError> {
     let [is_read, _, has_rowids, _] = decode_flags(input)?;
     input.take(size_of::<u32>() + size_of::<u128>())?;

@@ -4,7 +4,7 @@
 //! Reading order: [`Value`] and [`Statement`] (what a client sends), [`Request`] and [`Command`]
 //! (the content of an entry; `codec` has its bytes), [`RequestId`] (recognises a repeated request),
 //! [`StatementResult`], [`Outcome`] and [`ResultSink`] (the results), [`Step`] and [`Batch`] (the
-//! same for sessions), `Commit` (an interactive transaction).
+//! statements of a session, a client's stateful connection), `Commit` (an interactive transaction).
 
 pub(crate) mod batch;
 mod batch_codec;

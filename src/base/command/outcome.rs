@@ -1,5 +1,5 @@
-//! The outcome of a log entry, and its bytes. Every node stores the bytes with the id of the
-//! request, and the leader sends them to the node that forwarded the request.
+//! The outcome of applying a log entry, and its encoding. Every node stores it under the request's
+//! id, so that a retry gets the same response. The leader also sends it to a forwarding node.
 //!
 //! Decoding never panics, and it accepts no more values than one entry may return. Pure functions.
 //!
@@ -61,8 +61,8 @@ const RESULT_WRITE: u8 = 2;
 const RESULT_ERROR: u8 = 3;
 const RESULT_BATCH: u8 = 4;
 
-/// Bytes of the shortest result (an error), column (two lengths) and value (a kind). Counts are
-/// checked with them.
+/// The sizes of the shortest result (an error), column (two lengths) and value (a kind). Decoding
+/// refuses a count whose items could not fit into the remaining input.
 const RESULT_BYTES_MIN: usize = 6;
 const COLUMN_BYTES_MIN: usize = 8;
 const VALUE_BYTES_MIN: usize = 1;

@@ -1,4 +1,6 @@
-//! The id of a request. A request that is sent several times with the same id is applied only once.
+//! The id that makes a retried request apply only once. It travels in the log entry, and the
+//! applier stores the outcome under its key. The key comes from the client (`Idempotency-Key`),
+//! from a forwarding node, or from an edge replica's outbox of pending writes.
 
 use super::bytes::Input;
 use super::outbox::OutboxId;
@@ -28,13 +30,13 @@ const FLAG_GRANTS: u8 = 4;
 /// The key is short-lived (feature level 6).
 const FLAG_SHORT: u8 = 8;
 
-/// Follows a client's key in the options of a request, and is no part of the key.
+/// A suffix that marks a client's key as short-lived in a request's options. It is not stored.
 pub const MARK_SHORT: &[u8] = b"\nlifetime short";
-/// The same for a repetition that comes so late that its key may have expired.
+/// Like [`MARK_SHORT`], for a retry that comes so late that its key may have expired.
 pub const MARK_SHORT_AND_LATE: &[u8] = b"\nlifetime spent";
 
-/// Splits a key in the options of a request: the client's key, the mark of its lifetime or nothing,
-/// and what a node has added.
+/// Splits a key from a request's options into the client's key, the lifetime mark, and the suffix
+/// that a node has added. Each may be empty.
 pub fn split_at_lifetime(key: &[u8]) -> [&[u8]; 3] {
     let (own, rest) = key.split_at(memchr::memchr(b'\n', key).unwrap_or(key.len()));
     let mark = [MARK_SHORT, MARK_SHORT_AND_LATE].into_iter().find(|mark| rest.starts_with(mark));
@@ -42,12 +44,12 @@ pub fn split_at_lifetime(key: &[u8]) -> [&[u8]; 3] {
     [own, mark, added]
 }
 
-/// Begins the name of a transaction in a key. No key in a header has a line break.
+/// Precedes a transaction's id in a key. Clients cannot forge it: a header has no line break.
 const TRANSACTION_MARK: &[u8] = b"\ntransaction ";
 type TransactionId = [u8; 16];
 
-/// The key of a transaction's commit from feature level 5 on. The verdict is kept under the name of
-/// the transaction, which no other request can use. `client_key`, which may be empty, only keeps a
+/// The key of a transaction's commit from feature level 5 on. The outcome is stored under the
+/// transaction's id, which no other request can use. `client_key`, which may be empty, only keeps a
 /// second transaction with the same key from committing.
 pub fn commit_key(client_key: &[u8], transaction: &TransactionId) -> Box<[u8]> {
     [client_key, TRANSACTION_MARK, transaction].concat().into()
@@ -71,15 +73,15 @@ pub struct RequestId {
     pub fingerprint: u64,
     #[doc(hidden)]
     pub sender: Sender,
-    /// The client's key is kept for minutes, outside of the budget. It is the same key either way.
+    /// The key is kept only for minutes, outside the budget. The flag is not part of the key.
     #[doc(hidden)]
     pub is_short_lived: bool,
 }
 
-/// What an entry says about its client (feature level 5), so that a replay needs no users.
+/// The client's identity and rights (feature level 5), so that a replay needs no credentials file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sender {
-    /// Stands for the user who has chosen the key. No other user gets the stored outcome.
+    /// Identifies the user who has chosen the key. No other user gets the stored outcome.
     pub owner: Option<u64>,
     /// `None`: the client may run every statement.
     pub grants: Option<Arc<Grants>>,
@@ -107,8 +109,9 @@ impl RequestId {
         action: &Action,
     ) -> Result<RequestId, KeyError> {
         let [own, mark, added] = split_at_lifetime(key);
-        // With an index, a key that may have expired does not count as a new one.
-        let issued_after = issued_after.max(Index((mark == MARK_SHORT_AND_LATE).into()));
+        // A nonzero index keeps a late retry, whose key may have expired, from counting as new.
+        let index_min = if mark == MARK_SHORT_AND_LATE { Index(1) } else { Index(0) };
+        let issued_after = issued_after.max(index_min);
         match own.len() + added.len() {
             0 => Err(KeyError::Empty),
             bytes if bytes > CLIENT_KEY_BYTES_MAX => Err(KeyError::TooLong { bytes }),
@@ -150,7 +153,7 @@ impl RequestId {
         &self.key
     }
 
-    /// For a [`commit_key`] that has a client's key: the ids of the transaction and of that key.
+    /// Splits a [`commit_key`] into the transaction's id and the client's. `None`: it lacks either.
     #[doc(hidden)]
     pub fn split(&self) -> Option<(RequestId, RequestId)> {
         let at = self.key.len().checked_sub(TRANSACTION_MARK.len() + size_of::<TransactionId>())?;
@@ -171,12 +174,12 @@ impl RequestId {
         RequestId::is_client_key(&self.key)
     }
 
-    /// The same for a key that begins with its kind.
+    /// Whether a client chose `key`, which begins with its kind.
     pub fn is_client_key(key: &[u8]) -> bool {
         key.first() == Some(&KIND_CLIENT)
     }
 
-    /// Writes the flags of the command too.
+    /// Writes the command's flags byte, and then the id.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let Sender { owner, grants } = &self.sender;
         let of_sender =

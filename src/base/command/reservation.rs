@@ -1,5 +1,6 @@
-//! The reservation of rowids for a concurrent transaction (feature level 4), and its bytes. Pure
-//! functions.
+//! Reservations of rowids (feature level 4). A transaction that runs without the write lock asks
+//! the leader for rowids in advance, so that concurrent inserts do not conflict. The response is an
+//! ordinary [`Outcome`], which carries each number as the `last_insert_id` of a result.
 //!
 //! Layout of a list of ranges (integers little-endian): len u32, each: table len u32 + UTF-8, first
 //! i64, count u32.
@@ -18,14 +19,14 @@ pub struct RowidRange {
     pub count: u32,
 }
 
-/// Asks for a range in each of these tables, which begins at `first` or later.
+/// A request for ranges of rowids. Each granted range begins at the wanted `first` or later.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reservation {
     pub wanted: Vec<RowidRange>,
 }
 
 impl RowidRange {
-    /// The rowid behind the last.
+    /// The first rowid after the range.
     pub fn end(&self) -> i64 {
         self.first.saturating_add(self.count.into())
     }
@@ -55,7 +56,8 @@ impl Reservation {
         Outcome { results: firsts.into_iter().map(result).collect(), ..Outcome::default() }
     }
 
-    /// The same with an item for `Commit::witnesses`, whose term and index follow the rowids.
+    /// Like [`Reservation::outcome`], followed by the term and index of the witness: a log entry
+    /// whose commit will prove that the granting leader was not deposed.
     pub fn outcome_with_witness(firsts: Vec<i64>, witness: Option<LogId>) -> Outcome {
         let numbers = witness.into_iter().flat_map(|id| [id.term.0 as i64, id.index.0 as i64]);
         Reservation::outcome(firsts.into_iter().chain(numbers))

@@ -1,4 +1,5 @@
-//! Results of statements. The applier collects them, readers stream them.
+//! The results of statements. The applier collects those of writes as [`StatementResult`]s. Readers
+//! stream theirs into a [`ResultSink`], such as the encoder of an HTTP response.
 
 use super::{BatchResult, Code, Value, ValueRef};
 
@@ -27,7 +28,7 @@ pub enum StatementResult {
 }
 
 impl StatementResult {
-    /// About the memory of its rows.
+    /// The approximate memory that the rows take.
     #[doc(hidden)]
     pub fn row_bytes(&self) -> usize {
         let of_rows = |rows: &[Vec<Value>]| -> usize {
@@ -68,7 +69,7 @@ pub trait ResultSink {
     fn end_rows(&mut self, time: f64);
     fn write(&mut self, last_insert_id: i64, rows_affected: i64, time: f64);
     fn error(&mut self, text: &str, is_read: bool);
-    /// The `error` of a reader, which also knows the code.
+    /// Like `error`, for a read whose error code is known.
     fn failed_read(&mut self, _code: Code, text: &str) {
         self.error(text, true);
     }

@@ -1,4 +1,6 @@
-//! SQL statements with their parameters, and the actions that log entries contain.
+//! What a Raft log entry contains. A [`Command`] is an [`Action`], such as a client's [`Request`]
+//! of [`Statement`]s, with the time and seed that make it deterministic. The leader proposes it,
+//! `codec` encodes it, and every node's applier runs it.
 
 use super::outbox::OutboxId;
 use super::{Batch, Commit, Extensions, Grants, LoadScript, RequestId, Settings, Value};
@@ -32,8 +34,8 @@ pub struct Request {
     pub statements: Vec<Statement>,
     /// One transaction around all statements: any error rolls all of them back.
     pub transaction: bool,
-    /// These are queued writes. Each HTTP request in here has the limits of a whole one, so that it
-    /// takes nothing from the others. No statement returns rows: nobody would get them.
+    /// These are queued writes. Each joined HTTP request has its own limits, so that it cannot use
+    /// up those of the others. No rows are returned, because no client waits for them.
     pub queued: bool,
     /// Put the name of the table before the names of result columns (reads only).
     pub qualify_columns: bool,
@@ -87,7 +89,7 @@ pub enum Action {
     LoadChunk(LoadChunk),
     /// Replaces the database with the file whose parts were stored.
     LoadCommit(LoadCommit),
-    /// From this entry on, all nodes keep what entries change, up to this size and age.
+    /// From this entry on, all nodes record row changes, up to this size and age.
     KeepChanges(KeepChanges),
     /// The changes of all entries up to this one were sent to the receiver of `-cdc-config`, and
     /// may be removed. Those after it stay until they are sent. `Index(u64::MAX)`: nobody receives
@@ -183,13 +185,13 @@ pub struct Command {
 }
 
 impl Command {
-    /// `None`: its client may run every statement.
+    /// The client's rights on tables. `None`: it may run every statement.
     #[doc(hidden)]
     pub fn grants(&self) -> Option<&Arc<Grants>> {
         self.request.as_ref()?.sender.grants.as_ref()
     }
 
-    /// `None`: it is not from the outbox of an edge replica.
+    /// The write's id in the outbox of an edge replica. `None`: it did not come from one.
     #[doc(hidden)]
     pub fn outbox(&self) -> Option<OutboxId> {
         self.request.as_ref()?.outbox()

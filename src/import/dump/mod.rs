@@ -212,7 +212,9 @@ impl Dump {
         let engine = self.engine;
         let keeps_going = self.options.keeps_going;
         let mut work = || {
-            if let Some(obstacle) = &plan.obstacle { return Err(obstacle.clone()); }
+            if let Some(obstacle) = &plan.obstacle {
+                return Err(obstacle.clone());
+            }
             run_all(database, plan.statements.clone())?;
             outcome.has_created = plan.tables().any(|(_, table)| table.is_new());
             write_rows(database, &mut outcome, plan.rows, progress, |batcher| {

@@ -177,7 +177,8 @@ fn check(exported: &Exports, offered: &Extensions) -> Result<(), ExtensionError>
     }
     let names = exported.functions.iter().map(|function| &function.name);
     let names = names.chain(&exported.tables).chain(&exported.replaced);
-    let is_unknown = |trusted: &&String| !names.clone().any(|name| name.eq_ignore_ascii_case(trusted));
+    let is_unknown =
+        |trusted: &&String| !names.clone().any(|name| name.eq_ignore_ascii_case(trusted));
     match offered.trusted.iter().find(is_unknown) {
         Some(name) => invalid(format!(
             "-extensions-trust names {name}, and no extension has such a function or file name"

@@ -298,7 +298,9 @@ impl Readers {
         let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
         let mut lease = self.acquire(deadline)?;
         let stepped = lease.reader().step(statement, response_bytes_max, deadline);
-        if stepped.is_err() { lease.discard(); }
+        if stepped.is_err() {
+            lease.discard();
+        }
         let result = stepped?;
         self.expected.confirm_read()?;
         Ok(result)
@@ -337,7 +339,11 @@ impl Readers {
         }
         let deadline = self.deadline(None);
         let mut pool = self.pool.lock();
-        while pool.holds_transactions { if self.freed.wait_until(&mut pool, deadline).timed_out() { break; } }
+        while pool.holds_transactions {
+            if self.freed.wait_until(&mut pool, deadline).timed_out() {
+                break;
+            }
+        }
         self.await_admission(&mut pool, deadline)?;
         pool.opening_overlays += 1;
         drop(pool);
@@ -554,14 +560,15 @@ impl Readers {
         let pool = self.pool.lock();
         let mut interrupted = 0;
         for state in pool.long_reads.iter().filter(|state| clock::since(state.since) > age) {
-        state.is_ended.store(true, Ordering::Release);
-        interrupted += 1;
+            state.is_ended.store(true, Ordering::Release);
+            interrupted += 1;
         }
         for (id, _) in pool.lent.iter().filter(|(_, since)| since.elapsed() > age) {
-        if let Some((_, interrupter)) = pool.interrupters.iter().find(|(other, _)| other == id) {
-        interrupter.interrupt_for_space();
-        interrupted += 1;
-        }
+            if let Some((_, interrupter)) = pool.interrupters.iter().find(|(other, _)| other == id)
+            {
+                interrupter.interrupt_for_space();
+                interrupted += 1;
+            }
         }
         interrupted
     }
@@ -651,8 +658,8 @@ impl Readers {
             return false;
         }
         if pool.open >= RESERVED_CONNECTIONS {
-        let Ok(taken) = descriptors::take(DESCRIPTORS_EACH) else { return false };
-        pool.descriptors.push(taken);
+            let Ok(taken) = descriptors::take(DESCRIPTORS_EACH) else { return false };
+            pool.descriptors.push(taken);
         }
         true
     }

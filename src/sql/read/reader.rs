@@ -285,7 +285,10 @@ impl Reader {
             texts.clone().next().is_some_and(|sql| tokens::leading(sql) == Leading::Protecting);
         HOLDS_TRANSACTIONS.set(begins && tokens::ends_what_it_begins(&mut texts));
         let begun = self.begin();
-        if let Err(error) = confirm() { self.end(); return Err(error); }
+        if let Err(error) = confirm() {
+            self.end();
+            return Err(error);
+        }
         let outcome = match begun {
             Ok(()) => statements.try_for_each(|statement| {
                 slow::watched(&statement.sql, false, || self.execute(statement, form, sink))
@@ -309,8 +312,8 @@ impl Reader {
         HOLDS_TRANSACTIONS.set(false);
         let mut sink = StepSink::new(response_bytes_max);
         let begun = match of_session::check_single(&statement.sql) {
-        Ok(()) => self.begin().map_err(Failure::Sqlite),
-        Err(error) => Err(Failure::Coded(error)),
+            Ok(()) => self.begin().map_err(Failure::Sqlite),
+            Err(error) => Err(Failure::Coded(error)),
         };
         let outcome = match begun {
             Ok(()) => slow::watched(&statement.sql, false, || {

@@ -1,6 +1,8 @@
-//! Tells from its text how a step of a session must be served. Pure; any thread.
+//! Classifies a step, one statement of a client's session, by its text. The coordinator then sends
+//! it to a reader, to the log, or to an overlay (a transaction's private view of the database).
 //!
-//! The applier uses it too, so what it says is part of feature level 3.
+//! The applier also calls these pure functions, so changing a result changes how old entries
+//! replay.
 
 use crate::language::tokens::{self, Token, Tokens, statement_tokens, verb};
 use crate::policy::pragma::{self, Rule};
@@ -10,15 +12,15 @@ use ferrolite_base::command::{SessionState, Step};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     Control(Control),
-    /// Any read-only connection can run it. What is no valid SQL counts as a read.
+    /// Any read-only connection can run the statement. Unrecognised SQL counts as a read.
     Read,
-    /// It writes nothing, but it reads or sets something of the session.
+    /// The statement writes no data, but uses session state, such as a PRAGMA or `changes()`.
     OfSession,
     Write,
     Vacuum,
 }
 
-/// A statement about the transaction.
+/// A transaction control statement. The strings are names of savepoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
     Begin(Mode),
@@ -40,7 +42,7 @@ pub enum Mode {
     Concurrent,
 }
 
-/// How drivers begin and end their transactions.
+/// The usual spellings of drivers, which are recognised without the lexer.
 static USUAL: [(&str, Control); 4] = [
     ("commit", Control::Commit),
     ("begin", Control::Begin(Mode::Deferred)),
@@ -120,13 +122,13 @@ pub fn inserts(sql: &str) -> bool {
     is(verb(sql).as_ref(), &["insert", "replace"])
 }
 
-/// Whether it is a query that calls `optimize()` of FTS3 and FTS4, which rewrites the index.
+/// Whether `sql` is a query that calls `optimize()` of FTS3 and FTS4, which rewrites the index.
 pub(crate) fn optimizes_full_text(sql: &str) -> bool {
     calls(sql, "optimize") && is(verb(sql).as_ref(), &["select", "values"])
 }
 
 /// Whether compiling the first statement may change SQLite's schema in memory: see `apply::schema`.
-/// The authorizer lets only those PRAGMAs compile that do no more to it than a query.
+/// PRAGMAs count as harmless because the authorizer keeps the harmful ones from compiling.
 pub(crate) fn taints_schema(sql: &str) -> bool {
     const HARMLESS: [&str; 14] = [
         "insert",
@@ -176,7 +178,8 @@ fn calls(sql: &str, function: &str) -> bool {
     tokens::mentions(sql, function) && Tokens::new(sql).zip(Tokens::new(sql).skip(1)).any(is_call)
 }
 
-/// SQLite's grammar, and `BEGIN CONCURRENT` and libSQL's `BEGIN READONLY`.
+/// Parses transaction control, with `BEGIN CONCURRENT` and libSQL's `BEGIN READONLY`. Returns
+/// `None` for a syntax error.
 fn control(sql: &str) -> Option<Control> {
     let mut tokens = statement_tokens(sql).peekable();
     let first = tokens.next();
@@ -187,7 +190,9 @@ fn control(sql: &str) -> Option<Control> {
     } else if begins && take(&["concurrent"]) {
         Mode::Concurrent
     } else {
-        let _ = begins && take(&["deferred", "readonly"]);
+        if begins {
+            take(&["deferred", "readonly"]);
+        }
         Mode::Deferred
     };
     let is_about_savepoint = is(first.as_ref(), &["savepoint", "release"]);
@@ -211,7 +216,7 @@ fn control(sql: &str) -> Option<Control> {
     })
 }
 
-/// The name of a PRAGMA in small letters, and whether a value follows.
+/// The name of a PRAGMA in lower case, and whether a value follows.
 fn pragma_name(sql: &str) -> (String, bool) {
     let mut tokens = statement_tokens(sql).skip(1);
     let mut name = tokens.next();
@@ -242,7 +247,7 @@ pub enum Determinism {
     All,
     /// The rows, but not their order.
     Rows,
-    /// It is about the node: its file, its settings or its query plans.
+    /// The result describes the node: its file, its settings or its query plans.
     Nothing,
 }
 

@@ -1,4 +1,9 @@
-//! What sessions need of the database.
+//! The database side of interactive transactions. A *session* is a client's stateful connection,
+//! and a *step* is one of its statements.
+//!
+//! The way in is [`overlays::OpenOverlay`], on which `coordinator::session` runs a transaction
+//! privately. At COMMIT the recorded steps go to the leader, which validates them if other writes
+//! have come between, and logs them for every replica to apply.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -10,7 +15,7 @@
 //! | `steps` | the steps that a transaction keeps for its commit |
 //! | `size` | the limit on the statements of a transaction |
 //! | `spool` | the rows of a cursor, which wait in a file for their client |
-//! | `prefetch` | tries waiting writes on overlays, so that their pages are read side by side |
+//! | `prefetch` | tries waiting writes on overlays, so that their pages are read in parallel |
 //! | `validation` | runs transactions again on the leader, to decide whether they commit |
 //!
 //! `apply::session` runs the steps, on an overlay and in the applier alike.

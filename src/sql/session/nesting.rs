@@ -1,25 +1,28 @@
-//! Follows a transaction and its savepoints by the statements alone, before they run.
+//! Tracks BEGIN, COMMIT and savepoints from SQL text alone, so that a caller knows where a
+//! transaction will end before any statement runs.
 
 use super::kind::{Control, Kind};
 
-/// What is open, from the outside in: a savepoint by its name, and BEGIN without one.
+/// The stack of open levels, outermost first: a savepoint's name, or `None` for BEGIN.
 #[derive(Default)]
 pub struct Nesting(Vec<Option<String>>);
 
 impl Nesting {
-    /// Notes a statement that succeeds. `false`: it cannot, because it names a missing savepoint.
+    /// Updates the stack as if `control` had run. Returns false if it names a missing savepoint.
     pub fn note(&mut self, control: &Control) -> bool {
-        let open = match control {
+        let depth = match control {
             Control::Begin(_) => return self.open(None),
             Control::Savepoint(name) => return self.open(Some(name.clone())),
             Control::Commit | Control::Rollback => Some(0),
             Control::Release(name) => self.find(name),
             Control::RollbackTo(name) => self.find(name).map(|at| at + 1),
         };
-        open.map(|open| self.0.truncate(open)).is_some()
+        let Some(depth) = depth else { return false };
+        self.0.truncate(depth);
+        true
     }
 
-    /// Whether it releases the savepoint that has begun the transaction, which commits that.
+    /// Whether `control` commits by releasing the savepoint that began the transaction.
     pub fn is_last_release(&self, control: &Control) -> bool {
         matches!(control, Control::Release(name) if self.find(name) == Some(0))
     }
@@ -38,8 +41,10 @@ impl Nesting {
 pub fn leaves_transaction_open<'a>(statements: impl Iterator<Item = &'a str>) -> bool {
     let mut nesting = Nesting::default();
     for sql in statements {
+        let Kind::Control(control) = Kind::of(sql) else { continue };
+        let succeeds = nesting.note(&control);
         // Nothing runs after a statement that names a missing savepoint.
-        if matches!(Kind::of(sql), Kind::Control(control) if !nesting.note(&control)) {
+        if !succeeds {
             return false;
         }
     }

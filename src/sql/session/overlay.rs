@@ -1,7 +1,9 @@
-//! A private, writable view of a snapshot of the database.
+//! A private, writable view of a snapshot, on which an open transaction runs its steps
+//! (statements). `overlays` pools these views and lends each to one thread at a time.
 //!
-//! It is an applier of its own, on a copy-on-write file (`sqlite::overlay`). So statements run by
-//! the same code and the same policy as when their transaction is applied. One thread at a time.
+//! An overlay has an `Applier` of its own on a copy-on-write file (`sqlite::overlay`), so
+//! statements run by the same code as when their commit is applied. Changed pages that exceed the
+//! memory budget *spill* to disk.
 
 use super::kind;
 use crate::apply::applier::Applier;
@@ -25,7 +27,7 @@ use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The page cache while a statement runs. What is changed beyond it goes into the file.
+/// The size of the page cache while a statement runs. Further changes go to the overlay's file.
 const CACHE_BYTES: usize = 1024 * 1024;
 /// The page cache if the budget is used up. SQLite allocates so much for any connection.
 const CACHE_BYTES_MIN: usize = 88 * 1024;
@@ -34,7 +36,7 @@ const CACHE_BYTES_MIN: usize = 88 * 1024;
 const OWN_BYTES: usize = 208 * 1024;
 /// An overlay keeps no more prepared statements than this if the memory for overlays is scarce.
 const SCARCE_STATEMENT_BYTES: usize = 48 * 1024;
-/// `-disk-min-free` leaves the space for a smaller commit.
+/// Smaller commits need no check of the disk, because `-disk-min-free` leaves room for them.
 const LARGE_COMMIT_BYTES: u64 = 8 * 1024 * 1024;
 
 /// How a transaction begins.
@@ -45,7 +47,8 @@ pub struct Start {
     pub vm_steps_max: u64,
     /// Microseconds since the Unix epoch.
     pub time_us: i64,
-    /// The time may still be moved, so that it is not before that of the last entry.
+    /// The transaction has not run before, so `time_us` may be raised to that of the last log
+    /// entry.
     pub is_new: bool,
 }
 
@@ -54,20 +57,20 @@ pub struct Start {
 pub struct SessionOverlay {
     /// The first field: statements must be closed before their connection.
     read_record: PreparedStatement,
-    /// It has kilobytes, and an overlay is moved several times in each transaction.
+    /// Boxed because it takes kilobytes, and an overlay is moved several times per transaction.
     applier: Box<Applier>,
     file: Overlay,
-    /// The file reads from it.
+    /// The snapshot from which `file` reads unchanged pages.
     source: Arc<Mutex<PageReader>>,
     schema_version: i32,
-    /// Its memory without the client's prepared statements.
+    /// The overlay's memory without the client's prepared statements.
     fixed_bytes: usize,
-    /// Its memory that cannot spill.
+    /// The budget's charge for the memory that cannot spill.
     resident: Charge,
     spill: Arc<Spill>,
     /// The size to which the page cache is set.
     cache_bytes_max: usize,
-    /// What the page cache holds between two statements.
+    /// The budget's charge for the page cache between two statements.
     cached: Charge,
     pub session: SessionRun,
     pub time_us: i64,
@@ -95,7 +98,7 @@ impl SessionOverlay {
         // overlay, which one thread uses at a time.
         unsafe { connection.set_source(&source.lock()) };
         limits::set_all(&connection, 1);
-        // Not a journal in memory, which would keep those of savepoints there too.
+        // The journal stays a file. In memory mode, the journals of savepoints could not spill.
         let settings = format!("PRAGMA synchronous = OFF; {}", cache_size(CACHE_BYTES));
         connection.execute(&settings).map_err(failed)?;
         let mut read_record = record::prepare_read(&connection)?;
@@ -161,7 +164,8 @@ impl SessionOverlay {
         Ok(())
     }
 
-    /// No step may run afterwards. If it fails, so does [`SessionOverlay::end`].
+    /// Gives up the snapshot, after which no step may run. [`SessionOverlay::end`] notices a
+    /// failure.
     pub fn release_snapshot(&self) {
         let _ = self.source.lock().release();
     }
@@ -219,7 +223,7 @@ impl SessionOverlay {
             Stepped::NeedsAlone => unreachable!("an overlay serves one transaction"),
         };
         match result {
-            // The applier would not reach these limits at the same step.
+            // The transaction ends, because a replay would not hit these limits at the same step.
             Err(error) if error.code == Code::INTERRUPT && self.session.is_out_of_steps() => {
                 let limit = "-write-steps-max, or the db_timeout of its first request";
                 let text =
@@ -231,7 +235,7 @@ impl SessionOverlay {
         }
     }
 
-    /// The caller has put the grants of the client in force.
+    /// Gives SQL the transaction's time and seed, and the grants that the caller has put in force.
     fn enter_step(&self) -> EntryGuard {
         EntryGuard::enter(EntryInputs {
             time_us: self.time_us,
@@ -243,13 +247,14 @@ impl SessionOverlay {
     }
 
     fn resize_cache(&mut self, bytes: usize) -> Result<(), SqlError> {
-        if std::mem::replace(&mut self.cache_bytes_max, bytes) != bytes {
+        if self.cache_bytes_max != bytes {
+            self.cache_bytes_max = bytes;
             self.applier.connection.execute(&cache_size(bytes))?;
         }
         Ok(())
     }
 
-    /// Charges what cannot spill. Prepared statements give way to further transactions.
+    /// Charges the memory that cannot spill. Drops prepared statements if that budget is scarce.
     fn count_memory(&mut self) {
         let statements = self.applier.observers.schema.cache(true);
         let mut bytes = statements.bytes();
@@ -265,7 +270,8 @@ impl SessionOverlay {
         self.applier.connection.cache_bytes().saturating_sub(CACHE_BYTES_MIN)
     }
 
-    /// Spills everything if the budget does not allow to hold it until the next statement.
+    /// Spills the page cache, and then the file, while the budget for idle transactions is
+    /// exceeded.
     fn keep_budget(&mut self) -> Result<(), SqlError> {
         let cached = self.cached_bytes();
         self.cached.set(cached);
@@ -286,9 +292,9 @@ impl SessionOverlay {
         Ok(())
     }
 
-    /// Fails if this node's disk cannot take the commit. The applier needs what the file has for
-    /// its WAL, the old pages in its journal, and the new ones once more in the database file. A
-    /// commit that adds no page is not refused: deletes are the way out of a full disk.
+    /// Fails if this node's disk cannot take the commit. The applier writes the changed pages to
+    /// its WAL, their old content to its journal, and added pages to the database file too. A
+    /// commit that adds no page is never refused, because deletes are the way out of a full disk.
     pub fn check_space_for_commit(&self) -> Result<(), SqlError> {
         let growth = self.file.growth_bytes();
         let overwritten = self.applier.connection.overwritten_bytes();
@@ -310,20 +316,20 @@ impl SessionOverlay {
         described.map_err(|fatal| self.unavailable(fatal))
     }
 
-    /// Only the applier ends the process when the machine fails.
+    /// Converts a machine failure into the client's error. Only the real applier ends the process.
     fn unavailable(&self, fatal: Fatal) -> SqlError {
         let text = self.file.failure().map_or(fatal.text, |cause| cause.text);
         SqlError::new(Code::UNAVAILABLE, text)
     }
 
-    /// Begins another transaction on the effects of the last one, which has committed or
-    /// rolled back. False: the overlay cannot do what the applier would do between the two.
+    /// Begins another transaction on the effects of the last one, as validating a group needs.
+    /// Returns false if the overlay cannot reproduce what the applier does between the two.
     pub fn begin_next(&mut self, start: Start, has_committed: bool) -> bool {
         let Applier { observers, connection, rules, .. } = &*self.applier;
         let ends_virtual = rules.resets_connection && connection.writes_virtual();
         if observers.schema.is_changed()
             || observers.schema.has_temporary
-            // Such a table is not connected anew, so it could remember a commit that never happens.
+            // An extension's table is not reconnected, so it could remember a discarded commit.
             || ends_virtual && connection.writes_extension_table()
             || connection.is_autocommit()
         {
@@ -335,8 +341,8 @@ impl SessionOverlay {
         let next = &self.session;
         let switch = |applier: &mut Applier| {
             last.leave(applier)?;
-            // The applier commits such an entry alone, and its tables flush and merge then. A loser
-            // never gets there, so it must cause no merge.
+            // The applier commits a write to virtual tables alone, which flushes and merges them. A
+            // rolled-back transaction never reaches the applier, so it must cause no merge.
             if ends_virtual {
                 if has_committed && let Some(text) = applier.sync_virtual_tables("validating")? {
                     return Err(Fatal::new(text));
@@ -348,12 +354,12 @@ impl SessionOverlay {
         self.file.with_temporary_files(|| self.applier.in_context(switch)).is_ok()
     }
 
-    /// What the snapshot holds.
+    /// The snapshot's record of its last applied log entry.
     pub fn record(&self) -> &Record {
         &self.applier.record
     }
 
-    /// Of what the transaction has written so far.
+    /// The hash of the rows that the transaction has written so far.
     pub fn row_hash(&self) -> Option<u64> {
         self.session.row_hash(&self.applier)
     }

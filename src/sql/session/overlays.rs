@@ -1,7 +1,11 @@
-//! The overlays of a node: one for each open transaction, and idle ones for the next. Any thread.
+//! The pool of a node's overlays. An overlay is a private, writable view of a snapshot, on which
+//! one transaction runs its steps (statements). Spare ones are kept for reuse. Any thread.
 //!
-//! A client may never come back, so its overlay can be taken away at any time: when a limit is
-//! reached, or before the database is replaced.
+//! `coordinator::session` holds an [`OpenOverlay`] for each open transaction. So does a
+//! *validation*, in which the leader reruns transactions to check their results. A client may never
+//! come back, so the pool can take an overlay away at a limit, or to replace the database.
+//!
+//! A statement *taints* the schema if merely compiling it may change SQLite's copy in memory.
 
 use super::RowidPool;
 use super::kind::{Control, Kind, creates_or_drops, taints_schema};
@@ -31,24 +35,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-/// The memory budget sets the limit of a node's open transactions within this range. A node keeps
-/// no more HTTP streams either.
+/// The memory budget sets the limit of open transactions within this range. The upper end is also
+/// the most HTTP streams that a node keeps.
 const OPEN_LIMITS: RangeInclusive<usize> = 256..=4096;
-/// One user must leave so many to the others.
+/// The number of transactions that one user must leave to the others.
 const OPEN_FOR_OTHERS: usize = 64;
-/// A transaction is rolled back after `-transaction-idle` without a statement, and after this much
-/// of such time in all, or five times the flag if that is more. Its statements may take longer:
-/// their steps are limited.
+/// The limit on the sum of a transaction's pauses, unless five times `-transaction-idle` is more.
+/// Time in statements does not count, because their work has a limit of its own.
 const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
-/// From feature level 7 on, a shorter pause between two statements does not count: the client is at
-/// work. Drivers that only keep a transaction alive pause for longer.
+/// From feature level 7 on, shorter pauses do not count towards that sum, because the client is
+/// busy. Drivers that only keep a transaction alive pause for longer.
 const SHORT_PAUSE: Duration = Duration::from_millis(250);
 /// An overlay that nobody has used for this time is closed, if overlays take much memory.
 pub(super) const SPARE_TIME: Duration = Duration::from_secs(5);
-/// Otherwise it stays for this time, so that a quiet application does not parse the schema and its
-/// statements again. The last overlay always does.
+/// The idle timeout of the last spare overlay, and of all while they take little memory. It saves a
+/// quiet application from parsing the schema and its statements again.
 const LONG_SPARE_TIME: Duration = Duration::from_secs(300);
-/// The timer closes no more overlays at a time: with a large schema, each takes a millisecond.
+/// The most overlays that one timer tick closes. With a large schema, each takes a millisecond.
 const CLOSED_AT_ONCE_MAX: usize = 128;
 /// An interrupt ends only one statement, so it is repeated.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
@@ -59,17 +62,18 @@ pub struct Overlays {
     spill: OnceLock<Arc<Spill>>,
     /// `-transaction-idle`.
     idle_max: OnceLock<Duration>,
-    /// The applier waits for the end of all snapshots.
+    /// Set while the applier waits for all snapshots to end, so that the WAL can restart.
     wants_snapshots: AtomicBool,
 }
 
 #[derive(Default)]
 struct Pool {
-    /// The one that was used last is at the end.
+    /// Idle overlays and when each was returned, the newest last.
     spare: VecDeque<(SessionOverlay, Instant)>,
     lent: Vec<Arc<Slot>>,
     /// Rises when the overlays that exist must not be used again.
     generation: u64,
+    /// A timer is calling `enforce_limits`.
     is_watched: bool,
     /// A transaction has begun since free memory was last given back to the system.
     is_untrimmed: bool,
@@ -98,7 +102,7 @@ impl Pool {
     }
 }
 
-/// The slot of an overlay while a transaction has it. It is locked while a statement runs.
+/// The state that a transaction shares with the pool. `held` is locked while a statement runs.
 struct Slot {
     held: Mutex<Option<ActiveOverlay>>,
     user: String,
@@ -112,14 +116,14 @@ struct Slot {
 
 struct ActiveOverlay {
     overlay: SessionOverlay,
-    /// `None`: its snapshot is released.
+    /// Registers the snapshot with the read pool. `None`: the snapshot is released.
     long_read: Option<Arc<LongRead>>,
     /// See [`OpenOverlay::offer_snapshot`].
     is_offered: bool,
     /// See [`OpenOverlay::when_snapshot_is_wanted`].
     when_wanted: Option<Box<dyn FnOnce() + Send>>,
     used_at: Instant,
-    /// How long its statements have run. `None` for a validation, which waits for no client.
+    /// The total run time of the statements. `None` for a validation, which waits for no client.
     work: Option<Duration>,
     /// When its last statement ended.
     ran_at: Instant,
@@ -128,14 +132,17 @@ struct ActiveOverlay {
 }
 
 impl ActiveOverlay {
-    /// The time that does not count towards the limit of its duration.
+    /// The time that does not count towards `IDLE_TOTAL_MAX`.
     fn busy_time(&self) -> Option<Duration> {
         Some(self.work? + self.short_pauses)
     }
 
     fn release_if_offered(&mut self) {
-        self.when_wanted.take().into_iter().for_each(|hurry| hurry());
-        if self.is_offered && self.long_read.take().is_some() {
+        if let Some(hurry) = self.when_wanted.take() {
+            hurry();
+        }
+        if self.is_offered && self.long_read.is_some() {
+            self.long_read = None;
             self.overlay.release_snapshot();
         }
     }
@@ -172,7 +179,9 @@ impl Overlays {
     /// Rolls a transaction back. False: its statement still runs after `wait`.
     fn end(&self, slot: &Slot, why: SqlError, wait: Duration) -> bool {
         let _ = slot.ended.set(why);
-        slot.interrupter.get().inspect(|interrupter| interrupter.interrupt());
+        if let Some(interrupter) = slot.interrupter.get() {
+            interrupter.interrupt();
+        }
         slot.held.try_lock_for(wait).map(|mut held| held.take()).is_some()
     }
 
@@ -181,7 +190,7 @@ impl Overlays {
         self.wants_snapshots.store(true, Ordering::SeqCst);
         let lent = self.pool.lock().lent.clone();
         for slot in lent {
-            // If it is in use, its next offer sees the flag.
+            // A locked slot is skipped, because its next `offer_snapshot` sees the flag.
             if let Some(mut held) = slot.held.try_lock() {
                 held.iter_mut().for_each(ActiveOverlay::release_if_offered);
             }
@@ -208,7 +217,7 @@ impl Overlays {
         }
     }
 
-    /// True: from now on the caller must call [`Overlays::enforce_limits`] every second.
+    /// Returns true to the one caller that must now call [`Overlays::enforce_limits`] every second.
     pub fn needs_watching(&self) -> bool {
         !std::mem::replace(&mut self.pool.lock().is_watched, true)
     }
@@ -253,7 +262,10 @@ impl Overlays {
         let is_quiet = pool.lent.is_empty()
             && !has_more_to_close
             && pool.spare.iter().all(|(_, since)| now - *since >= SPARE_TIME);
-        let trims = is_quiet && std::mem::take(&mut pool.is_untrimmed);
+        let trims = is_quiet && pool.is_untrimmed;
+        if trims {
+            pool.is_untrimmed = false;
+        }
         drop(pool);
         if trims || !is_watched {
             memory::release();
@@ -267,11 +279,11 @@ impl Overlays {
         while self.close_spare(now) {}
     }
 
-    /// Closes the overlay that has been spare longest, if that is too long.
+    /// Closes the oldest spare overlay if its idle timeout has passed. Returns whether it did.
     fn close_spare(&self, now: Instant) -> bool {
         let Some(spill) = self.spill.get() else { return false };
         let mut pool = self.pool.lock();
-        // The account comes on top of the budget's shares, so a quiet node keeps only a part.
+        // Overlays take memory on top of the budget's shares, so a quiet node keeps only a quarter.
         let is_kept = pool.spare.len() == 1 || spill.overlays.used() <= spill.overlays.max() / 4;
         let time = if is_kept { LONG_SPARE_TIME } else { SPARE_TIME };
         pool.spare.pop_front_if(|(_, since)| now - *since >= time).is_some()
@@ -285,7 +297,9 @@ impl Overlays {
         spill: &Spill,
     ) -> Result<(Arc<Slot>, Option<SessionOverlay>), SqlError> {
         let mut pool = self.pool.lock();
-        user.map_or(Ok(()), |user| pool.check_limits(user, &spill.overlays))?;
+        if let Some(user) = user {
+            pool.check_limits(user, &spill.overlays)?;
+        }
         pool.is_untrimmed = true;
         let slot = Arc::new(Slot {
             held: Mutex::new(None),
@@ -310,10 +324,11 @@ impl Slot {
 /// The state of the database below an overlay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Base {
-    /// The last entry that it holds in whole.
+    /// The last log entry that is completely applied in the snapshot.
     pub index: Index,
     pub level: FeatureLevel,
-    /// The last change, and the generation of the overlays. `None`: an entry is applied in part.
+    /// The index of the last change, the time of the last scheduled VACUUM, and the pool's
+    /// generation. `None`: an entry is half applied.
     version: Option<(Index, i64, u64)>,
 }
 
@@ -328,29 +343,29 @@ impl Base {
 pub struct OpenOverlay {
     readers: Arc<Readers>,
     slot: Arc<Slot>,
-    /// The time that its SQL sees.
+    /// The time that the transaction's SQL sees.
     pub time_us: i64,
     pub base: Base,
-    /// The key of the next step's random numbers.
+    /// The number of the next step, which selects its random numbers.
     pub number: u32,
-    /// `None` for a validation, which has no limit.
+    /// The size of the steps so far. `None` for a validation, which has no limit.
     size: Option<Size>,
     /// The last step may have changed data.
     has_just_written: bool,
     /// The last statement that was described and has not run, if compiling it taints the schema.
     described: Option<String>,
-    /// Such a statement was compiled here, and its commit will not have it.
+    /// A tainting statement was compiled here that the commit will not contain.
     has_unlogged_taint: bool,
-    /// Set it before a write that takes its rowids from a reservation, and take it afterwards.
+    /// Reserved rowids for the next write. The caller sets them before, and takes the rest back.
     pub supply: Option<RowidPool>,
-    /// The next steps are part of a script. Before feature level 4, they return rows nevertheless.
+    /// The next steps are part of a script, so their rows are discarded (from feature level 4 on).
     pub ignores_rows: bool,
-    /// These are as after the last step.
+    /// This field and those below describe the transaction after its last step.
     pub state: SessionState,
     pub is_autocommit: bool,
     pub has_written: bool,
     pub has_changed_schema: bool,
-    /// It has run DDL, even without effect: a migration may find that its table exists already.
+    /// DDL has run, even without effect: a migration may find that its table exists already.
     pub is_migration: bool,
     pub row_hash: Option<u64>,
 }
@@ -365,7 +380,8 @@ impl OpenOverlay {
         OpenOverlay::begin_for(readers, Some(user), start)
     }
 
-    /// The same for transactions that are validated.
+    /// Like [`OpenOverlay::begin`], but exempt from the limits on the number and size of
+    /// transactions.
     pub fn begin_validation(readers: &Arc<Readers>, start: Start) -> Result<OpenOverlay, SqlError> {
         OpenOverlay::begin_for(readers, None, start)
     }
@@ -400,10 +416,12 @@ impl OpenOverlay {
                 row_hash: None,
             };
             let begin = || -> Result<SessionOverlay, Fatal> {
-                let reused = spare.map(|overlay| overlay.reuse(start)).transpose()?.flatten();
-                let new =
-                    || SessionOverlay::open(readers.path(), open.spill(), foreign_keys, start);
-                reused.map_or_else(new, Ok)
+                if let Some(spare) = spare
+                    && let Some(reused) = spare.reuse(start)?
+                {
+                    return Ok(reused);
+                }
+                SessionOverlay::open(readers.path(), open.spill(), foreign_keys, start)
             };
             let overlay = begin().map_err(|fatal| unavailable(&fatal.text))?;
             open.time_us = overlay.time_us;
@@ -441,12 +459,12 @@ impl OpenOverlay {
         self.readers.overlays().spill(self.readers.path())
     }
 
-    /// See `SessionOverlay::begin_next`.
+    /// Begins another transaction on the effects of the last. False: that needs a new overlay.
     pub fn begin_next(&mut self, start: Start, has_committed: bool) -> bool {
         self.with(|held| Ok(held.overlay.begin_next(start, has_committed))) == Ok(true)
     }
 
-    /// Runs a step, and gives what its commit must know of it. After the outer error the
+    /// Runs a step, and returns its result and its record for the commit. After the outer error the
     /// transaction is rolled back.
     pub fn record(&mut self, statement: Statement) -> Result<(StepResult, CommitStep), SqlError> {
         let number = self.number;
@@ -455,8 +473,9 @@ impl OpenOverlay {
         let digest = digest(&statement.sql, &result);
         let has_failed = result.is_err();
         let taints = self.taints(&statement.sql);
-        self.has_unlogged_taint |= self.described.take().is_some_and(|sql| sql != statement.sql)
-            || taints && result.as_ref().is_err_and(is_refusal);
+        let described = self.described.take();
+        self.has_unlogged_taint |= described.is_some_and(|sql| sql != statement.sql);
+        self.has_unlogged_taint |= taints && result.as_ref().is_err_and(is_refusal);
         let is_read = !self.has_just_written && !taints && only_reads(&statement.sql);
         if !is_read && result.is_ok() && spool::hash().is_some() {
             return Err(rolled_back(
@@ -475,8 +494,8 @@ impl OpenOverlay {
         self.base.level >= FeatureLevel::SIXTH && taints_schema(sql)
     }
 
-    /// Whether the applier will find what this connection has had in memory. If not, the commit
-    /// must be validated even if no write has come between.
+    /// Whether the applier will have the same schema and statistics in memory as this overlay. If
+    /// not, the commit must be validated even if no write has come between.
     pub fn is_like_applier(&self) -> bool {
         // New statistics may have reached the snapshot before they reached this connection.
         !self.has_unlogged_taint
@@ -498,7 +517,7 @@ impl OpenOverlay {
         Ok(has_rowids && has_digest(&step.statement.sql, &result, step.digest))
     }
 
-    /// Counts a recorded step that need not run again, because the commit will still have it.
+    /// Counts a recorded step towards the size limit without rerunning it: the commit still has it.
     pub fn pass_over(&mut self, step: &CommitStep) {
         if self.base.level >= FeatureLevel::SEVENTH {
             self.size = self.size.map(|size| size.with(&step.statement));
@@ -510,7 +529,9 @@ impl OpenOverlay {
         let mut supply = self.supply.take();
         let size = self.size.map(|size| size.with(step));
         let (result, after, has_changed_schema, row_hash) = self.with(|held| {
-            size.map_or(Ok(()), |size| size.check(self.base.level))?;
+            if let Some(size) = size {
+                size.check(self.base.level)?;
+            }
             let pause = clock::since(held.ran_at);
             if pause < SHORT_PAUSE && self.base.level >= FeatureLevel::SEVENTH {
                 held.short_pauses += pause;
@@ -555,7 +576,7 @@ impl OpenOverlay {
         self.with(|held| held.overlay.describe(sql))
     }
 
-    /// The transaction waits for the cluster up to this time, which is no silence of its client.
+    /// Postpones the idle timeout by `time`, during which the transaction waits for the cluster.
     pub fn wait_for(&mut self, time: Duration) {
         if let Some(held) = self.slot.held.lock().as_mut() {
             held.used_at = clock::now() + time.min(IDLE_TOTAL_MAX);
@@ -584,7 +605,8 @@ impl OpenOverlay {
         }
     }
 
-    /// False: the snapshot is gone, and the transaction must move to another overlay.
+    /// Withdraws the offer of the snapshot. False: it is gone, and the transaction needs a new
+    /// overlay.
     pub fn claim_snapshot(&mut self) -> bool {
         self.slot.held.lock().as_mut().is_none_or(|held| {
             held.is_offered = false;
@@ -602,6 +624,7 @@ impl OpenOverlay {
         self.slot.ended.get().cloned()
     }
 
+    /// Runs `work` on the overlay unless the transaction has ended. An error rolls it back.
     fn with<T>(
         &self,
         work: impl FnOnce(&mut ActiveOverlay) -> Result<T, SqlError>,

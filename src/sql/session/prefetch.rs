@@ -1,9 +1,9 @@
-//! Reads the pages of waiting writes side by side, when the database is larger than the memory.
+//! Reads the pages of waiting writes in parallel, when the database is larger than the memory.
 //!
 //! The applier would wait for the disk once for each page. Only SQLite knows which pages a
-//! statement needs, so other threads try the small writes of a batch on overlays and discard the
-//! results. That leaves the pages in the kernel's cache. Nothing here changes a result, and no
-//! thread exists while the pages are in memory anyway.
+//! statement needs, so other threads run the small writes of a batch on overlays (private views of
+//! the database) and discard the results. That leaves the pages in the kernel's cache. Nothing here
+//! changes a result, and no thread exists while the pages are in memory anyway.
 
 use super::overlays::{OpenOverlay, SPARE_TIME, Start};
 use crate::Item;
@@ -22,13 +22,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{Builder, JoinHandle};
 
-/// So many reads are under way at most.
+/// The most prefetch threads, and so the most disk reads in parallel.
 const THREADS: usize = 8;
 /// SQLite compiles deep expressions on the stack. Pages are touched only when used.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 /// Waking a thread and beginning an overlay cost more than trying an entry.
 const ENTRIES_PER_THREAD: usize = 4;
-/// It bounds the changed pages of an overlay, and the age of its snapshot.
+/// Bounds the changed pages of an overlay, and the age of its snapshot.
 const ENTRIES_PER_OVERLAY: usize = 16;
 
 /// Larger writes are left to the applier: trying them would cost more than their reads.
@@ -36,26 +36,28 @@ const ENTRY_BYTES_MAX: usize = 16 * 1024;
 const STEPS_MAX: u64 = 10_000;
 const STATEMENT_BYTES_MAX: i64 = 512 * 1024;
 
-/// It is decided anew after so many entries, by whether they have read so much each.
+/// After each sample of this many entries, prefetching is on if they have read at least
+/// `ENTRY_READ_BYTES_MIN` from disk on average.
 const SAMPLE_ENTRIES: u64 = 128;
 const ENTRY_READ_BYTES_MIN: u64 = 2048;
 
 type Payload = Arc<[u8]>;
 type Waiting = Mutex<VecDeque<Payload>>;
 
-/// Belongs to the applier's thread.
+/// The applier's handle, on which it calls `begin` and `end` around each batch.
 pub struct Prefetch {
     readers: Arc<Readers>,
     waiting: Arc<Waiting>,
-    /// Each message wakes a thread. Created with the first one.
+    /// Each message wakes a thread. The channel is created with the first thread.
     calls: Option<(Sender<()>, Receiver<()>)>,
     threads: Vec<JoinHandle<()>>,
     is_on: bool,
-    /// The last entry of the last batch. The rest of a batch may come again.
+    /// The last index of the previous batch, whose remainder may be passed to `begin` again.
     seen: Index,
     sampled_entries: u64,
-    /// What the threads have read in this sample, and what the applier had read before it.
+    /// The bytes that the prefetch threads have read from disk in this sample.
     read_bytes: Arc<AtomicU64>,
+    /// The bytes that the applier had read from disk before this sample.
     own_read_bytes: u64,
 }
 
@@ -74,10 +76,12 @@ impl Prefetch {
         }
     }
 
-    /// The applier is about to begin with the first of these entries.
+    /// Starts prefetching for all entries but the first, which the applier is about to run.
     pub fn begin(&mut self, entries: &[(LogId, Item)]) {
         let [_, .., (last, _)] = entries else { return };
-        if std::mem::replace(&mut self.seen, last.index) == last.index || clock::is_simulated() {
+        let is_repeated = self.seen == last.index;
+        self.seen = last.index;
+        if is_repeated || clock::is_simulated() {
             return;
         }
         self.sample(entries.len() as u64);
@@ -86,7 +90,7 @@ impl Prefetch {
         }
     }
 
-    /// The applier is done with the entries.
+    /// Drops the entries that no thread has tried, because the applier has finished them.
     pub fn end(&self) {
         self.waiting.lock().clear();
     }
@@ -95,7 +99,8 @@ impl Prefetch {
         if self.sampled_entries >= SAMPLE_ENTRIES {
             let before = std::mem::replace(&mut self.own_read_bytes, disk_read_bytes());
             let bytes = self.own_read_bytes - before + self.read_bytes.swap(0, Ordering::Relaxed);
-            self.is_on = bytes / std::mem::take(&mut self.sampled_entries) >= ENTRY_READ_BYTES_MIN;
+            self.is_on = bytes / self.sampled_entries >= ENTRY_READ_BYTES_MIN;
+            self.sampled_entries = 0;
         }
         self.sampled_entries += entries;
     }
@@ -146,8 +151,8 @@ fn work(readers: &Arc<Readers>, calls: &Receiver<()>, waiting: &Waiting, read_by
     readers.overlays().close_spares(clock::now());
 }
 
-/// They share an overlay, and so the upper pages of the B-trees. Gives the number of statements
-/// that have run without an error, or nothing if there was no entry.
+/// Runs entries on one overlay, so that they share the upper pages of the B-trees. Returns how many
+/// statements succeeded, or `None` if there was no entry.
 fn try_entries(readers: &Arc<Readers>, payloads: impl Iterator<Item = Payload>) -> Option<usize> {
     let mut overlay = None;
     let mut count = None;
@@ -168,7 +173,8 @@ fn try_entry(readers: &Arc<Readers>, overlay: &mut Option<OpenOverlay>, payload:
     let state = SessionState { is_native: true, ..SessionState::default() };
     let start =
         Start { state, seed, vm_steps_max: STEPS_MAX, time_us: unix_time_us, is_new: false };
-    if !overlay.as_mut().is_some_and(|overlay| overlay.begin_next(start, true)) {
+    let is_reused = overlay.as_mut().is_some_and(|overlay| overlay.begin_next(start, true));
+    if !is_reused {
         *overlay = OpenOverlay::begin_validation(readers, start).ok();
     }
     let Some(overlay) = overlay else { return 0 };

@@ -1,7 +1,7 @@
 //! The limit on the statements of an open transaction, which must fit into one log entry.
 //!
-//! Only the transaction's node enforces it. The leader and the replicas take what that node sends,
-//! whatever their own budgets are.
+//! `overlays` checks it before each statement, on the transaction's node alone. The leader and the
+//! replicas accept what that node sends, whatever their own memory budgets are.
 
 use ferrolite_base::command::{Code, FeatureLevel, SqlError, Statement};
 use ferrolite_base::sys::budget;
@@ -10,7 +10,7 @@ use ferrolite_base::sys::budget;
 const OLD_STATEMENTS_MAX: usize = 100_000;
 const OLD_MIB_MAX: usize = 12;
 const MIB_MAX: usize = 128;
-/// A node has up to three copies of its commit, which may take half of the memory budget.
+/// A node holds up to three copies of a commit, which together may take half of its memory budget.
 const BUDGET_PER_BYTE: usize = 6;
 
 #[derive(Clone, Copy, Default)]
@@ -47,7 +47,7 @@ fn exceeded(limit: &str, other_remedy: &str) -> SqlError {
     SqlError::new(Code::FULL, format!("it is over the limit of {limit} ({remedy})"))
 }
 
-/// About the bytes of a step in a log entry.
+/// The approximate size of a statement in a log entry.
 pub(super) fn entry_bytes(step: &Statement) -> usize {
     let name = |name: &Option<String>| name.as_ref().map_or(0, String::len);
     let parameters = step.parameters.iter().map(|p| 9 + name(&p.name) + p.value.bytes());

@@ -1,8 +1,9 @@
-//! The rows of a cursor, which wait in a file for their client. One thread at a time.
+//! Buffers the rows of a cursor in a file until the client fetches them. Each step (statement) runs
+//! to its end at once, so a slow client holds no snapshot, connection or worker.
 //!
-//! A read runs to its end at once, so a slow client holds no snapshot, connection or worker. In a
-//! transaction, the result of a read that exceeds the limit of a result is the hash of its rows.
-//! The validation computes the same without a file.
+//! The session runs a step inside [`Spool::taking_rows`], and the code that produces rows reaches
+//! the spool through a thread-local. In a transaction, an oversized result is recorded as the hash
+//! of its rows. The leader's validation computes the same hash with a spool that has no file.
 
 use crate::read::pool::Readers;
 use crate::scoped::Scoped;
@@ -12,7 +13,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// So many bytes of rows stay in the results of a cursor.
+/// A cursor keeps this many bytes of rows in memory before it uses the spool.
 pub(crate) const KEPT_BYTES_MAX: usize = 64 * 1024;
 const PART_BYTES: usize = 8 * 1024;
 const BLOCK_BYTES: usize = 32 * 1024;
@@ -20,18 +21,18 @@ const BLOCK_BYTES: usize = 32 * 1024;
 const CHECK_BYTES: u64 = 64 << 20;
 
 thread_local! {
-    /// Takes the rows of the read that runs.
+    /// The spool of the read that runs on this thread.
     static TAKER: RefCell<Option<Box<Spool>>> = const { RefCell::new(None) };
 }
 
 #[derive(Default)]
 pub struct Spool {
-    /// Parts, each of which is its length as u64 and whole rows of one step.
+    /// A series of parts: a u64 length, then whole rows of one step. `None`: the spool only hashes.
     file: Option<(SpillFile, Arc<Spill>)>,
     /// The number of rows in the file, by step.
     counts: BTreeMap<usize, u64>,
     kept_bytes: usize,
-    /// Where the rows of the running step begin. It overwrites those of a step that has failed.
+    /// The file offset of the running step's rows. A failed step does not advance it.
     step_start: u64,
     step: Option<SpooledRows>,
     read_bytes: u64,
@@ -47,7 +48,7 @@ struct SpooledRows {
     failure: Option<SpillError>,
 }
 
-/// Runs `read` with a spool that only hashes, or with none.
+/// Runs `read` with a spool that only hashes if `is_wanted`, and otherwise without a spool.
 pub(super) fn hashing<T>(is_wanted: bool, read: impl FnOnce() -> T) -> T {
     with_taker(is_wanted.then(Box::default), read).1
 }
@@ -63,7 +64,7 @@ pub(crate) fn is_open() -> bool {
     TAKER.with_borrow(Option::is_some)
 }
 
-/// The hash of the rows that it has handed over, if it has.
+/// The hash of the rows that the running read has handed over. `None`: there are none.
 pub(crate) fn hash() -> Option<Value> {
     TAKER.with_borrow(|spool| {
         let taken = spool.as_ref()?.step.as_ref()?;
@@ -71,14 +72,14 @@ pub(crate) fn hash() -> Option<Value> {
     })
 }
 
-/// Takes its next rows. False: there is no room, and the read must end.
+/// Moves `rows` into the spool. Returns false if that fails, and the read must then end.
 pub(crate) fn hand_over(rows: &mut Vec<Vec<Value>>) -> bool {
     let is_taken = TAKER.with_borrow_mut(|spool| spool.as_mut().is_some_and(|it| it.add(rows)));
     rows.clear();
     is_taken
 }
 
-/// The read runs again from its beginning.
+/// Discards the rows of the running read, which is about to start again.
 pub(crate) fn restart() {
     TAKER.with_borrow_mut(|spool| spool.iter_mut().for_each(|spool| spool.step = None));
 }
@@ -105,7 +106,9 @@ impl Spool {
                 self.write_part(&mut taken);
             }
         }
-        self.step.insert(taken).failure.is_none()
+        let is_stored = taken.failure.is_none();
+        self.step = Some(taken);
+        is_stored
     }
 
     fn write_part(
@@ -113,14 +116,17 @@ impl Spool {
         SpooledRows { written_bytes, part, hasher, failure, .. }: &mut SpooledRows,
     ) {
         hasher.update(part);
-        if let (Some((file, spill)), None, false) = (&mut self.file, &*failure, part.is_empty()) {
+        if let Some((file, spill)) = &mut self.file
+            && failure.is_none()
+            && !part.is_empty()
+        {
             let mut write = || {
                 let at = self.step_start + *written_bytes;
                 let before = file.len();
                 file.write(at, &(part.len() as u64).to_le_bytes())?;
                 file.write(at + 8, part)?;
                 *written_bytes += 8 + part.len() as u64;
-                // A result leaves as much space as it takes, so that writes go on.
+                // The spool must leave as much disk space free as it takes, so that writes go on.
                 let is_due = file.len() / CHECK_BYTES > before / CHECK_BYTES;
                 if is_due { spill.check_free(file.len()) } else { Ok(()) }
             };
@@ -129,10 +135,10 @@ impl Spool {
         part.clear();
     }
 
-    /// Takes the rows out of the result of a step, unless they are few.
+    /// Moves the rows of a finished step from `result` into the file, unless they are few.
     pub fn end_step(&mut self, number: usize, result: &mut StepResult) {
         let has_handed_over = self.step.is_some();
-        if let (Ok(result), false) = (&*result, has_handed_over) {
+        if !has_handed_over && let Ok(result) = &*result {
             let bytes = result.rows.iter().flatten().map(|value| VALUE_BYTES + value.bytes());
             self.kept_bytes += bytes.sum::<usize>();
             if self.kept_bytes > KEPT_BYTES_MAX && !result.rows.is_empty() {

@@ -1,4 +1,7 @@
-//! What is done with the statement of a step in the same way wherever it runs. Any thread.
+//! Checks, binds and describes a step, which is one statement of a client's session. Readers, open
+//! transactions and the applier share this code, so that a step behaves alike in all. Any thread.
+//!
+//! A *digest* is the hash of a step's result. A transaction conflicts if a rerun gives another one.
 
 use super::kind::{self, Control, Determinism};
 use crate::language::bind::{BindError, Binder};
@@ -32,7 +35,7 @@ pub fn check_single(sql: &str) -> Result<(), SqlError> {
 }
 
 /// Fails if the statement may compare `sqlite_schema.rootpage`, on which replicas do not agree. The
-/// authorizer hides that column, but SQLite does not ask it about those of NATURAL and USING.
+/// authorizer hides that column, but SQLite does not consult it for NATURAL and USING joins.
 pub fn check_joins(sql: &str) -> Result<(), SqlError> {
     if !tokens::mentions(sql, "sqlite_") {
         return Ok(());
@@ -82,7 +85,7 @@ fn bind_values(
     if parameters.len() > wanted {
         return Err(miscounted());
     }
-    // SQLite searches a list for each name, which positional values do not need.
+    // Positional values skip the lookup of names, for each of which SQLite searches a list.
     if parameters.len() == wanted && parameters.iter().all(|parameter| parameter.name.is_none()) {
         for (number, parameter) in (1..).zip(parameters) {
             statement.bind(number, parameter.value.as_ref())?;
@@ -160,9 +163,10 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
                 let rows = vec![row.clone()];
                 Observed::digest(&Ok(StepRows { columns, rows, ..StepRows::default() }))
             };
+            // A sum does not depend on the order of the rows.
             rows.iter().map(of_row).fold(1, u128::wrapping_add)
         }
-        // Which of several errors is found first depends on the order too.
+        // The text is left out, because the order of rows decides which error is found first.
         (Determinism::Rows, Err(error)) => Observed::digest(&Err(SqlError::new(error.code, ""))),
         (Determinism::All, _) => Observed::digest(result),
     }

@@ -1,6 +1,8 @@
-//! The steps that an open transaction keeps for its commit. One thread at a time.
+//! Keeps the steps (statements) that an open transaction has run, which its session sends to the
+//! leader at COMMIT. One thread at a time.
 //!
-//! The last few are kept as they are. Earlier ones are encoded, and spill as changed pages do.
+//! Recent steps stay in memory. Earlier ones are encoded into a `SpillFile`, which moves to disk
+//! when the memory budget is used up.
 
 use super::overlays::rolled_back;
 use super::size::entry_bytes;
@@ -22,7 +24,7 @@ pub struct KeptSteps {
 
 struct SpilledSteps {
     spill: Arc<Spill>,
-    /// Parts, each of which is the command of a commit.
+    /// A series of parts, each encoded as a `Commit` command in order to reuse that codec.
     file: SpillFile,
     part_lengths: Vec<usize>,
     committing: Option<Charge>,
@@ -47,7 +49,7 @@ impl KeptSteps {
         self.earlier.as_ref().map_or(0, |earlier| earlier.file.len())
     }
 
-    /// After an error the transaction must be rolled back.
+    /// Appends a step. After an error the transaction must be rolled back.
     pub fn push(&mut self, step: CommitStep, spill: &Arc<Spill>) -> Result<(), SqlError> {
         let statement = &step.statement;
         self.recent_bytes +=
@@ -94,7 +96,7 @@ impl KeptSteps {
     }
 
     /// Takes the memory that [`KeptSteps::load`] and the commit need from the budget, until the
-    /// steps are dropped. False: other commits have it now.
+    /// steps are dropped. Returns false while other commits use up that budget.
     pub fn reserve_for_commit(&mut self) -> bool {
         let Some(earlier) = &mut self.earlier else { return true };
         if earlier.committing.is_none() {
@@ -104,7 +106,8 @@ impl KeptSteps {
         earlier.committing.is_some()
     }
 
-    /// The steps for the commit. Those from `unreserved_from` on lose their rowids.
+    /// Loads all steps for the commit. From position `unreserved_from` on, reserved rowids are
+    /// omitted.
     pub fn load(&self, unreserved_from: usize) -> Result<CommitSteps, SqlError> {
         let mut steps = CommitSteps::default();
         self.try_for_each(|step| {

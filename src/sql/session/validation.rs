@@ -1,5 +1,6 @@
-//! Validates transactions on the leader: runs them in turn on one overlay over the newest snapshot,
-//! each on the effects of the winners before it. Nothing of it is stored. One thread at a time.
+//! Validates transactions for the leader's validator thread. A transaction *wins* if running it
+//! again gives the results that its client saw. A group runs in turn on one overlay, a private view
+//! of the newest snapshot, so each sees the effects of the winners before it. Nothing is stored.
 //!
 //! Results that describe the node (`EXPLAIN`, PRAGMAs such as `page_count`) are not compared, and
 //! `sqlite_master.rootpage` reads as NULL. A read that differs every time, such as the hidden
@@ -14,8 +15,8 @@ use ferrolite_base::command::{Code, Commit, Rejection, SqlError, Statement};
 use ferrolite_base::sys::cancel;
 use std::sync::Arc;
 
-/// A winner gets the hash of the rows that it has written here. That they differ from those of its
-/// first run is no conflict, or two concurrent increments could not both commit.
+/// `Ok` holds the hash of the rows that the winner has written here (`None` below feature level 6).
+/// It may differ from that of the first run, or two concurrent increments could not both commit.
 pub type ValidationResult = Result<Option<u64>, Rejection>;
 
 /// The validation of one group of transactions. No write may be applied meanwhile.
@@ -30,7 +31,7 @@ enum Stage {
         overlay: Box<OpenOverlay>,
         has_last_won: bool,
     },
-    /// The overlay does not hold what the next transaction would find in the log.
+    /// The overlay may differ from what the applier will have, so the group takes no more.
     Closed,
 }
 
@@ -39,8 +40,9 @@ impl<'a> Validation<'a> {
         Validation { readers, stage: Stage::New }
     }
 
-    /// Whether the transaction commits after the winners so far. `None`: it must wait for another
-    /// group, which the first one never has to. It stops when [`cancel::is_work_unwanted`].
+    /// Decides whether the transaction commits after the winners so far. `None`: it must wait for
+    /// the next group, which never happens to a group's first. [`cancel::is_work_unwanted`] stops
+    /// the run.
     pub fn judge(&mut self, commit: &Commit) -> Option<ValidationResult> {
         let Commit { state, seed, time_us, vm_steps_max, .. } = *commit;
         let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
@@ -57,36 +59,42 @@ impl<'a> Validation<'a> {
             }
             Stage::Closed => return None,
         };
-        let (verdict, is_sound) = match first_difference(&mut overlay, commit) {
-            // If it turns out to be in the log already, it has no effects at this index.
+        let (result, is_reusable) = match first_difference(&mut overlay, commit) {
+            // A resent commit may be in the log already, and would then have no effect here.
             Ok(None) => (Ok(overlay.row_hash), !commit.is_resent),
-            Ok(Some(step)) => (Err(Rejection { error: conflict(), step }), undo(&mut overlay)),
-            // The winners share the disk space of the overlay.
+            Ok(Some(step)) => {
+                let is_undone = undo(&mut overlay);
+                (Err(Rejection { error: conflict(), step }), is_undone)
+            }
+            // Earlier winners may have used up the overlay's space, so a new group retries it.
             Err(error) if !is_first && error.code != Code::INTERRUPT => return None,
             Err(error) => (Err(error.into()), false),
         };
-        if is_sound {
-            self.stage = Stage::Open { overlay, has_last_won: verdict.is_ok() };
+        if is_reusable {
+            self.stage = Stage::Open { overlay, has_last_won: result.is_ok() };
         }
-        Some(verdict)
+        Some(result)
     }
 }
 
-/// The first step that does not give the result that the client has got.
+/// Reruns the steps, and returns the position of the first whose result differs from the client's.
 fn first_difference(overlay: &mut OpenOverlay, commit: &Commit) -> Result<Option<usize>, SqlError> {
     for (at, step) in commit.steps.iter().enumerate() {
         if cancel::is_work_unwanted() {
             return Err(SqlError::new(Code::INTERRUPT, "the validation was stopped"));
         }
-        if !overlay.repeat(&step)? || overlay.is_autocommit != (at + 1 == commit.steps.len()) {
+        let is_same = overlay.repeat(&step)?;
+        // The last step must end the transaction, and no other may.
+        let is_last = at + 1 == commit.steps.len();
+        if !is_same || overlay.is_autocommit != is_last {
             return Ok(Some(at));
         }
     }
     Ok(None)
 }
 
-/// Rolls a loser back. False: it has ended by itself, so its effects or those of the winners are in
-/// doubt.
+/// Rolls a rejected transaction back. Returns false if that fails or the transaction has already
+/// ended, in which case the overlay's content is in doubt.
 fn undo(overlay: &mut OpenOverlay) -> bool {
     let rollback = Statement { sql: "ROLLBACK".to_owned(), parameters: Vec::new() };
     !overlay.is_autocommit && matches!(overlay.run(&rollback), Ok(Ok(_)))

@@ -216,7 +216,8 @@ impl Comparison {
         progress("rehearsing the changes");
         let others = changes::restore(&mut script, &tables, plan, (past, &history), options)?;
         // Rebuilding an index does not count as an effect, because it only follows its table.
-        let only_rows_differ = !tables.is_empty() && plan.dropped.is_empty() && plan.versions.is_empty();
+        let only_rows_differ =
+            !tables.is_empty() && plan.dropped.is_empty() && plan.versions.is_empty();
         if !is_effective && (others.is_empty() || only_rows_differ) {
             return Err(UndoError::Refused("nothing is left that can be taken back".to_owned()));
         }
@@ -346,7 +347,8 @@ fn refuse_conflicts(
 fn describe(
     table: &Staged<'_>,
     live: &Connection,
-    renumbered: u64, aside: u64,
+    renumbered: u64,
+    aside: u64,
     options: &Options,
 ) -> Result<Option<String>, SqliteError> {
     let mut parts = Vec::new();

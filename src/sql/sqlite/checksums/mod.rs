@@ -160,11 +160,11 @@ impl Read {
             self.page.is_some() || state.is_in_snapshot(number, &self.place.snapshot, index);
         let is_known = frame.sum != UNKNOWN && self.bytes == state.table.page_bytes as usize;
         if !is_wanted {
-        Finding::Misled
+            Finding::Misled
         } else if is_known && frame.sum != self.sum(frame.page) {
-        Finding::Differs(frame.page)
+            Finding::Differs(frame.page)
         } else {
-        Finding::Accepted
+            Finding::Accepted
         }
     }
 
