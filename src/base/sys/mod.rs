@@ -4,6 +4,7 @@
 //! - `access`: owners and permissions of files
 //! - [`admission`]: bounds the memory for large work, with `semaphore`, `reservations` and
 //!   `capacity`
+//! - `backoff`: the growing pauses between retries
 //! - `budget`: the memory budget, and its shares
 //! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash
@@ -16,6 +17,7 @@
 
 pub mod access;
 pub mod admission;
+pub mod backoff;
 pub mod budget;
 pub mod busy_poll;
 pub mod cancel;

@@ -1,6 +1,7 @@
 //! Who makes the next backup of either kind, and when. Restarts, new leaders and wrong clocks may
 //! bring it forward, but never put it off.
 
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_replica::node::NodeHandle;
 use raft::Term;
 use std::sync::atomic::Ordering;
@@ -44,7 +45,7 @@ pub fn rest_of(interval: Duration, since_us: i64, now_us: i64) -> Duration {
 
 /// The pause after so many failures in a row: `min` after the first, and then twice as long.
 pub fn backoff(failures: u32, min: Duration, max: Duration) -> Duration {
-    min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(max)
+    doubled(min, failures.saturating_sub(1), max)
 }
 
 /// Calls up to `attempts_max` times. After an error, `may_retry` decides, and may pause.

@@ -6,6 +6,7 @@ use super::frame::{self, Description};
 use super::progress::Progress;
 use super::rivals::{RivalStatus, Rivals};
 use super::upstream::Upstream;
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::{clock, random};
 use raft::ClusterId;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ impl Scout {
                 // Threads that are in step would each get the same source from a load balancer.
                 last = clock::boot_now()
                     + pause.mul_f64((random::u64().unwrap_or(0) % 100) as f64 / 200.0);
-                pause = (2 * pause).min(if is_restless { in_unrest } else { longest });
+                pause = doubled(pause, 1, if is_restless { in_unrest } else { longest });
             }
         }
     }

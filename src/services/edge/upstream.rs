@@ -2,6 +2,7 @@
 
 use super::log_stream::pace;
 use ferrolite_base::config::Follow;
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::random;
 use ferrolite_base::text::file::read_text;
@@ -90,7 +91,7 @@ impl Upstream {
     pub(super) fn rest(&self, pause: Duration) -> Duration {
         let share = 0.5 + (random::u64().unwrap_or(0) % 1000) as f64 / 2000.0;
         self.cancel.sleep(pause.mul_f64(share));
-        (2 * pause).min(if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX })
+        doubled(pause, 1, if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX })
     }
 
     pub(super) fn url(&self) -> &str {

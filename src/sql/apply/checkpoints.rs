@@ -26,6 +26,7 @@ use crate::read::slow_reads::SHORT_READ_TIME;
 use crate::sqlite::disk_space::{DiskSpace, Metered};
 use crate::sqlite::wal::{Wal, WalPosition};
 use crate::sqlite::{Connection, SqliteError};
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::clock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -151,10 +152,6 @@ impl Attempts {
     fn allow_for(&mut self, pages: u32) {
         self.force_at = self.force_at.max(pages.saturating_add((pages / 2).min(RESTART_PAGES)));
     }
-}
-
-fn doubled(time: Duration, times: u32, most: Duration) -> Duration {
-    time.saturating_mul(1 << times.min(16)).min(most)
 }
 
 impl Checkpoints {

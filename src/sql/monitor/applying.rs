@@ -13,6 +13,7 @@
 use crate::monitor::slow::beginning;
 use crate::sqlite::disk_space;
 use ferrolite_base::command::{Decision, Ending, RequestId, StatementId};
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::clock;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use raft::{Index, LogId};
@@ -394,7 +395,7 @@ impl Applying {
                 return None;
             }
             self.send_reminder(entry);
-            pause = REMINDER_INTERVAL.min(2 * pause);
+            pause = doubled(pause, 1, REMINDER_INTERVAL);
         }
     }
 

@@ -1,5 +1,6 @@
 //! When a failed request is sent again. Pure functions.
 
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::text::time::parse_http;
 use std::time::Duration;
 
@@ -20,8 +21,7 @@ pub fn is_idempotent(method: &str) -> bool {
 /// The pause after this failed attempt, which counts from 1. A random part keeps clients apart that
 /// have failed at the same moment. `demanded`: what the service has asked for, if it has.
 pub fn pause(attempt: u32, demanded: Option<Duration>, random: u64) -> Duration {
-    let doubled = PAUSE_MIN.saturating_mul(1 << (attempt - 1).min(10)).min(PAUSE_MAX);
-    let half = doubled / 2;
+    let half = doubled(PAUSE_MIN, attempt - 1, PAUSE_MAX) / 2;
     let part = half.mul_f64((random >> 11) as f64 / (1_u64 << 53) as f64);
     match demanded {
         Some(demanded) => demanded + part,

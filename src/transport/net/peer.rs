@@ -31,6 +31,7 @@ use super::service::PeerLink;
 use super::shared::NetState;
 use super::stream::Stream;
 use super::traffic::{LinkFigures, PeerTraffic, tag_time};
+use ferrolite_base::sys::backoff::doubled;
 use parking_lot::Mutex;
 use raft::{ClusterId, Envelope, Message, NodeId};
 use std::collections::VecDeque;
@@ -516,7 +517,7 @@ impl Sender<'_> {
                 self.shared.problems.warn(&lane.id.0, &text);
                 lane.status.lock().last_error = Some(text);
                 let pause = if is_refusal { REFUSED_PAUSE } else { self.pause };
-                self.pause = (self.pause * 2).min(BACK_OFF_MAX);
+                self.pause = doubled(self.pause, 1, BACK_OFF_MAX);
                 // The caller drops the messages that were queued until now. Messages that arrive
                 // during the pause are sent after it.
                 lane.queue.drop_all(0);

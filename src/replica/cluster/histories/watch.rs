@@ -13,6 +13,7 @@ use crate::cluster::membership::reaped::ReapedList;
 use crate::cluster::runtime::step::{Context, Step, look_up, read_entry};
 use crate::node::NodeHandle;
 use crate::node::history::epoch::Epoch;
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
 use raft::{Index, Member, Suffrage};
@@ -206,7 +207,7 @@ impl Watch {
         if cx.now < self.next_survey && !is_news {
             return self.wait(cx);
         }
-        self.pause = if is_news { TICK } else { PAUSE_MAX.min(2 * self.pause) };
+        self.pause = if is_news { TICK } else { doubled(self.pause, 1, PAUSE_MAX) };
         (self.is_first, self.next_survey) = (false, cx.now + self.pause);
         addresses.extend(known);
         // Before it removes a member, a leader must hear a quorum.

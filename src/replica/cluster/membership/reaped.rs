@@ -17,6 +17,7 @@ use crate::cluster::formation::announce::saved_incarnation;
 use crate::cluster::formation::join::{join_failure_text, join_through};
 use crate::cluster::histories::neighbours::inquire_with_leaders;
 use crate::cluster::runtime::step::{Context, Step, ask_all};
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::durable;
 use ferrolite_transport::net::call::{Call, CallAnswer, JoinRequest};
 use parking_lot::Mutex;
@@ -259,7 +260,7 @@ impl MembershipWatch {
         }
         // An election is no reason to ask.
         let is_first = self.pause.is_zero();
-        self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        self.pause = doubled(self.pause, 1, PAUSE_MAX).max(PAUSE_MIN);
         // `-raft-remove-shutdown` makes every removal final.
         if is_first || self.removals.has_own() || raft.state == "Shutdown" {
             return self.wait(cx);

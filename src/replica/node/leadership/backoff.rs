@@ -1,5 +1,6 @@
 //! How long a voter waits before it gets the leadership. The wait doubles when failures recur.
 
+use ferrolite_base::sys::backoff::doubled;
 use std::time::{Duration, Instant};
 
 const WAIT_MIN: Duration = Duration::from_secs(30);
@@ -21,7 +22,7 @@ impl Backoff {
     }
 
     pub fn fail(&mut self, now: Instant) {
-        let wait = self.recent_wait(now).map_or(WAIT_MIN, |wait| WAIT_MAX.min(2 * wait));
+        let wait = self.recent_wait(now).map_or(WAIT_MIN, |wait| doubled(wait, 1, WAIT_MAX));
         self.failure = Some((now, wait));
         self.restart(now);
     }

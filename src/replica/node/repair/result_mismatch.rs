@@ -6,6 +6,7 @@
 
 use super::verify::{Peers, PendingCall};
 use crate::node::NodeHandle;
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::clock;
 use ferrolite_transport::net::call::Call;
 use parking_lot::Mutex;
@@ -90,7 +91,7 @@ impl FollowUp {
     /// Call it after that check, whether or not it has succeeded.
     pub fn back_off(&mut self, began: Instant, now: Instant) {
         let is_series = self.pause_ends.is_some_and(|ends| began < ends + PAUSE_MAX);
-        self.pause = if is_series { (2 * self.pause).min(PAUSE_MAX) } else { PAUSE_MIN };
+        self.pause = if is_series { doubled(self.pause, 1, PAUSE_MAX) } else { PAUSE_MIN };
         self.pause_ends = Some(now + self.pause.max((now - began) * PAUSE_FACTOR));
     }
 }

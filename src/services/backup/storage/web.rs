@@ -1,6 +1,7 @@
 //! What the storages that are reached over HTTP share.
 
 use super::{Error, ErrorKind};
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::random;
 use ferrolite_base::text::percent;
@@ -23,7 +24,7 @@ const BYTES_PER_SECOND_MIN: u64 = 100;
 /// The limit for undoing an upload that has failed.
 pub const CLEANUP_TIME_MAX: Duration = Duration::from_secs(3);
 /// The shortest pause before a request is repeated.
-const PAUSE_MIN_MS: u64 = 100;
+const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The services refuse signatures from clocks that are wrong by some minutes.
 const CLOCK_ERROR_MAX_S: i64 = 120;
 
@@ -80,7 +81,7 @@ pub struct Retries {
 impl Retries {
     /// Waits for the next attempt. False: there is none.
     pub fn wait(&mut self) -> bool {
-        let least_ms = PAUSE_MIN_MS << self.failures.min(ATTEMPTS);
+        let least_ms = doubled(PAUSE_MIN, self.failures, Duration::MAX).as_millis() as u64;
         let pause = Duration::from_millis(least_ms + random::u64().unwrap_or(0) % least_ms);
         self.failures += 1;
         self.failures < ATTEMPTS && pause < left(self.until) && !self.cancel.sleep(pause)

@@ -1,5 +1,6 @@
 //! Reads `-cdc-config`: the word `stdout`, a URL, or a JSON file with rqlite's keys.
 
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::text::file::read_text;
 use ferrolite_base::text::json_config::{
     Object, SettingsError, Text, Time, from_object, parse_object,
@@ -80,7 +81,7 @@ impl Backoff {
     /// The pause after attempt number `attempt`, counted from 1.
     pub fn pause(&self, attempt: u32) -> Duration {
         match self.doubles {
-            true => self.min.saturating_mul(2u32.saturating_pow(attempt.min(31))).min(self.max),
+            true => doubled(self.min, attempt.min(31), self.max),
             false => self.min,
         }
     }

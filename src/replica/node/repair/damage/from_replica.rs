@@ -7,6 +7,7 @@ use super::repair::{ASK_TIMEOUT, ATTEMPT_INTERVAL, CONTACT_MS_MAX};
 use crate::node::NodeHandle;
 use crate::node::repair::verify;
 use crate::node::snapshots::snapshot_in;
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_transport::net::NetHandle;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::Member;
@@ -37,7 +38,7 @@ impl FromReplica {
         let pause = match self.attempts {
             0 => Duration::ZERO,
             _ if state.damage.is_halted() => ATTEMPT_INTERVAL,
-            attempts => (ATTEMPT_INTERVAL * 2u32.saturating_pow(attempts)).min(PAUSE_MAX),
+            attempts => doubled(ATTEMPT_INTERVAL, attempts, PAUSE_MAX),
         };
         let may_differ = state.replica_mismatch.alarm().is_some();
         if replicas.is_empty() || may_differ || self.ended_at.elapsed() < pause {

@@ -10,6 +10,7 @@ use crate::node::NodeHandle;
 use crate::node::consensus::RaftInput;
 use crate::node::space::bypass::Bypass;
 use ferrolite_base::command::Action;
+use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::durable;
 use ferrolite_sql::transfer::swap::dir_of;
 use ferrolite_transport::net::NetHandle;
@@ -123,7 +124,7 @@ impl Repair {
             true => 0,
             false => self.transfers / peers.len().max(1) as u32,
         };
-        let pause = (ATTEMPT_INTERVAL * 2u32.saturating_pow(rounds)).min(TRANSFER_INTERVAL_MAX);
+        let pause = doubled(ATTEMPT_INTERVAL, rounds, TRANSFER_INTERVAL_MAX);
         if !node.is_leader()
             || peers.is_empty()
             || self.transfers > 0 && now < self.transferred_at + pause
