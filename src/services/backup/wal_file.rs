@@ -7,12 +7,11 @@
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use byteorder::{BE, ByteOrder, LE, NativeEndian};
+use ferrolite_sql::sqlite::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 
-const HEADER_BYTES: usize = 32;
-const FRAME_HEADER_BYTES: usize = 24;
 /// Without the last bit, which says in which byte order the checksums are computed.
 const MAGIC: u32 = 0x377f_0682;
 const BUFFER_BYTES: usize = 1024 * 1024;
@@ -82,7 +81,7 @@ impl WalFile {
     /// As [`WalFile::check`], but the caller judges [`End::Broken`].
     pub fn read(file: &File) -> Result<Option<WalFile>, BackupError> {
         let mut reader = at_start(file).context(UNREAD)?;
-        let mut header = [0; HEADER_BYTES];
+        let mut header = [0; WAL_HEADER_BYTES as usize];
         if !fill(&mut reader, &mut header).context(UNREAD)? {
             return Ok(None);
         }
@@ -129,7 +128,7 @@ impl WalFile {
                 found = WalFile { committed: number, pages, end: End::Clean, ..found };
             }
         }
-        let frames_bytes = file.metadata().context(UNREAD)?.len() - HEADER_BYTES as u64;
+        let frames_bytes = file.metadata().context(UNREAD)?.len() - WAL_HEADER_BYTES;
         if broken.is_none() && !frames_bytes.is_multiple_of(frame.len() as u64) {
             found.end = End::Unfinished;
         }
@@ -163,7 +162,7 @@ impl WalFile {
             return Ok(());
         }
         let mut reader = at_start(file)?;
-        reader.read_exact(&mut [0; HEADER_BYTES])?;
+        reader.read_exact(&mut [0; WAL_HEADER_BYTES as usize])?;
         let mut frame = vec![0; FRAME_HEADER_BYTES + self.page_bytes as usize];
         for _ in 0..self.committed {
             reader.read_exact(&mut frame)?;

@@ -3,11 +3,11 @@
 
 use crate::fatal::Fatal;
 use crate::own_table::record;
-use crate::sqlite::checksums::wal_file::{HEADER_BYTES, WalFile};
+use crate::sqlite::checksums::wal_file::WalFile;
 use crate::sqlite::checksums::{KEEPS_DAMAGED_FRAMES, Paths, side_file, sum_of};
 use crate::sqlite::overlay::Overlay;
 use crate::sqlite::wal::Wal;
-use crate::sqlite::{SqliteError, code};
+use crate::sqlite::{SqliteError, WAL_HEADER_BYTES, code};
 use crate::writer::Writer;
 use raft::Index;
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl Writer {
         let pages = pages.unwrap_or(table.checksums.len() as u32);
         let frame_bytes = wal.frame_bytes() as u64;
         let page_bytes = u64::from(page_bytes);
-        let offsets = (1..).map(|frame| HEADER_BYTES + frame * frame_bytes - page_bytes);
+        let offsets = (1..).map(|frame| WAL_HEADER_BYTES + frame * frame_bytes - page_bytes);
         let in_wal: BTreeMap<u32, u64> = kept.iter().copied().zip(offsets).collect();
         let frames = File::open(&paths.wal).ok()?;
         // Closing it would release SQLite's locks.

@@ -12,7 +12,7 @@ use super::quota::Quota;
 use super::temp_dir::temporary_dir;
 use super::vfs::{occupied, written};
 use super::writeback::Written;
-use super::{Connection, ballast, patched};
+use super::{Connection, FRAME_HEADER_BYTES, ballast, patched};
 use byteorder::{BE, ByteOrder};
 use crossbeam_channel::Sender;
 use ferrolite_base::sys::machine::disk::{copies_on_write, free_bytes};
@@ -31,7 +31,6 @@ use std::sync::{Arc, OnceLock};
 const STEP_BYTES: u64 = 1 << 20;
 /// The database may always grow by so little, because even a delete is recorded in it.
 pub(crate) const SMALL_GROWTH_BYTES: u64 = 256 << 10;
-const FRAME_HEADER_BYTES: usize = 24;
 
 /// A transaction that may have taken more than this is large. Part of feature level 6.
 pub(crate) const LARGE_BYTES: u64 = 4 << 20;

@@ -71,6 +71,12 @@ pub(crate) use writeback::is_paced;
 pub use writeback::pace;
 pub(crate) use written::Written;
 
+/// The size of the header at the start of SQLite's WAL file (sqlite.org/walformat.html).
+pub const WAL_HEADER_BYTES: u64 = 32;
+/// The size of the header before each page in the WAL. It holds the page number, the size of the
+/// database (0 unless the frame ends a commit), two salts and two checksums.
+pub const FRAME_HEADER_BYTES: usize = 24;
+
 /// The name under which [`register_clock_vfs`] registers.
 pub fn vfs_name() -> &'static std::ffi::CStr {
     c"ferrolite"

@@ -3,9 +3,9 @@
 //!
 //! Registered once for the process. SQLite calls it on each thread that runs SQL.
 
-use super::disk_space;
 use super::journal_window::{Window, Write};
 use super::writeback::Written;
+use super::{FRAME_HEADER_BYTES, disk_space};
 use ferrolite_base::sys::machine::disk::is_full;
 use parking_lot::Mutex;
 use rusqlite::ffi;
@@ -119,12 +119,11 @@ pub(crate) fn forget_occupied() {
 /// A large transaction overwrites its pages in place each time that they spill, and the disk would
 /// get every version. But its commit then rewrites the header of each frame, in order.
 fn bytes_for_writeback(offset: u64, bytes: c_int) -> Option<c_int> {
-    const FRAME_HEADER_BYTES: c_int = 24;
     const USUAL_PAGE_BYTES: c_int = 4096;
     let Occupied { wal_first, wal_end, .. } = OCCUPIED.get();
     match (wal_first..wal_end).contains(&offset) {
         false => Some(bytes),
-        true => (bytes == FRAME_HEADER_BYTES).then_some(USUAL_PAGE_BYTES),
+        true => (bytes == FRAME_HEADER_BYTES as c_int).then_some(USUAL_PAGE_BYTES),
     }
 }
 

@@ -11,16 +11,12 @@ use super::checksums::vfs::handle;
 use super::error::checked;
 use super::vfs::written;
 use super::wal_index::{Header, Index, checksum};
-use super::{Connection, SqliteError};
+use super::{Connection, FRAME_HEADER_BYTES, SqliteError, WAL_HEADER_BYTES};
 use byteorder::{BE, ByteOrder};
 use ferrolite_base::sys::machine::writeback::PORTION_BYTES;
 use rusqlite::ffi;
 use std::ffi::c_int;
 use std::marker::PhantomData;
-
-const FILE_HEADER_BYTES: u64 = 32;
-/// Page number, size of the database (0 unless it ends a commit), two salts, two checksums.
-const FRAME_HEADER_BYTES: usize = 24;
 
 /// The locks of the writer and of checkpoints, and those of readers that use the WAL: the number
 /// of the first, and how many. Readers with lock 3 use only the database file.
@@ -141,7 +137,7 @@ impl<'a> Wal<'a> {
         // The checksum of the file's header, or of the frame before.
         let mut before = [0; 8];
         let before_at = match tail.after {
-            0 => FILE_HEADER_BYTES - 8,
+            0 => WAL_HEADER_BYTES - 8,
             frame => self.offset(frame) + FRAME_HEADER_BYTES as u64 - 8,
         };
         self.read(&mut before, before_at)?;
@@ -219,7 +215,7 @@ impl<'a> Wal<'a> {
 
     /// Frames count from 1.
     fn offset(&self, frame: u32) -> u64 {
-        FILE_HEADER_BYTES + u64::from(frame - 1) * self.frame_bytes() as u64
+        WAL_HEADER_BYTES + u64::from(frame - 1) * self.frame_bytes() as u64
     }
 
     fn read(&self, bytes: &mut [u8], offset: u64) -> Result<(), SqliteError> {

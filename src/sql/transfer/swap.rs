@@ -11,7 +11,7 @@
 use crate::apply::wal_frames;
 use crate::fatal::Fatal;
 use crate::integrity::checksums;
-use crate::sqlite::checksums::wal_file::HEADER_BYTES;
+use crate::sqlite::WAL_HEADER_BYTES;
 use crate::transfer::writer::Incoming;
 use crate::writer::{Writer, WriterOptions};
 use ferrolite_base::sys::files::remove_if_there;
@@ -138,7 +138,7 @@ fn install(new: &Path, path: &Path) -> io::Result<()> {
 /// The WAL of a database, unless it has no frames or is missing.
 pub fn filled_wal(path: &Path) -> Option<PathBuf> {
     Some(with_suffix(path, "-wal"))
-        .filter(|wal| wal.metadata().is_ok_and(|file| file.len() > HEADER_BYTES))
+        .filter(|wal| wal.metadata().is_ok_and(|file| file.len() > WAL_HEADER_BYTES))
 }
 
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

@@ -9,6 +9,7 @@ use ferrolite_base::command::{Outcome, StatementId};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::monitor::applying::{REMINDER_INTERVAL, SpaceRequest};
+use ferrolite_sql::sqlite::WAL_HEADER_BYTES;
 use ferrolite_sql::{Fatal, SpaceShortage, TEXT_NO_SPACE};
 use raft::Index;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at a long `-wal` file.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
-const WAL_HEADER_BYTES: u64 = 32;
 
 pub(super) struct Stall {
     shortage: SpaceShortage,

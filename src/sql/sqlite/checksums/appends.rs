@@ -4,8 +4,9 @@
 //! The frame that commits is written at once, with all before it. So no other connection can miss
 //! what is gathered, and what is left when the transaction ends was rolled back.
 
-use super::wal_file::{FRAME_HEADER_BYTES, HEADER_BYTES, word};
+use super::wal_file::word;
 pub(super) use crate::sqlite::journal_window::Write;
+use crate::sqlite::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use std::ffi::c_int;
 
 /// With one more frame of the largest size, it is still less than the 128 KiB that SQLite's VFS
@@ -38,7 +39,7 @@ impl Appends {
         }
         let begins_frame = bytes.len() == FRAME_HEADER_BYTES
             && page_bytes > 0
-            && offset % frame_bytes as u64 == HEADER_BYTES
+            && offset % frame_bytes as u64 == WAL_HEADER_BYTES
             && !self.is_committing;
         if !(begins_frame && follows) {
             self.flush(write)?;

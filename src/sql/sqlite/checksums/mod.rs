@@ -28,6 +28,7 @@ pub(super) mod vfs;
 pub(crate) mod wal_file;
 
 use super::wal_index::{Header, Index};
+use crate::sqlite::FRAME_HEADER_BYTES;
 pub(super) use arena::checked_flag;
 use cache::Cache;
 pub(crate) use cached_reads::without_cache;
@@ -45,7 +46,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use vfs::Handle;
-use wal_file::{FRAME_HEADER_BYTES, Salt, WalFile};
+use wal_file::{Salt, WalFile};
 
 /// Appended to the database's name to name the side file.
 pub(crate) const SUFFIX: &str = "-sums";

@@ -2,9 +2,10 @@
 
 use super::frames::Frames;
 use super::side_file::{self, End, Table, UNKNOWN};
-use super::wal_file::{FRAME_HEADER_BYTES, HEADER_BYTES, Salt, WalFile, word};
+use super::wal_file::{Salt, WalFile, word};
 use super::{Paths, sum_of};
 use crate::sqlite::wal_index::{Header, Index};
+use crate::sqlite::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use std::collections::BTreeSet;
 use std::mem;
 use std::ops::Range;
@@ -137,7 +138,7 @@ impl State {
     /// The number of the frame at an offset of the WAL, and the offset in it.
     pub fn frame_at(&self, offset: u64) -> Option<(u32, usize)> {
         let frame_bytes = FRAME_HEADER_BYTES as u64 + u64::from(self.table.page_bytes);
-        let offset = offset.checked_sub(HEADER_BYTES).filter(|_| self.salt.is_some())?;
+        let offset = offset.checked_sub(WAL_HEADER_BYTES).filter(|_| self.salt.is_some())?;
         Some(((offset / frame_bytes) as u32 + 1, (offset % frame_bytes) as usize))
     }
 

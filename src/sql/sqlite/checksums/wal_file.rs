@@ -2,6 +2,7 @@
 //! file, so it may be opened and closed at any time.
 
 use crate::sqlite::wal_index::checksum;
+use crate::sqlite::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use byteorder::{BE, ByteOrder};
 use rusqlite::ffi;
 use std::fs::File;
@@ -9,8 +10,6 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-pub(crate) const HEADER_BYTES: u64 = 32;
-pub(super) const FRAME_HEADER_BYTES: usize = 24;
 const MAGIC: u32 = 0x377f_0682 | cfg!(target_endian = "big") as u32;
 const VERSION: u32 = 3_007_000;
 
@@ -30,7 +29,7 @@ pub(super) fn word(bytes: &[u8], number: usize) -> u32 {
 
 /// The salt and the page size in a header. `None`: it is damaged, or of another byte order.
 pub(super) fn parse_header(header: &[u8]) -> Option<(Salt, u32)> {
-    let is_valid = header.len() as u64 == HEADER_BYTES
+    let is_valid = header.len() as u64 == WAL_HEADER_BYTES
         && word(header, 0) == MAGIC
         && checksum([0, 0], &header[..24]) == [word(header, 6), word(header, 7)];
     is_valid.then(|| (header.as_chunks().0[2], word(header, 2)))
@@ -44,7 +43,7 @@ pub(crate) fn write_empty(file: &File, salt: Salt, page_bytes: u32) -> io::Resul
     file.write_all_at(&header, 0)?;
     // A power cut must not leave the old salt without its frames.
     file.sync_data()?;
-    file.set_len(HEADER_BYTES)
+    file.set_len(WAL_HEADER_BYTES)
 }
 
 /// A WAL with a valid header, which is read frame by frame.
@@ -61,16 +60,16 @@ pub(crate) struct WalFile {
 impl WalFile {
     pub fn open(path: &Path) -> Option<WalFile> {
         let file = File::open(path).ok()?;
-        let mut header = [0; HEADER_BYTES as usize];
+        let mut header = [0; WAL_HEADER_BYTES as usize];
         file.read_exact_at(&mut header, 0).ok()?;
         let (salt, page_bytes) = parse_header(&header)?;
         let frame = vec![0; FRAME_HEADER_BYTES + page_bytes as usize];
         let checksums = [[word(&header, 6), word(&header, 7)]; 2];
-        Some(WalFile { file, salt, page_bytes, offset: HEADER_BYTES, frame, checksums })
+        Some(WalFile { file, salt, page_bytes, offset: WAL_HEADER_BYTES, frame, checksums })
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.file.metadata().is_ok_and(|file| file.len() == HEADER_BYTES)
+        self.file.metadata().is_ok_and(|file| file.len() == WAL_HEADER_BYTES)
     }
 
     /// Reads the next frame. False: there is none.
