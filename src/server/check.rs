@@ -15,6 +15,8 @@ use ferrolite_sql::extensions;
 use ferrolite_sql::integrity::checksums;
 use ferrolite_sql::transfer::swap::is_interrupted;
 use ferrolite_transport::client::{Client, ClientSettings};
+use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::SockaddrStorage;
 use raft::NodeId;
 use std::net::{IpAddr, SocketAddr};
 
@@ -156,9 +158,12 @@ fn addresses(config: &Config, addr: &str, flags: &str) -> Result<Vec<SocketAddr>
 fn may_bind(ip: IpAddr) -> bool {
     let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
     let nonlocal = std::fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
-    let is_own = |all: Vec<if_addrs::Interface>| all.iter().any(|it| it.ip() == ip.to_canonical());
+    let is_same = |own: SockaddrStorage| match ip.to_canonical() {
+        IpAddr::V4(ip) => own.as_sockaddr_in().is_some_and(|own| own.ip() == ip),
+        IpAddr::V6(ip) => own.as_sockaddr_in6().is_some_and(|own| own.ip() == ip),
+    };
     ip.is_unspecified()
         || ip.is_loopback()
         || nonlocal.is_ok_and(|setting| setting.trim() == "1")
-        || if_addrs::get_if_addrs().map_or(true, is_own)
+        || getifaddrs().map_or(true, |all| all.filter_map(|entry| entry.address).any(is_same))
 }

@@ -11,6 +11,8 @@ use ferrolite_base::config::address::split_host_port;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::random;
 use mdns_sd::{Receiver, ServiceDaemon, ServiceEvent, ServiceInfo};
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -168,14 +170,18 @@ pub(in crate::cluster) fn routed_address() -> Option<IpAddr> {
 /// The IPv4 addresses of this machine that lead out of it. Those that the machine has given itself
 /// (169.254.x.y) come last.
 pub fn addresses() -> Vec<IpAddr> {
-    let mut found = if_addrs::get_if_addrs().unwrap_or_default();
-    found.retain(|interface| {
-        interface.ip().is_ipv4()
-            && !interface.is_loopback()
-            && !interface.is_p2p()
-            && interface.is_oper_up()
-            && !INTERNAL.iter().any(|start| interface.name.starts_with(start))
-    });
-    found.sort_by_key(|interface| (interface.is_link_local(), interface.index));
-    found.iter().map(|interface| interface.ip()).collect()
+    let mut found = Vec::new();
+    for entry in getifaddrs().into_iter().flatten() {
+        let name = entry.interface_name.as_str();
+        if let Some(address) = entry.address.as_ref().and_then(|it| it.as_sockaddr_in())
+            && !address.ip().is_loopback()
+            && !entry.flags.contains(InterfaceFlags::IFF_POINTOPOINT)
+            && entry.flags.contains(InterfaceFlags::IFF_RUNNING)
+            && !INTERNAL.iter().any(|start| name.starts_with(start))
+        {
+            found.push((address.ip(), if_nametoindex(name).ok()));
+        }
+    }
+    found.sort_by_key(|(ip, index)| (ip.is_link_local(), *index));
+    found.into_iter().map(|(ip, _)| IpAddr::V4(ip)).collect()
 }
