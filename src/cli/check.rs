@@ -74,7 +74,8 @@ fn main(args: &ParsedArgs) -> i32 {
     prepare_process();
     serve::warn_of_flags(&raw, &config);
     server::check::run(&ServerConfig::new(config, &raw));
-    let (errors, warnings) = (report.errors.lock().len(), report.warnings.lock().len());
+    let errors = report.errors.lock().len();
+    let warnings = report.warnings.lock().len();
     let count = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
     say(match (errors, warnings) {
         _ if report.is_json => report.to_json(Some(&raw)),
@@ -133,7 +134,8 @@ impl Report {
             setting["value"] = Value::String(sources::shown(row, value));
             settings.insert(row.flag.name.to_owned(), setting);
         }
-        let (errors, warnings) = (self.errors.lock(), self.warnings.lock());
+        let errors = self.errors.lock();
+        let warnings = self.warnings.lock();
         let report = json!({
             "ok": errors.is_empty(),
             "errors": *errors,

@@ -39,7 +39,8 @@ impl EdgeServer {
     ) -> Result<EdgeServer> {
         let mut config = config.clone();
         config.base.node_id = follow.name.clone().unwrap_or_else(host_name);
-        let (config, dir) = (&config, &config.data_dir);
+        let config = &config;
+        let dir = &config.data_dir;
         warnings::warn(config);
         let (access, _) = super::credentials(config, reloader)?;
         let https = super::https(config, reloader)?;

@@ -129,8 +129,8 @@ impl Report {
         let own_id = text(&own["store"]["node_id"]).unwrap_or_else(|| "this node".to_owned());
         let edge = own.get("edge").cloned();
         // The node may be no member, because it has not joined yet or was removed.
-        let (mut alarms, mut unknown): (Vec<_>, _) =
-            (alarms_of(&own_id, own).collect(), Vec::new());
+        let mut alarms: Vec<_> = alarms_of(&own_id, own).collect();
+        let mut unknown = Vec::new();
         let mut raise = |node: &str, name: &str, detail: String| {
             alarms.push(Alarm { node: node.to_owned(), name: name.to_owned(), detail });
         };

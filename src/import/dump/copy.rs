@@ -172,7 +172,10 @@ impl CopyFormat {
                     row.bytes.push(next);
                     at += 1;
                 }
-                [byte, ..] if byte == quote => (is_inside, *is_quoted) = (!is_inside, true),
+                [byte, ..] if byte == quote => {
+                    is_inside = !is_inside;
+                    *is_quoted = true;
+                }
                 [byte, ..] => row.bytes.push(byte),
             }
             at += 1;

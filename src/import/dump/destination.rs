@@ -357,7 +357,8 @@ impl Matcher<'_> {
 
 /// A note on the first of some values, if there are any.
 fn first(seen: &Occurrences, path: &str, fate: &str) -> Option<Message> {
-    let (value, count) = (shown(&seen.sample), counted(seen.count, "such value"));
+    let value = shown(&seen.sample);
+    let count = counted(seen.count, "such value");
     seen.any()
         .then(|| Message::at(seen.line, format!("{path}: {value} {fate} ({count})")).changing())
 }

@@ -69,7 +69,8 @@ pub fn read_rows(
     keeps_going: bool,
     mut take: impl FnMut(&Arc<Insert>, u64, &mut dyn Iterator<Item = Value>) -> bool,
 ) -> Result<(), Message> {
-    let (mut last, mut rows): (Option<(Head, Shape)>, u64) = (None, 0);
+    let mut last: Option<(Head, Shape)> = None;
+    let mut rows: u64 = 0;
     while let Some(item) = reader.item()? {
         let Item::Rows(head) = item else { continue };
         let mut shape = last.take().filter(|(last, _)| *last == head).map(|(_, shape)| shape);

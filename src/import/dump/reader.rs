@@ -532,7 +532,8 @@ impl<'a> Reader<'a> {
         self.row.line = self.lexer.line;
         let is_whole = self.lexer.rest_of_line(&mut self.line)?;
         if self.line == b"\\." {
-            (self.position, self.row.encoding) = (Position::BetweenStatements, self.lexer.encoding);
+            self.position = Position::BetweenStatements;
+            self.row.encoding = self.lexer.encoding;
             return Ok(false);
         }
         if !is_whole {

@@ -49,7 +49,8 @@ impl Scans {
     }
 
     pub fn enter(self: &Arc<Self>, body_bytes: u64, start: Start) {
-        let (mut state, bytes) = (self.state.lock(), body_bytes.saturating_add(REQUEST_BYTES));
+        let mut state = self.state.lock();
+        let bytes = body_bytes.saturating_add(REQUEST_BYTES);
         let is_first = !std::mem::replace(&mut state.is_running, true);
         debug_assert!(
             !is_first || state.waiting.is_empty(),

@@ -63,7 +63,8 @@ impl State {
 
 impl SegmentCache {
     pub fn after(&self, at: Mark, follower: u64, wake: &dyn Fn() -> Wake) -> Found {
-        let (mut state, index) = (self.0.lock(), at.id.index);
+        let mut state = self.0.lock();
+        let index = at.id.index;
         state.asked = Some(Instant::now());
         let next = state.segments.partition_point(|segment| segment.last.id.index <= index);
         match (state.segments.get(next), state.end) {
@@ -88,7 +89,8 @@ impl SegmentCache {
 
     pub fn push(&self, segment: Arc<Encoded>) {
         self.change(|state| {
-            (state.end, state.bytes) = (Some(segment.last), state.bytes + segment.len);
+            state.end = Some(segment.last);
+            state.bytes += segment.len;
             state.segments.push_back(segment);
             let (bytes_max, count_min) =
                 if state.is_wanted() { (kept_bytes_max(), 1) } else { (0, 0) };
@@ -104,7 +106,11 @@ impl SegmentCache {
 
     /// The next segment follows this entry, and none leads there.
     pub fn begin_at(&self, end: Option<Mark>) {
-        self.change(|state| (state.segments, state.bytes, state.end) = (VecDeque::new(), 0, end));
+        self.change(|state| {
+            state.segments = VecDeque::new();
+            state.bytes = 0;
+            state.end = end;
+        });
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {

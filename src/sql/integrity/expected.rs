@@ -72,7 +72,8 @@ impl ExpectedDigests {
         if !self.is_used() {
             return Ok(());
         }
-        let (mut state, applied) = (self.state.lock(), record.applied.index);
+        let mut state = self.state.lock();
+        let applied = record.applied.index;
         state.compare(own.iter().copied().filter(|(id, _)| id.index <= applied));
         let agrees = |mark: &Mark| mark.digest.agrees_with(record.digest) == Some(true);
         let is_open = state.marks.last().is_some_and(|last| last.index > applied)

@@ -108,7 +108,8 @@ fn parse(text: &[u8]) -> Option<Parsed<'_>> {
         _ => return None,
     };
     let [i1, i2, rest @ ..] = rest else { return None };
-    (parsed.hour, parsed.minute) = (hour, two_digits(*i1, *i2)?);
+    parsed.minute = two_digits(*i1, *i2)?;
+    parsed.hour = hour;
     let rest = match rest {
         [] => rest,
         [b':', s1, s2, rest @ ..] => {

@@ -114,7 +114,10 @@ unsafe extern "C" fn plan(
             it.iColumn == argument && c_int::from(it.op) == ffi::SQLITE_INDEX_CONSTRAINT_EQ
         };
         match constraints.iter().position(|it| gives(it) && it.usable != 0) {
-            Some(at) => (uses[at].argvIndex, uses[at].omit) = (argument + 1, 1),
+            Some(at) => {
+                uses[at].argvIndex = argument + 1;
+                uses[at].omit = 1;
+            }
             None if constraints.iter().any(gives) => return ffi::SQLITE_CONSTRAINT,
             None => break,
         }

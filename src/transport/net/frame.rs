@@ -358,7 +358,8 @@ impl FrameReader {
         debug_assert!(wanted <= self.buffer.len(), "a larger frame gets counted memory");
         if self.start + wanted > self.buffer.len() {
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         while self.end - self.start < wanted {
             let stalled = deadline.min(Instant::now() + self.stall);

@@ -98,7 +98,9 @@ impl Hosts {
                 let response = resolve(&address);
                 let mut hosts = state.hosts.lock();
                 let host = hosts.entry(address).or_default();
-                (host.is_resolving, host.lookups, host.error) = (false, host.lookups + 1, None);
+                host.is_resolving = false;
+                host.lookups += 1;
+                host.error = None;
                 match response {
                     Ok(found) if !found.is_empty() => host.found = found,
                     Ok(_) => {

@@ -208,7 +208,8 @@ impl Watch {
             return self.wait(cx);
         }
         self.pause = if is_news { TICK } else { doubled(self.pause, 1, PAUSE_MAX) };
-        (self.is_first, self.next_survey) = (false, cx.now + self.pause);
+        self.is_first = false;
+        self.next_survey = cx.now + self.pause;
         addresses.extend(known);
         // Before it removes a member, a leader must hear a quorum.
         let may_remove =

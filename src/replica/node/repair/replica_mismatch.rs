@@ -81,7 +81,8 @@ impl Comparison {
         let state = node.shared();
         let difference = &state.replica_mismatch;
         let Some((index, own)) = state.copy.hashes.newest() else { return };
-        let subject @ (_, term_start) = (index, state.digests.term_start());
+        let term_start = state.digests.term_start();
+        let subject = (index, term_start);
         if subject != self.subject {
             *self = Comparison { subject, ask_at: Some(now + VERDICT_WAIT), ..Self::default() };
         }

@@ -224,7 +224,8 @@ impl Backups {
         bad: &BadObjects,
     ) -> Result<Plan, Box<NoPlan>> {
         let mut why = None;
-        let (mut before, mut after): (Option<Point>, Option<Point>) = (None, None);
+        let mut before: Option<Point> = None;
+        let mut after: Option<Point> = None;
         for base in self.bases.iter().rev().filter(|base| base.is_good(bad)) {
             let point = Point { index: base.name.applied.index, time_us: base.name.time_us };
             if moment.is_before(point) {

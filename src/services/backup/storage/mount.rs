@@ -111,7 +111,8 @@ impl MountGuard {
         let Some((dir, data_dir)) = self.dir.as_ref().zip(self.data_dir.get()) else {
             return Ok(None);
         };
-        let (seen, shown) = (self.seen.lock().clone(), dir.display());
+        let seen = self.seen.lock().clone();
+        let shown = dir.display();
         let problem = match (RecordedMount::of(dir), seen) {
             // A mount has come late, or release 0.5.0 has led. A restore would look only there.
             _ if self.flag.as_deref().and_then(Location::undecoded).is_some() => format!(

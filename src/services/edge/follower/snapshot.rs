@@ -252,7 +252,9 @@ impl Following {
         self.is_rewinding = false;
         self.stalls = 0;
         let mut state = self.progress.0.lock();
-        (state.pages, state.better_source, state.snapshots) = (None, None, state.snapshots + 1);
+        state.pages = None;
+        state.better_source = None;
+        state.snapshots += 1;
         Ok(())
     }
 }

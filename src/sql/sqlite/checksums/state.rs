@@ -111,7 +111,8 @@ impl State {
             self.table.damaged.remove(&page);
             is_chain &= is_valid;
         }
-        (self.commit, self.committed) = (Some(commit), self.frames.count());
+        self.commit = Some(commit);
+        self.committed = self.frames.count();
         Some(is_chain && wal.last_checksum() == commit.last_checksum())
     }
 

@@ -133,7 +133,8 @@ impl Repair {
         }
         let target = &peers[self.transfers as usize % peers.len()];
         node.transfer(Some(NodeId(target.id.as_str().into())), Box::new(|_| {}));
-        (self.transferred_at, self.transfers) = (now, self.transfers + 1);
+        self.transferred_at = now;
+        self.transfers += 1;
     }
 }
 
