@@ -34,7 +34,7 @@ pub struct AlterColumn<'a> {
 }
 
 impl<'a> AlterColumn<'a> {
-    /// `None`: it is another statement.
+    /// Returns `None` unless `sql` is such an ALTER COLUMN.
     pub fn parse(sql: &'a str) -> Option<AlterColumn<'a>> {
         if !begins_with(sql, &["alter"]) {
             return None;
@@ -49,7 +49,9 @@ impl<'a> AlterColumn<'a> {
         let mut table = name(tokens.next()?)?;
         let mut next = tokens.next()?;
         if next == Token::Symbol('.') {
-            (schema, table, next) = (table, name(tokens.next()?)?, tokens.next()?);
+            schema = table;
+            table = name(tokens.next()?)?;
+            next = tokens.next()?;
         }
         if !next.is("alter") || !tokens.next()?.is("column") {
             return None;
@@ -120,9 +122,9 @@ fn layout(definition: &str) -> Vec<String> {
 
 /// A change that may be tried.
 struct Plan {
-    /// As the catalogue spells it.
+    /// The table's name as `sqlite_schema` spells it.
     table: String,
-    /// Quoted.
+    /// The column's name, quoted for SQL.
     column: String,
     /// The new CREATE TABLE.
     create: String,
@@ -251,7 +253,7 @@ impl AlterColumn<'_> {
 }
 
 impl Plan {
-    /// True: values have got another type.
+    /// Replaces the definition and rewrites the rows. Returns true if values have changed type.
     fn rewrite_column(&self, core: &mut Core<'_>) -> Result<Result<bool, SqliteError>, Fatal> {
         let table = format!("main.{}", identifier(&self.table));
         let column = &self.column;

@@ -1,5 +1,6 @@
-//! Applies a [`Batch`]: steps that were sent together, or an interactive transaction of feature
-//! level 3, which commits only if its steps give the results that its client has observed.
+//! Applies a [`Batch`] for `entry`. Usually it holds steps (statements) that a session has sent
+//! together, which `whole_batch` runs. If `told` is set, it is an interactive transaction of
+//! feature level 3, which commits only if its steps give the results that its client has observed.
 
 use super::{SessionRun, Stepped, begin_entry, whole_batch};
 use crate::apply::applier::Applier;
@@ -14,8 +15,8 @@ use raft::Index;
 const TEXT_NOT_COMMITTED: &str =
     "no transaction was committed with this idempotency key, and none will be";
 
-/// Applies the entry and leaves its transaction open. `None`: it must be applied alone, and the
-/// caller must roll back.
+/// Applies the entry and leaves its transaction open. `None`: it must be applied alone (in a
+/// transaction that no other entry shares), and the caller must roll back.
 pub(crate) fn apply(
     db: &mut Applier,
     index: Index,
@@ -40,7 +41,7 @@ pub(crate) fn apply(
 }
 
 impl SessionRun {
-    /// Runs an interactive transaction again. Gives the result of its COMMIT.
+    /// Reruns an interactive transaction, and returns its COMMIT's result. `None`: as for `apply`.
     fn validate(
         &mut self,
         db: &mut Applier,
@@ -51,7 +52,7 @@ impl SessionRun {
             return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));
         }
         if db.rules.leader_decides && !mutant!("replica_decides_a_commit") {
-            // Its node had not heard of the new level yet, at which no replica decides.
+            // The proposer had not heard of level 4 yet, from which on only the leader validates.
             return Ok(Some(Err(conflict())));
         }
         for (number, (step, digest)) in batch.steps.iter().zip(&observed.digests).enumerate() {

@@ -1,8 +1,10 @@
-//! Applies a [`Commit`]. The leader has decided that the transaction commits, so no value in a
-//! result changes that here. A write whose result is not the one that the client has observed is
-//! noted as a deviation, which raises an alarm. If it fails where it had succeeded, or the reverse,
-//! the whole transaction is rolled back (from feature level 5 on). If it writes other rows than in
-//! its last run, it commits, but its client is not told so (from level 6 on).
+//! Applies a [`Commit`] for `entry`: replays the steps (statements) of an interactive transaction.
+//!
+//! The leader has validated the transaction, so no value in a result stops the commit here. A write
+//! whose result is not the one that the client has observed is a *deviation*, which raises an
+//! alarm. If it fails where it had succeeded, or the reverse, the transaction is rolled back (from
+//! feature level 5 on). If it writes other rows than in its last run, the transaction commits, but
+//! the client gets "outcome unknown" (from level 6 on).
 
 use super::{SessionRun, Stepped, begin_entry};
 use crate::apply::applier::Applier;
@@ -19,7 +21,7 @@ const TEXT_DEVIATES: &str = "outcome unknown: the transaction is in the log, but
 const TEXT_OTHER_ROWS: &str = "outcome unknown: the transaction is committed, but it has written \
                                other rows there than it had for this client. Read its data";
 
-/// How the steps of an entry compare with what the client has observed.
+/// How the replayed steps compare with what the client has observed, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Agreement {
     Equal,
@@ -31,6 +33,15 @@ enum Agreement {
     OtherEnd,
 }
 
+/// How the replay of a transaction has ended.
+enum Replay {
+    Ended(Agreement),
+    /// The leader has cancelled a step, and the transaction is rolled back.
+    Cancelled(SqlError),
+    /// The entry needs a transaction that no other entry shares.
+    NeedsAlone,
+}
+
 /// Applies the entry and leaves its transaction open. `None`: it must be applied alone, and the
 /// caller must roll back.
 pub(crate) fn apply(
@@ -40,22 +51,22 @@ pub(crate) fn apply(
     is_alone: bool,
 ) -> Result<Option<Applied>, Fatal> {
     begin_entry(db, commit.steps.view().texts().map(|step| step.sql), is_alone)?;
-    // A commit counts as a change only if it takes effect: see `note_change`.
+    // A transaction that was validated on top of another fails unless that one has taken effect.
     let lacks_premise = commit.follows.is_some_and(|before| before != db.record.changed);
     if commit.steps.is_empty() || lacks_premise {
         return Ok(Some(Commit::outcome(Err(conflict())).into()));
     }
-    // Its overlay has kept the limits. One that is reached here could only undo the verdict.
+    // The limits held when the client ran the steps. Here they could only break a decided commit.
     let steps_max = if db.rules.commits_whole { 0 } else { commit.vm_steps_max };
     let mut session = SessionRun::new(commit.state, 0, commit.seed, steps_max, is_alone);
     session.scope.used.bytes = session.scope.used.bytes.with_extra(u64::MAX);
     session.enter(db)?;
-    let agreement = session.run_commit(db, commit)?;
+    let replay = session.run_commit(db, commit)?;
     session.leave(db)?;
-    let Some(agreement) = agreement else { return Ok(None) };
-    let agreement = match agreement {
-        Ok(agreement) => agreement,
-        Err(cancelled) => return Ok(Some(Commit::outcome(Err(cancelled)).into())),
+    let agreement = match replay {
+        Replay::Ended(agreement) => agreement,
+        Replay::Cancelled(error) => return Ok(Some(Commit::outcome(Err(error)).into())),
+        Replay::NeedsAlone => return Ok(None),
     };
     if agreement != Agreement::Equal {
         db.deviation = Some(index);
@@ -69,12 +80,7 @@ pub(crate) fn apply(
 }
 
 impl SessionRun {
-    /// The inner error: the leader has cancelled a step.
-    fn run_commit(
-        &mut self,
-        db: &mut Applier,
-        commit: &Commit,
-    ) -> Result<Option<Result<Agreement, SqlError>>, Fatal> {
+    fn run_commit(&mut self, db: &mut Applier, commit: &Commit) -> Result<Replay, Fatal> {
         let mut agreement = Agreement::Equal;
         for (at, step) in commit.steps.iter().enumerate() {
             // An earlier COMMIT has failed for the client, and must not succeed now.
@@ -84,16 +90,17 @@ impl SessionRun {
             self.supply = RowidPool::of(&step);
             self.state.ignores_rows = step.ignores_rows;
             let stepped = self.run_step(db, &step.statement)?;
-            if self.supply.take().is_some_and(|supply| !supply.missing.is_empty()) {
+            let rowids = self.supply.take();
+            if rowids.is_some_and(|pool| !pool.missing.is_empty()) {
                 agreement = agreement.max(Agreement::OtherResult);
             }
             agreement = agreement.max(match stepped {
-                Stepped::NeedsAlone => return Ok(None),
+                Stepped::NeedsAlone => return Ok(Replay::NeedsAlone),
                 Stepped::Lost(error) if self.scope.used.is_cancelled() => {
-                    return Ok(self.give_up(db)?.map(|_| Err(error)));
+                    return self.give_up(db, Replay::Cancelled(error));
                 }
                 // The rest must not run outside of the transaction.
-                Stepped::Lost(_) => return Ok(self.give_up(db)?.map(Ok)),
+                Stepped::Lost(_) => return self.give_up(db, Replay::Ended(Agreement::OtherEnd)),
                 Stepped::Done(result) if result.is_err() != step.has_failed => Agreement::OtherEnd,
                 // The text of an error may depend on what the connection has cached.
                 Stepped::Done(Err(_)) => Agreement::Equal,
@@ -109,13 +116,17 @@ impl SessionRun {
         if commit.row_hash.zip(self.row_hash(db)).is_some_and(|(logged, own)| logged != own) {
             agreement = agreement.max(Agreement::OtherRows);
         }
-        Ok(if self.is_autocommit() { Some(agreement) } else { self.give_up(db)? }.map(Ok))
+        if !self.is_autocommit() {
+            return self.give_up(db, Replay::Ended(Agreement::OtherEnd));
+        }
+        Ok(Replay::Ended(agreement))
     }
 
-    /// Rolls back a transaction that cannot be committed on this replica.
-    fn give_up(&mut self, db: &mut Applier) -> Result<Option<Agreement>, Fatal> {
+    /// Rolls back a transaction that cannot be committed on this replica. Returns `end`, unless the
+    /// writes of other entries were rolled back too.
+    fn give_up(&mut self, db: &mut Applier, end: Replay) -> Result<Replay, Fatal> {
         let is_intact = self.undo_transaction(db)?;
-        Ok((is_intact || self.scope.is_alone).then_some(Agreement::OtherEnd))
+        Ok(if is_intact || self.scope.is_alone { end } else { Replay::NeedsAlone })
     }
 }
 

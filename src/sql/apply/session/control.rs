@@ -1,4 +1,8 @@
-//! BEGIN, COMMIT, ROLLBACK and savepoints of a session. All are savepoints in our transaction.
+//! BEGIN, COMMIT, ROLLBACK and savepoints of a client's session, called by `SessionRun::run_step`.
+//!
+//! A session runs inside a SQLite transaction of ours, so each becomes an operation on a savepoint.
+//! The client's transaction is savepoint 0, and its COMMIT only releases that. SQLite checks no
+//! deferred foreign keys then, so `refuse_commit` does.
 
 use super::{SessionRun, Stepped, done, drop_table, failed};
 use crate::apply::applier::{Applier, SavepointStep};
@@ -42,10 +46,10 @@ impl SessionRun {
                 let Some(at) = self.savepoints.iter().rposition(is_it) else {
                     return Ok(Stepped::Done(Err(statement::no_transaction(&control))));
                 };
-                (
-                    if matches!(control, Control::Release(_)) { &[Release] } else { &[RollBackTo] },
-                    at,
-                )
+                match control {
+                    Control::Release(_) => (&[Release], at),
+                    _ => (&[RollBackTo], at),
+                }
             }
         };
         if steps == [Release]
@@ -60,6 +64,7 @@ impl SessionRun {
                 return Ok(failed(Code::ERROR, text));
             }
         }
+        // A release hands the dropped tables to the enclosing savepoint. A rollback forgets them.
         if steps == [Release] && at > 0 {
             self.dropped.iter_mut().for_each(|dropped| dropped.depth = dropped.depth.min(at));
         } else {
@@ -77,9 +82,9 @@ impl SessionRun {
         Ok(done())
     }
 
-    /// The result of a COMMIT that must fail. The transaction stays open.
+    /// The error if the COMMIT must fail, which leaves the transaction open. `None`: it may commit.
     fn refuse_commit(&mut self, db: &mut Applier) -> Result<Option<Stepped>, Fatal> {
-        // After a rebuild SQLite's count of violations means nothing, and the rows decide.
+        // Once a parent table was dropped, SQLite miscounts violations, so the rows are checked.
         let is_miscounted = db.rules.compares_violations && !self.dropped.is_empty();
         if !is_miscounted && db.violates_foreign_keys() {
             return Ok(Some(failed(Code::FOREIGN_KEY, TEXT_FOREIGN_KEY)));
@@ -103,8 +108,8 @@ impl SessionRun {
         Ok(None)
     }
 
-    /// Rolls back the client's transaction, if it has one. False: ours was lost, and a new one is
-    /// open.
+    /// Rolls back the client's transaction, if it has one. Returns false if an error has rolled
+    /// back our enclosing transaction too. A new one is open then.
     pub fn undo_transaction(&mut self, db: &mut Applier) -> Result<bool, Fatal> {
         if !self.is_autocommit() {
             self.run_control(db, Control::Rollback)?;

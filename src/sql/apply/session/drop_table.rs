@@ -38,7 +38,7 @@ pub struct DropTable {
 }
 
 impl DropTable {
-    /// `None`: it is another statement.
+    /// Returns `None` unless `sql` is a DROP TABLE.
     pub fn parse(sql: &str) -> Option<DropTable> {
         if !begins_with(sql, &["drop"]) {
             return None;
@@ -65,9 +65,9 @@ impl DropTable {
 /// How a DROP TABLE runs.
 pub(super) enum DropPlan {
     AsInSqlite,
-    /// With foreign keys off: a tool has filled its copy.
+    /// It runs with foreign keys off, because a tool has filled its copy.
     Rebuild,
-    /// With foreign keys off, and the COMMIT must check this.
+    /// It runs with foreign keys off, and the COMMIT must check the children of this table.
     Deferred(Dropped),
 }
 
@@ -76,7 +76,7 @@ pub(super) struct Dropped {
     table: String,
     /// At feature level 4: the rows that referred to it and had no parent even then.
     orphans: u64,
-    /// From level 5 on, the first of these tables has it for the whole transaction.
+    /// From level 5 on: the older violations. The first `Dropped` has them for the transaction.
     pub existing: ExistingViolations,
     /// The number of savepoints that were open around the statement and still are.
     pub depth: usize,
@@ -103,8 +103,8 @@ impl Dropped {
 }
 
 impl DropTable {
-    /// The entry must be alone. `depth` savepoints are open, and the transaction has `dropped`
-    /// these tables.
+    /// Decides how the statement runs. Its log entry must have a transaction of its own. `depth`
+    /// savepoints are open, and the transaction has `dropped` these tables.
     ///
     /// # Errors
     /// The statement is not part of a rebuild, and would change rows of another table.
@@ -218,9 +218,9 @@ fn possible_copies(db: &Applier, table: &str) -> Result<Vec<String>, SqliteError
     if !db.rules.allows_rebuilds {
         return Ok(names);
     }
-    // Django's and MikroORM's.
+    // Django and MikroORM use these names.
     names.extend([format!("new__{table}"), format!("{table}__temp_alter")]);
-    // Knex's does not name its original, but has no column that the original lacks.
+    // Knex's copy does not name its original, but has no column that the original lacks.
     let of_knex = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0 \
                        AND name GLOB '_knex_temp_alter[0-9][0-9][0-9]' ORDER BY name";
     let original = table_info::columns(&db.connection, table)?;

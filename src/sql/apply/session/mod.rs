@@ -1,6 +1,9 @@
-//! The front end for sessions. It runs their steps as one connection of SQLite would: in the
-//! applier for a `batch` or a `commit`, and on an overlay for an open transaction, with equal
-//! results.
+//! Runs the steps (statements) of a client's session as one SQLite connection would. The way in is
+//! [`SessionRun::run_step`]. `batch`, `whole_batch` and `commit` call it for log entries. An open
+//! transaction calls it on its overlay, a private view of the database, with equal results.
+//!
+//! `control` handles BEGIN, COMMIT and savepoints, and `alter_column` adds ALTER COLUMN.
+//! `drop_table` and `violations` let a transaction rebuild a table that foreign keys refer to.
 //!
 //! All steps run inside one transaction of ours, so a crash leaves nothing of an entry. The
 //! client's transaction is a savepoint in it.
@@ -56,11 +59,11 @@ pub struct SessionRun {
     total_changes: i64,
     /// The open savepoints by name. One without a name stands for BEGIN.
     savepoints: Vec<Option<String>>,
-    /// What the COMMIT must check.
+    /// The dropped parent tables, whose foreign keys the COMMIT must check.
     dropped: Vec<Dropped>,
     /// A statement that may write has run.
     pub has_written: bool,
-    /// Without it, a COMMIT that would succeed fails.
+    /// If false, a COMMIT that would succeed fails with a conflict.
     may_commit: bool,
     /// The steps are a batch, which has all its reads and may go on after a COMMIT. Otherwise they
     /// are an interactive transaction.
@@ -74,7 +77,7 @@ pub enum Stepped {
     Done(StepResult),
     /// The error has rolled back our transaction as well, with all steps so far.
     Lost(SqlError),
-    /// The entry must be applied alone.
+    /// The entry cannot share a transaction with others: roll back, and apply it alone.
     NeedsAlone,
 }
 
@@ -110,13 +113,13 @@ impl SessionRun {
         db.rules.digests_values.then_some(self.scope.row_hash)
     }
 
-    /// Steps are counted in portions, so a statement may end with a few of them left.
+    /// Whether the budget of VM steps is used up. They count in portions, so a few may be left.
     pub(crate) fn is_out_of_steps(&self) -> bool {
-        (1..=self.scope.used.steps.saturating_add(STEPS_PER_PORTION))
-            .contains(&self.scope.policy.steps_max)
+        let steps_max = self.scope.policy.steps_max;
+        steps_max > 0 && self.scope.used.steps.saturating_add(STEPS_PER_PORTION) >= steps_max
     }
 
-    /// This error has rolled back our transaction.
+    /// Forgets the client's transaction, after `error` has rolled back ours.
     fn lose(&mut self, error: SqlError) -> Stepped {
         self.savepoints.clear();
         self.dropped.clear();
@@ -150,7 +153,7 @@ fn failed(code: Code, text: impl Into<String>) -> Stepped {
     Stepped::Done(Err(SqlError::new(code, text)))
 }
 
-/// How a statement runs that must have no effect. `None`: it has one.
+/// Describes the statement as a read, so that it runs without effects. `None`: it is a write.
 fn as_read(compiled: &Compiled) -> Option<StatementInfo> {
     let read = StatementInfo { readonly: true, ddl: false, ..compiled.meta };
     if compiled.statement.is_explain() {
@@ -178,8 +181,8 @@ impl SessionRun {
         if self.state.defers_foreign_keys { db.defer_foreign_keys(true) } else { Ok(()) }
     }
 
-    /// Takes them back. Foreign keys stay as they are until an entry needs them otherwise, because
-    /// each change makes SQLite compile some statements again.
+    /// Resets the session's PRAGMAs. Foreign keys stay as they are until an entry needs them
+    /// otherwise, because each change makes SQLite compile some statements again.
     pub fn leave(&self, db: &mut Applier) -> Result<(), Fatal> {
         if self.state.defers_foreign_keys {
             db.defer_foreign_keys(false)?;
@@ -212,7 +215,7 @@ impl SessionRun {
             self.supply = Some(supply);
             return Ok(self.lose(SqlError::new(Code::ERROR, text)));
         }
-        let before = (self.state, self.scope, self.total_changes, self.has_written);
+        let SessionRun { state, scope, total_changes, has_written, .. } = *self;
         db.observers.sequences.supply = Some(supply);
         let stepped = self.run_step_as_it_is(db, step);
         self.supply = db.observers.sequences.supply.take();
@@ -222,7 +225,10 @@ impl SessionRun {
         }
         if is_undoable && self.supply.as_ref().is_some_and(|it| !it.missing.is_empty()) {
             db.roll_back_to_savepoint()?;
-            (self.state, self.scope, self.total_changes, self.has_written) = before;
+            self.state = state;
+            self.scope = scope;
+            self.total_changes = total_changes;
+            self.has_written = has_written;
         }
         Ok(match db.try_release_savepoint()? {
             None => stepped,
@@ -243,7 +249,7 @@ impl SessionRun {
         };
         let only_reads = leader_decides && kind.reads();
         let is_counted = match kind {
-            // What virtual tables write now, they have gathered for an earlier session.
+            // If this session has changed nothing, virtual tables flush an earlier session's rows.
             Kind::Control(_) => !leader_decides || self.total_changes > 0,
             _ => !only_reads || self.is_whole,
         };
@@ -297,6 +303,7 @@ impl SessionRun {
         })
     }
 
+    /// Compiles a step. The inner error is the result of a step that does not compile.
     fn prepare_step(
         &mut self,
         db: &mut Applier,
@@ -325,7 +332,7 @@ impl SessionRun {
         if !self.core(db).reset_for(&step.sql)? {
             return Ok(Stepped::NeedsAlone);
         }
-        // These two run SQL of their own before their statement is judged.
+        // ALTER COLUMN and DROP TABLE run SQL of ours before the usual check of the user's grants.
         let may_change_schema = || grants::in_force().is_none_or(|grants| grants.writes_freely());
         if let Some(alter) = AlterColumn::parse(&step.sql) {
             return match may_change_schema() {
@@ -411,16 +418,22 @@ impl SessionRun {
         compiled: &mut Compiled,
     ) -> Result<StatementEnd, Fatal> {
         self.show_counters(db);
-        let counters = (self.state.last_insert_rowid, self.state.changes);
-        (self.scope.last_insert_rowid, self.scope.changes) = counters;
-        // These are what requests without a session see of the entries before them.
-        let shown = (db.record.last_insert_id, db.record.rows_affected);
+        self.scope.last_insert_rowid = self.state.last_insert_rowid;
+        self.scope.changes = self.state.changes;
+        // Requests without a session see the record's counters, so a session must restore them.
+        let last_insert_id = db.record.last_insert_id;
+        let rows_affected = db.record.rows_affected;
         if db.rules.leader_decides {
-            (db.record.last_insert_id, db.record.rows_affected) = counters;
+            db.record.last_insert_id = self.state.last_insert_rowid;
+            db.record.rows_affected = self.state.changes;
         }
         let mut core = self.core(db);
-        let ran = core.admit(compiled)?.map_or_else(|| core.run(compiled), Ok)?;
-        (db.record.last_insert_id, db.record.rows_affected) = shown;
+        let ran = match core.admit(compiled)? {
+            Some(refused) => refused,
+            None => core.run(compiled)?,
+        };
+        db.record.last_insert_id = last_insert_id;
+        db.record.rows_affected = rows_affected;
         self.state.last_insert_rowid = self.scope.last_insert_rowid;
         self.state.changes = self.scope.changes;
         Ok(ran)
@@ -469,8 +482,11 @@ impl SessionRun {
         let settings = db.pragmas.settings;
         db.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0))?;
         let stepped = self.run_in_sqlite(db, step, false)?;
-        self.dropped.extend(dropped.filter(|_| matches!(stepped, Stepped::Done(Ok(_)))));
-        db.switch_settings(settings).map(|()| stepped)
+        if matches!(stepped, Stepped::Done(Ok(_))) {
+            self.dropped.extend(dropped);
+        }
+        db.switch_settings(settings)?;
+        Ok(stepped)
     }
 
     /// Runs queries of our own for the step `sql`. Their error is that of the step.
@@ -509,7 +525,7 @@ impl SessionRun {
                 self.state.defers_foreign_keys = value != 0;
                 db.defer_foreign_keys(value != 0)?;
             }
-            // As in SQLite, it does nothing there.
+            // As in SQLite, `PRAGMA foreign_keys` does nothing inside a transaction.
             PragmaSetting::ForeignKeys if !self.is_autocommit() => {}
             _ => {
                 let settings = db.pragmas.settings.with(setting, value);
@@ -527,13 +543,14 @@ impl SessionRun {
         }
     }
 }
+
 fn switch_session_settings(db: &mut Applier, settings: PragmaSettings) -> Result<(), Fatal> {
     db.observers.schema.use_session_settings(settings);
     db.switch_settings(settings)
 }
 
-/// Where a read could make full-text tables flush, leaves it nothing to flush. Gives the error
-/// if that has ended the transaction.
+/// Makes full-text tables flush now if a read could do so later, because reads are not logged.
+/// Returns the error if the flush has ended the transaction.
 fn flush_ahead_of_reads(db: &mut Applier) -> Result<Option<Stepped>, Fatal> {
     if !shadow::with_names(|names| names.reads_may_flush) || db.connection.is_autocommit() {
         return Ok(None);

@@ -1,4 +1,5 @@
 //! Finds the violations of foreign keys that a transaction has caused since it dropped a parent.
+//! `drop_table` uses it to check a table's rebuild. An *orphan* is a child row without its parent.
 //!
 //! SQLite only counts violations. It did not count the rows that lost their parent with the table,
 //! so each parent that comes back cancels some other violation. Therefore the keys of each table
@@ -18,8 +19,8 @@ type Orphans = BTreeMap<[u8; 16], u64>;
 /// The violations that are older than the rebuild. They do not prevent it.
 #[derive(Default)]
 pub(super) struct ExistingViolations {
-    /// By the child's rowid in the catalogue, and then in the order of its keys. A RENAME changes
-    /// neither.
+    /// The orphans by the child table's rowid in `sqlite_schema`, and then in the order of its
+    /// foreign keys. A RENAME changes neither.
     of_tables: BTreeMap<i64, Vec<Orphans>>,
     /// A write to these tables needs no further search.
     watched: TableSet,
@@ -38,7 +39,7 @@ impl ExistingViolations {
         Ok(existing)
     }
 
-    /// Call it before each later write.
+    /// Notes the orphans that a statement could affect. Call it before each write after the drop.
     pub fn watch(&mut self, core: &mut Core<'_>, meta: &StatementInfo) -> Result<(), SqliteError> {
         let mut watched = self.watched;
         watched.add(meta.facts.writes);
@@ -62,7 +63,7 @@ impl ExistingViolations {
         Ok(())
     }
 
-    /// A key with a violation that is not among these.
+    /// Finds a foreign key with a violation that did not exist before.
     pub fn find_new(&self, core: &mut Core<'_>) -> Result<Option<Reference>, SqliteError> {
         for (rowid, child) in children(&core.db.connection)? {
             let Some(existing) = self.of_tables.get(&rowid) else { continue };
@@ -102,8 +103,9 @@ impl Reference {
         format!("FROM main.{} AS child WHERE {}", identifier(&self.child), are_set.join(" AND "))
     }
 
-    /// The same for the rows that find no parent: all, if its table or key does not exist. Unlike
-    /// `PRAGMA foreign_key_check`, it does not fail over another, malformed key of the child.
+    /// Like `rows`, for the rows that find no parent: all, if its table or key does not exist.
+    /// Unlike `PRAGMA foreign_key_check`, it does not fail over another, malformed key of the
+    /// child.
     fn orphans(&self, connection: &Connection) -> Result<String, SqliteError> {
         let table = &self.parent;
         let mut columns = match has_table(connection, "main", table)? {
@@ -207,7 +209,7 @@ pub(super) fn references_to(
     Ok(references)
 }
 
-/// Virtual tables do not count.
+/// Whether `schema` has an ordinary table of this name. Virtual tables do not count.
 pub(super) fn has_table(
     connection: &Connection,
     schema: &str,

@@ -1,9 +1,11 @@
-//! Runs the steps that a client has sent together, by their conditions.
+//! Runs a batch for `batch::apply`: steps (statements) that a session has sent together. A step may
+//! have a condition on earlier results. If that is false, the step is skipped with the result
+//! `None`.
 //!
-//! They share one transaction of ours. An error such as that of `OR ROLLBACK` rolls it back, and
-//! with it what the client had committed earlier in the batch. So the batch is repeated without the
-//! client's failed transaction. Up to feature level 4 it ended there instead, and the session ran
-//! the rest as another batch.
+//! The steps share one transaction of ours. An error such as that of `OR ROLLBACK` rolls it back,
+//! and with it what the client had committed earlier in the batch. So the batch is repeated without
+//! the client's failed transaction. Up to feature level 4 it ended there instead, and the session
+//! ran the rest as another batch.
 
 use super::{SessionRun, Stepped};
 use crate::apply::applier::Applier;
@@ -13,7 +15,7 @@ use crate::session::kind::{Control, Kind};
 use crate::session::overlays::rolled_back;
 use ferrolite_base::command::{Batch, BatchResult, Code, SqlError, Step, StepResult, StepRows};
 
-/// Without a limit the work would be quadratic, and other writes wait for it.
+/// The most reruns of a batch. Without a limit the work would be quadratic, and block other writes.
 const REPEATS_MAX: usize = 8;
 
 const TEXT_ROLLBACKS: &str = "not executed: too many errors have rolled back a transaction in this \
@@ -25,7 +27,7 @@ const TEXT_LEFT_OPEN: &str =
 struct RolledBack {
     first_step: usize,
     results: Vec<Option<StepResult>>,
-    /// As it has left the counters and PRAGMAs.
+    /// The session after the rollback, with its counters and PRAGMAs.
     session: SessionRun,
     /// Set if the client has not ended the transaction by the end of the batch.
     aborted: Option<SqlError>,
@@ -38,17 +40,18 @@ enum Pass {
     NeedsAlone,
 }
 
-/// What is known from the earlier runs.
+/// What the earlier passes (runs over the steps) have found out.
 struct Passes<'a> {
     batch: &'a Batch,
-    /// Those that belong to this entry.
+    /// The first steps of the batch, which this entry runs. The session sends the rest again.
     steps: &'a [Step],
     rolled_back: Vec<RolledBack>,
     repeats: usize,
+    /// The error of a step that the leader has cancelled.
     cancelled: Option<SqlError>,
 }
 
-/// `None`: the entry must be applied alone.
+/// Runs the batch, each pass on a session from `new`. `None`: the entry needs its own transaction.
 pub(super) fn run(
     db: &mut Applier,
     batch: &Batch,
@@ -69,10 +72,11 @@ impl Passes<'_> {
     fn run(&mut self, db: &mut Applier, mut session: SessionRun) -> Result<Pass, Fatal> {
         session.enter(db)?;
         let mut results = Vec::with_capacity(self.steps.len());
-        // At the last moment outside of a transaction.
+        // These three describe the last moment outside of a transaction, after `settled` steps.
         let mut settled = 0;
         let mut state = session.state;
         let mut has_written = false;
+        // How many elements of `rolled_back` lie behind this pass.
         let mut skipped = 0;
         let mut aborted = None;
         while let Some(step) = self.steps.get(results.len()) {
@@ -81,14 +85,17 @@ impl Passes<'_> {
             if let Some(known) = known {
                 session.continue_after(db, &known.session)?;
                 results.extend_from_slice(&known.results);
-                skipped = skipped + 1;
+                skipped += 1;
                 aborted = known.aborted.clone();
             } else if !step.is_due(&results, !was_open) {
                 results.push(None);
             } else {
                 match session.run_step(db, &step.statement)? {
                     Stepped::Done(result) => results.push(Some(result)),
-                    Stepped::NeedsAlone => return session.leave(db).map(|()| Pass::NeedsAlone),
+                    Stepped::NeedsAlone => {
+                        session.leave(db)?;
+                        return Ok(Pass::NeedsAlone);
+                    }
                     Stepped::Lost(error) => {
                         db.begin()?;
                         if session.scope.used.is_cancelled() {
@@ -140,7 +147,7 @@ impl Passes<'_> {
             state = session.state;
             aborted = Some(rolled_back(Code::ERROR, TEXT_LEFT_OPEN));
         } else {
-            // The session runs a transaction that is still open again, on an overlay.
+            // The session reruns a transaction that is still open, as an interactive one.
             results.truncate(settled);
         }
         results.extend(aborted.map(|error| Some(Err(error))));
@@ -178,7 +185,7 @@ impl Passes<'_> {
     fn finish(&self, db: &mut Applier, mut result: BatchResult) -> Result<BatchResult, Fatal> {
         let count = self.batch.steps.len();
         if let Some(error) = refuse_leftovers(db, &result.state, Ending::Batch)? {
-            // If only the step that made it failed, those after it would get the other table.
+            // Failing only the CREATE would send later steps to the table that it was to hide.
             db.roll_back()?;
             db.begin()?;
             return Ok(BatchResult {
@@ -206,10 +213,10 @@ impl SessionRun {
         SessionRun { savepoints: Vec::new(), dropped: Vec::new(), supply: None, ..*self }
     }
 
-    /// Takes over all that outlasts a rollback.
+    /// Takes over the counters and PRAGMAs of `earlier`, which outlast its rollback.
     fn continue_after(&mut self, db: &mut Applier, earlier: &SessionRun) -> Result<(), Fatal> {
         self.leave(db)?;
-        // Each run counts its own bytes in files.
+        // Each pass counts its own use of disk space.
         let bytes = self.scope.used.bytes;
         *self = SessionRun { has_written: self.has_written, ..earlier.between_transactions() };
         self.scope.used.bytes = bytes;
