@@ -1,4 +1,5 @@
-//! Commits the statements of a request one by one, and resumes the request after a crash.
+//! Commits the statements of a request one by one, and resumes the request after a crash. `strings`
+//! calls it when a log entry cannot share a transaction with other entries.
 //!
 //! Each commit also records all that the later statements can know of the earlier ones, so a
 //! restart in between changes no result.
@@ -30,7 +31,7 @@ impl RequestRun<'_> {
         }
         let gathers = || compiled.meta.facts.gathers_statistics();
         self.db.observers.schema.reload_for_statistics(&self.db.connection, gathers)?;
-        // The last statement of a stretch finds the transaction open.
+        // If earlier statements share this commit (`stretch`), the transaction is already open.
         if self.db.connection.is_autocommit() {
             self.begin_for_client()?;
         }
@@ -106,14 +107,12 @@ impl RequestRun<'_> {
             was_refused: scope.was_refused,
         };
         let carried = db.rules.knows_effects.then_some(carried);
-        let position = self.string.position;
-        let result_bytes = scope.used.result_bytes;
         db.observers.partial_results.statement_ended(
             scope.statements,
             carried,
             ran,
-            position,
-            result_bytes,
+            self.string.position,
+            scope.used.result_bytes,
         );
         disk_limit::count_growth(&db.connection)?;
         db.record.progress = EntryProgress {
@@ -131,7 +130,7 @@ impl RequestRun<'_> {
         if refused.is_none() {
             self.has_committed = has_committed;
             self.string.has_unrecorded_rows = false;
-            // The rest of the entry may wait for decisions, for which the log needs room.
+            // Later statements may wait for the leader's decisions, which need room in the log.
             db.observers.checkpoints.trim_if_grown(&db.connection)?;
             if db.statements_max.is_some_and(|max| scope.statements >= max) {
                 return Err(Fatal::new("the rest of the request is skipped"));
@@ -144,7 +143,7 @@ impl RequestRun<'_> {
         Ok(refused)
     }
 
-    /// Puts back what the last commit before a crash has recorded. `None`: the entry is new.
+    /// Restores the state of the last commit before a crash. `None`: the entry is new.
     pub fn resume(&mut self) -> Result<Option<Resumed>, Fatal> {
         let progress = self.db.record.progress;
         let scope = &mut self.scope;

@@ -1,4 +1,5 @@
-//! Loads what SQLite's `.dump` writes into the catalogue.
+//! Loads what SQLite's `.dump` writes into the catalogue (`sqlite_schema`). `strings` calls
+//! `take_catalogue` before each statement of a load.
 //!
 //! `.dump`, programs that imitate it, and our own backups in SQL write virtual tables as the
 //! database holds them: `PRAGMA writable_schema=ON`, an INSERT into the catalogue for each table,
@@ -123,8 +124,8 @@ impl RequestRun<'_> {
         Ok(None)
     }
 
-    /// SQLite creates this table with the first AUTOINCREMENT table. But a dump may contain it
-    /// without any such table.
+    /// SQLite creates `sqlite_sequence` with the first AUTOINCREMENT table. But a dump may contain
+    /// it without any such table.
     fn make_sequence(&mut self) -> Result<Option<String>, Fatal> {
         if exists(&self.db.connection, "sqlite_sequence")? {
             return Ok(None);

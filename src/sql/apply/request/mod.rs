@@ -1,9 +1,12 @@
-//! The front end for requests and loads, which commit statement by statement.
+//! Runs a request (a list of SQL strings) or the SQL of a load. `entry` builds a [`RequestRun`],
+//! and first runs it in the transaction of a *group* of log entries. If that is impossible, it runs
+//! *alone*, and commits statement by statement unless the client has asked for a transaction.
 //!
-//! `strings` walks through their SQL, and knows what is no ordinary statement: `transactions`
-//! handles BEGIN, COMMIT and savepoints, `pragmas` the settings, and `dump_catalogue` what `.dump`
-//! writes into the catalogue. `commits` records how far the request has come. `staged_script` runs
-//! the SQL of a large load, and `script_errors` explains its errors.
+//! `strings` walks through the SQL, and passes ordinary statements to `statement`. The others are
+//! special: `transactions` handles BEGIN, COMMIT and savepoints, `pragmas` the settings, and
+//! `dump_catalogue` what `.dump` writes into the catalogue. `commits` records how far the request
+//! has come, and `stretch` lets statements share a commit. `staged_script` runs the SQL of a large
+//! load, and `script_errors` explains its errors.
 
 mod commits;
 mod dump_catalogue;
@@ -42,28 +45,28 @@ pub(super) struct RequestRun<'a> {
     has_committed: bool,
     /// The statements up to this number share a commit (`stretch`).
     stretch_end: u64,
-    /// It runs only to find that number.
+    /// This run only finds `stretch_end`, and is then rolled back.
     is_trial: bool,
 }
 
-/// The string that runs.
+/// The state of the SQL string that is running.
 #[derive(Default)]
 struct StringRun {
     /// Its position in the request.
     number: usize,
     /// How many results there were before its own.
     results_before: usize,
-    /// How far it has come, without and with the statement that runs.
+    /// The positions in the string before and after the running statement.
     start: Position,
     position: Position,
     /// The rows that it will return if no later statement has any.
     rows: PendingRows,
-    /// They come from a transaction that no commit has followed.
+    /// `rows` come from inside a transaction, and no commit has recorded them yet.
     has_unrecorded_rows: bool,
 }
 
 impl<'a> RequestRun<'a> {
-    /// `request` is that of the command.
+    /// `request` holds the SQL of `command`. `is_alone`: the entry has transactions of its own.
     pub fn new(
         db: &'a mut Applier,
         id: LogId,
@@ -76,8 +79,8 @@ impl<'a> RequestRun<'a> {
             Action::LoadScript(_) => Route::StagedScript,
             _ => Route::Request,
         };
-        // Temporary objects can end only between transactions, and such a queue has only one for
-        // the requests of all its clients.
+        // Temporary objects can be dropped only between transactions, and queued writes with
+        // `transaction` put the requests of several clients into one.
         let is_shared = request.queued && request.transaction;
         let policy = Policy {
             route,
@@ -134,7 +137,7 @@ impl<'a> RequestRun<'a> {
         self.end(outcome)
     }
 
-    /// Decides about a request that is one transaction. A reason against it becomes its outcome.
+    /// Whether a request that is one transaction may commit. A new error replaces `outcome`.
     fn may_commit(&mut self, outcome: &mut Outcome, has_failed: bool) -> Result<bool, Fatal> {
         let refused = match has_failed {
             true => None,
@@ -149,7 +152,7 @@ impl<'a> RequestRun<'a> {
         Ok(may_commit)
     }
 
-    /// Undoes what the statements may leave in the connection.
+    /// Resets the PRAGMAs that the request has set, and builds the result of its entry.
     fn end(&mut self, outcome: Outcome) -> Result<Applied, Fatal> {
         if self.client.defers_foreign_keys {
             self.db.defer_foreign_keys(false)?;
@@ -195,6 +198,7 @@ impl<'a> RequestRun<'a> {
         !self.is_followed(tokens::has_statement)
     }
 
+    /// Whether there are temporary objects that end with the running statement.
     fn ends_temporary(&self) -> bool {
         self.db.observers.schema.has_temporary && self.is_last()
     }

@@ -7,8 +7,8 @@ use crate::language::tokens;
 use crate::policy::settings::PragmaSetting;
 
 impl RequestRun<'_> {
-    /// Runs a PRAGMA of this kind. If its value is already in force, it does nothing. Otherwise the
-    /// entry must be alone.
+    /// Runs a PRAGMA that sets `setting`. If the value is already in force, it does nothing.
+    /// Otherwise the log entry must be alone, in transactions that no other entry shares.
     pub fn run_setting(
         &mut self,
         setting: PragmaSetting,
@@ -57,7 +57,7 @@ impl RequestRun<'_> {
         Ok(StatementEnd::Done(None))
     }
 
-    /// Applies to the open transaction, or else to the next one, as in SQLite.
+    /// Defers foreign keys in the open transaction, or else in the next one, as SQLite does.
     fn set_deferral(&mut self, on: bool) -> Result<StatementEnd, Fatal> {
         if on == self.client.defers_foreign_keys {
             return Ok(StatementEnd::Done(None));
@@ -86,7 +86,7 @@ impl RequestRun<'_> {
         clients.any(|sql| tokens::has_effect(sql))
     }
 
-    /// Some of the SQL that is left of the client's request passes this test.
+    /// Whether `counts` is true for any SQL of the client's request after the running statement.
     pub fn is_followed(&self, counts: fn(&str) -> bool) -> bool {
         let strings = &self.request.statements[self.string.number..];
         let rest = &strings[0].sql[self.string.position.bytes..];

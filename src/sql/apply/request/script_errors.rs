@@ -1,6 +1,8 @@
-//! Follows the SQL of a load, so that its error can name the line and what was kept.
+//! Tracks the position in a script (the SQL of a load), so that its error can name the line and
+//! what stays committed. `strings` reports each statement, and calls `explain_script` at the end. A
+//! large script runs in *sections*, of which only one is in memory (`staged_script`).
 //!
-//! The error is stored for repeats, so it must be the same on a node that has crashed in between.
+//! The error is stored for retries, so it must be the same on a node that has crashed in between.
 
 use super::RequestRun;
 use crate::apply::partial_results;
@@ -13,27 +15,28 @@ pub const TEXT_ROLLED_BACK: &str = "the dump ends with ROLLBACK";
 /// What `.dump` writes after its ROLLBACK if it could not read everything.
 const DUE_TO_ERRORS: &str = "-- due to errors";
 
-/// How far the script has come. Offsets are those in the section that runs.
+/// How far the script has come. Offsets are bytes from the start of the running section.
 #[derive(Default)]
 pub struct ScriptRun {
     /// A section with an effect of its own came before this one, or comes after it.
     pub has_earlier: bool,
     pub has_later: bool,
     pub lines_before: u64,
-    /// The statement that runs. `None`: none has since the process began.
+    /// The offset of the running statement. `None`: none has run since the process started.
     statement_at: Option<usize>,
-    /// The first statement that an error would undo. `None`: it is in an earlier section.
+    /// The offset of the first statement that an error would undo. `None`: its section has ended,
+    /// and `undone_line` has its line.
     undone_at: Option<usize>,
     undone_line: u64,
-    /// The statements before that one, and whether any has an effect.
+    /// The number of statements that an error would not undo, and whether any has an effect.
     kept: u64,
     has_kept: bool,
-    /// Some of them in the same section are a ROLLBACK.
+    /// A ROLLBACK precedes `undone_at` in its section.
     has_rollback: bool,
 }
 
 impl ScriptRun {
-    /// The section `sql` has ended.
+    /// Saves what an error message needs from the section `sql`, which has ended.
     pub fn leave(&mut self, sql: &str) {
         if let Some(at) = self.undone_at.take() {
             self.undone_line = self.line(sql, at);
@@ -58,7 +61,8 @@ impl RequestRun<'_> {
     pub fn note_script_position(&mut self, at: usize) {
         self.script.statement_at = Some(at);
         if !self.has_begun() {
-            (self.script.undone_at, self.script.kept) = (Some(at), self.scope.statements);
+            self.script.undone_at = Some(at);
+            self.script.kept = self.scope.statements;
         }
     }
 
@@ -68,8 +72,8 @@ impl RequestRun<'_> {
             || !(self.script.has_later || tokens::has_effect(rest))
     }
 
-    /// Adds to the error of a script where it is, and what remains. The error of a single line
-    /// stays SQLite's own text.
+    /// Adds the line and what stays committed to the error of a script. A script of a single line
+    /// keeps SQLite's own text.
     pub fn explain_script(&mut self, outcome: &mut Outcome) -> Result<(), Fatal> {
         let request = self.request;
         let ([string], [StatementResult::Error { text, .. }]) =
@@ -84,13 +88,11 @@ impl RequestRun<'_> {
         }
         if self.script.statement_at.is_none() {
             // The failure was committed before a crash.
-            let end = partial_results::resume(&self.db.connection, self.db.rules)?
-                .within
-                .map_or(0, |it| it.position.bytes);
+            let resumed = partial_results::resume(&self.db.connection, self.db.rules)?;
+            let end = resumed.within.map_or(0, |it| it.position.bytes);
             let last = sql.get(..end).and_then(|done| split::each(done).last());
-            self.note_script_position(
-                last.map_or(0, |it| it.as_ptr().addr() - sql.as_ptr().addr()),
-            );
+            let offset = last.map_or(0, |it| it.as_ptr().addr() - sql.as_ptr().addr());
+            self.note_script_position(offset);
             self.script.kept = self.scope.statements.saturating_sub(1);
         }
         let script = &mut self.script;

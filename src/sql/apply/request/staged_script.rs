@@ -1,8 +1,9 @@
-//! Runs SQL whose parts were stored (`command::script`). The entry is alone.
+//! Runs the SQL of a large load, which earlier log entries have stored in parts (`load_parts`).
+//! `entry` calls it outside of any transaction.
 //!
-//! One section at a time is in memory. It runs like the one string of a script, with a budget of
-//! its own, and a transaction may span any number of them. For `partial_results`, each part is
-//! a string.
+//! One section (consecutive parts that hold whole statements) at a time is in memory. It runs like
+//! the one string of a script, with a budget of its own, and a transaction may span any number of
+//! them. For `partial_results`, each part is a string.
 
 use super::RequestRun;
 use crate::apply::applier::Applier;
@@ -28,7 +29,7 @@ struct Section {
     next: u32,
 }
 
-/// Leaves a new transaction open, in which the parts are removed.
+/// Runs the load. Leaves a new transaction open, in which the parts are removed.
 pub(in crate::apply) fn run(
     db: &mut Applier,
     id: LogId,
@@ -49,7 +50,7 @@ fn run_sections(
 ) -> Result<Applied, Fatal> {
     let started = Instant::now();
     let empty = Request { vm_steps_max: load.vm_steps_max, ..Request::default() };
-    // Between two sections it holds what one hands to the next.
+    // `whole` carries the state from one section to the next.
     let mut whole = RequestRun::new(db, id, command, &empty, true);
     let mut part = 0;
     if let Some(resumed) = whole.resume()? {
@@ -97,7 +98,7 @@ fn run_sections(
     }
 }
 
-/// `None`: the parts from this one on are not a section.
+/// Reads the section that begins with part `first`. `None`: its parts are missing or damaged.
 fn read_section(connection: &Connection, first: u32) -> Result<Option<Section>, Fatal> {
     let mut text = Vec::new();
     let mut next = first;

@@ -1,8 +1,9 @@
-//! Lets the plain statements of a long request share a commit, although its entry is alone.
+//! Speeds up a long request that would commit statement by statement. A *stretch* is a run of its
+//! plain statements that share one commit. `strings` offers each statement to `run_in_stretch`.
 //!
 //! A commit takes twenty times as long as an insert. But a failure can roll back the whole
-//! transaction, and with it statements that have succeeded. So they are first tried as in a group
-//! of entries and rolled back, which shows how many of them can share one.
+//! transaction, and with it statements that have succeeded. So a *trial* first runs them up to the
+//! first that needs its own transaction (`NeedsAlone`), and is rolled back.
 
 use super::RequestRun;
 use crate::apply::partial_results::PartialString;
@@ -11,11 +12,12 @@ use crate::apply::statement::{Compiled, Scope};
 use crate::fatal::Fatal;
 use crate::language::tokens;
 
-/// A stretch begins only at a multiple of this number, so a short request runs nothing twice.
+/// A stretch begins only at a multiple of this many statements: short requests need no trial.
 const INTERVAL: u64 = 64;
 
 impl RequestRun<'_> {
-    /// Runs the statement that was admitted last, if a later one will commit it.
+    /// Runs the current statement without a commit, if it is inside a stretch. `None`: it is
+    /// outside or the last of one, so the caller must run and commit it.
     pub fn run_in_stretch(
         &mut self,
         compiled: &mut Compiled,
@@ -60,7 +62,7 @@ impl RequestRun<'_> {
         }
     }
 
-    /// Gives the number of the last statement, from this one on, that can share its transaction.
+    /// Runs a trial from the current statement on. Returns the number of the stretch's last one.
     fn try_stretch(&mut self) -> Result<u64, Fatal> {
         let counters = self.db.save_counters();
         let written = self.scope.used.bytes.written();

@@ -1,4 +1,8 @@
-//! Walks through the SQL strings of an entry and decides, for each statement, how it must run.
+//! The main loop of a request: compiles, binds and dispatches each statement of each SQL string.
+//!
+//! A string may hold several statements, but has one result. `RequestRun` enters at `run_strings`.
+//! `NeedsAlone` means that the log entry cannot share a transaction with others, so the caller
+//! rolls back and applies it *alone*. A *script* is the SQL of a load.
 
 use super::RequestRun;
 use super::script_errors::TEXT_ROLLED_BACK;
@@ -18,8 +22,8 @@ use std::time::Instant;
 
 impl RequestRun<'_> {
     /// Runs the request's strings in order: all of them, or up to the first error if they are one
-    /// transaction. Also tells whether it stopped at an error. `None`: the entry must be applied
-    /// alone.
+    /// transaction. The bool is true if it stopped at an error or left a transaction open. `None`:
+    /// the entry must be applied alone.
     pub fn run_strings(&mut self) -> Result<Option<(Outcome, bool)>, Fatal> {
         let request = self.request;
         let (done, mut outcome) = self.skip_done()?;
@@ -27,8 +31,11 @@ impl RequestRun<'_> {
             self.string.number = number;
             self.string.results_before = outcome.results.len();
             // An empty string separates the requests of different clients: see `Request`.
-            if string.sql.is_empty() && self.end_request(&mut outcome)? && request.transaction {
-                return Ok(Some((outcome, true)));
+            if string.sql.is_empty() {
+                let is_unfinished = self.end_request(&mut outcome)?;
+                if is_unfinished && request.transaction {
+                    return Ok(Some((outcome, true)));
+                }
             }
             match slow::watched(&string.sql, true, || self.run_string(string))? {
                 End::Nothing => self.db.observers.partial_results.string_ended(None),
@@ -58,7 +65,7 @@ impl RequestRun<'_> {
     }
 
     /// Runs every statement of one string. The result is the rows of the last statement that has
-    /// any. If none has, it is the numbers after the last statement. The first error ends the
+    /// any. If none has, it is the last insert id and the rows affected. The first error ends the
     /// string.
     pub fn run_string(&mut self, string: &command::Statement) -> Result<End, Fatal> {
         if string.sql.is_empty() {
@@ -80,8 +87,9 @@ impl RequestRun<'_> {
             Err(error) => return Ok(failed(error.to_string(), false)),
         };
         let mut script = Script::new(&string.sql);
-        let mut any = false;
+        let mut has_statements = false;
         self.string.rows = PendingRows::None;
+        // After a crash, continue behind the last statement that was committed.
         if let Some(within) = within {
             if !script.resume(within.position.bytes) {
                 return Err(Fatal::new(format!(
@@ -90,7 +98,7 @@ impl RequestRun<'_> {
                 )));
             }
             binder.resume(within.position.parameters);
-            any = true;
+            has_statements = true;
             self.string.rows = within.rows;
         }
         loop {
@@ -113,6 +121,7 @@ impl RequestRun<'_> {
                     let Some(text) = self.core().compile_error(error)? else {
                         return Ok(End::NeedsAlone);
                     };
+                    // If a BEGIN or the like is invalid, what it should protect must not run.
                     let protects = tokens::leading(script.rest()) == Leading::Protecting;
                     if protects || self.has_begun() && self.db.connection.is_autocommit() {
                         self.fail_transaction()?;
@@ -120,7 +129,7 @@ impl RequestRun<'_> {
                     return Ok(failed(text, false));
                 }
             };
-            any = true;
+            has_statements = true;
             let ran = match binder.bind(&mut compiled.statement) {
                 Ok(()) => {
                     self.string.position =
@@ -154,7 +163,7 @@ impl RequestRun<'_> {
                 self.db.observers.partial_results.note_lost_rows();
                 StatementResult::Rows { columns: Vec::new(), rows: Vec::new(), time }
             }
-            PendingRows::None if any => StatementResult::Write {
+            PendingRows::None if has_statements => StatementResult::Write {
                 last_insert_id: self.db.record.last_insert_id,
                 rows_affected: self.db.record.rows_affected,
                 time,
@@ -203,10 +212,14 @@ impl RequestRun<'_> {
         Ok(StatementEnd::Done(self.no_columns()))
     }
 
+    /// Runs an ordinary statement: one that neither controls transactions nor changes a setting.
     fn run_in_core(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         self.client.has_acted = true;
         if self.scope.is_alone && !self.in_transaction() {
-            return self.run_in_stretch(compiled)?.map_or_else(|| self.run_committed(compiled), Ok);
+            return match self.run_in_stretch(compiled)? {
+                Some(ran) => Ok(ran),
+                None => self.run_committed(compiled),
+            };
         }
         let ran = self.core().run(compiled)?;
         if self.scope.is_alone && self.db.connection.is_autocommit() {

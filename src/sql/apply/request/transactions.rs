@@ -1,4 +1,6 @@
-//! BEGIN, COMMIT, ROLLBACK and savepoints of clients.
+//! BEGIN, COMMIT, ROLLBACK and savepoints inside a request. `strings` passes them to
+//! [`RequestRun::control`]. If the request is a transaction as a whole (`request.transaction`), the
+//! client's BEGIN becomes a savepoint.
 //!
 //! A request is one log entry, so these statements are in force until the end of the client's
 //! request and no longer. The client's own statement is compiled but never run. We run transactions
@@ -44,7 +46,7 @@ pub struct ClientState {
     /// A statement has run that does more than prepare for others (BEGIN and most PRAGMAs only
     /// prepare).
     pub has_acted: bool,
-    /// Results that must be corrected.
+    /// Results of statements that were rolled back, until `correct_results` turns them into errors.
     pub undone: Option<UndoneResults>,
 }
 
@@ -54,8 +56,8 @@ pub enum ClientTransaction {
     #[default]
     None,
     Open(OpenTransaction),
-    /// It could not begin, or an error has ended it. Holds the name of the savepoint that began it,
-    /// if one did.
+    /// The transaction could not begin, or an error has ended it. Holds the name of the savepoint
+    /// that began it, if one did.
     Failed(Option<String>),
 }
 
@@ -70,13 +72,14 @@ impl ClientState {
 pub struct OpenTransaction {
     /// The position of its first result.
     pub results: ResultPosition,
-    /// A savepoint has begun it, and ends it when it is released.
+    /// The transaction began with SAVEPOINT, so the release of that savepoint commits it.
     pub by_savepoint: bool,
-    /// Savepoints around it. There are some only if the request is a transaction as a whole.
+    /// The number of enclosing savepoints: 0 unless the request is a transaction as a whole.
     pub around: usize,
 }
 
-/// How many results there were: in the outcome, and in the partial results.
+/// A position in both lists of results: the outcome, and the copy that is stored to survive a
+/// crash.
 #[derive(Clone, Copy)]
 pub struct ResultPosition {
     pub outcome: usize,
@@ -112,7 +115,7 @@ impl RequestRun<'_> {
         ClientTransaction::Open(OpenTransaction { results, by_savepoint, around })
     }
 
-    /// The innermost savepoint of that name which the client can mean.
+    /// The position of the innermost savepoint of that name within the client's transaction.
     fn find_savepoint(&self, name: &str) -> Option<usize> {
         let around = if let ClientTransaction::Open(open) = &self.client.transaction {
             open.around
@@ -125,7 +128,8 @@ impl RequestRun<'_> {
         self.client.savepoints.iter().rposition(is_it).filter(|at| *at >= around)
     }
 
-    /// Runs a client's BEGIN, COMMIT, ROLLBACK or savepoint statement. The entry is alone.
+    /// Runs a client's BEGIN, COMMIT, ROLLBACK or savepoint statement. The log entry must have
+    /// transactions of its own.
     pub fn control(&mut self, control: Control, sql: &str) -> Result<StatementEnd, Fatal> {
         let name = tokens::last_name(sql);
         if let ClientTransaction::Failed(savepoint) = &self.client.transaction {
@@ -208,7 +212,7 @@ impl RequestRun<'_> {
 
     fn begin_transaction(&mut self) -> Result<StatementEnd, Fatal> {
         let texts = self.request.statements.iter().map(|string| &*string.sql);
-        // The text of a staged script is not at hand.
+        // A staged script (a load in parts) is not in memory, so assume that it has an ANALYZE.
         let is_staged = self.is_staged();
         self.db.observers.schema.reload_for_statistics(&self.db.connection, || {
             is_staged || may_gather_statistics(texts)
@@ -299,11 +303,10 @@ impl RequestRun<'_> {
         let savepoint = match std::mem::take(&mut self.client.transaction) {
             ClientTransaction::Open(open) => {
                 self.client.undone = Some(UndoneResults { from: open.results, text: TEXT_UNDONE });
-                let savepoint =
-                    self.client.savepoints.drain(..).next().flatten().filter(|_| open.by_savepoint);
+                let outermost = self.client.savepoints.drain(..).next().flatten();
                 self.db.roll_back()?;
                 self.client.transaction_ended();
-                savepoint
+                outermost.filter(|_| open.by_savepoint)
             }
             ClientTransaction::Failed(savepoint) => savepoint,
             ClientTransaction::None => None,
@@ -312,8 +315,8 @@ impl RequestRun<'_> {
         Ok(())
     }
 
-    /// A client's request has ended, and with it everything that it has set. Gives true if it has
-    /// left a transaction open.
+    /// Resets all that a client's request has set, since an entry of queued writes holds several
+    /// requests. Returns true if the request has left a transaction open.
     pub fn end_request(&mut self, outcome: &mut Outcome) -> Result<bool, Fatal> {
         let is_unfinished = match std::mem::take(&mut self.client.transaction) {
             ClientTransaction::Open(open) => {

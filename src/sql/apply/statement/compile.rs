@@ -1,4 +1,9 @@
-//! Compiles a client's statement under the authorizer, or takes it from the cache.
+//! Compiles a client's statement under the authorizer, or takes it from the cache. Requests and
+//! sessions call `reset_for`, `compile` and `admit` before a statement runs, and `keep` after it.
+//!
+//! The authorizer refuses forbidden SQL and collects *facts*: what the statement reads and writes.
+//! Caches and page numbers differ between replicas, so neither may affect a write. An entry is
+//! *alone* if it shares no transaction with other log entries.
 
 use super::{Compiled, Core};
 use crate::apply::result::StatementEnd;
@@ -13,12 +18,12 @@ use crate::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code
 use ferrolite_base::command::Grants;
 
 impl Core<'_> {
-    /// Call it before a client's statement is compiled. False: the entry must be alone for that.
+    /// Resets the connection before `sql` is compiled. False: the entry must be applied alone.
     pub fn reset_for(&mut self, sql: &str) -> Result<bool, Fatal> {
         self.db.observers.schema.reset_for(&self.db.connection, sql, self.scope.is_alone)
     }
 
-    /// Takes the next statement from the script. Give an error to [`Core::compile_error`].
+    /// Compiles the script's next statement, if any. Pass an error to [`Core::compile_error`].
     pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
         let start = script.position();
         let Some(mut compiled) = self.compile_for_schema(script)? else { return Ok(None) };
@@ -37,7 +42,7 @@ impl Core<'_> {
         self.db.rules.detects_no_ops
             && compiled.statement.does_nothing()
             && kind::creates_or_drops(compiled.statement.sql())
-            // A temporary object that it has found may end before it runs.
+            // The statement may have found a temporary object that is dropped before it runs.
             && !self.db.observers.schema.has_temporary
     }
 
@@ -53,7 +58,7 @@ impl Core<'_> {
     }
 
     fn judge_grants(&self, grants: &Grants, compiled: &mut Compiled) -> Result<(), SqliteError> {
-        // A client can bring its settings along in the state of its session.
+        // PRAGMAs that weaken checks can arrive in a session's state, unseen by the authorizer.
         let pragmas = &self.db.pragmas;
         let is_lax =
             pragmas.settings.unusual != 0 || pragmas.foreign_keys_usually && !pragmas.foreign_keys;
@@ -65,6 +70,7 @@ impl Core<'_> {
         grants::judge(grants, &self.db.connection, statement, &mut meta.allowed)
     }
 
+    /// Like `take`, but compiles again if the cached statement is stale or may see page numbers.
     pub(super) fn compile_for_schema(
         &mut self,
         script: &mut Script<'_>,
@@ -78,7 +84,7 @@ impl Core<'_> {
         loop {
             let Some(compiled) = self.take(script, shows_pages)? else { return Ok(None) };
             let meta = &compiled.meta;
-            // SQLite would compile it again while it runs, and its facts would be stale.
+            // SQLite would recompile a stale statement while it runs, without updating its facts.
             let is_stale = meta.was_cached
                 && (meta.flags != self.db.connection.flags() || compiled.statement.is_expired());
             let may_see_pages = may_see_pages(meta, is_session);
@@ -90,6 +96,8 @@ impl Core<'_> {
         }
     }
 
+    /// Takes the next statement from the cache, or compiles it. `shows_pages`: it may read
+    /// `sqlite_schema.rootpage`.
     fn take(
         &mut self,
         script: &mut Script<'_>,
@@ -111,7 +119,7 @@ impl Core<'_> {
         };
         let cache = self.db.observers.schema.cache(policy.is_session());
         match policy.is_script() {
-            // Texts of this kind do not come twice.
+            // The statements of a load do not recur, so they bypass the cache.
             true => StatementCache::new(0).next(&self.db.connection, script, describe),
             false => cache.next(&self.db.connection, script, describe),
         }

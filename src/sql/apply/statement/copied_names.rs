@@ -86,7 +86,7 @@ struct Suspects {
 }
 
 impl Core<'_> {
-    /// `sql` is one statement that compiles.
+    /// Refuses `sql`, one statement that compiles, if it would fill a column with its own name.
     pub(super) fn check_copied_names(&mut self, sql: &str) -> Result<(), SqliteError> {
         let suspects = self.suspects(sql)?;
         let Some(text) = self.error_as_columns(sql, &suspects)? else { return Ok(()) };
@@ -97,7 +97,7 @@ impl Core<'_> {
         Err(SqliteError { code: code::SQLITE_ERROR, text: format!("{text}: {advice}") })
     }
 
-    /// `sql` has stored rows. It has its result already, which no finding or error here changes.
+    /// Notes the columns that `sql` has filled with their names. Its result stays as it is.
     pub(super) fn report_copied_names(&mut self, sql: &str) -> Result<(), Fatal> {
         match self.note_copied_names(sql) {
             Err(error) if error_cause(&error) == ErrorCause::Machine => {
@@ -223,7 +223,10 @@ fn column_values<'a>(source: &'a [SpannedToken<'a>]) -> Vec<(Option<usize>, &'a 
     for (at, placed @ (token, _)) in source.iter().enumerate() {
         let is_value = std::mem::take(&mut awaits_value);
         match token {
-            Token::Symbol('(') => (depth, awaits_value) = (depth + 1, is_value),
+            Token::Symbol('(') => {
+                depth += 1;
+                awaits_value = is_value;
+            }
             Token::Symbol(')') => depth -= 1,
             Token::Quoted(_) => {
                 let is_operator = |(next, _): &SpannedToken<'_>| matches!(next, Token::Symbol(symbol) if !",);".contains(*symbol));
@@ -234,15 +237,18 @@ fn column_values<'a>(source: &'a [SpannedToken<'a>]) -> Vec<(Option<usize>, &'a 
             _ if BEFORE_VALUE.iter().any(|it| token.is(it)) => awaits_value = is_value,
             _ if depth > 0 => {}
             Token::Symbol(',') => {
-                (position, awaits_value) = (position.map(|it| it + 1), is_in_columns)
+                position = position.map(|it| it + 1);
+                awaits_value = is_in_columns;
             }
             Token::Symbol('*') if is_value || source[..at].last().is_some_and(is_dot) => {
                 position = None
             }
             _ if token.is("select") => {
-                (position, is_in_columns, awaits_value) = (Some(0), true, true)
+                position = Some(0);
+                is_in_columns = true;
+                awaits_value = true;
             }
-            // Not so in `IS DISTINCT FROM`.
+            // These words end the columns, except for the FROM of `IS DISTINCT FROM`.
             _ if AFTER_COLUMNS.iter().any(|it| token.is(it)) => {
                 is_in_columns &= source[..at].last().is_some_and(|(it, _)| it.is("distinct"))
             }

@@ -1,5 +1,6 @@
 //! Runs a statement once, with its clock, random numbers, counters and limits, and reports what it
-//! has done. It decides nothing and undoes nothing.
+//! has done. The caller, `Core::run`, decides from that report what to undo. Limits are counted in
+//! steps of SQLite's VM and not in time, so that every replica stops a statement alike.
 
 use super::guard::{StatementGuard, StatementInputs};
 use super::{Compiled, Core, Scope, added_column, new_trigger};
@@ -24,7 +25,7 @@ use crate::sqlite::memory::Budget;
 use crate::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
 use ferrolite_base::command::{Column, Ending, VALUE_BYTES, ValueRef};
 
-/// An estimate for reading the schema again, which takes no steps of the statement.
+/// The estimated cost in steps of reloading the schema, which SQLite does not count.
 pub(super) fn schema_steps() -> u64 {
     long_steps() / 5
 }
@@ -32,20 +33,21 @@ pub(super) fn schema_steps() -> u64 {
 /// The facts about one run of a statement.
 pub(super) struct Executed {
     pub stepped: Result<Stepped, SqliteError>,
-    /// A limit has ended it. `stepped` means nothing then, because a virtual table may continue
-    /// after a statement of its own was stopped.
+    /// A limit has ended the statement. `stepped` means nothing then, because a virtual table may
+    /// continue after a statement of its own was stopped.
     pub is_stopped: bool,
-    /// The leader's decision, if it was long.
+    /// Whether the leader has let the statement complete or has cancelled it (`supervision`).
     pub ending: Ending,
     /// See [`rowids::scoped_digest`].
     pub rowid_digest: u64,
     /// Some of its writes are in the open transaction.
     pub has_effects: bool,
-    /// Set if SQLite has failed it.
+    /// What SQLite did with the writes of a failed statement. `None`: it has not failed.
     pub aftermath: Option<Aftermath>,
 }
 
 pub(super) enum Stepped {
+    /// The statement ran to its end. `None`: it returns no result set.
     Rows(Option<Rows>),
     TooLarge,
 }
@@ -120,13 +122,13 @@ impl Core<'_> {
         if rowid != NO_ROWID {
             self.db.record.last_insert_id = rowid;
         }
-        // In a group, the limit may be smaller than what the entry has left.
+        // In a shared transaction the limit is lower, so a stopped statement is retried alone.
         let runs_again = executed.is_stopped && !self.scope.is_alone;
         let effects = guard.finish(runs_again)?;
         Ok(Executed { ending: effects.ending, rowid_digest: effects.rowid_digest, ..executed })
     }
 
-    /// Nothing but the client's statement runs here, so all that changes is its doing.
+    /// Steps the statement. No SQL of ours runs here, so every change is the client's.
     fn step(&mut self, compiled: &mut Compiled) -> Executed {
         let db = &mut *self.db;
         let scope = &mut *self.scope;
@@ -177,7 +179,7 @@ impl Core<'_> {
         }
     }
 
-    /// Does what SQLite leaves undone after a change of the schema. The inner error fails it.
+    /// Does our own work after a change of the schema. The inner error fails the statement.
     fn follow_ddl(
         &mut self,
         compiled: &Compiled,
@@ -233,7 +235,7 @@ impl Core<'_> {
         limit.begin(&self.db.connection, self.scope.used.bytes, self.scope.policy.is_session())
     }
 
-    /// Charges the statement that has ended. True: a limit has ended it.
+    /// Charges the statement's steps to the budget. Returns true if a limit has ended it.
     pub(super) fn count_steps(&mut self, metered: Metered) -> bool {
         // Each statement counts as at least one portion, so that a long list of trivial statements
         // uses up the budget as well.
@@ -252,6 +254,7 @@ fn step_through(
 ) -> Result<Stepped, SqliteError> {
     let mut collected = None;
     let mut has_spooled = false;
+    // A cursor's rows may exceed the limit. They go to its spool, and the result is their hash.
     let may_spool = || meta.readonly && spool::is_open();
     while statement.step_watched()? == Step::Row {
         let is_own_table = || statement.column_bytes(1) == authorizer::RESERVED_TABLE.as_bytes();
@@ -281,6 +284,7 @@ fn step_through(
     if has_spooled {
         collected = spool::hash().map(|hash| vec![vec![hash; statement.column_count()]]);
     }
+    // ALTER TABLE has the columns of the queries with which SQLite checks it.
     let is_check = || hides_checks && meta.leading == Leading::Alter;
     let has_shape = statement.column_count() > 0 && !is_check() || scope.policy.is_read(meta);
     if !scope.policy.returns_rows(meta) || !has_shape {

@@ -1,6 +1,9 @@
-//! Owns the thread's state for one statement of a client, inside that of its entry
-//! (`apply::entry_guard`). It begins anew from [`StatementInputs`], and is restored when the guard
-//! is dropped.
+//! Sets the thread-local state that SQLite's callbacks use during one statement of a client: the
+//! step count, the captured rows and the watch for cancellation. `Core` holds the guard inside that
+//! of the log entry (`apply::entry_guard`). Dropping it restores the earlier state.
+//!
+//! A statement is *long* once it has taken many VM steps. Every replica then waits for the leader's
+//! decision whether it completes or is cancelled (`supervision`).
 
 use super::Core;
 use crate::apply::rowids;
@@ -17,17 +20,18 @@ use ferrolite_base::command::Ending;
 #[derive(Default)]
 pub(super) struct StatementInputs<'a> {
     pub sql: &'a str,
-    /// Its position in the entry, by which the leader decides about it.
+    /// The statement's position in the entry, by which the leader's decision names it.
     pub number: u64,
     pub may_be_long: bool,
-    /// The position that keys its random numbers. `None`: it has none of its own.
+    /// The position that seeds the statement's random numbers. `None`: they are not reseeded.
     pub random_position: Option<u64>,
+    /// `None`: this guard counts no steps.
     pub limit: Option<Limit>,
 }
 
 /// What is known only when all work for the statement is done.
 pub(super) struct StatementEffects {
-    /// The leader's decision, if it was long.
+    /// The leader's decision if the statement was long, and otherwise `Done`.
     pub ending: Ending,
     /// See [`rowids::scoped_digest`].
     pub rowid_digest: u64,
@@ -57,13 +61,13 @@ impl StatementGuard {
         }
     }
 
-    /// SQLite has run the statement, so the steps and rows that follow are not the client's.
+    /// Stops counting steps and capturing rows, because those that follow are not the client's.
     pub fn end_run(&mut self, connection: &Connection) -> (Metered, Captured) {
         let metered = self.metering.take().map(|metering| metering.end(connection));
         (metered.unwrap_or_default(), self.captured.take())
     }
 
-    /// Waits for the leader's decision: see [`supervision::statement_ended`].
+    /// Waits for the leader's decision, if needed. `runs_again`: the result will be discarded.
     pub fn finish(self, runs_again: bool) -> Result<StatementEffects, Fatal> {
         let ending = supervision::statement_ended(self.watch.take(), runs_again)?;
         Ok(StatementEffects { ending, rowid_digest: self.rowid_digest.take() })

@@ -1,5 +1,5 @@
-//! What happens when a statement fails, up to feature level 4. It guesses what SQLite has kept, and
-//! sometimes wrongly. It must stay so, because old entries are replayed exactly.
+//! Replaces `Core::run` up to feature level 4. When a statement fails, this code guesses what
+//! SQLite has kept, sometimes wrongly. It must stay so, because old entries are replayed exactly.
 
 use super::execute::Stepped;
 use super::{Compiled, Core, Route, TEXT_FOREIGN_KEY, TEXT_TOO_LARGE, is_fatal_to_group};
@@ -15,7 +15,7 @@ use ferrolite_base::command::Ending;
 
 const TEXT_SAME_NAMES: &str = "too many columns of the same name: give them names";
 
-/// One statement on its way.
+/// A running statement. It runs twice if SQLite may have chosen rowids at random (`rowids`).
 struct Legacy<'a, 'b> {
     core: &'a mut Core<'b>,
     compiled: &'a mut Compiled,
@@ -23,7 +23,7 @@ struct Legacy<'a, 'b> {
     ending: Ending,
     /// The [`rowids::scoped_digest`] of its last run.
     rowid_digest: u64,
-    /// It has failed, and its effects must still be undone.
+    /// The statement has failed, and its effects must still be undone.
     must_undo: bool,
 }
 
@@ -77,7 +77,7 @@ impl Legacy<'_, '_> {
         Ok(if gone || chosen || undo || violated { StatementEnd::NeedsAlone } else { ran })
     }
 
-    /// Runs it with a savepoint, so that it can be undone and tried again.
+    /// Runs the statement with a savepoint, so that it can be undone and tried again.
     fn run_undoable(&mut self) -> Result<StatementEnd, Fatal> {
         if self.core.db.observers.counters.uses_changes && self.begins_without_changes() {
             self.core.db.reset_changes()?;
@@ -198,8 +198,7 @@ impl Legacy<'_, '_> {
         if !core.scope.is_alone && is_fatal_to_group(&executed, &meta) {
             return Ok(StatementEnd::NeedsAlone);
         }
-        let text;
-        (text, self.must_undo) = match executed.stepped {
+        let (text, must_undo) = match executed.stepped {
             _ if executed.is_stopped || executed.ending != Ending::Done => {
                 (core.limit_text(&meta), !meta.readonly)
             }
@@ -216,6 +215,7 @@ impl Legacy<'_, '_> {
                 (core.sql_error(error)?, undo)
             }
         };
+        self.must_undo = must_undo;
         Ok(core.failed(text, &meta))
     }
 }

@@ -1,5 +1,9 @@
-//! The statement core. Requests and sessions run every statement through it, in the applier and on
-//! overlays. It alone owns undo, the counters, the check of foreign keys and "had effects".
+//! Runs one statement of a client, for both front ends (`request` and `session`). The way in is
+//! [`Core`], which owns undo, the counters such as `changes()`, and the check of foreign keys.
+//!
+//! `compile` prepares the statement, and `execute` runs it under a `guard`. `scope` is the state
+//! between statements, and `parts` runs our own SQL on a statement's behalf. `added_column`,
+//! `copied_names` and `new_trigger` handle special statements, and `legacy` feature levels up to 4.
 //!
 //! # When a statement fails
 //!
@@ -15,9 +19,9 @@
 //! | returns too many rows | it is undone | it is undone; with a virtual table, the transaction is |
 //! | is a write that passes a limit, or is cancelled | it is undone | the transaction is undone |
 //!
-//! In a group of entries no savepoint is set. If anything must be undone there, the group is rolled
-//! back and the entry is applied alone, with the same results. The front ends see from the
-//! connection whether their transaction has ended.
+//! Where a group of log entries shares a transaction, no savepoint is set. If anything must be
+//! undone there, the group is rolled back and the entry is applied alone, with the same results.
+//! The front ends see from the connection whether their transaction has ended.
 //!
 //! A client's SQL error is a result. A failure of the machine is fatal. Only [`Core::sql_error`]
 //! decides between the two.
@@ -125,7 +129,7 @@ impl Core<'_> {
         Ok(ran)
     }
 
-    /// The leader has found no room for the transaction that this statement begins.
+    /// Fails a statement that begins a transaction for which the leader has found no disk space.
     fn refuse(&mut self, meta: &StatementInfo) -> Result<StatementEnd, Fatal> {
         if !self.scope.is_alone {
             return Ok(StatementEnd::NeedsAlone);
@@ -135,11 +139,11 @@ impl Core<'_> {
         self.undo_cancelled(Ending::NoSpace, &before).map(|text| self.failed(text, meta))
     }
 
-    /// Adds what the statement has written to the digest and the row hash, unless it is undone:
-    /// replicas may have stopped it at different rows.
-    fn digest_writes(&mut self, verdict: &RunOutcome, has_effects: bool, meta: &StatementInfo) {
+    /// Adds the statement's writes to the hashes that replicas compare. Writes that are undone are
+    /// left out, because replicas may have stopped at different rows.
+    fn digest_writes(&mut self, outcome: &RunOutcome, has_effects: bool, meta: &StatementInfo) {
         let written = self.db.connection.take_written();
-        let stays = match verdict {
+        let stays = match outcome {
             RunOutcome::Done(_) => true,
             RunOutcome::Failed(_, undo) => {
                 *undo == Undo::Nothing && has_effects && !self.db.connection.is_autocommit()
@@ -149,23 +153,25 @@ impl Core<'_> {
             return;
         }
         self.db.record.digest.add_written(written);
-        // Others write what SQLite derives from rows, such as statistics.
+        // Other statements write only what SQLite derives from rows, such as statistics.
         if written.rows != 0 && (meta.dml || meta.facts.creates_table_as_select()) {
             self.scope.row_hash = digest::chain(self.scope.row_hash, written.rows);
         }
     }
 
-    /// A write that fails adds no facts, because replicas may stop it at different rows. Where it
-    /// has succeeded instead, the digest differs all the same.
+    /// Adds the counters of a successful write to the digest. A failed write adds none, because
+    /// replicas may stop it at different rows. If it fails on only some, their digests still
+    /// differ.
     fn add_to_digest(&mut self, meta: &StatementInfo) {
         let Scope { index, statements, changes, last_insert_rowid, .. } = *self.scope;
-        // After other statements, these show what virtual tables have flushed.
-        let (changes, rowid) = if meta.dml { (changes, last_insert_rowid) } else { (0, 0) };
+        // Except after DML, the counters only show what virtual tables have flushed.
+        let changes = if meta.dml { changes } else { 0 };
+        let rowid = if meta.dml { last_insert_rowid } else { 0 };
         let drawn = random::drawn();
         self.db.record.digest.add([index, statements, changes as u64, rowid as u64, drawn]);
     }
 
-    /// The common case, which has no savepoint and gives up if it would need one.
+    /// Runs the statement without a savepoint, and returns `NeedsAlone` if it would need one.
     fn run_in_group(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         if compiled.meta.needs_own_transaction() || large::must_split() {
             return Ok(StatementEnd::NeedsAlone);
@@ -180,9 +186,9 @@ impl Core<'_> {
             return Ok(StatementEnd::NeedsAlone);
         }
         self.scope.has_effects |= has_effects;
-        let verdict = self.judge(executed, meta)?;
-        self.digest_writes(&verdict, has_effects, meta);
-        Ok(match verdict {
+        let outcome = self.judge(executed, meta)?;
+        self.digest_writes(&outcome, has_effects, meta);
+        Ok(match outcome {
             RunOutcome::Done(rows) => StatementEnd::Done(rows),
             RunOutcome::Failed(text, Undo::Nothing) => self.failed(text, meta),
             RunOutcome::Failed(..) => StatementEnd::NeedsAlone,
@@ -205,18 +211,19 @@ impl Core<'_> {
         }
         let has_savepoint = self.needs_savepoint(compiled);
         if has_savepoint && let Some(text) = self.db.try_set_savepoint()? {
-            return self.db.roll_back().map(|()| self.failed(text, meta));
+            self.db.roll_back()?;
+            return Ok(self.failed(text, meta));
         }
         let executed = self.execute(compiled)?;
         self.db.observers.schema.has_set_option |= self.db.connection.take_full_text_command();
         let has_effects = executed.has_effects;
         let ending = executed.ending;
-        let verdict = match ending {
+        let outcome = match ending {
             Ending::Done => self.judge(executed, meta)?,
             _ => RunOutcome::Failed(self.undo_cancelled(ending, &before)?, Undo::Transaction),
         };
-        self.digest_writes(&verdict, has_effects, meta);
-        let (ran, undo) = match verdict {
+        self.digest_writes(&outcome, has_effects, meta);
+        let (ran, undo) = match outcome {
             RunOutcome::Done(rows) => (StatementEnd::Done(rows), Undo::Nothing),
             RunOutcome::Failed(text, undo) => (self.failed(text, meta), undo),
         };
@@ -240,8 +247,8 @@ impl Core<'_> {
         Ok(ran)
     }
 
-    /// A VACUUM cannot be stopped once it runs. So the leader decides about it beforehand, as often
-    /// as about a change of the schema.
+    /// Waits for the leader's decision whether to cancel a VACUUM, which cannot be stopped once it
+    /// runs. It counts as many steps as a change of the schema, so it needs a decision as often.
     fn decide_about_vacuum(&self) -> Result<Ending, Fatal> {
         let number = self.scope.statements - 1;
         let inputs =
@@ -251,7 +258,7 @@ impl Core<'_> {
         Ok(guard.finish(false)?.ending)
     }
 
-    /// The table at the top of this file.
+    /// Decides the result and what to undo, by the table at the top of this file.
     fn judge(&mut self, executed: Executed, meta: &StatementInfo) -> Result<RunOutcome, Fatal> {
         let Executed { stepped, is_stopped, has_effects, aftermath, .. } = executed;
         let if_written = |undo| if meta.readonly && !has_effects { Undo::Nothing } else { undo };
@@ -281,7 +288,7 @@ impl Core<'_> {
         })
     }
 
-    /// Does our own part of a statement that has succeeded in SQLite. `Some`: it fails after all.
+    /// Does our own part of a statement that has succeeded in SQLite. `Some` is a late error.
     fn complete(&mut self, meta: &StatementInfo) -> Result<Option<String>, Fatal> {
         match maintenance::optimize_for(self.db, meta)? {
             None if self.ends_temporary => temporary_objects::refuse_at_end_of_request(self.db),
@@ -364,7 +371,7 @@ impl Core<'_> {
         meta.leading == Leading::Vacuum && !self.in_transaction && !self.scope.policy.is_session()
     }
 
-    /// SQLite makes its estimates of a changed table from the estimates before, so DDL counts too.
+    /// Whether the planner's statistics may change. DDL counts, since SQLite derives new estimates.
     fn changes_statistics(&self, meta: &StatementInfo) -> bool {
         meta.facts.gathers_statistics()
             || meta.ddl && self.db.observers.schema.has_statistics && !self.vacuums(meta)
@@ -379,8 +386,8 @@ impl Core<'_> {
     }
 }
 
-/// Whether the transaction of a group cannot continue after this. SQLite may have rolled back more
-/// than the statement, or less. Or it is still open whether the error is the client's.
+/// Whether a group's transaction cannot continue after this statement: SQLite may have rolled back
+/// more or less than the statement, or the error may not be the client's.
 fn is_fatal_to_group(executed: &Executed, meta: &StatementInfo) -> bool {
     let is_fatal = |error: &SqliteError| match error_cause(error) {
         ErrorCause::Statement => {

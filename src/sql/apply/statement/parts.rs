@@ -1,5 +1,6 @@
-//! Runs SQL of our own as a part of a client's statement: under its policy, within its limits, and
-//! so that it can be cancelled.
+//! Runs *parts*: SQL of our own on behalf of a client's statement, such as a session's ALTER COLUMN
+//! or the checks before its DROP TABLE. Parts have the statement's permissions and limits, and the
+//! leader can cancel them with it.
 
 use super::guard::{StatementGuard, StatementInputs};
 use super::{Core, TEXT_WRITE_TIMEOUT};
@@ -12,15 +13,15 @@ use ferrolite_base::command::Ending;
 /// What the parts do for their statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parts {
-    /// They check it before it runs.
+    /// The parts check the statement before it runs.
     Check,
-    /// They run in its place, so they take its position and its random numbers.
+    /// The parts replace the statement, so they take its position and its random numbers.
     Write,
 }
 
 impl Core<'_> {
-    /// Shows the parts that `work` runs as the one statement `sql`. The entry must be alone. The
-    /// inner error is the text for the client.
+    /// Runs `work`, whose parts are monitored and cancelled as the one statement `sql`. The log
+    /// entry must have its own transaction. The inner error is the text for the client.
     pub fn with_parts<T>(
         &mut self,
         sql: &str,
@@ -30,7 +31,7 @@ impl Core<'_> {
         debug_assert!(self.scope.is_alone, "a cancellation would roll back the whole group");
         let number = self.scope.statements;
         let may_be_long = self.db.rules.cancels_all_work;
-        // The leader's decision needs a position of its own.
+        // The leader names a statement by its position to cancel it, so the parts need their own.
         self.scope.statements += u64::from(may_be_long);
         let random_position = (parts == Parts::Write).then_some(self.scope.statements);
         self.scope.statements += u64::from(parts == Parts::Write);
@@ -44,7 +45,7 @@ impl Core<'_> {
         }
     }
 
-    /// Runs a part up to its first value.
+    /// Runs a part, and returns the first column of its first row, if it has one.
     pub fn run_part(&mut self, sql: &str) -> Result<Option<String>, SqliteError> {
         let mut first = None;
         self.scan_part(sql, |row| {
@@ -54,7 +55,7 @@ impl Core<'_> {
         Ok(first)
     }
 
-    /// Runs a part as long as `visit` wants more rows.
+    /// Runs a part, and passes each row to `visit` until that returns false.
     pub fn scan_part(
         &mut self,
         sql: &str,

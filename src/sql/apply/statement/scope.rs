@@ -1,4 +1,6 @@
-//! What the statements of one request or session share, and the policy of their route.
+//! The state that the statements of one request or session share: counters, used limits, and the
+//! policy of their route (the kind of entry that they came in). `request` and `session` each own a
+//! [`Scope`], and lend it to `Core` for every statement. Steps are those of SQLite's VM.
 
 use super::TEXT_WRITE_TIMEOUT;
 use crate::apply::disk_limit::{Bytes, TEXT_DISK_LIMIT, bytes_max};
@@ -15,6 +17,7 @@ pub(crate) struct Policy {
     pub returns_read_rows: bool,
     /// Nobody gets rows: loads, queued writes and the scripts of sessions.
     pub discards_rows: bool,
+    /// The columns of a read are named `table.column`.
     pub qualifies_columns: bool,
     pub allows_temporary: bool,
     /// The step budget of all statements together. 0: there is none.
@@ -24,9 +27,9 @@ pub(crate) struct Policy {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     Request,
-    /// The text of a load.
+    /// The SQL of a load.
     Script,
-    /// The same, if it was stored in parts.
+    /// The SQL of a large load, which earlier entries have stored in parts.
     StagedScript,
     Session,
 }
@@ -54,7 +57,7 @@ impl Policy {
 #[derive(Clone, Copy)]
 pub(crate) struct Scope {
     pub policy: Policy,
-    /// With `seed` and the number of a statement, the key of its random numbers.
+    /// The log index. With `seed` and a statement's number, it determines the random numbers.
     pub index: u64,
     pub seed: u64,
     /// The entry has transactions of its own. Otherwise it shares one with its group.
@@ -67,10 +70,10 @@ pub(crate) struct Scope {
     /// What `changes()` and `last_insert_rowid()` give to the next statement.
     pub changes: i64,
     pub last_insert_rowid: i64,
-    /// A statement has left a write behind since the front end has cleared this.
+    /// A statement has left a write behind since the owner of the scope last cleared this flag.
     pub has_effects: bool,
     /// The hash of the rows that the statements have written, also of those that a rollback has
-    /// undone since. An overlay and the applier compute the same.
+    /// undone since. It must be the same when a transaction runs for its client and from the log.
     pub row_hash: u64,
     /// A result describes this node, so it must not be stored.
     pub has_local_result: bool,
@@ -127,13 +130,13 @@ impl Scope {
     }
 }
 
-/// What the entry has used of its limits. What counts is equal on all nodes. For queued writes:
-/// what the client's request has used.
+/// What the entry has used of its limits, counted alike on all nodes. In an entry of queued writes,
+/// each client's request is counted separately.
 #[derive(Clone, Copy)]
 pub(crate) struct BudgetUsage {
-    /// VM steps, of the budget of the request.
+    /// The VM steps that count against `Policy::steps_max`.
     pub steps: u64,
-    /// Bytes in files.
+    /// The disk space that counts against the limit of `disk_limit`.
     pub bytes: Bytes,
     /// Memory of the rows collected so far.
     pub result_bytes: usize,
@@ -144,8 +147,8 @@ impl BudgetUsage {
         BudgetUsage { steps: 0, bytes: Bytes::begin(0), result_bytes: 0 }
     }
 
-    /// Uses up the steps with a count that no request reaches. So it survives a crash like any
-    /// other count. The request collects no more rows.
+    /// Marks the request as cancelled, with a step count that no request reaches. The count is
+    /// stored with each commit, so the mark survives a crash.
     pub fn cancel(&mut self) {
         self.steps = STEPS_MAX;
         self.result_bytes = 0;
