@@ -1,7 +1,9 @@
-//! The one connection that writes: opening, applying entries, durable commits.
+//! The one connection that writes: opens the database, applies log entries through `apply`, and
+//! makes them durable. A commit is not synced by default, because the Raft log can replay it.
 //!
-//! The applier thread owns it. Before there are threads, the code that opens the database does. It
-//! must never be interrupted, and no other connection of any process may write to its file.
+//! The applier thread owns the [`Writer`] once the node has started. The connection must never be
+//! interrupted, and no other connection of any process may write to its file. "The machine failed"
+//! means an error that no client has caused, such as one of the disk.
 
 use crate::apply::applier::Applier;
 use crate::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
@@ -26,7 +28,7 @@ use raft::{ClusterId, Index, LogId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How to open. Equal on all nodes of a cluster.
+/// The options of [`Writer::open`]. They are equal on all nodes of a cluster.
 #[derive(Clone, Debug)]
 pub struct WriterOptions {
     /// Enforce foreign keys (`-fk`), until the log has settings for the whole cluster.
@@ -35,7 +37,7 @@ pub struct WriterOptions {
     pub cluster: ClusterId,
 }
 
-/// What is applied to the database.
+/// How far the log is applied to the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppliedState {
     /// The last applied entry.
@@ -59,8 +61,9 @@ pub struct Writer {
     /// Why entries that need extensions of SQLite cannot be applied here.
     lack: Option<String>,
     squashing: WalSquasher,
+    /// Set while applying is held up by a lack of disk space.
     pub(crate) shortage: Option<SpaceShortage>,
-    /// The entry, and its committed statements, that was last tried again with an empty WAL.
+    /// The entry that was last retried with an empty WAL, and how many statements it had committed.
     pub(crate) retried: Option<(Index, u64)>,
 }
 
@@ -99,9 +102,14 @@ impl Writer {
         let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
             .map_err(within)?;
         let lack = extensions::lack(&applier.extensions.in_force.extensions);
-        let path = path.to_owned();
-        let squashing = WalSquasher::new();
-        Ok(Writer { path, applier, lack, squashing, shortage: None, retried: None })
+        Ok(Writer {
+            path: path.to_owned(),
+            applier,
+            lack,
+            squashing: WalSquasher::new(),
+            shortage: None,
+            retried: None,
+        })
     }
 
     /// The database file.
@@ -109,7 +117,7 @@ impl Writer {
         &self.path
     }
 
-    /// A corrupt header can make the file read-only, which no read notices.
+    /// Fails if a corrupt header has made the file read-only, which no read would notice.
     #[doc(hidden)]
     pub fn check_writable(&mut self) -> Result<(), Fatal> {
         // This is a write that changes no row.
@@ -129,8 +137,8 @@ impl Writer {
         }
     }
 
-    /// The result digests after the entries of the last batch, as far as they are known. The last
-    /// is that of the applied entry, unless a part of the next one is committed too.
+    /// The result digest (the running hash that replicas compare) after each entry of the last
+    /// batch, where known. The applied entry's is missing if a part of the next is committed too.
     #[doc(hidden)]
     pub fn digests(&self) -> impl Iterator<Item = (LogId, Digest)> {
         let Applier { record, digests, .. } = &self.applier;
@@ -204,12 +212,12 @@ impl Writer {
         self.apply_batch_when(entries, &|| ())
     }
 
-    /// The same for entries that are not durable yet. They are executed at once, but nothing is
-    /// committed before `await_durable` has returned.
+    /// Like [`Writer::apply_batch`], for entries that are not durable in the log yet. They are
+    /// executed at once, but nothing is committed before `await_durable` has returned.
     ///
-    /// While clients wait (`Supervised`), it may apply only the first entries, and gives their
-    /// outcomes: it returns before an entry that may take long, and at an undecided statement.
-    /// If its readers know the room on the disk, it also does when that runs out.
+    /// It may apply only the first entries, and then returns fewer outcomes. While clients wait
+    /// (`Supervised`), it stops before an entry that may take long, and at a long statement that
+    /// lacks the leader's decision. Where disk space is tracked, it also stops when that runs out.
     #[doc(hidden)]
     pub fn apply_batch_when(
         &mut self,
@@ -266,7 +274,7 @@ impl Writer {
         let _ = self.applier.roll_back();
     }
 
-    /// Goes on from what is committed, after a call has failed on a damaged page.
+    /// Resumes from the committed state, after a call has failed on a damaged page.
     #[doc(hidden)]
     pub fn start_over(&mut self) -> Result<(), Fatal> {
         self.abandon_transaction();
@@ -304,7 +312,7 @@ impl Writer {
         Settings { level: record.level, foreign_keys: pragmas.foreign_keys_usually, keys_max }
     }
 
-    /// How many keys of clients are kept, and for how long.
+    /// How many idempotency keys of clients are kept, and for how long.
     #[doc(hidden)]
     pub fn key_retention(&self) -> KeyRetention {
         self.applier.observers.request_ids.retention()
@@ -326,7 +334,7 @@ impl Writer {
         self.lack.as_deref()
     }
 
-    /// This replica is to be replaced, so it need not be right.
+    /// Applies entries despite missing extensions. Only for a replica that is about to be replaced.
     pub fn ignore_lack(&mut self) {
         self.lack = None;
     }
@@ -363,7 +371,7 @@ impl Writer {
         self.skip(id, item.as_deref().and_then(Item::command)).map(drop)
     }
 
-    /// The last skipped entries of which statements were kept, each with their number.
+    /// The last entries that were skipped in part, each with its number of committed statements.
     #[doc(hidden)]
     pub fn kept_statements(&self) -> Result<Vec<(Index, u64)>, Fatal> {
         record::read_kept(self.connection())
@@ -508,7 +516,7 @@ fn connect(path: &Path) -> Result<Connection, Fatal> {
     Ok(connection)
 }
 
-/// It is opened on one thread and handed to the applier.
+/// A writer is opened on one thread and handed to the applier thread, so it must be `Send`.
 const _: fn() = || {
     fn is_send<T: Send>() {}
     is_send::<Writer>();

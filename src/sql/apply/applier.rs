@@ -1,7 +1,12 @@
-//! The connection that applies entries, and its transactions.
+//! The connection that applies log entries, and its transactions. The `Writer` has one [`Applier`],
+//! and so has each overlay (the private view on which a client's open transaction runs).
 //!
-//! Only the functions here begin and end transactions and savepoints. So all observers learn of
-//! each of them (see `observer`).
+//! Only the functions here begin and end transactions and savepoints, so that they can notify the
+//! observers: the state in memory that must match the database (`observer`). Each commit also
+//! writes the [`Record`] of the applied entry to the reserved table, which clients cannot see.
+//!
+//! A `try_` function returns `Ok(Some(message))` if it fails because of a client's data. [`Fatal`]
+//! is a failure of the machine, such as an I/O error. `doing` names the operation in its message.
 
 use crate::apply::changes::Changes as ChangeList;
 use crate::apply::checkpoints::{Checkpoints, WAL_BYTES_KEPT};
@@ -45,7 +50,7 @@ use raft::{ClusterId, Index, LogId};
 const CACHE_KIB: u32 = 4096;
 
 /// A transaction of a session copies each page that it changes to the journal of savepoints. Up to
-/// this size, that takes no temporary file.
+/// this size, the journal needs no temporary file.
 const JOURNAL_MEMORY_BYTES: i32 = 512 * 1024;
 
 const CHECKS: &str =
@@ -66,11 +71,11 @@ pub struct Applier {
     pub(crate) digests: Vec<(LogId, Digest)>,
     /// See [`Writer::expect_wait`](crate::Writer::expect_wait).
     pub(crate) expects_wait: bool,
-    /// The entry ends as by a crash once so many of its statements are committed.
+    /// For `Writer::skip_after`: the entry is aborted once this many statements are committed.
     pub(crate) statements_max: Option<u64>,
     /// This entry is known to need transactions of its own.
     pub(crate) needs_alone: Option<LogId>,
-    /// Entries up to here share no transaction, because the disk has little room.
+    /// Entries up to this index get one transaction each, because the disk has little room.
     pub(crate) singly_to: Index,
     pub(crate) large: LargeTransaction,
     /// Foreign keys of a client's table point to our own table; see
@@ -80,7 +85,7 @@ pub struct Applier {
     has_begun: bool,
     /// Savepoints that are open.
     savepoints: usize,
-    /// From feature level 4 on, where the size of the cache decides nothing.
+    /// Set from feature level 4 on, where the size of the cache cannot affect a result.
     page_cache: Option<PageCache>,
     /// The last field: all statements must be closed before it.
     pub connection: Connection,
@@ -90,14 +95,14 @@ pub struct Applier {
 #[derive(Default)]
 pub struct ExtensionsInUse {
     pub in_force: InForce,
-    /// Functions and tables of theirs that may not be used in writes.
+    /// The functions and tables of extensions that writes may not use.
     pub refused: Vec<String>,
     /// The connection has the built-in vector functions.
     pub has_vectors: bool,
 }
 
 impl ExtensionsInUse {
-    /// Also adds the built-in functions. The connection is opened anew when the level rises.
+    /// Loads the extensions in force, and the built-in functions of the feature level.
     fn load(connection: &Connection, rules: Rules) -> Result<ExtensionsInUse, Fatal> {
         let failed = |error| Fatal::sqlite("loading extensions", &error);
         let in_force = InForce::read(connection)?;
@@ -133,7 +138,7 @@ struct TransactionStatements {
     savepoint: PreparedStatement,
     release: PreparedStatement,
     rollback_to: PreparedStatement,
-    /// They set and release the client's first savepoint, which stands for its transaction.
+    /// These two set and release the client's first savepoint, which stands for its transaction.
     client_begin: PreparedStatement,
     client_commit: PreparedStatement,
     /// Changes no row, which makes `changes()` 0.
@@ -173,8 +178,8 @@ fn try_run(statement: &mut PreparedStatement, doing: &str) -> Result<Option<Stri
 }
 
 impl Applier {
-    /// Prepares a connection for applying. `found` is what the database says of itself. `None`: it
-    /// is new, and gets the reserved table.
+    /// Prepares a connection for applying. `found` is the record that the database holds. `None`:
+    /// the database is new, and gets the reserved table.
     pub fn open(
         connection: Connection,
         found: Option<Record>,
@@ -207,7 +212,7 @@ impl Applier {
                 record
             }
         };
-        let mut applier = Applier::on(connection, record, extensions, foreign_keys, true)?;
+        let mut applier = Applier::new(connection, record, extensions, foreign_keys, true)?;
         applier.resize_cache(budget::get().writer_cache_bytes)?;
         if applier.rules.counts_occupied_pages {
             applier.connection.set_journal_memory(JOURNAL_MEMORY_BYTES);
@@ -215,7 +220,7 @@ impl Applier {
         Ok(applier)
     }
 
-    /// Below feature level 4 it does nothing, because the size could decide a write there.
+    /// Resizes the page cache, except below feature level 4, where its size can affect a result.
     pub fn resize_cache(&mut self, bytes: usize) -> Result<(), Fatal> {
         if self.rules.counts_occupied_pages {
             let cache = PageCache::resize(&self.connection, CACHE_KIB, bytes);
@@ -233,10 +238,11 @@ impl Applier {
     ) -> Result<Applier, Fatal> {
         connection.execute(CHECKS).map_err(|error| Fatal::sqlite("opening", &error))?;
         let extensions = ExtensionsInUse::load(&connection, Rules::of(record.level))?;
-        Applier::on(connection, record, extensions, foreign_keys, false)
+        Applier::new(connection, record, extensions, foreign_keys, false)
     }
 
-    fn on(
+    /// Installs the hooks and the observers. `applies_entries` is false for an overlay.
+    fn new(
         connection: Connection,
         record: Record,
         extensions: ExtensionsInUse,
@@ -246,19 +252,21 @@ impl Applier {
         let failed = |error| Fatal::sqlite("opening", &error);
         let rules = Rules::of(record.level);
         if rules.resets_connection && !extensions.in_force.extensions.is_empty() {
-            // It was read without their modules, so their shadow tables would be unprotected until
-            // a statement happens to use the virtual table.
+            // The schema was read before the extensions were loaded, so their shadow tables would
+            // be unprotected until a statement happens to use the virtual table.
             connection.forget_schema().map_err(failed)?;
         }
         let agreed = own_table::settings::read(&connection)?;
         let foreign_keys = agreed.map_or(foreign_keys, |agreed| agreed.foreign_keys);
-        // Prepared before foreign keys are enforced. With them, SQLite may refuse to compile it.
+        // These are prepared before foreign keys are enforced, or SQLite might refuse them.
         let statements = TransactionStatements::prepare(&connection)?;
-        let (request_ids, changes) = match applies_entries {
-            true => (RequestIds::open(&connection)?, ChangeList::open(&connection)?),
-            false => {
-                (RequestIds::unread(&connection)?, ChangeList::of_overlay(&connection, rules)?)
-            }
+        let request_ids = match applies_entries {
+            true => RequestIds::open(&connection)?,
+            false => RequestIds::unread(&connection)?,
+        };
+        let changes = match applies_entries {
+            true => ChangeList::open(&connection)?,
+            false => ChangeList::of_overlay(&connection, rules)?,
         };
         let partial_results = PartialResults::prepare(&connection)?;
         let load_parts = LoadParts::open(&connection)?;
@@ -338,8 +346,8 @@ impl Applier {
         })
     }
 
-    /// Lends to this thread what SQLite's callbacks must know of the database, while `apply` runs.
-    /// Between batches it is kept here, because a writer may move to another thread.
+    /// Runs `apply` with the state that SQLite's callbacks need in thread-local variables. Between
+    /// batches that state is kept in `self`, because a writer may move to another thread.
     pub fn in_context<T>(&mut self, apply: impl FnOnce(&mut Applier) -> T) -> T {
         debug_assert_eq!(
             authorizer::authority(),
@@ -368,7 +376,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Notes the digest after the applied entry, in place of those of attempts that were undone.
+    /// Notes the result digest (the running hash that replicas compare) after the applied entry. It
+    /// replaces the digests of attempts that were rolled back.
     pub(super) fn note_digest(&mut self) {
         let Record { applied, digest, .. } = self.record;
         while self.digests.pop_if(|(id, _)| id.index >= applied.index).is_some() {}
@@ -421,7 +430,7 @@ impl Applier {
         Ok(written)
     }
 
-    /// Writes the reserved table so that the counters of clients do not show it.
+    /// Runs `write` on the reserved table, and hides it from `changes()` and the other counters.
     pub fn unobserved(
         &mut self,
         write: impl FnOnce(&mut Applier) -> Result<(), Fatal>,
@@ -434,11 +443,12 @@ impl Applier {
         Ok(())
     }
 
+    /// Applies the entry `index`, which configures the capture of changes for the change stream.
     pub fn keep_changes(&mut self, index: Index, wanted: KeepChanges) -> Result<(), Fatal> {
         self.with_foreign_keys_off(|applier| {
             applier.observers.changes.keep(&applier.connection, index, wanted)
         })?;
-        // Statements that are prepared would go on as before. A rollback forgets them again.
+        // Cached statements were compiled for the old setting. Drop them now and at a rollback.
         self.observers.schema.note_change();
         if self.rules.is_reproducible {
             // This also renews the overlays, which must have the same hook.
@@ -531,7 +541,7 @@ impl Applier {
         self.try_commit_when(doing, &|| ())
     }
 
-    /// The same, but others see nothing of it before `wait` has returned.
+    /// Like [`Applier::try_commit`], but calls `wait` before the commit becomes visible.
     pub fn try_commit_when(
         &mut self,
         doing: &str,
@@ -545,7 +555,7 @@ impl Applier {
             return Ok(Some(text));
         }
         if std::mem::take(&mut self.expects_wait) {
-            // The page of the record remains for the frame that commits.
+            // Write the pages before the wait. The record's page is left for the commit frame.
             self.connection.flush_cache().map_err(|error| Fatal::sqlite(doing, &error))?;
         }
         debug_assert!(
@@ -575,7 +585,7 @@ impl Applier {
         disk_limit::reset_transaction();
         large::committed(self)?;
         self.observers.committed(&self.connection)?;
-        // Virtual tables may have written with the commit. After a crash nobody would know of it.
+        // Hide what virtual tables wrote in the commit: a restarted node would not count it.
         self.restore_counters(&before);
         Ok(None)
     }
@@ -698,8 +708,7 @@ impl Applier {
 
     /// The counters now, for statements that may have to be undone.
     pub fn save_counters(&self) -> Saved {
-        let shown = (self.record.last_insert_id, self.record.rows_affected);
-        Saved::new(&self.connection, shown)
+        Saved::new(&self.connection, self.record.last_insert_id, self.record.rows_affected)
     }
 
     /// Sets the counters back to `before`, so that later SQL does not notice what has run since
@@ -707,7 +716,8 @@ impl Applier {
     pub fn restore_counters(&mut self, before: &Saved) {
         before.forget_changes(&self.connection);
         self.connection.set_last_insert_rowid(before.last_insert_rowid);
-        (self.record.last_insert_id, self.record.rows_affected) = before.shown;
+        self.record.last_insert_id = before.last_insert_id;
+        self.record.rows_affected = before.rows_affected;
     }
 
     /// The open transaction violates a deferred foreign key.

@@ -1,5 +1,5 @@
 //! Records the rowids that inserts get without naming one, so that a transaction that loses the
-//! write lock can keep them.
+//! write lock can keep them. `sequences` reports each one to `record`.
 
 use super::reserved_rowids::append;
 use super::row_journal;
@@ -7,7 +7,7 @@ use crate::scoped::Scoped;
 use ferrolite_base::command::RowidRange;
 use std::cell::RefCell;
 
-/// The most ranges of [`rowids_in_order`].
+/// The most ranges that [`rowids_in_order`] collects.
 const IN_ORDER_MAX: usize = 1024;
 
 thread_local! {
@@ -18,14 +18,15 @@ thread_local! {
 /// `None`: they are too scattered.
 pub fn rowids_in_order<T>(write: impl FnOnce() -> T) -> (T, Option<Vec<RowidRange>>) {
     let ranges = Scoped::set(&IN_ORDER, Some(Vec::new()));
-    (write(), ranges.take())
+    let result = write();
+    (result, ranges.take())
 }
 
 pub(super) fn are_recorded() -> bool {
     row_journal::is_open() || IN_ORDER.with_borrow(Option::is_some)
 }
 
-/// Gives the rowid back.
+/// Records the rowid and returns it unchanged, so that it can serve as SQLite's rowid callback.
 pub(super) fn record(table: &str, rowid: i64) -> i64 {
     row_journal::note_assigned(table, rowid);
     IN_ORDER.with_borrow_mut(|all| {

@@ -1,5 +1,5 @@
-//! Looks up what the hook for rows cannot know: the columns of tables, the rows of tables that were
-//! made from a query, and whether the changes of a failed statement remain.
+//! Looks up for `changes` what SQLite's row hook cannot know: the columns of tables, the rows of
+//! tables that were made from a query, and whether the changes of a failed statement remain.
 //!
 //! Applier thread only, between statements.
 

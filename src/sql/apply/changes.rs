@@ -46,7 +46,7 @@ const US_PER_SECOND: i64 = 1_000_000;
 
 #[derive(Default)]
 pub struct Changes {
-    /// `None`: nothing is kept.
+    /// `None`: changes are not captured.
     list: Option<List>,
     entry: EntryChanges,
     /// The open transaction has written the list.
@@ -89,8 +89,8 @@ impl Changes {
         Ok(changes)
     }
 
-    /// An overlay keeps no list. But SQLite runs some statements differently if there is a hook, so
-    /// it has one whenever the applier has.
+    /// For the private connection of an open transaction, which keeps no list. SQLite runs some
+    /// statements differently if there is a hook, so it gets one whenever the applier has one.
     pub(crate) fn of_overlay(connection: &Connection, rules: Rules) -> Result<Changes, Fatal> {
         if rules.is_reproducible && Setting::read(connection).map_err(failed)?.is_some() {
             connection.set_row_hook(Some(|_| ()));
@@ -102,7 +102,10 @@ impl Changes {
     fn follow_setting(&mut self, connection: &Connection) -> Result<(), Fatal> {
         let setting = Setting::read(connection).map_err(failed)?;
         match (setting, &mut self.list) {
-            (Some(setting), Some(list)) => (list.setting, list.oldest_us) = (setting, None),
+            (Some(setting), Some(list)) => {
+                list.setting = setting;
+                list.oldest_us = None;
+            }
             (Some(setting), None) => {
                 connection.set_row_hook(Some(on_row));
                 self.list = Some(List::new(connection, setting)?);
@@ -140,7 +143,7 @@ impl Changes {
         self.follow_setting(connection)
     }
 
-    /// The changes of all entries up to this one were sent on.
+    /// Notes that the changes up to this entry were delivered, so that they may be trimmed.
     pub fn note_sent(&mut self, upto: Index) {
         if let Some(list) = &mut self.list {
             list.setting.sent = upto;
@@ -263,7 +266,7 @@ impl Changes {
         self.list.as_ref().map(|list| list.setting)
     }
 
-    /// Adds that the database is another one from `index` on, which is no entry of the log.
+    /// Lists that the database was replaced at `index`, without a log entry.
     pub fn add_replaced(&mut self, index: Index, time_us: i64) {
         let mut records = Vec::new();
         encode_replaced(&mut records);
@@ -381,8 +384,8 @@ impl List {
                 if index_of(row) != index {
                     break;
                 }
-                rows = rows + 1;
-                bytes = bytes + chunk.len() as u64;
+                rows += 1;
+                bytes += chunk.len() as u64;
             }
             drop(chunks);
             let delete = format!(
@@ -409,8 +412,8 @@ fn remains(
     if records.is_empty() || connection.changes() > 0 {
         return Ok(!records.is_empty());
     }
-    // What triggers have changed counts even if it is undone, so that the rows must tell. To look
-    // at them takes far longer than the statement.
+    // SQLite counts the changes of triggers even if they are undone, so only the rows can tell.
+    // Reading them takes far longer than the statement, so it is done only in doubt.
     let is_uncertain = connection.total_changes() != began.total_changes
         || may_fail_partly(connection, [sql].into_iter())?;
     Ok(is_uncertain && changed_tables::are_in_force(connection, records)?)

@@ -1,4 +1,5 @@
 //! Runs one checkpoint on a thread and a connection of its own, while the applier goes on.
+//! `checkpoints` decides when.
 
 use crate::fatal::Fatal;
 use crate::sqlite::checkpoint_throttle::Throttle;
@@ -12,12 +13,12 @@ use std::thread::{Builder, JoinHandle};
 #[derive(Default)]
 pub struct Checkpointer {
     thread: RefCell<Option<JoinHandle<Result<(), SqliteError>>>>,
-    /// That of the latest checkpoint.
+    /// Limits the write rate of the latest checkpoint.
     pub(crate) throttle: Arc<Throttle>,
 }
 
 impl Checkpointer {
-    /// False: there is no thread for it. The one before must be finished.
+    /// Starts a checkpoint. The previous one must be finished. False: no thread could be spawned.
     pub fn start(&mut self, path: &Path) -> bool {
         let path = path.to_owned();
         let is_paced = sqlite::is_paced();
@@ -34,7 +35,8 @@ impl Checkpointer {
         };
         let thread = Builder::new().name("checkpoint".into()).spawn(work).ok();
         let is_started = thread.is_some();
-        assert!(self.thread.replace(thread).is_none(), "no failure may go unnoticed");
+        let previous = self.thread.replace(thread);
+        assert!(previous.is_none(), "no failure may go unnoticed");
         is_started
     }
 

@@ -52,8 +52,7 @@ const HURRY_PAGES: u32 = MOVE_PAGES / 2;
 /// can start again only if none is added meanwhile.
 const LAST_PAGES: u32 = 64;
 const LAST_PAGES_MAX: u32 = 400;
-/// From this number of pages on, all this is also done between two statements of one long entry: 66
-/// MB.
+/// From this number of pages on, checkpoints also run between the commits of one entry: 66 MB.
 const WITHIN_ENTRY_PAGES: u32 = 4 * MOVE_PAGES;
 /// From this number of pages on, long reads are interrupted: 1 GB.
 const INTERRUPT_PAGES: u32 = 256 * 1024;
@@ -70,7 +69,7 @@ const ALARM_PAGES: u32 = 32 * 1024;
 /// further attempt, since reads take longer on a busy machine.
 const HOLD_TIME: Duration = Duration::from_millis(100);
 const HOLD_TIME_MAX: Duration = Duration::from_secs(2);
-/// So often the applier looks at the reads while it waits for them.
+/// The interval at which the applier polls the reads while it waits for them.
 const HOLD_STEP: Duration = Duration::from_millis(1);
 /// A read that has run for this long will probably not end if we wait longer.
 const LONG_READ_TIME: Duration = Duration::from_secs(2);
@@ -81,9 +80,9 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 const PRESS_PAUSE: Duration = Duration::from_secs(1);
 /// If the WAL is far too large, reads that have run for longer than this are interrupted.
 const READ_TIME_GRANTED: Duration = Duration::from_secs(10);
-/// The same if the disk needs the space.
+/// Replaces `READ_TIME_GRANTED` if the disk needs the space.
 const READ_TIME_PRESSED: Duration = Duration::from_secs(1);
-/// Pages between two looks at the disk.
+/// Pages between two checks of the free disk space.
 const SPACE_INTERVAL_PAGES: u32 = 256;
 
 pub struct Checkpoints {
@@ -97,7 +96,7 @@ pub struct Checkpoints {
     pub background: Checkpointer,
     /// The size in pages when the other thread began its latest pass.
     started_at: u32,
-    /// The size in pages at the last look at the disk.
+    /// The size in pages at the last check of the free disk space.
     space_checked_at: u32,
     /// Reads have prevented a truncation, so writes do not wait for the next before this time.
     truncate_at: Option<Instant>,
@@ -105,7 +104,7 @@ pub struct Checkpoints {
 
 /// What was tried since the WAL last started from the beginning.
 struct Attempts {
-    /// The salt of that WAL.
+    /// The salt in the WAL's header, which changes with each restart of the WAL.
     salt: Option<[u8; 8]>,
     /// Size in pages at which pages are moved next, even if reads are in the way.
     move_at: u32,
@@ -148,7 +147,7 @@ impl Attempts {
         self.retry_at = Some(clock::now() + pause);
     }
 
-    /// So many pages have gathered through no fault of the other thread. It gets time for them.
+    /// Raises `force_at`, to give the checkpointer time for a backlog that it has not caused.
     fn allow_for(&mut self, pages: u32) {
         self.force_at = self.force_at.max(pages.saturating_add((pages / 2).min(RESTART_PAGES)));
     }
@@ -173,7 +172,7 @@ impl Checkpoints {
         }
     }
 
-    /// Reads that are held off when the WAL gets large. Without this none are.
+    /// Sets the readers that are held off when the WAL gets large.
     pub fn attach_readers(&mut self, readers: Arc<Readers>) {
         self.readers = Some(readers);
     }
@@ -206,7 +205,8 @@ impl Checkpoints {
         Metered::begin(connection, self.page_bytes, self.disk_space().cloned(), counts_journal)
     }
 
-    /// Some file systems need space to overwrite. The WAL keeps the pages until there is some.
+    /// Ignores the error of a full disk: some file systems need space even to overwrite. The WAL
+    /// keeps the pages until there is some.
     fn unless_full<T: Default>(&self, result: Result<T, Fatal>) -> Result<T, Fatal> {
         match (result, self.disk_space()) {
             (Err(fatal), Some(disk_space)) if fatal.is_of_full_disk() => {
@@ -478,7 +478,7 @@ impl Observer for Checkpoints {
     }
 }
 
-/// `None`: the index of the WAL is suspect.
+/// How far the WAL is checkpointed. `None`: the index of the WAL is suspect.
 fn moved(connection: &Connection) -> Option<WalPosition> {
     Wal::of(connection).map(|wal| wal.moved())
 }
@@ -488,7 +488,7 @@ enum DrainOutcome {
     Done,
     GivenUp,
     TimedOut,
-    /// By another process. That may last for hours, so it is no use to wait.
+    /// Another process holds the WAL. That may last for hours, so it is no use to wait.
     HeldOutside,
 }
 
@@ -502,19 +502,21 @@ fn drain(
 ) -> Result<DrainOutcome, Fatal> {
     let _held = readers.hold_transactions();
     let began = Instant::now();
-    let mut progress = (moved(connection), began);
+    let mut last_moved = moved(connection);
+    let mut last_moved_at = began;
     let drained = readers.overlays().releasing_snapshots(|| {
         loop {
             readers.slow.defer();
             let oldest = readers.oldest_read();
-            let stalled = progress.1.elapsed();
-            // In steps, because SQLite would go on waiting for a lock that newer reads have taken.
+            let stalled = last_moved_at.elapsed();
+            // Wait briefly, or SQLite would keep waiting for a lock that newer reads have taken.
             if connection.checkpoint_restart(wait.min(HOLD_STEP), BUSY_TIMEOUT_MS)? {
                 break Ok(DrainOutcome::Done);
             }
             let now_moved = moved(connection);
-            if now_moved != progress.0 {
-                progress = (now_moved, Instant::now());
+            if now_moved != last_moved {
+                last_moved = now_moved;
+                last_moved_at = Instant::now();
             } else if stalled >= HOLD_TIME / 2 && oldest.is_none_or(|age| age < stalled / 4) {
                 break Ok(DrainOutcome::HeldOutside);
             }

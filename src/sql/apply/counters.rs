@@ -49,16 +49,18 @@ pub struct Saved {
     /// What `total_changes()` gave to a client.
     total_changes: i64,
     pub last_insert_rowid: i64,
-    /// Last insert id and rows affected, as results show them.
-    pub shown: (i64, i64),
+    /// The last insert id and the rows affected, as results show them.
+    pub last_insert_id: i64,
+    pub rows_affected: i64,
 }
 
 impl Saved {
-    pub fn new(connection: &Connection, shown: (i64, i64)) -> Saved {
+    pub fn new(connection: &Connection, last_insert_id: i64, rows_affected: i64) -> Saved {
         Saved {
             total_changes: total(connection),
             last_insert_rowid: connection.last_insert_rowid(),
-            shown,
+            last_insert_id,
+            rows_affected,
         }
     }
 

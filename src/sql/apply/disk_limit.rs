@@ -1,4 +1,5 @@
-//! Limits the disk space of a request, in proportion to its steps. Applier thread.
+//! Limits the disk space of a request, in proportion to its budget of VM steps. `step_budget`
+//! checks the limit on the applier thread while a statement runs.
 //!
 //! Steps do not show how much a statement writes: a few rows may be large, and triggers may
 //! multiply them until the disk is full.
@@ -12,9 +13,9 @@
 //! spills from the cache again and again. So the cache has a fixed size there. It still holds pages
 //! of earlier entries, and two nodes may count up to about 4 MB differently.
 //!
-//! A node that has crashed within the entry counts up to 16 MB too few there.
+//! A node that has crashed within the entry counts up to 16 MB too few at those levels.
 //!
-//! At level 4 they may differ by the few pages that a statement is using, and by new pages that a
+//! At level 4 nodes may differ by the few pages that a statement is using, and by new pages that a
 //! partial rollback has left in the cache. Only a statement that ends by itself in between could
 //! have different results.
 
@@ -39,7 +40,7 @@ const BEYOND_BYTES: u64 = 32 * 1024 * 1024;
 pub(super) struct Usage {
     /// What the entry has used up for good.
     used: u64,
-    /// The size of the database when `used` last followed it.
+    /// The size of the database when its growth was last added to `used`.
     database_bytes: u64,
     was_passed: bool,
 }
@@ -55,12 +56,12 @@ pub(super) fn scoped() -> Scoped<Usage> {
     Scoped::set(&USAGE, UNUSED)
 }
 
-/// Only the applier at level 4 enters its cache.
+/// Whether occupied pages are counted. Only the applier enters a page cache, from level 4 on.
 fn counts_occupied() -> bool {
     page_cache::is_entered()
 }
 
-/// A number that never falls within an entry.
+/// The running count of used bytes. It never falls within an entry.
 fn used() -> u64 {
     if counts_occupied() { USAGE.with_borrow(|it| it.used) } else { bytes_written() }
 }
@@ -73,11 +74,11 @@ pub fn bytes_max(vm_steps_max: u64) -> u64 {
 /// The bytes that an entry has used.
 #[derive(Clone, Copy)]
 pub struct Bytes {
-    /// Before a crash, or before the entry was applied alone.
+    /// The bytes used before a crash, or before the entry was applied alone.
     before: u64,
     /// [`used`] when the entry began.
     began_at: u64,
-    /// What it may use in addition to its limit.
+    /// The bytes that the entry may use in addition to its limit.
     extra: u64,
 }
 
@@ -86,7 +87,7 @@ impl Bytes {
         Bytes { before, began_at: used(), extra: 0 }
     }
 
-    /// The same with a limit that is higher by `extra`.
+    /// Returns this count with a limit that is higher by `extra`.
     pub fn with_extra(self, extra: u64) -> Bytes {
         Bytes { extra, ..self }
     }
@@ -96,7 +97,7 @@ impl Bytes {
         Bytes::begin(written).with_extra(self.extra)
     }
 
-    /// What must be remembered across a crash.
+    /// The bytes used so far, which must be remembered across a crash.
     pub fn written(self) -> u64 {
         self.before + used() - self.began_at
     }
@@ -117,7 +118,7 @@ impl Bytes {
     }
 }
 
-/// Whether the running statement must end.
+/// Whether the usage exceeds `used_max`, so that the running statement must end.
 pub(super) fn passes(used_max: u64) -> bool {
     let Some(left) = used_max.checked_sub(used()) else { return true };
     let passes = counts_occupied()
@@ -148,7 +149,7 @@ pub fn entry_begins(connection: &Connection) -> Result<(), Fatal> {
     measure_growth(connection).map(drop)
 }
 
-/// To be called before such a commit.
+/// Charges the growth of the database to the entry. Call it before a statement is committed.
 pub fn count_growth(connection: &Connection) -> Result<(), Fatal> {
     let growth = measure_growth(connection)?;
     USAGE.with_borrow_mut(|it| it.used += growth);

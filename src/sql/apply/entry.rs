@@ -1,4 +1,8 @@
-//! Applies one entry: inside the transaction of its group, or alone in transactions of its own.
+//! Applies one log entry: dispatches on its action, and records it as the applied entry.
+//!
+//! `group` first tries an entry in the transaction that it shares with its neighbours. If that is
+//! impossible, as for DDL, the entry is applied *alone*, in transactions of its own. A *repeat* is
+//! an entry whose request id was applied before: it gets the stored outcome and does not run.
 
 use crate::apply::applier::Applier;
 use crate::apply::entry_guard::{EntryGuard, EntryInputs};
@@ -33,11 +37,11 @@ pub(crate) struct Entry<'a> {
     pub id: LogId,
 }
 
-/// How an entry has fared in its group. Unless it is applied, the caller must roll back.
+/// The result of trying an entry in its group. Unless it is applied, the caller must roll back.
 pub(super) enum InGroup {
     Applied(Outcome),
     NeedsAlone,
-    /// With it, the transaction takes too much disk space.
+    /// With this entry, the group's transaction takes too much disk space.
     TooLarge,
 }
 
@@ -58,6 +62,7 @@ impl Entry<'_> {
         })
     }
 
+    /// Returns `None` if the entry must be applied alone.
     fn try_in_group(&mut self, item: &Item) -> Result<Option<Outcome>, Fatal> {
         debug_assert_eq!(
             self.id.index,
@@ -97,6 +102,7 @@ impl Entry<'_> {
         Ok(Some(applied.outcome))
     }
 
+    /// Runs a command that is not a repeat. Returns `None` if it must be applied alone.
     fn run_in_group(&mut self, command: &Command) -> Result<Option<Applied>, Fatal> {
         // A cluster that has only its settings has not been written to, and has no time yet.
         if !matches!(command.action, Action::Configure(_)) {
@@ -106,7 +112,8 @@ impl Entry<'_> {
         let id = self.id;
         let applied = match &command.action {
             _ if db.large.refuses_entry() => Some(large::refuse(db, command)?),
-            // Otherwise the refusal of one queued write would drop all others.
+            // Queued writes of several clients go alone if the disk may lack room. Otherwise the
+            // refusal of one would drop all others.
             _ if db.large.mark.is_some() && db.large.is_queued() => None,
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 RequestRun::new(db, id, command, request, false).run_in_group()?
@@ -115,13 +122,13 @@ impl Entry<'_> {
                 batch::apply(db, id.index, command.seed, steps, false)?.map(Applied::from)
             }
             Action::Commit(steps) => commit::apply(db, id.index, steps, false)?,
-            // It stands for a refused write, whose key is not known and must stay unused.
+            // This barrier replaces a refused write, whose idempotency key must stay unused.
             Action::Barrier if db.rules.asks_for_space && command.request.is_some() => {
                 return large::refuse(db, command).map(Some);
             }
             Action::Vacuum | Action::Optimize { .. } => None,
             Action::LoadScript(script) if db.observers.load_parts.has(&script.parts) => None,
-            action => return Ok(Some(self.keep_records(action)?.into())),
+            action => return Ok(Some(self.apply_bookkeeping(action)?.into())),
         };
         if let Some(applied) = &applied {
             self.note_change(Some(command), applied);
@@ -130,7 +137,7 @@ impl Entry<'_> {
     }
 
     /// Applies an action that changes only our own table.
-    fn keep_records(&mut self, action: &Action) -> Result<Outcome, Fatal> {
+    fn apply_bookkeeping(&mut self, action: &Action) -> Result<Outcome, Fatal> {
         let db = &mut *self.db;
         let index = self.id.index;
         let error = |text| Outcome::error(text, Repeat::First);
@@ -181,7 +188,7 @@ impl Entry<'_> {
     }
 
     /// Records that the entry may have changed data. A commit counts only if it has taken effect,
-    /// because that is how the next one of its group knows.
+    /// because a commit that was validated on top of it checks this (`Commit::follows`).
     fn note_change(&mut self, command: Option<&Command>, applied: &Applied) {
         let is_change = match command.map(|it| &it.action) {
             Some(Action::Commit(_)) => applied.has_effects,
@@ -193,9 +200,8 @@ impl Entry<'_> {
         }
     }
 
-    /// Every statement of the entry that has just run has failed and has changed nothing.
-    /// (`INSERT OR FAIL` can fail and still change something.)
-    /// Every node must say the same, also one that had lost results in a crash.
+    /// Whether every statement of the entry has failed and changed nothing. (`INSERT OR FAIL` can
+    /// fail and still change rows.) All nodes must agree, even one that `lost` results in a crash.
     fn has_only_failed(
         &self,
         command: &Command,
@@ -204,7 +210,7 @@ impl Entry<'_> {
     ) -> Result<bool, Fatal> {
         let outcome = &applied.outcome;
         if matches!(command.action, Action::LoadCommit(_)) {
-            // It was refused: a load that is not exchanges the database, and never gets here.
+            // Only a refused load gets here. An accepted one replaces the database instead.
             return Ok(true);
         }
         if matches!(command.action, Action::LoadScript(_)) && outcome.request_error.is_some() {
@@ -261,8 +267,8 @@ impl Entry<'_> {
             is_skipped: how == Disposition::Skipped,
         };
         let write = |db: &mut Applier| db.observers.entry_ended(&db.connection, &entry);
-        // Rows that are kept for a repetition count as the client's data, or deletes could fill
-        // the disk with them.
+        // Result rows that are stored for repeats count as the client's use of disk space.
+        // Otherwise `DELETE ... RETURNING` could fill the disk with them.
         match request.is_some() && row_bytes(std::slice::from_ref(outcome)) > 0 {
             true => self.db.with_foreign_keys_off(write)?,
             false => marks::record(self.db, write)?,
@@ -286,9 +292,8 @@ impl Entry<'_> {
         {
             return Err(Fatal::new(format!("entry {id} repeats another, yet was to be applied")));
         }
-        if std::mem::take(&mut self.db.observers.schema.wants_reload)
-            || matches!(command.action, Action::Optimize { .. })
-        {
+        let wants_reload = std::mem::take(&mut self.db.observers.schema.wants_reload);
+        if wants_reload || matches!(command.action, Action::Optimize { .. }) {
             self.db.observers.schema.reload(&self.db.connection)?;
         }
         let _guard = EntryGuard::enter(EntryInputs::of(&self.db.record, Some(command)));
@@ -311,7 +316,7 @@ impl Entry<'_> {
         Ok(applied.outcome)
     }
 
-    /// Leaves the last transaction of the entry open.
+    /// Runs the command, and leaves its last transaction open for `commit_alone`.
     fn run_alone(&mut self, command: &Command) -> Result<Applied, Fatal> {
         let db = &mut *self.db;
         let id = self.id;
@@ -348,7 +353,7 @@ impl Entry<'_> {
         applied: &mut Applied,
         lost: Lost,
     ) -> Result<Option<String>, Fatal> {
-        // Only an entry that is alone has these rows, so nobody may notice that they go.
+        // Only an entry that is alone has rows of progress, so no counter may show their removal.
         let before = self.db.save_counters();
         self.db.with_foreign_keys_off(|applier| applier.observers.partial_results.remove_rows())?;
         self.db.restore_counters(&before);
@@ -396,7 +401,7 @@ impl Entry<'_> {
         }
     }
 
-    /// Sets the state of the connection to what the entry may know.
+    /// Resets the connection for the entry, so that its SQL sees the same state on every replica.
     fn start(&mut self, command: &Command, is_alone: bool) -> Result<(), Fatal> {
         debug_assert_eq!(
             self.db.rules.level, self.db.record.level,
@@ -407,12 +412,13 @@ impl Entry<'_> {
         let refusals = supervision::entry_begins(id, command, self.db.rules);
         large::entry_begins(self.db, id, command, is_alone, refusals)?;
         self.note_time(command.unix_time_us);
-        // A request that writes no row returns the numbers of the write before it, by any user.
+        // A request that writes no row returns the counters of the previous write, by any user. A
+        // user with restricted grants must not see those.
         if command.grants().is_some() && progress.statements == 0 {
             self.db.record.last_insert_id = 0;
             self.db.record.rows_affected = 0;
         }
-        // A session puts its own in force, and a reservation needs none.
+        // A session sets its own PRAGMAs, and a reservation of rowids needs none.
         if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {
             self.db.switch_settings(progress.settings)?;
         }
@@ -442,7 +448,7 @@ fn has_local_results(command: &Command) -> bool {
 /// How an entry got its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Disposition {
-    /// Perhaps without some results.
+    /// The entry has run. The value says which of its results were lost in a crash.
     Applied(Lost),
     /// It was not applied: the nodes have agreed on that, or the operator wants it.
     Skipped,

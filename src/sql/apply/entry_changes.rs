@@ -1,5 +1,6 @@
-//! What the entry that runs has changed so far, until it is written: see `changes`. Applier thread
-//! only.
+//! Buffers the changes of the running log entry for `changes`, on the applier thread. A *record*
+//! encodes one change, or describes the table of the rows after it. Records are packed into
+//! *chunks*, each of which is stored as one row for the readers of the change stream.
 
 use crate::apply::observer::UndoableList;
 use crate::fatal::Fatal;
@@ -24,7 +25,7 @@ pub struct EntryChanges {
     /// After each item of `records`: what the entry has listed. The last one counts.
     pub listed: UndoableList<Listed>,
     pub chunk: OpenChunk,
-    /// What is in chunks.
+    /// The totals of the records that are in chunks.
     pub packed: Listed,
 }
 
@@ -36,7 +37,7 @@ pub struct Listed {
     pub bytes: usize,
     /// The description of the table of the last rows.
     pub table: Arc<[u8]>,
-    /// The tables that must be read again.
+    /// The tables whose changes are not listed row by row, so that clients must read them again.
     pub unlisted: Vec<String>,
 }
 
@@ -50,9 +51,11 @@ pub struct OpenChunk {
     pub records: Vec<u8>,
     /// The description of the table of the last rows. Each chunk has its own copy.
     pub table: Vec<u8>,
+    /// `records` already holds that description.
     pub has_table: bool,
     /// The size of its row in the database; 0: it is not there.
     pub written_bytes: usize,
+    /// The stored row has all of `records`.
     pub is_complete: bool,
 }
 

@@ -1,4 +1,6 @@
-//! Owns the thread's state for one entry, or for one step of a transaction on an overlay.
+//! Sets the thread-local state that SQLite's callbacks read, such as the clock and random numbers.
+//! `entry` holds an [`EntryGuard`] while it applies a log entry. An overlay (the private view on
+//! which an open transaction runs) holds one for each statement.
 //!
 //! Replicas restart at different entries, and an overlay moves between threads. So all of this
 //! state begins anew from [`EntryInputs`], and is restored when the guard is dropped. What lasts
@@ -18,16 +20,17 @@ use std::sync::Arc;
 pub(crate) struct EntryInputs {
     /// What SQL sees as `now`, in microseconds since the Unix epoch.
     pub time_us: i64,
-    /// With `seed`, the key of its random numbers.
+    /// The log index. Together with `seed`, it determines the entry's random numbers.
     pub index: u64,
     pub seed: u64,
+    /// What the user may read and write. `None`: no grants restrict the entry.
     pub grants: Option<Arc<Grants>>,
-    /// The entry shares its transaction, and must leave it if that gets large.
+    /// The entry shares a transaction with earlier ones, and must leave if that gets large.
     pub may_split: bool,
 }
 
 impl EntryInputs {
-    /// For the entry that follows the applied one, and holds this command.
+    /// The inputs of the entry that follows the applied one and holds `command`.
     pub(super) fn of(record: &Record, command: Option<&Command>) -> EntryInputs {
         let time_us = command.map_or(record.time_us, |command| match &command.action {
             // A transaction keeps the time that its client has seen.
@@ -35,7 +38,7 @@ impl EntryInputs {
             Action::Batch(Batch { told: Some(observed), .. }) => observed.time_us,
             _ => time::after_at(record.level, record.time_us, command.unix_time_us),
         });
-        // A write from an outbox keeps the time of its acceptance, unless that is in the future.
+        // A write that an edge replica has queued keeps its own time, unless that is in the future.
         let accepted_us = command.and_then(Command::outbox).map(|id| id.time_us.max(0));
         EntryInputs {
             time_us: accepted_us.map_or(time_us, |accepted_us| accepted_us.min(time_us)),
@@ -50,10 +53,10 @@ impl EntryInputs {
 pub(crate) struct EntryGuard {
     _clock: Scoped<Option<i64>>,
     _grants: Scoped<Option<Arc<Grants>>>,
-    /// Each statement restarts it. What SQLite writes later for that statement, such as statistics,
-    /// goes on with its numbers.
+    /// Each statement reseeds this generator. What SQLite writes later for that statement, such as
+    /// statistics, continues its sequence.
     _random: Scoped<Random>,
-    /// It carries the findings from the compilation of a statement to its run and its error.
+    /// Carries what the authorizer found while a statement compiled to its run and its error.
     _authorizer: Scoped<Authorizer>,
     _change_counts: Scoped<Corrections>,
     _disk_usage: Scoped<Usage>,

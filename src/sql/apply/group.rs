@@ -1,4 +1,7 @@
-//! Applies a batch of entries in as few groups as possible. A group has one transaction.
+//! Applies a batch of log entries for the `Writer`, with as few commits as possible.
+//!
+//! A *group* is a run of entries that share one SQLite transaction. An entry that cannot share one,
+//! such as DDL, is applied *alone*. Replicas group differently, so no outcome may depend on it.
 
 use crate::apply::applier::Applier;
 use crate::apply::entry::{Entry, InGroup};
@@ -25,9 +28,9 @@ pub(super) fn row_bytes(outcomes: &[Outcome]) -> usize {
 /// What the entry after a group of entries needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
-    /// Transactions of its own.
+    /// The entry needs transactions of its own.
     Alone,
-    /// Nothing special.
+    /// The entry can begin the next group.
     More,
 }
 
@@ -60,11 +63,12 @@ pub(crate) fn apply_batch(
 struct Groups<'a> {
     db: &'a mut Applier,
     outcomes: &'a mut Vec<Outcome>,
-    /// Nothing is committed before it has returned.
+    /// Blocks until the entries are durable in the log. Nothing is committed before.
     await_durable: &'a dyn Fn(),
 }
 
 impl Groups<'_> {
+    /// Returns early if waiting clients should get the outcomes so far first.
     fn apply_all(&mut self, mut rest: &[(LogId, Item)]) -> Result<(), Fatal> {
         while let Some((first, _)) = rest.first() {
             if !self.outcomes.is_empty()
@@ -77,10 +81,8 @@ impl Groups<'_> {
             let (together, next) = if is_begun || self.db.needs_alone == Some(*first) {
                 (0, Next::Alone)
             } else if first.index <= self.db.singly_to {
-                self.apply_together(&rest[..1]).map(|(done, next)| match done {
-                    0 => (0, next),
-                    _ => (done, Next::More),
-                })?
+                let (done, next) = self.apply_together(&rest[..1])?;
+                (done, if done == 0 { next } else { Next::More })
             } else {
                 self.apply_together(rest)?
             };
@@ -90,7 +92,7 @@ impl Groups<'_> {
             );
             rest = &rest[together..];
             if let (Next::Alone, [(id, item), after @ ..]) = (next, rest) {
-                // It may take minutes, and the clients of earlier entries must not wait for that.
+                // This entry may take minutes, and the clients of earlier ones must not wait.
                 if !self.outcomes.is_empty() && supervision::has_clients() {
                     self.db.needs_alone = Some(*id);
                     return Ok(());
@@ -134,12 +136,12 @@ impl Groups<'_> {
                     InGroup::Applied(outcome) => outcome,
                     InGroup::NeedsAlone => break,
                     InGroup::TooLarge => {
-                        // The count includes the entries before it, so it is tried as the first.
+                        // The size includes earlier entries, so retry this one in a new group.
                         next = if done > 0 { Next::More } else { Next::Alone };
                         break;
                     }
                 };
-                // The next entry must not inherit a count: replicas group entries differently.
+                // The next entry must not inherit violations of deferred foreign keys.
                 if self.db.connection.counts_deferred_violations() {
                     break;
                 }
@@ -149,6 +151,7 @@ impl Groups<'_> {
                 rows += row_bytes(std::slice::from_ref(&outcome));
                 self.outcomes.push(outcome);
                 done += 1;
+                // Marked entries wait for the leader's check of disk space (`marks`).
                 let is_marked = |item: &Item| self.db.rules.has_marks && item.is_marked();
                 if done < upto
                     && (rows > ROW_BYTES_MAX
@@ -184,8 +187,8 @@ impl Groups<'_> {
         if self.db.try_commit_when("committing entries", self.await_durable)?.is_none() {
             return Ok((upto, next));
         }
-        // The content of some client is the reason. To find out which one, the entries are applied
-        // one by one.
+        // The commit has failed on some client's data. To find out whose, the first entry that ran
+        // SQL is applied alone, after the entries before it.
         let mut tried = entries[..upto].iter().zip(&self.outcomes[first..]);
         let suspect = tried
             .position(|((_, item), outcome)| item.has_sql() && outcome.repeat == Repeat::First);

@@ -1,4 +1,5 @@
-//! What a log entry holds for the state machine.
+//! The decoded content of a Raft log entry. The applier thread builds an [`Item`] for each entry,
+//! and uses its methods to cut the log into batches for `Writer::apply_batch`.
 
 use crate::fatal::Fatal;
 use ferrolite_base::command::{Action, Command, DecodeError, Payload, Tag, codec};
@@ -21,7 +22,7 @@ pub enum Item {
 }
 
 impl Item {
-    /// What an entry of the log holds.
+    /// Decodes a log entry. A command with SQL stays encoded until [`Item::open`].
     ///
     /// # Errors
     /// This build does not understand the command. It must not be skipped: this replica of the
@@ -38,7 +39,7 @@ impl Item {
         })
     }
 
-    /// The item with nothing left to decode.
+    /// Decodes an [`Item::Encoded`], and borrows any other item. `id` is for the error message.
     pub fn open(&self, id: LogId) -> Result<Cow<'_, Item>, Fatal> {
         let Item::Encoded(bytes) = self else { return Ok(Cow::Borrowed(self)) };
         let command = Command::from_payload(Payload::Shared(Arc::clone(bytes))).map_err(|error| {
@@ -65,7 +66,7 @@ impl Item {
         }
     }
 
-    /// The leader has marked the entry (`marks`).
+    /// The leader has marked the entry, so its commit waits for a check of disk space (`marks`).
     pub(super) fn is_marked(&self) -> bool {
         match self {
             Item::Command(command) => codec::is_marked_seed(command.seed),

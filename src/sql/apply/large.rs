@@ -1,10 +1,10 @@
 //! Lets the leader refuse a transaction for which the disks have no room, from feature level 6 on.
 //!
 //! A transaction that may have taken more than 4 MiB waits for the leader's decision before it
-//! commits (`applying`). The leader may refuse only one that holds a single entry and has
-//! certainly taken 10 MiB, because replicas group entries and count pages differently
-//! (`sqlite::disk_space`). So no replica has committed it. Each puts the entry down and applies it
-//! again.
+//! commits (`applying`). The leader may refuse only one that holds a single entry and has certainly
+//! taken 10 MiB, because replicas group entries and count pages differently (`sqlite::disk_space`).
+//! So no replica has committed it. After a refusal, each replica rolls the entry back and applies
+//! it again.
 //!
 //! Then the whole entry fails without running. If a part of it is committed, or if it holds the
 //! queued writes of several clients, only the first statement of the transaction does, and with it
@@ -44,16 +44,16 @@ thread_local! {
     static SPLITS: RefCell<bool> = const { RefCell::new(false) };
 }
 
-/// What is known of the open transaction.
+/// What the decision about disk space needs to know of the open transaction.
 #[derive(Default)]
 pub(crate) struct LargeTransaction {
-    /// Its last entry that can be refused.
+    /// The transaction's last entry that can be refused.
     subject: Option<Subject>,
     /// The statements of that entry that are refused.
     refused: Vec<u32>,
-    /// Its first statement that has run.
+    /// The number of the first statement that has run in the transaction.
     first: Option<u32>,
-    /// Its last entry, if it has several.
+    /// The transaction's last entry, if it has several.
     pub shared_to: Option<Index>,
     /// The leader may have refused an earlier entry of the group for its mark, or this one for its
     /// size in a group that it has left.
@@ -66,15 +66,15 @@ struct Subject {
     id: LogId,
     is_queued: bool,
     is_alone: bool,
-    /// A part of it is committed.
+    /// A part of the entry is committed.
     is_begun: bool,
     is_marked: bool,
-    /// All of its transactions may commit.
+    /// The leader has allowed all transactions of the entry to commit.
     is_decided: bool,
 }
 
 impl LargeTransaction {
-    /// The entry is the next in the transaction of a group.
+    /// Notes that the entry `id` joins the transaction that a group of entries shares.
     pub(super) fn join(&mut self, id: LogId, is_first: bool) {
         if is_first {
             self.subject = None;
@@ -127,14 +127,14 @@ impl LargeTransaction {
         Some(StatementId { entry: subject.id.index, number })
     }
 
-    /// A transaction that follows another of its entry waits if it is larger than this. As with
-    /// cancellation points, a running sum would be lost in a crash.
+    /// The size above which a later transaction of an entry waits. It is derived from the number of
+    /// the statement, because a running sum of sizes would be lost in a crash.
     fn point_bytes(&self) -> Option<u64> {
         let first = self.first.filter(|_| self.subject.is_some_and(|it| it.is_begun))?;
         Some(POINT_BYTES.start + supervision::spread(first, POINT_BYTES.end - POINT_BYTES.start))
     }
 
-    /// Where it begins, if its mark makes every replica wait.
+    /// The transaction's first statement, if its mark makes every replica wait.
     pub fn marked(&self) -> Option<StatementId> {
         self.mark.filter(|mark| mark.is_certain).map(|mark| mark.begins)
     }
@@ -296,7 +296,7 @@ fn await_decision(case: SpaceRequest) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// SQLite passes over some failed writes, and a virtual table may too.
+/// Fails if a write has found no room. SQLite ignores some failed writes, as may a virtual table.
 fn check_space() -> Result<(), Fatal> {
     disk_space::shortfall().map_or(Ok(()), |_| Err(Fatal::undecided()))
 }

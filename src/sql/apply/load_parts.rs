@@ -1,4 +1,5 @@
-//! The parts of a loaded file that have arrived so far, as rows of the reserved table.
+//! Collects the parts of a load: a database file or SQL that arrives in several log entries.
+//! `entry` stores each part as a row of our reserved table, until a last entry commits the load.
 //!
 //! Applier thread only. There is one load at a time. The first part of another load replaces all
 //! parts before it. If a load has not continued for long, the next entry removes its parts. Both

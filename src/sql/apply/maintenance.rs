@@ -34,7 +34,7 @@ pub(super) fn optimize_for(
     meta.facts.optimize.map_or(Ok(None), |mask| optimize(db, mask))
 }
 
-/// Applies such an entry, and undoes all of it after a failure. Leaves a transaction open.
+/// Applies an `Optimize` entry, and undoes all of it after a failure. Leaves a transaction open.
 pub(super) fn apply_optimize(db: &mut Applier, mask: u32) -> Result<Outcome, Fatal> {
     supervision::show("PRAGMA optimize");
     db.begin()?;
@@ -42,7 +42,7 @@ pub(super) fn apply_optimize(db: &mut Applier, mask: u32) -> Result<Outcome, Fat
         db.connection.preserve_statistics(true);
         let outcome = optimize_or_undo(db, mask);
         db.connection.preserve_statistics(false);
-        // A value may be too long for a histogram. SQLite's bounded analysis makes none.
+        // Retry a failure with SQLite's bounded analysis: a value may be too long for a histogram.
         if !outcome.as_ref().is_ok_and(|it| it.request_error.is_some()) {
             return outcome;
         }

@@ -1,9 +1,10 @@
-//! Lets the leader refuse small transactions too, from feature level 7 on.
+//! Lets the leader refuse even small transactions when disks are nearly full (feature level 7).
 //!
-//! A marked transaction waits for the decision whatever its size (`large`). The leader marks an
-//! entry unless the disks have room for the most that it can take without being large. An entry of
-//! many transactions has no such bound, so it marks itself once it has made the database much
-//! larger. With each decision, the leader then exempts as many statements as there is room for.
+//! Usually only a large transaction waits for the leader's decision before it commits (`large`). A
+//! *marked* one waits whatever its size. The leader marks an entry unless the disks have room for
+//! the most that it can take without being large. An entry of many transactions has no such bound,
+//! so it marks itself once it has made the database much larger. With each decision, the leader
+//! then exempts as many statements as there is room for.
 //!
 //! A marked transaction that makes the database larger must leave half of `-disk-min-free`. Others
 //! may go further, so that deletes and `DROP` get through.
@@ -16,21 +17,22 @@ use crate::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES, SMALL_GROWTH
 use ferrolite_base::command::StatementId;
 use raft::LogId;
 
-/// Of a transaction that waits for the decision on this replica.
+/// The mark of a transaction that waits for the leader's decision on this replica.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
-    /// It waits on every replica, so it may be refused.
+    /// The transaction waits on every replica, so the leader may refuse it.
     pub is_certain: bool,
     /// The statement after the last commit.
     pub begins: StatementId,
-    /// The size of the database at its beginning.
+    /// The bytes of the database when the transaction began.
     size: u64,
-    /// What our own records have added to that.
+    /// The bytes that our own records have added since.
     own_growth: u64,
 }
 
 impl Mark {
-    /// For the transaction that begins now. `is_marked`: the leader has marked its entry.
+    /// The mark of the transaction that begins now, if it must wait. `is_marked`: its entry is
+    /// marked.
     pub fn of(
         db: &Applier,
         id: LogId,
@@ -46,7 +48,8 @@ impl Mark {
         Ok(waits.then_some(Mark { is_certain, begins, size, own_growth: 0 }))
     }
 
-    /// What its client has added to a database that now has this size. Even a `DROP` is recorded.
+    /// The bytes that the client has added, if the database now has `size`. Our own records are
+    /// left out, because even a `DROP` adds some.
     pub fn growth(self, size: u64) -> u64 {
         size.saturating_sub(self.size + self.own_growth.min(SMALL_GROWTH_BYTES))
     }
@@ -56,7 +59,7 @@ fn database_bytes(db: &Applier) -> Result<u64, Fatal> {
     own_table::number(&db.connection, "PRAGMA page_count").map(disk_space::bytes_of)
 }
 
-/// Writes our own records of a transaction.
+/// Runs `write`, which writes our own records, and does not count their size as the client's.
 pub(super) fn record(
     db: &mut Applier,
     write: impl FnOnce(&mut Applier) -> Result<(), Fatal>,

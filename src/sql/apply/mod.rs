@@ -1,7 +1,17 @@
-//! Applies log entries to the database. Applier thread only.
+//! Applies log entries to the database. The way in is `group::apply_batch`, which the `Writer`
+//! calls on the applier thread.
 //!
-//! Everything here must give the same results on every node, however entries are grouped. So it may
-//! depend on the entry and on the database, and on nothing else.
+//! Everything here must give the same results on every node, however entries are grouped. So a
+//! result may depend on the entry and on the database, and on nothing else.
+//!
+//! # Terms
+//!
+//! - A *group* is a run of entries that share one SQLite transaction. An entry that is applied
+//!   *alone* has one or more transactions to itself.
+//! - A *request* is a list of SQL strings. A *session* acts as one SQLite connection of a client.
+//! - An *overlay* is a private view of the database, on which an open transaction runs.
+//! - The *feature level* is the version of the rules by which the cluster applies entries.
+//! - The *reserved table*, `sqlite_ferrolite`, holds our own records and is hidden from clients.
 //!
 //! # The flow
 //!

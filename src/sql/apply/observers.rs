@@ -1,4 +1,5 @@
-//! The list of all observers of the applying connection.
+//! The list of all observers: the state in memory that must follow the commits and rollbacks of the
+//! applying connection. `Applier` reports each event to [`Observers`], which passes it to them all.
 
 use crate::apply::changes::Changes;
 use crate::apply::checkpoints::Checkpoints;

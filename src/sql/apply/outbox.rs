@@ -1,5 +1,6 @@
-//! What has become of the writes from the outboxes of edge replicas (feature level 7). Applier
-//! thread only. This is part of the replicated state, and it never expires.
+//! Deduplicates the writes that edge replicas (devices) have queued in their outboxes, from feature
+//! level 7 on. The numbered writes of one outbox are a *stream*. `request_ids` calls [`Streams`] on
+//! the applier thread. The outcomes are part of the replicated state, and never expire.
 //!
 //! The outcome of such a write has one of three forms:
 //! - No error: it is committed.
@@ -50,7 +51,7 @@ struct Span {
     position: u64,
     first: u64,
     last: u64,
-    /// `None`: they are committed.
+    /// The error with which the writes were rejected. `None`: they are committed.
     error: Option<String>,
 }
 
@@ -98,8 +99,8 @@ impl Streams {
         })
     }
 
-    /// The outcome of a write that must not run now. It names no earlier entry, because a span
-    /// stands for many.
+    /// The outcome of a write that is a repeat or has come too early. `None`: the write must run.
+    /// The outcome names no earlier entry, because a span stands for many.
     pub fn lookup(&mut self, id: &OutboxId) -> Result<Option<Outcome>, Fatal> {
         let last = self.slot(&id.stream, SLOT_LAST)?.span;
         if last.as_ref().map_or(0, |span| span.last) < id.after {

@@ -4,7 +4,7 @@
 //! Each commit of a statement adds a row to the reserved table. The commit that ends the entry
 //! removes these rows. They tell where in the request to continue. (Statements that are done are
 //! not even compiled again: after they have run, they may no longer compile.) For an entry with a
-//! request id, they also hold the results for the client. An entry that is only put down, as for
+//! request id, they also hold the results for the client. An entry that is only interrupted, as for
 //! lack of space, still has its client, so all of its results stay in memory too.
 //!
 //! The format of a row, integers little-endian: number of strings that ended since the last row
@@ -47,9 +47,19 @@ pub struct PartialResults {
     /// The row for the statement that has just ended: its number and value. It is written with the
     /// next commit.
     next_row: Option<(i64, Vec<u8>)>,
-    /// The rows of that statement. `None`: it has failed.
-    next_rows: Option<Option<Rows>>,
+    /// The rows of that statement, for `cached`.
+    next_rows: NextRows,
     pub cached: CachedResults,
+}
+
+/// What the next commit does with the cached rows of the running SQL string.
+#[derive(Default)]
+enum NextRows {
+    /// The statement has failed, or results are not cached.
+    #[default]
+    Clear,
+    /// The statement has succeeded, with or without rows.
+    Update(Option<Rows>),
 }
 
 /// The results of an unfinished entry up to its last commit. They outlive the connection, and
@@ -59,7 +69,7 @@ pub struct CachedResults {
     /// The entry, and the number of its statements that are done.
     upto: (Index, u64),
     results: Vec<StatementResult>,
-    /// Those of the string that has begun.
+    /// The pending rows of the SQL string that has begun.
     rows: PendingRows,
 }
 
@@ -68,9 +78,9 @@ pub struct CachedResults {
 pub enum Lost {
     #[default]
     Nothing,
-    /// Only errors.
+    /// Only errors are missing.
     Errors,
-    /// Others too, or that is not known.
+    /// Successful results may be missing too.
     Results,
 }
 
@@ -79,13 +89,13 @@ pub enum Lost {
 struct EntryResults {
     /// The entry has a request id, so its results may be asked for after a crash.
     keeps_results: bool,
-    /// It is a request that commits statement by statement.
+    /// The entry is a request that commits statement by statement.
     caches_results: bool,
     lost: Lost,
     /// Strings that have ended since the last row, and their results.
     strings: u32,
     results: Vec<StatementResult>,
-    /// Rows are committed.
+    /// Some rows of progress are committed, so the end of the entry must remove them.
     is_written: bool,
 }
 
@@ -136,7 +146,7 @@ pub struct Resumed {
     /// Strings that are done.
     pub strings: usize,
     pub results: Vec<StatementResult>,
-    /// The string after them has begun.
+    /// The next string, if it has begun.
     pub within: Option<PartialString>,
     pub lost: Lost,
     pub result_bytes: usize,
@@ -146,7 +156,7 @@ pub struct Resumed {
 pub struct PartialString {
     pub position: Position,
     pub rows: PendingRows,
-    /// The last of them failed, which ended the string: the text, and whether it was a read.
+    /// Set if a statement has failed and ended the string: the error, and whether it was a read.
     pub failed: Option<(String, bool)>,
 }
 
@@ -158,16 +168,15 @@ impl PartialResults {
             delete: own_table::prepare(connection, &delete)?,
             of_entry: EntryResults::default(),
             next_row: None,
-            next_rows: None,
+            next_rows: NextRows::Clear,
             cached: CachedResults::default(),
         })
     }
 
-    /// Completes what the rows say, if this process has committed them.
+    /// Completes `resumed` from the results in memory. After a restart, fills those from `resumed`.
     pub fn recall(&mut self, resumed: &mut Resumed) {
-        let (cached, Some(within)) = (&mut self.cached, &mut resumed.within) else {
-            return;
-        };
+        let Some(within) = &mut resumed.within else { return };
+        let cached = &mut self.cached;
         if cached.upto.1 > 0 {
             resumed.results = cached.results.clone();
             within.rows = cached.rows.clone();
@@ -231,8 +240,10 @@ impl PartialResults {
         row.extend(self.of_entry.row(ran, position, result_bytes));
         self.next_row = Some((id, row));
         self.next_rows = match ran {
-            StatementEnd::Done(rows) if self.of_entry.caches_results => Some(rows.clone()),
-            _ => None,
+            StatementEnd::Done(rows) if self.of_entry.caches_results => {
+                NextRows::Update(rows.clone())
+            }
+            _ => NextRows::Clear,
         };
     }
 
@@ -271,7 +282,10 @@ impl Observer for PartialResults {
             cached.results.append(&mut self.of_entry.results);
             let before = std::mem::take(&mut cached.rows);
             let before = if self.of_entry.strings == 0 { before } else { PendingRows::None };
-            cached.rows = self.next_rows.take().map(|it| before.then(it)).unwrap_or_default();
+            cached.rows = match std::mem::take(&mut self.next_rows) {
+                NextRows::Update(rows) => before.then(rows),
+                NextRows::Clear => PendingRows::None,
+            };
             self.of_entry.strings = 0;
             self.of_entry.is_written = true;
         }
@@ -280,7 +294,7 @@ impl Observer for PartialResults {
 
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
         self.next_row = None;
-        self.next_rows = None;
+        self.next_rows = NextRows::Clear;
         Ok(())
     }
 }

@@ -1,9 +1,9 @@
-//! The requests that were applied recently, by their ids, with their outcomes. A repeated request
-//! gets its outcome and is not applied again.
+//! Deduplicates retries: stores the ids and outcomes of recent requests. `entry` calls
+//! [`RequestIds::lookup`] first, so a repeated request gets its outcome and is not applied again.
 //!
 //! Applier thread only. This is part of the replicated state. A row is written in the transaction
-//! of its entry, and how long it is kept depends only on log indexes and entry times. So every node
-//! knows the same ids.
+//! of its entry, and how long it is kept depends only on log indexes and entry times (the leader's
+//! timestamps in the log). So every node knows the same ids.
 //!
 //! How long ids are kept:
 //! - Ids that nodes have chosen (for forwarded writes) are kept for [`SERVER_IDS_KEPT_ENTRIES`]
@@ -15,15 +15,15 @@
 //!   cluster say. If a client does not say since when its key exists (`issued_after` 0), it is
 //!   protected for that time only.
 //! - Short-lived ids of clients (feature level 6) are kept for [`SHORT_LIVED_IDS_KEPT_US`], and for
-//!   at least [`SERVER_IDS_KEPT_ENTRIES`] entries. They have no budget.
+//!   at least [`SERVER_IDS_KEPT_ENTRIES`] entries. Their number is not limited.
 //! - From feature level 7 on, every id goes after a day, however few entries have followed.
 //! - From feature level 2 on, an age that may come from a clock jump does not count. Such an id is
 //!   kept for [`SERVER_IDS_KEPT_ENTRIES`] entries.
 //! - Ids from the outboxes of edge replicas are the exception: `outbox` keeps them for ever.
 //!
 //! From feature level 4 on, new ids of clients go to `client_keys`, which has its index on disk.
-//! Earlier ones stay here until their time is over, outside of the budget. The ids here have their
-//! index in memory.
+//! Earlier ones stay here until their time is over, and do not count towards the limit. The ids
+//! here have their index in memory.
 //!
 //! Rows of the reserved table: the rowid is the index of the entry plus [`ROW_FIRST`], and below
 //! those of `client_keys`. The value is: version u8, outcome kept u8, key length u16 and bytes,
@@ -57,13 +57,13 @@ use std::ops::Range;
 /// [`SERVER_IDS_KEPT_US`], it is kept longer: a node that was disconnected asks again when it finds
 /// the leader.
 pub const SERVER_IDS_KEPT_ENTRIES: u64 = 65_536;
-/// Entry time, microseconds: half a minute.
+/// Least entry time for which a node's id is kept, in microseconds: half a minute.
 pub const SERVER_IDS_KEPT_US: i64 = 30 * 1_000_000;
 /// Most ids of nodes that are kept.
 pub const SERVER_IDS_MAX: usize = 262_144;
 /// Entry time for which a client's id is kept, microseconds: a day.
 pub const CLIENT_IDS_KEPT_US: i64 = 24 * 60 * 60 * 1_000_000;
-/// The same for a short-lived one: five minutes.
+/// Entry time for which a client's short-lived id is kept: five minutes.
 pub(super) const SHORT_LIVED_IDS_KEPT_US: i64 = 5 * 60 * 1_000_000;
 /// Most clients' ids that are kept below feature level 4.
 pub const CLIENT_IDS_MAX: usize = 262_144;
@@ -80,7 +80,7 @@ pub const OUTCOME_BYTES_MAX: usize = 64 * 1024;
 pub(super) const OUTCOMES_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub(super) const SHORT_OUTCOME_BYTES_MAX: usize = 256;
 
-/// Rowids below are those of other records.
+/// This module's rowids are `ROW_FIRST..ROW_BEHIND`. The others belong to other records.
 const ROW_FIRST: i64 = 1024;
 const ROW_BEHIND: i64 = client_keys::ROW_FIRST;
 
@@ -96,6 +96,7 @@ pub struct RequestIds {
     /// The stores that the feature level has, [`Store::Daily`] first. The connection is opened anew
     /// when the settings change.
     on_disk: Vec<ClientKeys>,
+    /// The ids of writes from the outboxes of edge replicas.
     streams: Streams,
     /// By [`Class`]: ids of entries up to this index may have been removed.
     trimmed_to: [Index; 2],
@@ -135,8 +136,7 @@ enum Undo {
 /// decides.
 #[derive(Default)]
 struct MemoryIndex {
-    /// It has a new key in each process, so that no client can choose request keys with equal
-    /// hashes.
+    /// Seeded anew in each process, so that no client can choose request keys with equal hashes.
     hasher: RandomState,
     by_hash: HashMap<u64, Index>,
     /// Ids whose hash already stands for another id in `by_hash`.
@@ -260,7 +260,7 @@ impl RequestIds {
         Ok(ids)
     }
 
-    /// For a connection that applies no entries.
+    /// Prepares the statements but reads no ids, which suffices if no entries are applied.
     pub fn unread(connection: &Connection) -> Result<RequestIds, Fatal> {
         let prepare = |sql: String| own_table::prepare(connection, &sql);
         Ok(RequestIds {
@@ -296,7 +296,7 @@ impl RequestIds {
         while rows.step().map_err(failed)? == Step::Row {
             let id = rows.column_integer(0).ok_or_else(unreadable)?;
             let row = Row::decode(rows.column_bytes(1)).ok_or_else(unreadable)?;
-            let id_of = RequestId::is_client_key(row.key);
+            let class = Class::of(RequestId::is_client_key(row.key));
             let hash = self.in_memory.hasher.hash_one(row.key);
             let kept = IndexedId {
                 index: index_of(id),
@@ -304,17 +304,17 @@ impl RequestIds {
                 hash,
                 outcome_bytes: row.outcome_bytes(),
             };
-            self.in_memory.push_back(Class::of(id_of), kept);
+            self.in_memory.push_back(class, kept);
         }
         Ok(())
     }
 
-    /// The budget that the settings of the cluster give; 0 below feature level 4.
+    /// The most keys of clients that the cluster's settings allow; 0 below feature level 4.
     pub(crate) fn keys_max(&self) -> u64 {
         self.on_disk.first().map_or(0, ClientKeys::keys_max)
     }
 
-    /// To be called between transactions.
+    /// How many keys of clients are kept, and for how long. Call it between transactions.
     pub(crate) fn retention(&self) -> KeyRetention {
         let earlier = &self.in_memory.kept[Class::Client as usize];
         if let Some(on_disk) = self.on_disk.first() {
@@ -327,7 +327,7 @@ impl RequestIds {
                 ..retention
             };
         }
-        // These levels do not note what they remove. It was just older than the oldest id.
+        // Levels below 4 do not record evictions, so the oldest id's time serves as an estimate.
         let is_full = earlier.len() >= CLIENT_IDS_MAX;
         KeyRetention {
             keys: earlier.len() as u64,
@@ -343,10 +343,12 @@ impl RequestIds {
         if let Some(id) = id.outbox() {
             return self.streams.lookup(&id);
         }
+        // A commit can have two ids: that of its transaction, and the client's idempotency key.
         if let Some((transaction, of_client)) = id.split() {
-            return self
-                .lookup(&transaction)?
-                .map_or_else(|| self.lookup(&of_client), |it| Ok(Some(it)));
+            return match self.lookup(&transaction)? {
+                None => self.lookup(&of_client),
+                found => Ok(found),
+            };
         }
         let hash = self.in_memory.hasher.hash_one(id.key());
         let candidates: Vec<_> = self.in_memory.candidates(hash).collect();
@@ -358,7 +360,7 @@ impl RequestIds {
             }
         }
         let mut trimmed_to = self.trimmed_to[Class::of(id.is_from_client()) as usize];
-        // A node that did not know the feature level yet has left the lifetime out.
+        // Search both stores: a node that did not know the level yet has left the lifetime out.
         for on_disk in self.on_disk.iter_mut().filter(|_| id.is_from_client()) {
             if let Some(outcome) = on_disk.lookup(id)? {
                 return Ok(Some(outcome));
@@ -387,7 +389,7 @@ impl RequestIds {
         repeat_of(id, LogId { index, term: row.term }, row.fingerprint, row.outcome).map(Some)
     }
 
-    /// The position in `on_disk` of the store that takes this id. `None`: it is kept here.
+    /// The position in `on_disk` of the store that takes this id. `None`: `in_memory` does.
     fn store_of(&self, id: &RequestId) -> Option<usize> {
         let last = self.on_disk.len().checked_sub(1).filter(|_| id.is_from_client())?;
         Some(if id.is_short_lived { last } else { 0 })
@@ -454,9 +456,13 @@ impl RequestIds {
         let is_full = self.in_memory.outcomes_bytes > OUTCOMES_BYTES_MAX;
         let bytes_max = if is_full { SHORT_OUTCOME_BYTES_MAX } else { OUTCOME_BYTES_MAX };
         let outcome = outcome.and_then(|outcome| outcome.encode_timeless(bytes_max));
-        let key = id.key();
-        let fingerprint = id.fingerprint;
-        let row = Row { key, fingerprint, term: entry.term, time_us, outcome: outcome.as_deref() };
+        let row = Row {
+            key: id.key(),
+            fingerprint: id.fingerprint,
+            term: entry.term,
+            time_us,
+            outcome: outcome.as_deref(),
+        };
         (row.encode(), row.outcome_bytes())
     }
 
@@ -547,8 +553,8 @@ impl Observer for RequestIds {
     }
 }
 
-/// The outcome for `id`, whose key the entry `first` had too. `outcome` is `None` if it is not
-/// kept.
+/// The response to `id`, whose key the entry `first` has used. `fingerprint` (the hash of the
+/// request) and `outcome` are those of `first`. `outcome` is `None` if it was not kept.
 pub(super) fn repeat_of(
     id: &RequestId,
     first: LogId,
@@ -580,8 +586,8 @@ pub(super) fn has_lasted(now: &EntryEnd<'_>, index: Index, time_us: i64, kept_us
     now.time_us.saturating_sub(time_us) >= kept_us
 }
 
-/// The same for an id that is needed only briefly. So short a time alone proves nothing: the clock
-/// of a new leader may be hours ahead, just when requests are repeated.
+/// Like [`has_lasted`], for an id that is needed only briefly. Many entries must have followed too,
+/// because the clock of a new leader may be hours ahead, just when requests are retried.
 pub(super) fn is_past_retries(
     now: &EntryEnd<'_>,
     index: Index,
@@ -593,8 +599,8 @@ pub(super) fn is_past_retries(
         || now.level >= FeatureLevel::SEVENTH && has_lasted(CLIENT_IDS_KEPT_US)
 }
 
-/// Whether barriers with this entry time remove ids at feature level 7: at once, or after
-/// `SERVER_IDS_KEPT_ENTRIES` of them if the clock may have jumped. Any thread.
+/// Whether barriers (empty commands) at the time `now_us` would remove ids at feature level 7: at
+/// once, or after `SERVER_IDS_KEPT_ENTRIES` of them if the clock may have jumped. Any thread.
 pub fn has_expired_ids(readers: &Readers, now_us: i64) -> Result<bool, ReadError> {
     readers.ask(|connection| {
         let oldest = |rows: Range<i64>, time_of: fn(&[u8]) -> Option<i64>| {

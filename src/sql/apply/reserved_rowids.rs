@@ -1,28 +1,32 @@
-//! The reserved rowids from which one write of a concurrent transaction takes those of its new
-//! rows. Pure; any thread.
+//! The pool of reserved rowids for one write of a concurrent transaction. It does no I/O.
+//!
+//! Concurrent transactions would all choose the same next rowid, so they reserve ranges through the
+//! log. `sequences` calls [`RowidPool::take`] for each new row. If the pool runs out, it counts
+//! what is missing, so that the write can be undone and run again with a larger reservation.
 //!
 //! The transaction conflicts if another client inserts a reserved rowid explicitly, or if a trigger
-//! inserts more rows in the validation than it did at first. Two transactions that copy a whole
-//! table into the same empty one conflict too, because SQLite keeps the rowids in such a copy.
+//! inserts more rows in the validation (the rerun before the commit) than it did at first. Two
+//! transactions that copy a whole table into the same empty one conflict too, because SQLite keeps
+//! the rowids in such a copy.
 
 use ferrolite_base::command::{CommitStep, RowidRange};
 
-/// Larger rowids come from no sequence, so that a mark never fills a table.
+/// No reservation begins above this rowid, so that reservations never exhaust a table's rowids.
 pub(super) const ROWID_MAX: i64 = 1 << 62;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RowidPool {
-    /// In the order in which they are taken.
+    /// The reserved ranges, in the order in which they are taken.
     pub available: Vec<RowidRange>,
     pub used: Vec<RowidRange>,
-    /// For each table, how many rowids were missing, and the least that a reservation may give.
-    /// The results of the write are void unless this is empty.
+    /// For each table, how many rowids were missing (`count`), and the lowest that a reservation
+    /// may begin with (`first`). The results of the write are invalid unless this is empty.
     pub missing: Vec<RowidRange>,
     /// The client has no result of the write yet.
     pub(super) is_first_run: bool,
     /// `available` was reserved before the write has run, so it may lie below its table's rows.
     pub is_guessed: bool,
-    /// For each of `missing`, the last rowid that stood in.
+    /// For each element of `missing`, the last unreserved rowid that was used as a substitute.
     stand_ins: Vec<i64>,
 }
 
@@ -31,7 +35,7 @@ impl RowidPool {
         RowidPool { available, is_first_run: true, ..RowidPool::default() }
     }
 
-    /// For a step that runs again: the rowids that it has used.
+    /// The pool for a rerun of `step`: the rowids that it has used. `None`: it had no pool.
     pub fn of(step: &CommitStep) -> Option<RowidPool> {
         step.rowids.clone().map(|available| RowidPool { available, ..RowidPool::default() })
     }
@@ -47,7 +51,8 @@ impl RowidPool {
             return natural;
         };
         let rowid = range.first;
-        (range.first, range.count) = (rowid.saturating_add(1), range.count - 1);
+        range.first = rowid.saturating_add(1);
+        range.count -= 1;
         append(&mut self.used, table, rowid);
         rowid
     }
@@ -55,12 +60,14 @@ impl RowidPool {
     fn note_missing(&mut self, table: &str, natural: i64) {
         let Some(at) = self.missing.iter().position(|it| it.table == table) else {
             self.missing.push(RowidRange { table: table.to_owned(), first: natural, count: 1 });
-            return self.stand_ins.push(natural);
+            self.stand_ins.push(natural);
+            return;
         };
         let missing = &mut self.missing[at];
         missing.count = missing.count.saturating_add(1);
-        // The write has inserted a larger rowid itself, which the reservation must leave out.
-        if natural > std::mem::replace(&mut self.stand_ins[at], natural) + 1 {
+        let previous = std::mem::replace(&mut self.stand_ins[at], natural);
+        // After a gap, the write has inserted a larger rowid itself. Reserve above that one.
+        if natural > previous + 1 {
             missing.first = natural;
         }
     }

@@ -1,4 +1,5 @@
-//! The virtual tables that a script contains. They are kept here until its COMMIT creates them.
+//! The virtual tables that a SQL dump defines while it is loaded. `request::dump_catalogue` queues
+//! them here and creates them at the COMMIT, once their shadow tables are filled.
 
 use crate::apply::observer::{Observer, UndoableList};
 use crate::fatal::Fatal;
@@ -20,7 +21,7 @@ impl RestoredTables {
         self.0.push(table);
     }
 
-    /// Gives all of them and forgets them.
+    /// Removes and returns all queued tables.
     pub fn take(&mut self) -> Vec<VirtualTable> {
         self.0.take()
     }

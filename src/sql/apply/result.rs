@@ -1,4 +1,5 @@
-//! The results of statements, of strings of SQL and of entries.
+//! The results that the layers of `apply` pass upwards. A log entry ([`Applied`]) holds a list of
+//! SQL strings ([`End`]), and each string may hold several statements ([`StatementEnd`]).
 
 use ferrolite_base::command::{Column, Outcome, StatementResult, Value};
 
@@ -11,6 +12,7 @@ pub struct Rows {
 
 /// How a statement ended.
 pub enum StatementEnd {
+    /// The statement has succeeded. `None`: it returns no result set.
     Done(Option<Rows>),
     /// The client's mistake, or a limit.
     Failed {
@@ -18,7 +20,7 @@ pub enum StatementEnd {
         /// The statement only reads.
         is_read: bool,
     },
-    /// The entry must be applied alone.
+    /// The entry cannot share a transaction with others: roll back, and apply it alone.
     NeedsAlone,
 }
 
@@ -45,15 +47,14 @@ pub enum End {
 pub enum PendingRows {
     #[default]
     None,
-    /// They were too large to be kept across a crash.
+    /// The rows were too large to be kept across a crash.
     NotKept,
     Kept(Rows),
 }
 
 impl PendingRows {
-    /// The rows to return after one more statement, which has these rows or none. The last
-    /// statement that has columns counts. A read without columns counts only until something is
-    /// written after it.
+    /// The pending rows after one more statement has returned `rows`. The last statement that has
+    /// columns counts. A read without columns counts only until something is written after it.
     pub fn then(self, rows: Option<Rows>) -> PendingRows {
         let has_columns = match &self {
             PendingRows::None => false,
@@ -72,13 +73,14 @@ impl PendingRows {
 #[derive(Default)]
 pub(crate) struct Applied {
     pub outcome: Outcome,
-    /// It is a request that has changed the database, or a commit that has taken effect.
+    /// The entry is a request that has changed the database, or a commit that has taken effect.
     pub has_effects: bool,
     /// The outcome differs between nodes, so it must not be stored.
     pub has_local_result: bool,
-    /// It keeps its key although it may only have failed: a resent attempt may wait behind it.
+    /// The leader has cancelled the request. Its idempotency key stays used even if nothing was
+    /// written, because a retry may already follow in the log.
     pub is_cancelled: bool,
-    /// The disks had no room for it, so its client may use the key again.
+    /// The disks had no room for the entry, so its client may use the idempotency key again.
     pub is_refused: bool,
 }
 

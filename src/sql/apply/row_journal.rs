@@ -1,7 +1,7 @@
 //! Records in a file which rows a replay writes. `undo` needs that, as no state of the database
 //! shows that a key was reused, or that a column was set to the value that it had.
 //!
-//! A rollback cuts off the end of the file. A node has no journal.
+//! A rollback cuts off the end of the file. A running node has no journal, only a replay does.
 
 use super::observer::{EntryEnd, EntryStart, Observer};
 use super::schema::StatementInfo;
@@ -56,7 +56,7 @@ impl Cell {
         }
     }
 
-    /// Empty unless it is a text.
+    /// The value as a string, which is empty unless the value is a text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(self.0.strip_prefix(b"t").unwrap_or_default()).into_owned()
     }
@@ -84,7 +84,7 @@ pub(crate) struct Event {
     /// The rowid, and then the columns that are not generated.
     pub old: Option<Row>,
     pub new: Option<Row>,
-    /// For each of those, 1 if an update has set it.
+    /// For each cell of the row, 1 if an update has set it.
     pub set: Vec<u8>,
     /// An insert has left the choice of the rowid to the database.
     pub is_assigned: bool,
@@ -119,7 +119,7 @@ impl Event {
         }
     }
 
-    /// Also gives the position of the next one.
+    /// Reads the event at `position`. Also returns the position of the next one.
     pub fn read(file: &File, position: u64) -> io::Result<(Event, u64)> {
         let mut length = [0; 4];
         file.read_exact_at(&mut length, position)?;
@@ -153,7 +153,7 @@ struct Recorder {
     /// `None`: the recording has not begun.
     file: Option<Rc<File>>,
     failure: Option<io::Error>,
-    /// What follows the first `flushed` bytes.
+    /// The unwritten bytes, which follow the first `flushed` bytes of the file.
     buffer: Vec<u8>,
     flushed: u64,
     /// The length at the last commit, and at each open savepoint.
@@ -163,11 +163,11 @@ struct Recorder {
     after: u64,
     /// Entries up to this one are recorded with their long values.
     whole_until: u64,
-    /// Only inserts that are given their rowid are recorded.
+    /// Only inserts whose rowid the database has chosen are recorded.
     is_sparse: bool,
     ignored: BTreeSet<String>,
     column_sets: Vec<Vec<u8>>,
-    /// The rest describes the running statement.
+    /// This field and those below describe the running statement.
     index: u64,
     statement: u64,
     /// DROP TABLE may first delete the rows, although a rebuild brings them back.
@@ -237,7 +237,7 @@ impl Recorder {
     }
 }
 
-/// While it lives, it can record the databases that this thread opens.
+/// While a journal exists, it can record the writes to databases that this thread opens.
 pub struct Journal {
     pub(crate) file: Rc<File>,
     _recorder: Scoped<Option<Recorder>>,
@@ -249,7 +249,7 @@ impl Journal {
     }
 
     /// Records the entries after `after`. It can restore the rows of those up to `whole_until`.
-    /// `is_sparse`: only the inserts that are given their rowid.
+    /// `is_sparse`: only the inserts whose rowid the database has chosen.
     pub fn begin(&self, after: u64, whole_until: u64, is_sparse: bool) {
         with_recorder(|it| {
             it.file = Some(Rc::clone(&self.file));
@@ -321,7 +321,8 @@ impl Journaling {
             if it.file.is_some() && applied != it.index {
                 it.cut(it.committed);
                 it.add(Event::default());
-                (it.committed, it.after) = (it.length(), it.index.max(it.after));
+                it.committed = it.length();
+                it.after = it.index.max(it.after);
             }
         });
         Journaling { is_on: opened.is_some() }
@@ -332,7 +333,7 @@ impl Journaling {
         if self.is_on { with_recorder(work) } else { None }
     }
 
-    /// The scheduled VACUUM is no statement of a client.
+    /// Records a scheduled VACUUM, which does not pass through `statement_begins`.
     pub(super) fn note_vacuum(&self) {
         let event = Event { subject: "VACUUM".to_owned(), ..Event::default() };
         self.with(|it| it.file.is_some().then(|| framed(&mut it.buffer, |out| event.write(out))));

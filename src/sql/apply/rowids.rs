@@ -1,10 +1,10 @@
 //! Keeps SQLite from choosing rowids at random, up to feature level 4. From level 5 on, SQLite
 //! takes such rowids from the random numbers of the statement, and nothing here is used.
 //!
-//! If a table holds the largest rowid, 9223372036854775807, SQLite takes automatic rowids from a
-//! random generator that is shared by the whole process. So replicas would differ. Such a row may
-//! be inserted, but an automatic rowid in the same table is then refused, in the same way on every
-//! node. (With AUTOINCREMENT SQLite itself refuses.)
+//! If a table holds the largest rowid, 9223372036854775807, it is called *full*. SQLite takes
+//! automatic rowids from a random generator that is shared by the whole process. So replicas would
+//! differ. Such a row may be inserted, but an automatic rowid in the same table is then refused, in
+//! the same way on every node. (With AUTOINCREMENT SQLite itself refuses.)
 //!
 //! A write hook notes the tables that get the largest rowid, and the rowids of other rows that are
 //! written into them afterwards. A statement that wrote such rows is undone and run again.
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use std::cell::RefCell;
 
 /// The tables in which a connection of this process has found or written the largest rowid. A table
-/// is added before the commit, so that whoever can read the row also sees this.
+/// is added before the commit, so that whoever can read the row also finds its table here.
 static SUSPECTS: Mutex<TableSet> = Mutex::new(TableSet::NONE);
 
 thread_local! {
@@ -50,7 +50,7 @@ pub fn on_write(table: &[u8], rowid: i64) {
     });
 }
 
-/// Makes a digest of the other rowids that a statement writes into full tables; 0: none.
+/// Begins a hash of the other rowids that a statement writes into full tables. 0 means none.
 pub(super) fn scoped_digest() -> Scoped<u64> {
     Scoped::set(&DIGEST, 0)
 }
@@ -73,8 +73,8 @@ impl FullTables {
         Ok(full)
     }
 
-    /// For an overlay. The applier has opened its database before, so only the suspects need a
-    /// seek.
+    /// Like `open`, for the private connection of an open transaction. The applier has checked all
+    /// tables before, so only those in `SUSPECTS` need a seek.
     pub(crate) fn of_overlay(connection: &Connection) -> Result<FullTables, Fatal> {
         let suspects = *SUSPECTS.lock();
         FullTables::among(connection, suspects)
@@ -92,7 +92,7 @@ impl FullTables {
         with_largest_rowid(connection, names).map(FullTables)
     }
 
-    /// Some table may hold the largest rowid. Only during a batch.
+    /// Whether some table may hold the largest rowid. Valid only while a batch is applied.
     pub fn is_any(&self) -> bool {
         FULL_TABLES.with_borrow(|full| !full.is_empty())
     }

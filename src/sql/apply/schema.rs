@@ -56,13 +56,13 @@ pub struct StatementInfo {
 }
 
 impl StatementInfo {
-    /// The schema is reloaded after the transaction, and virtual tables write some of their data
-    /// only with its commit. So both would show where a group ends.
+    /// Whether the statement must not share a transaction with other entries. The schema is
+    /// reloaded and virtual tables flush at a commit, so results would depend on the grouping.
     pub fn needs_own_transaction(&self) -> bool {
         self.changes_schema() || self.facts.writes_virtual
     }
 
-    /// It may change what SQLite reads with the schema.
+    /// Whether the statement may change the schema or the statistics that SQLite loads with it.
     pub fn changes_schema(&self) -> bool {
         self.ddl || self.facts.gathers_statistics()
     }
@@ -105,11 +105,11 @@ pub struct SchemaMemory {
     rules: Rules,
     /// The statements of requests, and those of sessions, which are compiled under another policy.
     caches: [StatementCache<StatementInfo>; 2],
-    /// The PRAGMAs with which those of sessions were compiled.
+    /// The PRAGMAs with which the cached statements of sessions were compiled.
     session_settings: PragmaSettings,
     /// There are temporary tables or the like.
     pub has_temporary: bool,
-    /// They belong to a request. Otherwise they end with the open transaction.
+    /// The temporary objects last until their request ends, and not only its open transaction.
     pub(super) keeps_temporary: bool,
     /// Virtual tables and their shadow tables. During a batch they are in force on the thread:
     /// see `Applier::in_context`.
@@ -128,13 +128,13 @@ pub struct SchemaMemory {
     pub(super) has_set_option: bool,
     /// A statement that may change the schema in memory has been compiled.
     is_tainted: bool,
-    /// The same before the last statement.
+    /// The value of `is_tainted` before the last statement.
     was_tainted: bool,
     /// In debug builds: the schema in memory before the last statement.
     fingerprint: Option<SchemaFingerprint>,
     /// The schema must be read again before the next entry that is applied alone.
     pub wants_reload: bool,
-    /// They must use new statistics as well.
+    /// The read connections, which must be told of new statistics.
     readers: Option<Arc<Readers>>,
 }
 

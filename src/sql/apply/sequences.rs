@@ -29,8 +29,8 @@ thread_local! {
     static LARGEST: RefCell<Option<LargestRowids>> = const { RefCell::new(None) };
 }
 
-/// Runs `work`. If `is_wanted`, also gives the rows that it has written on this thread, even those
-/// that it has rolled back. A change of the schema counts as a row of `sqlite_schema`.
+/// Runs `work`. If `is_wanted`, also gives the largest rowid that it has written to each table,
+/// even if rolled back. A change of the schema counts as a row of `sqlite_schema`.
 pub fn noting_rowids<T>(is_wanted: bool, work: impl FnOnce() -> T) -> (T, LargestRowids) {
     let largest = Scoped::set(&LARGEST, is_wanted.then(LargestRowids::new));
     let result = work();
@@ -55,7 +55,7 @@ pub(crate) struct Sequences {
     marks: Option<Marks>,
     /// The open transaction has changed a mark.
     is_changed: bool,
-    /// Of the step that runs.
+    /// The reserved rowids of the running statement, if it has a reservation.
     pub(super) supply: Option<RowidPool>,
     read: Option<PreparedStatement>,
     put: Option<PreparedStatement>,
@@ -81,7 +81,8 @@ fn tables(connection: &Connection) -> Result<BTreeMap<i64, String>, Fatal> {
     Ok(tables)
 }
 
-/// `None`: no such table has rowids that SQL can name.
+/// Prepares the query for a table's largest rowid. `None`: no such table has rowids that SQL can
+/// name.
 fn prepare_largest(
     connection: &Connection,
     table: &str,
@@ -204,7 +205,7 @@ impl Observer for Sequences {
         Ok(())
     }
 
-    /// This is also how an overlay leaves its snapshot.
+    /// An open transaction's connection also gets here when it leaves its snapshot.
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
         self.is_changed = false;
         self.forget();
@@ -219,7 +220,7 @@ impl Observer for Sequences {
     }
 }
 
-/// Applies the entry inside the open transaction.
+/// Applies a reservation inside the open transaction. The outcome has each range's first rowid.
 pub(super) fn reserve(db: &mut Applier, reservation: &Reservation) -> Result<Outcome, Fatal> {
     db.with_foreign_keys_off(|Applier { observers, connection, .. }| {
         let mut firsts = Vec::with_capacity(reservation.wanted.len());

@@ -53,12 +53,12 @@ static OWN_DEPTH: OnceLock<usize> = OnceLock::new();
 /// What the running statement may still use.
 struct Meter {
     steps_left: u64,
-    /// For the statements inside it.
+    /// The steps left for the statements that virtual tables run inside this one.
     inner_steps_left: u64,
     /// See [`Bytes::used_max`].
     bytes_used_max: u64,
     is_exceeded: bool,
-    /// It is a step of a session. Only those run on a thread that has a client.
+    /// The statement belongs to a session. Only those run on a thread that has a client.
     is_session: bool,
 }
 
@@ -74,10 +74,10 @@ thread_local! {
     static DEPTHS: Cell<(usize, usize)> = const { Cell::new((usize::MAX, 0)) };
 }
 
-/// Measures that depth, once for the process.
+/// Measures `OWN_DEPTH`, once for the process.
 ///
 /// # Errors
-/// The statements that measure it fail, or it is not always the same.
+/// The statement that measures the depth fails, or the depth is not always the same.
 pub fn calibrate(connection: &Connection) -> Result<(), Fatal> {
     const SOME_STEPS: &str = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 200) SELECT n FROM c WHERE n > 100";
     if OWN_DEPTH.get().is_some() {
@@ -117,12 +117,12 @@ fn note_depth(depth: usize) -> bool {
 pub struct Limit {
     steps: u64,
     inner_steps: u64,
-    /// The limit of the whole entry.
+    /// The disk limit of the whole entry.
     bytes: u64,
 }
 
 impl Limit {
-    /// `steps`: what is left of the budget.
+    /// The limits in an entry with its own transactions. `steps` is what is left of the budget.
     pub fn alone(steps: u64, vm_steps_max: u64) -> Limit {
         let inner_steps = if vm_steps_max == UNLIMITED { UNLIMITED } else { INNER_STEPS_MAX };
         Limit { steps, inner_steps, bytes: bytes_max(vm_steps_max) }
@@ -138,7 +138,8 @@ impl Limit {
         Limit { steps: steps.min(most), inner_steps: BATCHED_STEPS_MAX, bytes }
     }
 
-    /// `bytes`: of the entry so far. The step of a session also ends when its client has gone.
+    /// Starts counting. `bytes` is the entry's disk usage so far. A session's statement also ends
+    /// when its client has gone.
     pub fn begin(self, connection: &Connection, bytes: Bytes, is_session: bool) -> Metering {
         let meter = Meter {
             steps_left: self.steps,
@@ -158,7 +159,7 @@ impl Limit {
     }
 }
 
-/// Steps are counted while it exists.
+/// A guard that counts steps until it is ended.
 pub struct Metering {
     steps_max: u64,
     meter: Scoped<Option<Meter>>,
@@ -169,7 +170,7 @@ pub struct Metering {
 #[derive(Default)]
 pub struct Metered {
     pub steps: u64,
-    /// The limit has ended it.
+    /// The limit has ended the statement.
     pub is_exceeded: bool,
 }
 

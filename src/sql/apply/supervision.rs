@@ -1,5 +1,6 @@
-//! Shows each statement of the log while it runs, and ends a long one as the leader has decided
-//! (`applying`). Statements of open transactions are not supervised.
+//! Publishes the running statement of the log to `monitor::applying`, and lets the leader cancel
+//! it. After enough VM steps a statement is *long*: each replica then waits for the leader's
+//! decision whether it completes. Statements of open transactions are not supervised.
 //!
 //! Replicas learn of a cancellation at different steps, some only when the statement has ended. So
 //! each of them rolls back its whole SQLite transaction and sets all counters back.
@@ -51,7 +52,7 @@ thread_local! {
     static WATCH: RefCell<Option<Watch>> = const { RefCell::new(None) };
 }
 
-/// The steps that a statement has left until a threshold. Either kind can reach it.
+/// The steps left until a threshold: the statement's own, or those that virtual tables run in it.
 #[derive(Clone, Copy)]
 struct Countdown {
     own: u64,
@@ -78,9 +79,9 @@ pub(super) struct Watch {
     id: StatementId,
     to_long: Countdown,
     to_cancellable: Countdown,
-    /// Also those of inner statements, since it is long.
+    /// The portions of steps, own and inner, since the statement became long.
     portions: u64,
-    /// It was stopped because no decision will come.
+    /// The statement was stopped because no decision will come.
     is_abandoned: bool,
 }
 
@@ -107,7 +108,9 @@ impl Watch {
     }
 
     fn count(&mut self, is_own: bool) -> bool {
-        if self.to_long.count(is_own) | self.to_cancellable.count(is_own) {
+        let became_long = self.to_long.count(is_own);
+        let became_cancellable = self.to_cancellable.count(is_own);
+        if became_long || became_cancellable {
             self.announce();
             return false;
         }
@@ -172,7 +175,7 @@ pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) -> Refusa
     with(|applying| applying.entry_begins(id, command.request.as_ref(), terms)).unwrap_or_default()
 }
 
-/// Waits until a large transaction may commit. False: the entry must be put down.
+/// Waits until a large transaction may commit. False: the entry must be rolled back.
 pub(super) fn await_fit(case: SpaceRequest) -> bool {
     with(|applying| applying.await_fit(case)) != Some(false)
 }
@@ -197,12 +200,12 @@ pub(super) fn may_refuse(case: SpaceRequest) -> bool {
     with(|applying| applying.may_refuse(case)) == Some(true)
 }
 
-/// Work of our own begins, which cannot be cancelled.
+/// Publishes work of our own as the running statement. It cannot be cancelled.
 pub fn show(sql: &str) {
     with(|applying| applying.statement_begins(sql, 0, false));
 }
 
-/// Shows a statement, and watches it if it may be long. `weight` is its [`statement_steps`], or
+/// Publishes a statement, and watches it if it may be long. `weight` is its [`statement_steps`], or
 /// `None` below feature level 5.
 pub(super) fn scoped(
     sql: &str,
@@ -231,7 +234,7 @@ pub fn count(is_own: bool) -> bool {
 /// its result will not be used.
 ///
 /// # Errors
-/// No decision will come, so the entry must be put down ([`Fatal::is_undecided`]).
+/// No decision will come, so the entry must be rolled back ([`Fatal::is_undecided`]).
 pub(super) fn statement_ended(watch: Option<Watch>, runs_again: bool) -> Result<Ending, Fatal> {
     let Some(Watch { id, to_long, is_abandoned, .. }) = watch else {
         return Ok(Ending::Done);

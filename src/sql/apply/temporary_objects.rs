@@ -1,9 +1,9 @@
 //! Keeps a client from leaving temporary objects behind on which its later statements would rely.
 //!
-//! They end with their log entry, while in SQLite they last as long as the connection. Most are
-//! missed with "no such table". Two kinds would be missed silently, and so are refused: an object
-//! that hides one of `main`, which the next statement would get instead, and a trigger on a table
-//! of `main`, which would stop firing.
+//! Such objects end with their log entry, while in SQLite they last as long as the connection. Most
+//! are missed with "no such table". Two kinds would be missed silently, and so are refused: an
+//! object that hides one of `main`, which the next statement would get instead, and a trigger on a
+//! table of `main`, which would stop firing.
 
 use crate::apply::applier::Applier;
 use crate::fatal::Fatal;
@@ -66,7 +66,7 @@ pub(super) fn refuse_leftovers(
     Ok(Some(SqlError::new(Code::ERROR, text)))
 }
 
-/// The same for a request. The error is that of its last statement or its last transaction.
+/// Like [`refuse_leftovers`], for a request. The error fails its last statement or transaction.
 pub(super) fn refuse_at_end_of_request(db: &Applier) -> Result<Option<String>, Fatal> {
     if !db.observers.schema.has_temporary {
         return Ok(None);
@@ -79,7 +79,7 @@ pub(super) fn refuse_at_end_of_request(db: &Applier) -> Result<Option<String>, F
     }))
 }
 
-/// Whether the client has any.
+/// Whether the client has any temporary objects.
 pub(super) fn exist(db: &Applier) -> Result<bool, Fatal> {
     let any = "SELECT name FROM temp.sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1";
     Ok(db.observers.schema.has_temporary && find(db, any)?.is_some())

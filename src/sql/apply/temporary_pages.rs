@@ -14,7 +14,7 @@ use ferrolite_base::command::ValueRef;
 /// The row of a page is this plus its number.
 const ROW_ZERO: i64 = 2 * ROW_LOWEST;
 
-/// Call it before a commit. Gives the number of pages that [`restore`] needs afterwards.
+/// Saves the changed pages before a commit. Returns the page count that [`restore`] needs.
 pub(super) fn save(db: &mut Applier) -> Result<u32, Fatal> {
     if !db.observers.schema.has_temporary {
         return Ok(0);
@@ -36,7 +36,7 @@ pub(super) fn save(db: &mut Applier) -> Result<u32, Fatal> {
     Ok(pages)
 }
 
-/// Call it on a new connection, outside of a transaction.
+/// Rebuilds the temporary database. Call it on a new connection, outside of a transaction.
 pub(super) fn restore(db: &mut Applier, pages: u32) -> Result<(), Fatal> {
     if pages == 0 {
         return Ok(());

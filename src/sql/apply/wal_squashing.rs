@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 
 /// Commits are squashed when they have this many bytes.
 const WINDOW_BYTES: u32 = 1024 * 1024;
-/// Or, before the kernel writes them by itself, when they have this many pages and this age.
+/// Commits are also squashed at this many pages and this age, before the kernel writes them out.
 const SLOW_PAGES: u32 = 16;
 const SLOW_TIME: Duration = Duration::from_secs(1);
-/// More is left as it is: it comes from large commits, which have written most pages only once.
+/// A longer tail is not squashed: it comes from large commits, which write most pages only once.
 const TAIL_BYTES_MAX: u32 = 2 * WINDOW_BYTES;
 
 /// How long new reads, and writes with them, wait for the reads that are under way.
@@ -41,7 +41,7 @@ impl WalSquasher {
         WalSquasher { kept: None, kept_at: clock::now(), window_pages: 0, is_effective: false }
     }
 
-    /// What is committed by now must survive a crash.
+    /// Exempts all commits so far from squashing, because they must survive a crash.
     pub fn keep_all(&mut self, connection: &Connection) {
         self.keep(Wal::of(connection).as_ref());
     }

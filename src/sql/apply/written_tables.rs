@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub struct WrittenTables {
-    /// Since the last commit. What was rolled back stays: one rerun too many does no harm.
+    /// The tables written since the last commit, even if rolled back: an extra rerun does no harm.
     tables: TableSet,
     readers: Option<Arc<Readers>>,
 }

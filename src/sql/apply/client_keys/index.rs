@@ -1,4 +1,5 @@
-//! The hash index of clients' keys: from 32 bits of a key's digest to the number of its record.
+//! The hash index of clients' idempotency keys, for `ClientKeys`. A *slot* maps 32 bits of a key's
+//! digest to the number of its record. A *chunk* is a row with the slots of a range of hashes.
 //!
 //! An index that is updated in place would write a random page for each key. Here new slots wait in
 //! memory, and a *sweep* moves through the hashes in a circle: each step rewrites a few adjacent
@@ -28,7 +29,7 @@ pub(super) const ROWS: i64 = 1 << 32;
 pub(super) const STEP_KEYS: u64 = 128;
 /// Chunks that one step rewrites. More would cost more writes, fewer more memory.
 const STEP_CHUNKS: usize = 16;
-/// So many fit into a page of 4 KiB.
+/// The slots of a chunk: as many as fit into a page of 4 KiB.
 const CHUNK_SLOTS: usize = 500;
 
 /// A hash in the high half, and the low half of a record's number.

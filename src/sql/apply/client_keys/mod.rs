@@ -1,5 +1,6 @@
-//! The ids that clients have chosen, from feature level 4 on: on disk, and found through an `index`
-//! on disk. `request_ids` uses this module and says how long they are kept.
+//! Stores the idempotency keys of clients with their outcomes, from feature level 4 on, so that a
+//! retry is not applied twice. `request_ids` calls [`ClientKeys`], and says how long keys are kept.
+//! `index` finds a key on disk by its hash, and `retention` has the figures for monitoring.
 //!
 //! Applier thread only. Everything is part of the replicated state. Each [`Store`] has these rows
 //! of the reserved table (integers little-endian):
@@ -44,7 +45,7 @@ pub(super) const ROW_FIRST: i64 = 1 << 52;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Store {
     Daily,
-    /// From feature level 6 on. Only their time limits the number of these keys.
+    /// Exists from feature level 6 on. These keys expire by age only, however many there are.
     ShortLived,
 }
 
@@ -87,7 +88,7 @@ const OWNER_FOLLOWS: u8 = 0xff;
 const HEAD_BYTES: usize = 48;
 /// What SQLite and the index add to each record, roughly.
 const OVERHEAD_BYTES: u64 = 25;
-/// Long outcomes may take so much together for each key of the budget.
+/// The space for long outcomes is this many bytes for each key that `keys_max` allows.
 const LONG_OUTCOME_BYTES_PER_KEY: u64 = 100;
 
 const TEXT_OTHER_USER: &str =
@@ -103,7 +104,7 @@ fn hash_of(digest: &Digest) -> u32 {
     LE::read_u32(digest)
 }
 
-/// What a start would otherwise have to count.
+/// The totals of a store. They are saved, so that a starting node need not read every record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct State {
     /// The numbers of the records.
@@ -116,6 +117,7 @@ struct State {
     /// How many keys the budget has removed before their time, and the entry time of the last one.
     evicted: u64,
     evicted_time_us: i64,
+    /// The progress of the index's incremental cleanup.
     sweep: Sweep,
 }
 
@@ -207,8 +209,11 @@ pub(super) fn time_of(record: &[u8]) -> Option<i64> {
     Some(KeyRecord::decode(record)?.time_us)
 }
 
-/// Reads records in order.
-struct Records(PreparedStatement, Store);
+/// Reads the records of a store in order.
+struct Records {
+    select: PreparedStatement,
+    store: Store,
+}
 
 impl Records {
     /// Calls `visit` with each of these records and its number, as long as it returns true.
@@ -219,14 +224,16 @@ impl Records {
     ) -> Result<(), Fatal> {
         let failed = |error: SqliteError| Fatal::sqlite("reading the keys of clients", &error);
         let read = || {
-            self.0.bind(1, ValueRef::Integer(self.1.row_of(numbers.start))).map_err(failed)?;
+            let first_row = self.store.row_of(numbers.start);
+            self.select.bind(1, ValueRef::Integer(first_row)).map_err(failed)?;
             for number in numbers {
-                if self.0.step().map_err(failed)? == Step::Done
-                    || self.0.column_integer(0) != Some(self.1.row_of(number))
+                if self.select.step().map_err(failed)? == Step::Done
+                    || self.select.column_integer(0) != Some(self.store.row_of(number))
                 {
                     return Err(Fatal::new(format!("the record of key {number} is missing")));
                 }
-                let record = KeyRecord::decode(self.0.column_bytes(1)).ok_or_else(unreadable)?;
+                let value = self.select.column_bytes(1);
+                let record = KeyRecord::decode(value).ok_or_else(unreadable)?;
                 if !visit(number, record)? {
                     break;
                 }
@@ -234,7 +241,7 @@ impl Records {
             Ok(())
         };
         let result = read();
-        self.0.reset();
+        self.select.reset();
         result
     }
 }
@@ -253,7 +260,7 @@ pub(super) struct ClientKeys {
 }
 
 impl ClientKeys {
-    /// Reads only the newest records: see `index`.
+    /// Opens a store. Reads only the newest records, which the index on disk may lack.
     pub fn open(connection: &Connection, store: Store, keys_max: u64) -> Result<ClientKeys, Fatal> {
         let prepare = |sql: String| own_table::prepare(connection, &sql);
         let row =
@@ -262,10 +269,9 @@ impl ClientKeys {
             Some(bytes) => State::decode(&bytes).ok_or_else(unreadable)?,
             None => State::default(),
         };
-        let mut records = Records(
-            prepare(format!("SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 ORDER BY id"))?,
-            store,
-        );
+        let select =
+            prepare(format!("SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 ORDER BY id"))?;
+        let mut records = Records { select, store };
         let mut index = HashIndex::prepare(connection, store.first_row())?;
         let first = index.complete_before(state.sweep)?.max(state.kept.start);
         records.read(first..state.kept.end, |number, record| {

@@ -1,4 +1,4 @@
-//! What is reported to operators about the keys of clients. Plain data; no write depends on it.
+//! What operators are told about clients' idempotency keys. Plain data; no write depends on it.
 
 use crate::apply::request_ids::CLIENT_IDS_KEPT_US;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyRetention {
     pub keys: u64,
-    /// The budget.
+    /// The budget: the most keys that are kept (`-idempotency-keys-max`).
     pub keys_max: u64,
     /// Each new key displaces the oldest.
     pub is_full: bool,
     /// Roughly what the keys of feature level 4 take in the database.
     pub bytes: u64,
-    /// The part of them that short-lived keys take.
+    /// The part of `bytes` that short-lived keys take.
     pub short_lived_bytes: u64,
     /// How many keys the budget has removed before their time, since feature level 4.
     pub evicted: u64,
-    /// The entry time of the newest key that was removed so.
+    /// The entry time of the newest evicted key.
     pub evicted_time_us: Option<i64>,
 }
 
@@ -25,7 +25,7 @@ impl KeyRetention {
     /// How long a key is kept if the budget allows it.
     pub const PROMISED: Duration = Duration::from_micros(CLIENT_IDS_KEPT_US.cast_unsigned());
 
-    /// All keys that are younger than this at `now_us` are known.
+    /// The actual retention at `now_us`: all younger keys are still known.
     pub fn at(&self, now_us: i64) -> Duration {
         // A time far ahead comes from a clock that has been corrected since.
         let age = self.evicted_time_us.map(|us| Duration::from_micros(now_us.abs_diff(us)));
