@@ -1,4 +1,5 @@
-//! One replica, the requests that it serves, and the cluster that it belongs to.
+//! One replica (a node's Raft log and SQLite database), the requests that it serves, and the
+//! cluster that it belongs to. The HTTP API and the server build on this crate.
 //!
 //! This crate is internal, and may change in any release. Programs use `ferrolite`.
 //!
@@ -42,7 +43,8 @@
 //! | `diverged-*/` | none | `node::repair::diverged_database` |
 //! | `snapshot-sender` | none | `node::repair::verify::origin` |
 //!
-//! These calls between nodes have their own formats:
+//! These calls between nodes have their own formats. A call with a feature level (the version of
+//! behaviour that all members support) is made only from that level on.
 //!
 //! - `cluster::histories::neighbours` and `coordinator::activity`: JSON. Release 0.2.0 refuses
 //!   them.

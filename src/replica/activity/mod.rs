@@ -1,5 +1,6 @@
-//! The registry of what the clients of this node have running: reads, writes and transactions.
-//! `coordinator::activity` lists and cancels them across the cluster. Any thread.
+//! The registry of activities: the reads, writes and transactions that run on this node. The
+//! coordinator calls [`Registry::begin`] for each, on any thread, and keeps the [`Activity`] until
+//! the work ends. `coordinator::activity` lists and cancels them across the cluster.
 //!
 //! Every request registers here, so slots and their buffers are reused, and nothing is formatted
 //! before somebody asks. Parameter values never get here.
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) const TEXT_WITHDRAWN: &str = "the statement was cancelled while it waited";
 
-/// Longer SQL is cut.
+/// Longer SQL is truncated.
 const SQL_BYTES_MAX: usize = 1024;
 /// Free slots beyond this number are dropped when nothing runs.
 const SLOTS_KEPT: usize = 128;
@@ -26,17 +27,17 @@ pub enum Kind {
     #[default]
     Read,
     Write,
-    /// A write of another node's client, on the leader. That node lists it.
+    /// A write that another node has forwarded to this leader. Only that node lists it.
     Forwarded,
-    /// With a request in progress.
+    /// A transaction with a request in progress.
     Transaction,
     IdleTransaction,
     /// A transaction that has asked for the write lock.
     AwaitsLock,
     AwaitsStatementLock,
-    /// Its COMMIT has been sent, and is registered as a write.
+    /// A transaction whose COMMIT has been sent. The commit is listed as a write instead.
     Committing,
-    /// The leader validates a commit, which the node of its client lists as a write.
+    /// The leader checks a commit for conflicts. The client's node lists the commit as a write.
     Validation,
 }
 
@@ -84,11 +85,13 @@ pub struct Open {
     pub write: Option<WriteRef>,
 }
 
+/// Which activity to cancel.
 #[derive(Clone, Copy)]
 pub enum Target<'a> {
     Serial(u64),
+    /// The request that was sent with this client's key, user name and password.
     RequestOf(Client<'a>),
-    /// The same, but another node has checked the password.
+    /// As `RequestOf`, but another node has checked the password.
     RequestByName(Client<'a>),
 }
 
@@ -96,7 +99,7 @@ pub enum Target<'a> {
 pub enum Found {
     Nothing,
     Cancelled,
-    /// Only the leader can cancel it. `None`: it has no log entry yet.
+    /// A write, which only the leader can cancel. `None`: it has no log entry yet.
     Write(Option<WriteRef>),
 }
 
@@ -114,9 +117,11 @@ struct State {
 }
 
 impl State {
+    /// The slot with this [`Activity::label`], unless it has been reused since.
     fn labelled(&mut self, label: u64) -> Option<&mut Slot> {
-        let slot = self.slots.get_mut((label as u32 as usize).wrapping_sub(1));
-        slot.filter(|slot| slot.serial as u32 == (label >> 32) as u32)
+        let at = (label as u32 as usize).wrapping_sub(1);
+        let serial = (label >> 32) as u32;
+        self.slots.get_mut(at).filter(|slot| slot.serial as u32 == serial)
     }
 }
 
@@ -128,7 +133,7 @@ struct Slot {
     kind: Kind,
     user: String,
     password: String,
-    /// A batch of queued writes.
+    /// Only a batch of queued writes can have several users.
     has_several_users: bool,
     sql: String,
     /// A hash of the user's name and the key of the current request.
@@ -138,11 +143,11 @@ struct Slot {
     is_unwanted: bool,
     write: Option<WriteRef>,
     lock: Option<u64>,
-    /// They free the write lock, and the locks of hot statements.
+    /// Called on cancellation: the first frees the write lock, the second the statement locks.
     releasers: [Option<Box<dyn FnOnce() + Send>>; 2],
 }
 
-/// A registration, until it is dropped.
+/// Keeps an activity registered until it is dropped.
 pub struct Activity {
     registry: Arc<Registry>,
     at: usize,
@@ -150,7 +155,7 @@ pub struct Activity {
     is_cancelled: Arc<AtomicBool>,
 }
 
-/// Appends as much of `sql` as is shown. False: something was left out.
+/// Appends `sql`, up to the size limit. Returns false if it was truncated.
 pub(crate) fn append_sql(out: &mut String, sql: &str) -> bool {
     let end = sql.floor_char_boundary(SQL_BYTES_MAX.saturating_sub(out.len()));
     out.push_str(&sql[..end]);
@@ -208,7 +213,7 @@ impl Registry {
     }
 
     fn owner(&self, client: Client<'_>) -> Option<u64> {
-        // The keys for the parts of a request add a line to the client's.
+        // Each part of a request has the client's key plus a second line, which is ignored here.
         let key = client.key?;
         let key = &key[..memchr::memchr(b'\n', key).unwrap_or(key.len())];
         Some(self.hasher.hash_one((key, client.caller().map(Credentials::username))))
@@ -219,7 +224,7 @@ impl Registry {
         self.hasher.hash_one(())
     }
 
-    /// The write with this [`Activity::label`] has become `entry`.
+    /// Records the log entry of the write with this [`Activity::label`].
     pub fn logged(&self, label: u64, entry: LogId) {
         if let Some(slot) = self.state.lock().labelled(label) {
             slot.write = Some(WriteRef::Entry(entry));
@@ -274,7 +279,7 @@ impl Registry {
         self.state.lock().slots.iter().filter(is_old).map(open).collect()
     }
 
-    /// The validation that runs. There is one at a time.
+    /// The running validation. There is at most one.
     pub fn validation(&self) -> Option<Listed> {
         let is_it = |slot: &&Slot| slot.kind == Kind::Validation && slot.is_listed();
         self.state.lock().slots.iter().find(is_it).map(Slot::listed)
@@ -329,7 +334,7 @@ impl Slot {
                 | Kind::AwaitsLock
                 | Kind::AwaitsStatementLock
                 | Kind::Validation => true,
-                // It only waits to give its client the error.
+                // A cancelled idle transaction remains only to give its client the error.
                 Kind::IdleTransaction => !self.is_cancelled.load(Ordering::Relaxed),
                 Kind::Forwarded | Kind::Committing => false,
             }
@@ -337,7 +342,8 @@ impl Slot {
 }
 
 impl WriteRef {
-    /// The same on every node, and in every attempt. Another request with the same key has another.
+    /// A name for the write that is the same on every node and in every retry. A different request
+    /// that reuses the key gets a different name.
     pub fn name(&self) -> String {
         match self {
             WriteRef::Entry(entry) => format!("entry {} {}", entry.term.0, entry.index.0),
@@ -366,18 +372,19 @@ impl Activity {
         cancel::watch(Arc::clone(&self.is_cancelled))
     }
 
-    /// Goes with a proposal to [`Registry::logged`]. Never 0.
+    /// Packs the serial number and the slot into a number that is never 0. It travels with a
+    /// proposal, so that [`Registry::logged`] can find this activity.
     pub fn label(&self) -> u64 {
         self.serial << 32 | (self.at as u64 + 1)
     }
 
-    /// The write is sent under this id.
+    /// Records the request id under which this write is sent.
     pub fn sent_as(&self, id: &RequestId) {
         let write = Some(WriteRef::Request(id.clone()));
         self.update(|slot| slot.write = write);
     }
 
-    /// The transaction runs a statement.
+    /// Records that the transaction runs a statement.
     pub fn runs(&self, client: Client<'_>, sql: &str) {
         let owner = self.registry.owner(client);
         self.update(|slot| {
@@ -390,12 +397,12 @@ impl Activity {
         });
     }
 
-    /// The transaction waits for its client.
+    /// Records that the transaction waits for its client.
     pub fn idles(&self) {
-        self.update(|slot| (slot.kind, slot.owner) = (Kind::IdleTransaction, None));
+        self.update(|slot| { slot.kind = Kind::IdleTransaction; slot.owner = None; });
     }
 
-    /// The transaction asks for the write lock. Cancelling it calls `release`.
+    /// Records that the transaction asks for the write lock. A cancellation calls `release`.
     pub fn locks(&self, id: u64, release: impl FnOnce() + Send + 'static) {
         self.update(|slot| {
             slot.kind = Kind::AwaitsLock;
@@ -404,7 +411,7 @@ impl Activity {
         });
     }
 
-    /// The same for the lock of a hot statement.
+    /// As [`Activity::locks`], for the lock of a single statement that often conflicts.
     pub fn locks_statement(&self, release: impl FnOnce() + Send + 'static) {
         self.update(|slot| {
             slot.kind = Kind::AwaitsStatementLock;
@@ -412,7 +419,7 @@ impl Activity {
         });
     }
 
-    /// False: the transaction was cancelled, and must not commit.
+    /// Records that the commit begins. False: the transaction was cancelled, and must not commit.
     #[must_use]
     pub fn commits(&self) -> bool {
         self.update(|slot| {

@@ -1,10 +1,11 @@
-//! Why a whole request was not served. SQL errors are not here: they are results.
+//! Why the coordinator did not serve a request. The SQL error of a statement is a result instead.
+//! "Store" means this node's log and database, and "fsm" the state machine that applies the log.
 
 use crate::node::NodeError;
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::request_id::TEXT_EXPIRED;
 
-/// `src/api/errors.rs` maps them to status codes. Clients compare the text that `Display` gives.
+/// `src/api/errors.rs` maps each variant to a status code. Clients match on the `Display` texts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No leader is known.
@@ -20,11 +21,13 @@ pub enum Error {
     /// The store stays closed until an operator has decided something. The text says what.
     #[error("store not open: {0}")]
     Barred(String),
+    /// The store is open, but cannot serve yet: for example, it still applies its log.
     #[error("store not ready")]
     StoreNotReady,
     /// This node's replica differs from the others and is being replaced.
     #[error("store not ready: this node's replica differs from the others and is being replaced")]
     Quarantined,
+    /// The replica is older than the read's `freshness` allows.
     #[error("stale read")]
     StaleRead,
     #[error("disallowed pragma")]
@@ -70,7 +73,7 @@ pub enum Error {
     /// A database that a client sent cannot be loaded. The text says why.
     #[error("{0}")]
     UnfitDatabase(String),
-    /// The cluster has other members.
+    /// The operation needs a cluster of one node, but there are other members.
     #[error("not single-node")]
     NotSingleNode,
     /// `COMMIT` failed, or the whole request failed in another way. The text is SQLite's or ours.

@@ -1,11 +1,12 @@
-//! The service layer between the fronts (HTTP, queued writes, other nodes) and the node. The fronts
-//! ask here; only this module and `cluster` ask the node.
+//! The service layer between the front ends (HTTP, queued writes, calls of other nodes) and the
+//! node, which holds the store: the Raft log and the database. The way in is [`Coordinator`], which
+//! the HTTP API sees as a [`Backend`]. Front ends never call the node directly.
 //!
 //! | module, in reading order | what it does |
 //! |---|---|
 //! | [`routing`] | who serves a request, and the responses to other nodes |
-//! | `machine` | the decisions about writes and reads |
-//! | [`mod@write`], [`read`], [`queue`] | their drivers, and queued writes |
+//! | `machine` | state machines that decide where a write or read goes, and when it is retried |
+//! | [`mod@write`], [`read`], [`queue`] | carry those decisions out; batch queued writes |
 //! | `session`, `contention` | transactions, and their conflicts and locks |
 //! | `access` | permissions and grants |
 //! | [`space`] | whether the disks of the cluster have room for a write |
@@ -13,9 +14,8 @@
 //! | [`admin`], [`activity`] | what operators ask for, and what they can list and cancel |
 //! | [`status`] | what a node reports about itself, and its alarms |
 //!
-//! Each job keeps its state in a type of its own, which is a field of [`Coordinator`]: `replica`,
-//! `parts`, `routing::restart`, `access::grants` and `status::services` are those that other
-//! modules use too.
+//! Each job keeps its state in a field of [`Coordinator`]. Two are used throughout: `replica` gives
+//! the node once its store is open, and `parts` holds what else starts later, such as the network.
 //!
 //! A call that waits for the log or for another node takes a continuation and returns at once. The
 //! continuation runs on the thread that has the response. It must not block and must not do real
@@ -81,7 +81,7 @@ use timer::TimerHandle;
 #[doc(hidden)]
 pub use crate::released::coordinator::*;
 
-/// Called exactly once, on any thread.
+/// A continuation: the callback for a result. Called exactly once, on any thread.
 pub type Done<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
 
 /// Everything that the HTTP API asks of a node. The tests of the API replace the coordinator with a
@@ -122,7 +122,7 @@ pub trait Membership: Send + Sync + 'static {
     /// called exactly once, perhaps after a long time.
     fn answer(&self, call: Call, done: Box<dyn FnOnce(CallAnswer) + Send>);
 
-    /// Another cluster takes this node for its member. Does not wait.
+    /// Reports that another cluster regards this node as its member. Does not block.
     fn claimed(&self, claim: Claimant);
 }
 
@@ -144,8 +144,8 @@ pub struct CoordinatorSettings {
     pub version: String,
 }
 
-/// Routes each request to the node that can serve it. It responds from the first second, before the
-/// store is open; the other parts are attached when they are started.
+/// Routes each request to the node that can serve it. It exists before the store is open, so that
+/// clients get a response during the start. The other parts are attached as they start.
 pub struct Coordinator {
     settings: CoordinatorSettings,
     timer: TimerHandle,
@@ -172,7 +172,7 @@ pub struct Coordinator {
     me: Weak<Coordinator>,
 }
 
-/// What this node's transactions have in common, so that they get in each other's way less.
+/// State that this node's transactions share in order to avoid conflicts.
 struct Contention {
     conflicts: contention::conflicts::Conflicts,
     lock_queue: contention::lock_queue::LockQueue,
@@ -207,18 +207,18 @@ impl Coordinator {
         })
     }
 
-    /// From now on other nodes can be asked.
+    /// Enables calls to other nodes.
     pub fn attach_net(&self, net: NetHandle) {
         self.parts.net.attach(net.clone());
         self.parts.calls.attach(Box::new(net));
     }
 
-    /// From now on the divergence check can be made.
+    /// Enables the divergence check, which compares the replicas.
     pub fn attach_verifier(&self, verifier: VerifierHandle) {
         self.parts.verifier.attach(verifier);
     }
 
-    /// From now on questions about the members are answered.
+    /// Enables membership calls, such as joins and removals.
     pub fn attach_membership(&self, membership: Arc<dyn Membership>) {
         self.parts.membership.attach(membership);
     }
@@ -243,8 +243,8 @@ impl Coordinator {
         self.watches_leader.call_once(|| routing::leaderless::Watch::default().poll_later(self));
     }
 
-    /// Until a node is attached, this one is without a leader. Clients wait for one, and give up
-    /// on a store that is not open.
+    /// Notes that this node is searching for its cluster. Until the store opens, clients get
+    /// "leader not found", which they retry, instead of "store not open", on which they give up.
     pub fn seeks_cluster(&self) {
         self.replica.seek();
         self.watch_leader();
@@ -257,24 +257,24 @@ impl Coordinator {
         self.replica.set_barred(Some(why));
     }
 
-    /// Ends what [`Coordinator::refuse_requests`] has begun.
+    /// Undoes [`Coordinator::refuse_requests`].
     pub(crate) fn clear_barred(&self) {
         self.replica.set_barred(None);
         self.alarm_registry.clear(Alarm::Barred, "");
     }
 
-    /// Until the store is open, other nodes can ask from which log it is recovered by hand.
+    /// Notes a manual recovery from this log. Other nodes can ask about it until the store opens.
     pub fn recovers(&self, cluster: ClusterId, log_end: LogId) {
         self.replica.recover(cluster, log_end);
     }
 
-    /// Until the store is open, nodes that want to join are told to wait.
+    /// Notes that a backup is being restored. Until the store opens, joining nodes must wait.
     #[doc(hidden)]
     pub fn restores(&self) {
         self.replica.restore();
     }
 
-    /// The node takes part in its cluster, but serves nobody until it is attached.
+    /// Lets `node` take part in Raft. It serves no clients before [`Coordinator::attach_node`].
     pub fn prepares(&self, node: NodeHandle) {
         self.replica.prepare(node);
     }
@@ -289,10 +289,10 @@ impl Coordinator {
         self.me.upgrade().expect("a coordinator is only ever made shared")
     }
 
-    /// Another coordinator for `node`, for work on it before anybody else may ask it.
+    /// A temporary second coordinator, for work on `node` before clients may use it.
     #[doc(hidden)]
     pub fn private_for(&self, node: NodeHandle) -> Arc<Coordinator> {
-        // Only the first one sends them, and the new coordinator will soon be gone.
+        // The first coordinator to register sends the reminders, so the lasting one goes first.
         write::decision_requests::send_reminders(self, &node);
         let coordinator = Coordinator::new(self.settings.clone(), self.timer.clone());
         coordinator.attach_node(node);
@@ -304,8 +304,7 @@ impl Coordinator {
         self.replica.fence(term);
     }
 
-    /// Refuses statements that are never allowed. Call it before the leader is searched
-    /// for.
+    /// Refuses statements that are never allowed. Call it before routing the request.
     fn check_statements(statements: &[Statement]) -> Result<(), Error> {
         match statements.iter().any(|s| ferrolite_sql::is_disallowed_pragma(&s.sql)) {
             true => Err(Error::DisallowedPragma),

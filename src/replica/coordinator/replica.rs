@@ -1,5 +1,8 @@
-//! The replica of this node as requests find it: open, or missing for a reason that depends on how
-//! far the start has come. An edge replica also refuses here what needs a leader. Any thread.
+//! Gives the coordinator this node's replica, or the error for clients while the store (log and
+//! database) is not open. The error depends on how far the start has come. Any thread.
+//!
+//! An edge replica is no Raft member: it follows a source node, and refuses requests that need the
+//! leader. A quarantined replica is damaged or differs from the others, and serves no reads.
 
 use super::timer::TimerHandle;
 use super::timer::pending::Pending;
@@ -14,17 +17,17 @@ use std::time::Duration;
 
 /// What an edge replica tells its clients about itself.
 pub trait EdgeView: Send + Sync {
-    /// The URL of the source that it asks.
+    /// The URL of the node that the edge replica follows.
     fn source(&self) -> String;
 
-    /// Why it has no database yet.
+    /// Why the edge replica has no database yet.
     fn first_snapshot(&self) -> String;
 }
 
 pub struct LocalReplica {
     timer: TimerHandle,
     node: OnceLock<NodeHandle>,
-    /// The node while it gets the data with which its cluster begins. It serves nobody yet.
+    /// The node while it loads the initial data of its cluster. It serves no clients yet.
     preparing: OnceLock<NodeHandle>,
     /// The node has no data and searches for its cluster.
     seeking: AtomicBool,
@@ -32,9 +35,9 @@ pub struct LocalReplica {
     restoring: AtomicBool,
     /// Why the store stays closed.
     barred: Mutex<Option<String>>,
-    /// The log from which an operator recovers this node, for other nodes that are recovered too.
+    /// The cluster and last log entry of a manual recovery. Other recovering nodes ask for them.
     recovering: Mutex<Option<(ClusterId, LogId)>>,
-    /// If it is set, nobody is asked for anything in another term.
+    /// If set, requests that need the leader fail unless this node leads in this term.
     term: OnceLock<Term>,
     /// Set on an edge replica.
     edge: OnceLock<Arc<dyn EdgeView>>,
@@ -96,7 +99,7 @@ impl LocalReplica {
         *self.recovering.lock()
     }
 
-    /// Whether `node` may only act as the leader of a term, and is not that.
+    /// Whether requests are restricted to one term, and `node` does not lead in that term.
     pub(super) fn is_fenced_off(&self, node: &NodeHandle) -> bool {
         self.term.get().is_some_and(|term| !node.is_leader() || node.term() != *term)
     }
@@ -106,7 +109,7 @@ impl LocalReplica {
         self.node.get()
     }
 
-    /// The same, or what a client is told instead.
+    /// The node, or the error for a client if the store is not open.
     pub(super) fn node(&self) -> Result<&NodeHandle, Error> {
         self.node.get().ok_or_else(|| match &*self.barred.lock() {
             Some(why) => Error::Barred(why.clone()),
@@ -132,6 +135,7 @@ impl LocalReplica {
         if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }
     }
 
+    /// The node, for a read that has already found the store open.
     pub(super) fn reading_node(&self) -> &NodeHandle {
         self.node.get().expect("a read begins only when the store is open")
     }
@@ -164,7 +168,7 @@ impl LocalReplica {
         });
     }
 
-    /// The index that a read with this permit must see, if this replica must not serve it.
+    /// `Some`: the leader must run this read, and see that index. `None`: this replica serves it.
     pub(crate) fn leaves_to_leader(&self, permit: &ReadPermit) -> Option<Index> {
         permit.raft_index.filter(|index| {
             self.applied_index() < *index
@@ -173,7 +177,7 @@ impl LocalReplica {
         })
     }
 
-    /// Whether the leader's stamps have yet to show that this replica is right up to `index`.
+    /// Whether this replica has yet to be matched against the leader's digest up to `index`.
     pub(super) fn is_unverified(&self, index: Index) -> bool {
         self.has_level(FeatureLevel::SIXTH) && !self.reading_node().shared().agreement.covers(index)
     }
@@ -182,13 +186,13 @@ impl LocalReplica {
         self.node.get().is_some_and(NodeHandle::is_quarantined)
     }
 
-    /// Whether a client's password goes to no node but the leader. Release 0.3.0 demands it, and
-    /// feature level 5 proves that no member runs that.
+    /// Whether a client's password is sent only to the leader. Release 0.3.0 demands the password
+    /// on every node, and feature level 5 proves that no member runs that release.
     pub fn withholds_passwords(&self) -> bool {
         self.node.get().is_none_or(|node| node.level() >= FeatureLevel::FIFTH)
     }
 
-    /// This node is an edge replica. Call it before the first request.
+    /// Makes this node an edge replica. Call it before the first request.
     pub fn attach_edge(&self, edge: Arc<dyn EdgeView>) {
         assert!(self.edge.set(edge).is_ok(), "it becomes an edge replica once");
     }

@@ -1,5 +1,6 @@
-//! Which permission a call of another node needs, and what a client gets after a refusal. Any
-//! thread.
+//! Tells `routing::inbound` which permission a call of another node needs, and turns a refusal into
+//! the client's error. `grants` finds what a user's SQL may access, and `peer_users` rate-limits
+//! and audits the users in whose name other nodes call. Any thread.
 //!
 //! The node that calls has already checked its own credentials file. The node that is called does
 //! not rely on that: it derives the permission from the call alone.
@@ -35,7 +36,7 @@ pub(super) fn operation(
         | Call::ShortOfSpace => None,
         // The session checks each statement.
         Call::Stream(_) => None,
-        // It depends on the question: `activity` checks it.
+        // The permission depends on the request inside, so `activity` checks it.
         Call::Activity(_) => None,
         Call::Read(_) => Some(Operation::Query),
         // A member that joins again keeps its vote. So a client that may only add read replicas
@@ -107,7 +108,7 @@ pub(super) fn of_steps(steps: &[Step]) -> Operation {
     if kind::any_reads(steps) { Operation::Request } else { Operation::Execute }
 }
 
-/// Counts a request that the leader is asked for, or one that it did not do.
+/// Counts a request that is forwarded to the leader or, with `failed`, the failure of one.
 pub(super) fn count_remote(operation: Operation, failed: bool) {
     use ferrolite_base::telemetry::vars::proxy;
     let (asked, lost) = match operation {
@@ -119,7 +120,7 @@ pub(super) fn count_remote(operation: Operation, failed: bool) {
     if failed { lost.add(1) } else { asked.add(1) }
 }
 
-/// The error of a client when another node was asked to do `operation` for it and did not do it.
+/// The client's error when another node reports that `operation` has failed.
 pub(super) fn failed(failure: CallFailure, operation: Operation) -> Error {
     match failure.kind {
         FailureKind::Unauthorized => Error::Unauthorized(operation),
@@ -130,8 +131,7 @@ pub(super) fn failed(failure: CallFailure, operation: Operation) -> Error {
     }
 }
 
-/// The error of a client for whom the leader was asked to do `operation`, when the response is not
-/// the one that was hoped for.
+/// The client's error for any response of the leader other than the expected success.
 pub(super) fn error_of(response: Result<CallAnswer, CallError>, operation: Operation) -> Error {
     match response {
         Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,

@@ -1,6 +1,7 @@
-//! What runs in the cluster: `list` gathers it from all nodes, and `cancel` ends one of it. This
-//! file has the ids, and what nodes ask each other. Nothing here needs the database, the log or an
-//! HTTP worker, so it responds while those are busy.
+//! The activities (running reads, writes and transactions) of the cluster, for `/db/activity`.
+//! `list` gathers them from all nodes, `cancel` ends one, and `revoke` ends those of users who have
+//! lost their permission. This file has their ids, and the calls between nodes. Nothing here needs
+//! the database, the log or an HTTP worker, so it responds while those are busy.
 
 mod cancel;
 mod list;
@@ -57,6 +58,7 @@ impl ActivityRequest {
         request.to_string()
     }
 
+    /// Returns the request, and whether it is vouched.
     fn decode(text: &str) -> Option<(ActivityRequest, bool)> {
         let request: Value = serde_json::from_str(text).ok()?;
         let argument = request[1].as_str()?.to_owned();
@@ -82,7 +84,7 @@ impl ActivityRequest {
             ActivityRequest::List | ActivityRequest::Cancel(CancelTarget::Id(_)) => {
                 access.permits_activity(callers)
             }
-            // It finds only what was sent with the same credentials.
+            // A key only matches requests that were sent with the same credentials.
             ActivityRequest::Cancel(_) => true,
             // The asking node has found the write among those of the caller.
             ActivityRequest::CancelWrite(_) => {
@@ -129,7 +131,7 @@ fn refs_of(running: &Running) -> Vec<WriteRef> {
     request.into_iter().chain([WriteRef::Entry(running.entry)]).collect()
 }
 
-/// How the ids of this node's activities begin, so that only few nodes are asked about one.
+/// The start of a node's activity ids, so that a cancellation need not ask every node.
 fn node_prefix(node_id: &str) -> String {
     hex::encode(&relay::node_tag(node_id)[..2])
 }
@@ -191,7 +193,7 @@ fn ask_node(
     calls.call(address, call, timeout, on_response);
 }
 
-/// Responds to another node.
+/// Handles an [`ActivityRequest`] of another node.
 pub(super) fn serve(
     coordinator: &Coordinator,
     access: &AccessControl,

@@ -1,4 +1,6 @@
-//! What operators ask for: a snapshot, another leader, the removal of a node.
+//! Operators' requests, which the HTTP API makes through [`ServeAdmin`]. A snapshot is made on this
+//! node. A leadership transfer or the removal of a node goes to the leader, and so does `verify`,
+//! which compares the replicas.
 
 pub mod verify;
 
@@ -27,11 +29,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How a request reaches the leader, which alone can serve it.
 #[derive(Clone, Debug)]
 pub struct AdminOptions {
-    /// The limit for calls to other nodes.
+    /// The timeout for calls to other nodes.
     pub timeout: Duration,
     /// Respond with the leader's URL instead of asking the leader.
     pub redirect: bool,
-    /// If the leader is asked, it must permit the request to them.
+    /// The user to whom the leader must permit a forwarded request.
     pub caller: Credentials,
 }
 
@@ -110,8 +112,8 @@ fn knows_force(coordinator: &Coordinator) -> bool {
     profile.is_none_or(|profile| profile.level_newest >= FeatureLevel::SEVENTH)
 }
 
-/// Has the leader change something about the members. If none leads at the moment, because the
-/// last one has just stopped, the change waits for the next one.
+/// A removal or leadership transfer on its way to the leader. It is retried until `deadline` if
+/// there is no leader, for example because the last one has just stopped.
 #[derive(Clone)]
 struct MembershipChange {
     coordinator: Arc<Coordinator>,
@@ -119,6 +121,13 @@ struct MembershipChange {
     operation: Operation,
     options: AdminOptions,
     deadline: Instant,
+}
+
+/// The result of one attempt at a [`MembershipChange`], unless it was refused.
+enum Attempted {
+/// Holds the leader's Raft address, or `None` if this node leads.
+Changed(Option<String>),
+NoResponse(CallError),
 }
 
 impl MembershipChange {
@@ -139,11 +148,11 @@ impl MembershipChange {
         // A leader that has just died may take a call and not respond to it. To remove a node twice
         // does no harm.
         let is_repeatable = matches!(call, Call::Remove { .. } | Call::ForceRemove { .. });
-        let done: Done<(Option<String>, Option<CallError>)> = Box::new(move |outcome| {
+        let done: Done<Attempted> = Box::new(move |outcome| {
             let is_temporary = match &outcome {
                 Err(Error::NotLeader | Error::LeaderNotFound)
-                | Ok((_, Some(CallError::NotSent(_)))) => true,
-                Ok((_, Some(CallError::Unknown(_)))) => is_repeatable,
+                | Ok(Attempted::NoResponse(CallError::NotSent(_))) => true,
+                Ok(Attempted::NoResponse(CallError::Unknown(_))) => is_repeatable,
                 _ => false,
             };
             if is_temporary && Instant::now() + RETRY_INTERVAL < deadline {
@@ -151,9 +160,9 @@ impl MembershipChange {
                 timer.after(RETRY_INTERVAL, move || self.attempt(done));
                 return;
             }
-            done(outcome.and_then(|(leader, failure)| match failure {
-                None => Ok(leader),
-                Some(error) => Err(error_of(Err(error), operation)),
+            done(outcome.and_then(|attempted| match attempted {
+            Attempted::Changed(leader) => Ok(leader),
+            Attempted::NoResponse(error) => Err(error_of(Err(error), operation)),
             }));
         });
         let redirect = options.redirect.then_some(options.timeout);
@@ -167,7 +176,7 @@ impl MembershipChange {
                 };
                 let on_response = Box::new(move |response| {
                     done(match response {
-                        CallAnswer::Done => Ok((None, None)),
+                        CallAnswer::Done => Ok(Attempted::Changed(None)),
                         response => Err(error_of(Ok(response), operation)),
                     });
                 });
@@ -186,8 +195,8 @@ impl MembershipChange {
         let address = leader.address.clone();
         let on_response = Box::new(move |response| {
             done(match response {
-                Ok(CallAnswer::Done) => Ok((Some(address), None)),
-                Err(error) => Ok((None, Some(error))),
+                Ok(CallAnswer::Done) => Ok(Attempted::Changed(Some(address))),
+                Err(error) => Ok(Attempted::NoResponse(error)),
                 response => Err(error_of(response, operation)),
             });
         });

@@ -3,6 +3,9 @@
 //! The leader makes it, after a majority has confirmed that it leads. Another node fetches the
 //! backup from the leader and passes it on as it arrives. With `noleader`, the node that is asked
 //! makes it from its own replica, however old that is.
+//!
+//! The way in is [`ServeBackups`]. `load` is the opposite direction, `backup_now` triggers an
+//! automatic backup, and `log_fetch` gets log entries that the leader's continuous backup lacks.
 
 pub mod backup_now;
 pub mod load;
@@ -35,13 +38,13 @@ const APPLY_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRequest {
     pub wish: BackupOptions,
-    /// Take it from this node, whether it leads or not.
+    /// Take the backup from this node, whether it leads or not.
     pub no_leader: bool,
     /// Respond with the leader's URL instead of asking the leader.
     pub redirect: bool,
-    /// The limit for questions to other nodes before the first byte arrives.
+    /// The timeout for calls to other nodes, until the first byte arrives.
     pub timeout: Duration,
-    /// If the leader is asked, it must permit the backup to them.
+    /// The user to whom the leader must permit the backup.
     pub caller: Credentials,
 }
 
@@ -49,9 +52,9 @@ pub struct BackupRequest {
 pub type BackupStart = Box<dyn FnOnce() -> Result<BackupStream, Error> + Send>;
 /// Sends the backup. After an error, what was sent is not complete.
 pub type BackupStream = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
-/// A backup that this node makes because it leads, for nobody but itself.
+/// A backup that the leader makes for its automatic backups, not for a client.
 pub struct LeaderBackup {
-    /// It holds at least what was written up to this index.
+    /// The backup holds at least what was written up to this index.
     pub index: u64,
     /// The hash of its content, if it was asked for.
     pub hash: Option<LogicalHash>,
@@ -96,7 +99,7 @@ impl ServeBackups for Coordinator {
             let address = leader.address;
             return done(Ok(Box::new(move || fetch(&net, &address, &options, caller, timeout))));
         }
-        // A node that does not lead any more lacks what another leader has acknowledged since.
+        // A deposed leader would miss acknowledged writes, so a quorum must confirm this one.
         let read = RequestOptions {
             level: Consistency::Linearizable,
             redirect,
@@ -144,7 +147,7 @@ pub(super) fn serve(
     wanted: &[u8],
     feed: &mut dyn Feed,
 ) -> Result<(), Error> {
-    // This thread ends with the connection.
+    // Lowering the priority affects no other work: this thread ends with the connection.
     work_in_background();
     vars::cluster::NUM_BACKUP_REQ.add(1);
     let options =
@@ -159,8 +162,7 @@ pub(super) fn serve(
     sent.map_err(|error| Error::Request(error.to_string()))
 }
 
-/// A majority must confirm that this node leads, and it must have applied everything that was
-/// acknowledged before.
+/// Blocks until a quorum has confirmed this leader, and all acknowledged writes are applied here.
 pub(super) fn confirm_leader(replica: &LocalReplica) -> Result<&NodeHandle, Error> {
     let node = replica.node()?;
     if !node.is_leader() {
@@ -176,7 +178,7 @@ pub(super) fn confirm_leader(replica: &LocalReplica) -> Result<&NodeHandle, Erro
     }
 }
 
-/// Takes a snapshot of this node's replica. Blocks until this backup has a permit.
+/// Takes a snapshot of this node's replica. Blocks while too many other backups run.
 fn backup_here(replica: &LocalReplica, options: &BackupOptions) -> Result<BackupStream, Error> {
     snapshot_here(replica, options).map(|(permit, backup)| stream(permit, backup))
 }
@@ -188,7 +190,7 @@ fn snapshot_here(
     let permit = permit()?;
     let node = replica.readable_node()?;
     let state = node.shared();
-    // Its data may be set aside, and the new data still to come.
+    // A node that has set its old data aside must not back up its still empty database.
     if state.is_set_back.load(Ordering::Relaxed)
         && state.applier.changed_index.load(Ordering::Relaxed) == 0
     {
@@ -215,7 +217,7 @@ fn fetch(
     caller: Credentials,
     timeout: Duration,
 ) -> Result<BackupStream, Error> {
-    // It takes a worker and a connection here, as a backup of this node does.
+    // A fetched backup counts against the limit too: it takes a worker and a connection here.
     let permit = permit()?;
     vars::proxy::REMOTE_BACKUPS.add(1);
     let fetched = net.fetch(address, &caller.into(), &options.encode(), timeout);

@@ -1,4 +1,6 @@
-//! The statements over which this node's transactions conflict. Any thread.
+//! Scores the statements over which this node's transactions conflict, and tells sessions which
+//! locks to take. A transaction wins if it commits, and loses if it fails on a conflict. Any
+//! thread.
 //!
 //! A statement that has lost is hot for a while: concurrent transactions take its lock before they
 //! run it. If it keeps losing nevertheless, it starves, and they take the write lock too. That is
@@ -27,18 +29,18 @@ use std::time::{Duration, Instant};
 
 /// A loss adds this to a score, and a commit takes 1 away.
 const LOSS_SCORE: u32 = 4;
-/// For a statement with all its values.
+/// The limits for the score of a statement with all its values.
 const EXACT: Limits = Limits { hot: LOSS_SCORE, starving: 4 * LOSS_SCORE };
-/// Some values differ in each retry, such as a time. So the shape as a whole and each single value
-/// have a score too.
+/// The limits for the scores of a shape and of each single value. They catch statements in which
+/// some value, such as a time, differs in each retry.
 const PARTIAL: Limits = Limits { hot: 3 * LOSS_SCORE, starving: 9 * LOSS_SCORE };
 const SCORED_VALUES_MAX: usize = 8;
-/// How long a score lasts: this time for a client's pause, and some times that of the transaction,
-/// whose retries may go to other nodes first.
+/// A score lasts for `PAUSE`, a client's pause before a retry, plus `DURATIONS` times the duration
+/// of the transaction, whose retries may go to other nodes first. `HOT_MAX` caps the sum.
 const PAUSE: Duration = Duration::from_secs(2);
 const DURATIONS: u32 = 8;
 const HOT_MAX: Duration = Duration::from_secs(120);
-/// See [`ConflictStats::grace`]: this time, and twice that of the transaction.
+/// [`ConflictStats::grace`] is this time plus twice the duration of the transaction.
 const GRACE: Duration = Duration::from_millis(100);
 /// See [`Conflicts::are_rare`].
 const WINS_MIN: u32 = 100;
@@ -56,30 +58,30 @@ pub(crate) struct Conflicts {
 struct State {
     /// By the hashes of [`Keys`].
     streaks: BTreeMap<u64, Streak>,
-    /// The shapes that are listed, by their hashes.
+    /// The shapes that [`Conflicts::list`] shows, by their hashes.
     shapes: BTreeMap<u64, Shape>,
     /// When the last streak of each shape ends. Statements of other shapes need no [`Keys`].
     shape_hot_until: BTreeMap<u64, Instant>,
-    /// Later, there is no streak.
+    /// When the last of all streaks ends.
     hot_until: Option<Instant>,
     /// Commits since the last loss.
     wins: u32,
 }
 
-/// The scores from which on a statement is hot, and starves.
+/// The scores at which a statement becomes hot, and begins to starve.
 #[derive(Clone, Copy)]
 struct Limits {
     hot: u32,
     starving: u32,
 }
 
-/// Losses in quick succession.
+/// The recent losses under one key. The streak is forgotten at `until`.
 #[derive(Clone, Copy)]
 struct Streak {
     score: u32,
     until: Instant,
     starves_until: Instant,
-    /// Of the longest transaction that has lost.
+    /// The duration of the longest transaction that has lost.
     duration: Duration,
     is_suspended: bool,
 }
@@ -87,8 +89,8 @@ struct Streak {
 /// What is known of a statement that has a streak.
 pub(crate) struct ConflictStats {
     pub keys: Keys,
-    /// `None`: it is not hot. A transaction that does not write within this time is unlike those
-    /// that have lost.
+    /// How long a transaction may hold the statement's lock without writing before it is taken for
+    /// a reader. `None`: the statement is not hot.
     pub grace: Option<Duration>,
     pub is_starving: bool,
 }
@@ -98,7 +100,7 @@ pub(crate) struct Attempt<'a> {
     pub context: u64,
     /// The locks that it has asked for, and whether another transaction had each.
     pub asked: &'a BTreeMap<u64, bool>,
-    /// Without its waits for locks.
+    /// How long the transaction ran, without its waits for locks.
     pub duration: Duration,
     pub now: Instant,
 }
@@ -115,17 +117,17 @@ struct Shape {
     last: Instant,
 }
 
-/// What a statement is counted under.
+/// The hashes under which a statement is locked and scored.
 #[derive(Clone)]
 pub(crate) struct Keys {
-    /// Its text without comments, with all parameters. Nodes that hash differently only miss each
-    /// other's locks.
+    /// Hash of the text without comments, and of all parameters. Nodes that hash differently only
+    /// miss each other's locks.
     pub lock: u64,
-    /// The same in its context.
+    /// Hash of `lock` and the context.
     exact: u64,
-    /// Its shape, and its shape with each of its first values, in its context.
+    /// Hashes of the shape with the context: first alone, then with each of the first values.
     partial: Vec<u64>,
-    /// Its shape in any context. The context may differ in each retry: a numbered savepoint.
+    /// Hash of the shape alone, for contexts that differ in each retry, like a numbered savepoint.
     shape: u64,
 }
 
@@ -167,13 +169,11 @@ impl State {
         self.streaks.get_mut(&key).filter(|streak| now < streak.until)
     }
 
-    /// Lets a streak last until then, or begins one.
+    /// Makes the streak of `key` last at least to `until`, and begins one if there is none.
     fn extend(&mut self, key: u64, now: Instant, until: Instant) -> &mut Streak {
         if self.streak(key, now).is_none() {
             evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
-            let duration = Duration::ZERO;
-            let is_suspended = false;
-            let new = Streak { score: 0, until, starves_until: now, duration, is_suspended };
+            let new = Streak { score: 0, until, starves_until: now, duration: Duration::ZERO, is_suspended: false };
             self.streaks.insert(key, new);
         }
         let streak = self.streaks.get_mut(&key).expect("it is there");
@@ -200,7 +200,7 @@ impl Conflicts {
         self.texts.hashes(&first.sql).shape
     }
 
-    /// A transaction has lost over this statement. With `needs_write_lock`, nothing else can help.
+    /// Records a loss over this statement. With `needs_write_lock`, the statement starves at once.
     pub fn lose(&self, statement: &Statement, needs_write_lock: bool, attempt: &Attempt<'_>) {
         let keys = Keys::of(statement, &self.texts.hashes(&statement.sql), attempt.context);
         let now = attempt.now;
@@ -211,20 +211,17 @@ impl Conflicts {
         evict(&mut state.shapes, &keys.shape, SHAPES_MAX, |it| it.last);
         let new = || Shape { sql: split_literals(&statement.sql).0, conflicts: 0, last: now };
         let shape = state.shapes.entry(keys.shape).or_insert_with(new);
-        shape.conflicts = shape.conflicts + 1;
+        shape.conflicts += 1;
         shape.last = now;
         state.note_hot(keys.shape, until);
         // One hot row must not make the statement hot for all other rows, nor one context for all.
-        let scored = match [keys.exact, keys.partial[0]].map(|it| state.streak(it, now).is_some()) {
-            [is_known, _] if is_known || needs_write_lock => 1,
-            [_, true] => 1 + keys.partial.len(),
-            _ => usize::MAX,
-        };
-        for (key, limits) in keys.all().take(scored) {
+        let keys_to_score = if needs_write_lock || state.streak(keys.exact, now).is_some() { 1 } else if state.streak(keys.partial[0], now).is_some() { 1 + keys.partial.len() } else { usize::MAX };
+        for (key, limits) in keys.all().take(keys_to_score) {
             let streak = state.extend(key, now, until);
             streak.duration = streak.duration.max(attempt.duration);
             // Only a loss in spite of the statement's lock shows that the lock does not help.
-            let was_locked = std::mem::take(&mut streak.is_suspended) || was_locked;
+            let was_locked = was_locked || streak.is_suspended;
+            streak.is_suspended = false;
             let max = if was_locked { limits.starving } else { limits.hot.max(streak.score) };
             streak.score = (streak.score + LOSS_SCORE).min(max);
             if needs_write_lock || streak.score == limits.starving {
@@ -243,18 +240,20 @@ impl Conflicts {
         self.state.lock().wins >= WINS_MIN
     }
 
-    /// A transaction with these statements has committed without the write lock.
+    /// Records that a transaction with these statements has committed without the write lock.
     pub fn win<'a>(&self, statements: impl Iterator<Item = &'a Keys>, attempt: &Attempt<'_>) {
-        let (state, now) = (&mut *self.state.lock(), attempt.now);
+        let state = &mut *self.state.lock();
+        let now = attempt.now;
         state.wins = state.wins.saturating_add(1);
         for keys in statements {
-            // The lock has prevented a conflict, so what made the statement hot must last.
+            // A contended lock has prevented a conflict, so the statement must stay hot.
             let was_contended = attempt.asked.get(&keys.lock) == Some(&true);
             let is_known = state.streak(keys.exact, now).is_some();
             for (key, limits) in keys.all() {
                 let Some(streak) = state.streak(key, now) else { continue };
                 let is_hot = streak.score >= limits.hot;
-                streak.score -= u32::from(streak.score != 0 && streak.score != limits.hot);
+                // Wins never take a score below `hot`: only time ends that state.
+                if streak.score != 0 && streak.score != limits.hot { streak.score -= 1; }
                 if is_hot && was_contended && (key == keys.exact || !is_known) {
                     state.extend(key, now, now + attempt.hot_time());
                     state.note_hot(keys.shape, now + attempt.hot_time());
@@ -263,7 +262,7 @@ impl Conflicts {
         }
     }
 
-    /// `None`: the statement has no streak, so [`Conflicts::win`] need not hear of it.
+    /// How hot a statement is. `None`: it has no streak, and need not go to [`Conflicts::win`].
     pub fn heat(&self, statement: &Statement, context: u64, now: Instant) -> Option<ConflictStats> {
         if self.state.lock().hot_until <= Some(now) {
             return None;
@@ -284,7 +283,7 @@ impl Conflicts {
         Some(ConflictStats { keys, grace, is_starving })
     }
 
-    /// A transaction has taken the locks of these statements, and has only read.
+    /// Suspends these statements, because a transaction has taken their locks and has only read.
     pub fn suspend(&self, statements: &[Keys], now: Instant) {
         let mut state = self.state.lock();
         for (key, _) in statements.iter().flat_map(Keys::all) {
@@ -294,6 +293,7 @@ impl Conflicts {
         }
     }
 
+    /// Whether the statement has hot streaks, and all of them are suspended.
     pub fn is_suspended(&self, keys: &Keys, now: Instant) -> bool {
         let mut state = self.state.lock();
         let hot = keys.all().filter_map(|(key, limits)| {
@@ -312,8 +312,9 @@ impl Conflicts {
         state.shapes.iter().map(row).collect()
     }
 
-    /// The same for monitors. A text in double quotes is a value unless it is one of the `names` of
-    /// the schema, which may block and are fetched only if needed.
+    /// As [`Conflicts::list`], but also hides values in double quotes, for `/status`. Such a text
+    /// is a value unless it is among the schema's `names`. That call may block, so it is made
+    /// lazily.
     pub fn list_without_values(
         &self,
         now: Instant,

@@ -1,5 +1,5 @@
-//! Notices that this node's transactions keep queueing for the write lock, and names the flag that
-//! would let them overlap. Any thread.
+//! Raises an alarm if this node's transactions keep queueing for the cluster's write lock, which
+//! lets one of them run at a time. Sessions report each wait, on any thread.
 
 use ferrolite_base::sys::clock;
 use ferrolite_base::telemetry::alarms::{Alarm, AlarmRegistry};
@@ -24,28 +24,33 @@ struct State {
     period_began: Option<Instant>,
     /// The sum of the waits that have ended in this period.
     waited: Duration,
+    /// Whether the previous period reached `WAITING_MIN`.
     was_long: bool,
     logged_at: Option<Instant>,
 }
 
 impl State {
-    /// True: this wait has ended a period, and there is a queue.
+    /// Counts a wait. Returns true if it ends the second period in a row with a queue.
     fn note(&mut self, wait: Duration, now: Instant) -> bool {
         let period = now.saturating_duration_since(*self.period_began.get_or_insert(now));
         if period < PERIOD {
             self.waited += wait;
             return false;
         }
-        let is_long = std::mem::replace(&mut self.waited, wait) >= period * WAITING_MIN;
+        let is_long = self.waited >= period * WAITING_MIN;
+        let has_queue = self.was_long && is_long;
         self.period_began = Some(now);
-        std::mem::replace(&mut self.was_long, is_long) && is_long
+        self.waited = wait;
+        self.was_long = is_long;
+        has_queue
     }
 }
 
 impl LockQueue {
-    /// A transaction in the default mode has waited so long for the write lock.
+    /// Records how long a transaction in the default mode has waited for the write lock.
     pub(in crate::coordinator) fn note_wait(&self, wait: Duration, alarm_registry: &AlarmRegistry) {
-        let (mut state, now) = (self.0.lock(), clock::now());
+        let mut state = self.0.lock();
+        let now = clock::now();
         if !state.note(wait, now) {
             return;
         }

@@ -1,4 +1,6 @@
-//! Transactions that get in each other's way: their conflicts, and the locks that they wait for.
+//! Helps `session` to avoid conflicts between transactions. `conflicts` finds the statements that
+//! often conflict, by hashes from `texts`. `statement_locks` lets transactions take turns at those
+//! statements. `lock_queue` raises an alarm if transactions keep queueing for the write lock.
 
 pub(super) mod conflicts;
 pub(super) mod lock_queue;

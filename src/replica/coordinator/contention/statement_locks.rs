@@ -1,8 +1,8 @@
-//! Keeps the locks of hot statements (`machine::lock_table`). Any thread.
+//! Serves the locks of hot statements, which are those that recently caused conflicts. It adds a
+//! mutex and a timer to `machine::lock_table`. Sessions and other nodes call `step`, on any thread.
 //!
-//! The leader keeps those of all nodes. Below feature level 5 it may not know them, so each node
-//! keeps those of its own transactions. Nothing is stored or replicated, and a new term begins
-//! without locks.
+//! The leader keeps the locks for all nodes. Below feature level 5 it may not support that, so each
+//! node locks for its own transactions. Nothing is stored or replicated: a new term has no locks.
 
 use crate::coordinator::machine::lock_table::{LockTable, Pass};
 use crate::coordinator::replica::LocalReplica;
@@ -14,10 +14,10 @@ use raft::{Index, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// While there are locks, their leases and the term are checked so often.
+/// How often the leases and the term are checked while there are locks.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Called exactly once, on any thread.
+/// Lets a transaction proceed, with the lock or without. Called exactly once, on any thread.
 pub(in crate::coordinator) type Passed = Box<dyn FnOnce(Pass) + Send>;
 
 pub(in crate::coordinator) struct StatementLocks {
@@ -38,7 +38,7 @@ impl StatementLocks {
         Arc::new(StatementLocks { replica, timer, state: Mutex::default() })
     }
 
-    /// Takes a step for the transaction `id`.
+    /// Takes a lock for the transaction `id`, or renews or releases its locks. Only taking waits.
     pub fn step(self: &Arc<Self>, id: u64, step: StatementLockStep, passed: Passed) {
         match step {
             StatementLockStep::Take { key } => {
@@ -50,14 +50,17 @@ impl StatementLocks {
         passed(Pass { index: Index(0), was_contended: false });
     }
 
+    /// Runs `work` under the mutex, and afterwards wakes the transactions that may proceed.
     fn with_locks(self: &Arc<Self>, work: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         let term = self.replica.node().map(|node| node.term()).unwrap_or_default();
-        if std::mem::replace(&mut state.term, term) != term {
+        if state.term != term {
+        state.term = term;
             state.table.clear();
         }
         work(&mut state);
-        let must_watch = !state.table.is_empty() && !std::mem::replace(&mut state.is_watched, true);
+        let must_watch = !state.table.is_empty() && !state.is_watched;
+        state.is_watched |= must_watch;
         let passes = state.table.passes();
         drop(state);
         passes.into_iter().for_each(|(passed, pass)| passed(pass));

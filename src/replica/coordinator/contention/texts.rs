@@ -1,4 +1,5 @@
-//! The hashes of a statement's text, which are cached so that it is tokenised once. Any thread.
+//! The hashes by which `conflicts` recognises a statement, cached so that its text is tokenised
+//! once. A statement's shape is its text with `?` for each literal. Any thread.
 
 use ferrolite_sql::language::tokens::{Token, Tokens, pieces};
 use parking_lot::Mutex;
@@ -15,7 +16,7 @@ pub(super) struct TextCache(Mutex<BTreeMap<u64, Arc<TextHashes>>>);
 
 pub(super) struct TextHashes {
     pub shape: u64,
-    /// The literals that the shape leaves out.
+    /// Hashes of the literals that the shape leaves out.
     pub literals: Vec<u64>,
     tokens: OnceLock<u64>,
 }
@@ -68,6 +69,7 @@ pub(super) fn split_literals(sql: &str) -> (String, Vec<&str>) {
     {
         let text = &start[..start.len() - tokens.rest().len()];
         start = tokens.rest();
+        // The token begins here, after any blanks and comments.
         let begin = match token {
             Token::Word(word) => text.len() - word.len(),
             // Counted from the start, because the closing quote may be missing.
@@ -79,8 +81,7 @@ pub(super) fn split_literals(sql: &str) -> (String, Vec<&str>) {
         }
         let text = &text[begin..];
         let is_literal = text.starts_with(|first: char| first == '\'' || first.is_ascii_digit());
-        literals.extend(is_literal.then_some(text));
-        shape.push_str(if is_literal { "?" } else { text });
+        if is_literal { literals.push(text); shape.push('?'); } else { shape.push_str(text); }
     }
     shape.truncate(shape.floor_char_boundary(SHAPE_BYTES_MAX));
     (shape, literals)

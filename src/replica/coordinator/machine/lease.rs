@@ -1,26 +1,28 @@
-//! The side of a transaction in a lock: whether its node renews the lease or gives the lock back.
-//! `node::consensus::write_lock` and `lock_table` are the leader's side.
+//! Decides whether a transaction's node renews the lease on a lock, or gives the lock back. The
+//! leader frees a lock whose lease is not renewed (`node::consensus::write_lock`, `lock_table`).
+//! `session::claim` reports the events. A client is silent between a response and its next request.
 
 use std::time::{Duration, Instant};
 
-/// Far below the lease, also below the 1.2 s of a leader of release 0.2.0.
+/// Far shorter than a lease, even than the 1.2 s that a leader of release 0.2.0 grants.
 pub const RENEW_INTERVAL: Duration = Duration::from_millis(400);
-/// The applier first tries an entry inside a batch, for about 2 s at most. The rest allows for the
-/// time until the next renewal.
+/// Caps the margin on the time that applying a commit will take. The applier first tries an entry
+/// inside a batch, for about 2 s at most. The rest covers the time until the next renewal.
 const APPLY_MARGIN_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub struct Lease {
     /// When the lock is given up: the transaction has waited too long, or its client is silent.
     ends: Option<Instant>,
-    /// During a silence: how often no HTTP worker was free, at the last renewal.
+    /// The last seen count of times that no HTTP worker was free. Set only between requests.
     overloads: Option<u64>,
     /// How long the transaction's finished writes have taken.
     work: Duration,
+    /// When the running write began.
     writes_since: Option<Instant>,
-    /// When its first write began.
+    /// When the transaction's first write began.
     first_write: Option<Instant>,
-    /// It has written after a change of the schema.
+    /// The transaction has written after a change of the schema.
     follows_schema_change: bool,
 }
 
@@ -76,9 +78,9 @@ impl Lease {
         self.overloads.is_some() && self.ends.is_some_and(|ends| now >= ends)
     }
 
-    /// `None`: its time is over. Otherwise the lease is renewed, but the transaction must
-    /// yield if other writes cannot wait as long as the result says: after its commit they must
-    /// still wait until the applier has repeated its work.
+    /// `None`: the lock must be given back. Otherwise returns how long applying the commit may
+    /// take, since the applier repeats the work. The transaction must yield the lock if other
+    /// writes cannot wait that long.
     pub fn renew(&mut self, now: Instant, overloads: u64) -> Option<Duration> {
         // While no HTTP worker is free, the client's next request may be waiting for one.
         if self.overloads.is_some_and(|seen| seen != overloads) {

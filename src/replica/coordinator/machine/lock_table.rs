@@ -1,7 +1,8 @@
-//! The locks of hot statements: who holds each, and who waits for it, first come first served.
+//! The locks of hot statements, which are those that recently caused conflicts: who holds each
+//! lock, and who waits for it, in order of arrival. `contention::statement_locks` owns the table.
 //!
-//! They only prevent conflicts. So nobody is refused: a transaction that cannot have its lock goes
-//! on without it, and is validated as always. `W` is whatever wakes a transaction that waits.
+//! The locks only prevent conflicts, so no request is refused: a transaction that cannot have its
+//! lock proceeds without it, and is validated as always. `W` is what wakes a waiting transaction.
 
 use raft::Index;
 use std::collections::{BTreeMap, VecDeque};
@@ -9,9 +10,9 @@ use std::time::{Duration, Instant};
 
 /// A transaction whose node has not been heard for this time is taken to be gone.
 const LEASE: Duration = Duration::from_secs(3);
-/// Beyond so many locks, or transactions, further ones go on without.
+/// Beyond this many locks or transactions, further requests pass without a lock.
 const ENTRIES_MAX: usize = 65_536;
-/// Keys share so many records of their last release. Sharing costs at most a needless refresh.
+/// Keys share this many records of their last release. A collision only costs a newer snapshot.
 const RELEASES: u64 = 4096;
 
 /// Lets a transaction go on, with the lock or without.
@@ -24,7 +25,9 @@ pub struct Pass {
 }
 
 pub struct LockTable<W> {
+    /// By key, which is the hash of a statement.
     locks: BTreeMap<u64, Lock<W>>,
+    /// By transaction id.
     owners: BTreeMap<u64, Owner>,
     releases: BTreeMap<u64, Index>,
     passes: Vec<(W, Pass)>,
@@ -59,7 +62,8 @@ impl<W> LockTable<W> {
         let holder = self.locks.get(&key).map(|lock| lock.holder);
         let is_full = self.locks.len().max(self.owners.len()) >= ENTRIES_MAX;
         if is_full || holder.is_some_and(|holder| self.depends_on(holder, id)) {
-            return self.pass(key, waiter, holder.is_some_and(|holder| holder != id));
+            let was_contended = holder.is_some_and(|holder| holder != id);
+            return self.pass(key, waiter, was_contended);
         }
         let new = Owner { held: Vec::new(), waits_for: None, lease_ends: now };
         let owner = self.owners.entry(id).or_insert(new);
@@ -74,8 +78,8 @@ impl<W> LockTable<W> {
         self.pass(key, waiter, false);
     }
 
-    /// Whether `holder` is `id`, or waits for it through others. Only a new wait can close a cycle,
-    /// so the chain ends.
+    /// Whether `holder` is `id` or waits for it through others, so that `id` would deadlock. The
+    /// chain ends, because `take` never lets a wait close a cycle.
     fn depends_on(&self, holder: u64, id: u64) -> bool {
         let next = |it: &u64| Some(self.locks[&self.owners[it].waits_for?].holder);
         std::iter::successors(Some(holder), next).any(|it| it == id)
@@ -85,7 +89,7 @@ impl<W> LockTable<W> {
         self.owners.entry(id).and_modify(|owner| owner.lease_ends = now + LEASE);
     }
 
-    /// The transaction gives up its locks and its wait. What it has written lies up to `index`.
+    /// Frees the locks of transaction `id`, and ends its wait. Its writes are at or before `index`.
     pub fn release(&mut self, id: u64, index: Index) {
         self.leave_queue(id);
         for key in self.owners.remove(&id).into_iter().flat_map(|owner| owner.held) {
@@ -113,7 +117,7 @@ impl<W> LockTable<W> {
         gone.into_iter().for_each(|id| self.release(id, index));
     }
 
-    /// Lets all go on, and forgets everything.
+    /// Gives every waiter its pass, and forgets all locks.
     pub fn clear(&mut self) {
         let waiting = std::mem::take(&mut self.locks).into_values().flat_map(|lock| lock.queue);
         let pass = Pass { index: Index(0), was_contended: true };
@@ -130,7 +134,7 @@ impl<W> LockTable<W> {
         self.owners.is_empty()
     }
 
-    /// Who may go on since the last call.
+    /// Takes the passes issued since the last call. The caller must wake their waiters.
     pub fn passes(&mut self) -> Vec<(W, Pass)> {
         std::mem::take(&mut self.passes)
     }

@@ -1,6 +1,9 @@
 //! The decisions about a request, as state machines without clock, thread or socket: where it goes,
 //! what it waits for, and when it is tried again. Each takes the time and an event, and returns its
-//! next step. `coordinator::{submit, read, session}` carry the steps out.
+//! next step. `coordinator::{write::submit, read, session}` carry the steps out.
+//!
+//! `write` and `read` follow one request. `lease` decides how long a transaction keeps a lock, and
+//! `lock_table` queues transactions for statement locks. This file has the shared retry timing.
 
 pub mod lease;
 pub mod lock_table;
@@ -9,8 +12,8 @@ pub mod write;
 
 use std::time::{Duration, Instant};
 
-/// Between two attempts. An election takes about a second, but a leader's address that is out of
-/// date is corrected much sooner.
+/// The pause between two attempts. An election takes about a second, but an outdated leader address
+/// is corrected much sooner.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Who leads, as far as this node knows.
@@ -26,7 +29,7 @@ pub struct ElectionWait {
     time_max: Duration,
     /// Since when no leader is known.
     lost_at: Option<Instant>,
-    /// A request waits even if it has had no leader from its start.
+    /// Whether the request also waits if no leader was known at its first attempt.
     pub waits_from_start: bool,
 }
 
@@ -35,12 +38,12 @@ impl ElectionWait {
         ElectionWait { time_max, lost_at: None, waits_from_start: false }
     }
 
-    /// No leader is known. Whether the request shall ask again.
+    /// Notes that no leader is known. Returns whether the request should keep waiting.
     pub fn goes_on(&mut self, now: Instant) -> bool {
         now - *self.lost_at.get_or_insert(now) < self.time_max
     }
 
-    /// A leader is known.
+    /// Notes that a leader is known, which resets the wait.
     pub fn end(&mut self) {
         self.lost_at = None;
     }

@@ -1,9 +1,12 @@
-//! What a read must wait for, so that it keeps the promise of its level.
+//! The state machine that decides what a read must wait for to meet its consistency level.
+//! `coordinator::read` carries out each [`Step`]. The result is a permit to run the SQL.
 //!
-//! A node that does not lead asks the leader for one number: the index that it must have applied.
-//! The leader may be asked any number of times. If this node's applier is too busy to get there
-//! soon, the permit of a `weak` read names that index, and the leader runs the read. So it
-//! does at any level if this replica does not agree with the stamp on the leader's response.
+//! A follower asks the leader which index it must have applied; asking again is harmless. The read
+//! is delegated, which means that its permit names that index and the leader runs the SQL, if:
+//!
+//! - it is `weak`, and this node's applier is too busy to reach the index soon;
+//! - this replica does not match the stamp (the leader's digest) on the response; or
+//! - this replica is quarantined, because it is damaged or differs from the others.
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
@@ -18,7 +21,7 @@ use raft::{Index, Term};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// As good as no limit, and an `Instant` can hold it.
+/// Practically unlimited, but small enough to add to an `Instant`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// How long a `weak` read waits for a busy applier, before the leader runs it.
@@ -28,7 +31,7 @@ const BUSY_WAIT_MAX: Duration = Duration::from_millis(200);
 pub enum Step {
     /// Finds out who leads; [`Read::routed`] follows.
     Route,
-    /// The same at a later time.
+    /// As `Route`, at a later time.
     RouteAt(Instant),
     /// Sends the client to the leader.
     Redirect {
@@ -64,20 +67,20 @@ pub struct Read {
     /// How often the leader was asked.
     attempts: u32,
     election: ElectionWait,
-    /// What the end of the wait for an index gives. `None`: the read begins again.
+    /// The permit to give once the awaited index is applied. `None`: the read is routed again.
     permit: Option<ReadPermit>,
     may_delegate: bool,
-    /// If the leader may run the read: the index that it has named, and the end of the wait for it.
+    /// If the read may be delegated: the index that the leader named, and the deadline to apply it.
     awaited: Option<(Index, Instant)>,
     /// What this replica must agree with, and the index that the read must see.
     stamp: Option<(Stamp, Index)>,
     /// Only this replica can serve the read.
-    is_bound: bool,
-    /// Such a read waits until then for the replica to agree.
+    is_local_only: bool,
+    /// Until when a local-only read waits for this replica to match the leader's stamp.
     agrees_by: Option<Instant>,
 }
 
-/// The level of a read that needs the leader; `None`: it needs nobody.
+/// The level of a read that needs the leader. `None`: this node serves it without asking.
 pub fn leader_level(level: Consistency, node: &SharedState) -> Option<ReadLevel> {
     match level {
         Consistency::Auto if node.raft.status.lock().voter => Some(ReadLevel::Weak),
@@ -89,7 +92,7 @@ pub fn leader_level(level: Consistency, node: &SharedState) -> Option<ReadLevel>
 }
 
 impl Read {
-    /// Its first step is [`Step::Route`].
+    /// The first step of a new read is [`Step::Route`].
     pub fn new(
         now: Instant,
         level: ReadLevel,
@@ -110,19 +113,19 @@ impl Read {
             may_delegate: false,
             awaited: None,
             stamp: None,
-            is_bound: false,
+            is_local_only: false,
             agrees_by: None,
         }
     }
 
-    /// The leader cannot run this read.
+    /// Forbids delegation: only this replica can serve the read.
     pub fn bind_to_replica(&mut self) {
-        self.is_bound = true;
+        self.is_local_only = true;
     }
 
-    /// The leader can run reads for this node.
+    /// Lets a weak read be delegated when the applier is busy.
     pub fn allow_delegation(&mut self) {
-        self.may_delegate = self.is_weak() && !self.is_bound;
+        self.may_delegate = self.is_weak() && !self.is_local_only;
     }
 
     pub fn is_weak(&self) -> bool {
@@ -137,16 +140,16 @@ impl Read {
     ) -> Step {
         let timeout = self.deadline.saturating_duration_since(now);
         match destination {
-            // It may have been found out while the read waited.
-            _ if self.is_bound && node.copy.quarantine.is_on() => {
+            // The replica may have been quarantined while the read waited.
+            _ if self.is_local_only && node.copy.quarantine.is_on() => {
                 Step::Finish(Err(Error::Quarantined))
             }
             Ok(Destination::Here) | Err(_) if node.copy.quarantine.is_marked() => {
                 Step::Finish(Err(Error::Quarantined))
             }
-            // It is about to hand over.
+            // A leader whose database is under repair is about to transfer leadership.
             Ok(Destination::Here) if node.copy.quarantine.is_held() => {
-                self.later(now, Error::Quarantined)
+                self.retry_or_fail(now, Error::Quarantined)
             }
             Ok(Destination::Here) => self.serve_here(timeout, node),
             Ok(Destination::Leader) if self.redirect => Step::Redirect { timeout },
@@ -165,7 +168,7 @@ impl Read {
             Err(error) if self.attempts == 0 && !self.election.waits_from_start => {
                 Step::Finish(Err(error))
             }
-            Err(error) if self.election.goes_on(now) => self.later(now, error),
+            Err(error) if self.election.goes_on(now) => self.retry_or_fail(now, error),
             Err(error) => self.fail(error),
         }
     }
@@ -184,6 +187,7 @@ impl Read {
                 Some(commit) => self.await_index(commit, None, ReadPermit::default()),
                 None => Step::Confirm,
             },
+            // A leader that was suspended may have been replaced without knowing it.
             (ReadLevel::Weak, _) if node.unconfirmed_lead_age().is_some() => Step::Confirm,
             (ReadLevel::Weak, _) if is_current => Step::Finish(Ok(ReadPermit::default())),
             // A new leader may not have applied yet what the one before it has acknowledged.
@@ -221,13 +225,13 @@ impl Read {
             Err(error @ (Error::NotLeader | Error::LeadershipLost))
                 if self.election.waits_from_start =>
             {
-                self.later(now, error)
+                self.retry_or_fail(now, error)
             }
             permit => Step::Finish(permit),
         }
     }
 
-    /// The response of the node at the address `leader`.
+    /// Handles the response to [`Step::Ask`] from the node at the address `leader`.
     pub fn on_response(
         &mut self,
         now: Instant,
@@ -247,21 +251,21 @@ impl Read {
                 if !self.may_delegate || node.applier.applied.get() >= index {
                     return self.await_index(index, Some(term), permit);
                 }
-                (self.permit, self.awaited) =
-                    (Some(permit), Some((index, now + self.apply_timeout)));
+                self.permit = Some(permit);
+                self.awaited = Some((index, now + self.apply_timeout));
                 // The wait counts from the start of the write, so later reads do not wait.
                 let since = node.applying.current().map_or(now, |running| running.entry_since);
                 let wait = (since + BUSY_WAIT_MAX).saturating_duration_since(now);
                 Step::Await { index, term: Some(term), timeout: wait.min(self.apply_timeout) }
             }
-            Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
+            Ok(CallAnswer::NotLeader { .. }) => self.retry_or_fail(now, Error::NotLeader),
             Ok(CallAnswer::Failed(failure))
                 if matches!(failure.kind, FailureKind::Unknown | FailureKind::NotReady) =>
             {
-                self.later(now, Error::Request(failure.text))
+                self.retry_or_fail(now, Error::Request(failure.text))
             }
             Ok(response) => Step::Finish(Err(access::error_of(Ok(response), self.purpose.into()))),
-            Err(error) => self.later(now, Error::Request(error.into_text())),
+            Err(error) => self.retry_or_fail(now, Error::Request(error.into_text())),
         }
     }
 
@@ -278,7 +282,7 @@ impl Read {
     ) -> Step {
         if let (Err(Error::FsmTimeout { .. }), Some((index, until))) = (&applied, self.awaited) {
             debug_assert!(
-                self.is_weak() && !self.is_bound,
+                self.is_weak() && !self.is_local_only,
                 "only a weak read avoids a busy applier"
             );
             // Entries that have arrived may be waiting for a slow disk.
@@ -288,7 +292,7 @@ impl Read {
                 let permit = self.permit.take().unwrap_or_default();
                 return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
             }
-            // The entries have not arrived. Results would come over the same slow link.
+            // The entries have not arrived. Delegating would only use the same slow link.
             if now < until {
                 return Step::Await { index, term: None, timeout: BUSY_WAIT_MAX.min(until - now) };
             }
@@ -306,8 +310,9 @@ impl Read {
         }
     }
 
-    /// This replica must not serve the read. A read that is bound to it waits, because a check may
-    /// clear the replica, or the leader may reach an entry at which the two can be compared.
+    /// Delegates a read that this replica must not serve. A local-only read retries instead: a
+    /// check may clear the replica, or the leader may reach an entry at which the two can be
+    /// compared.
     fn leave_to_leader(
         &mut self,
         now: Instant,
@@ -315,13 +320,14 @@ impl Read {
         permit: ReadPermit,
         node: &SharedState,
     ) -> Step {
-        if !self.is_bound {
+        if !self.is_local_only {
             return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
         }
-        // The replica has all that the level asks for.
+        // The read's level is met already, so the retries only need a new stamp.
         self.level = ReadLevel::Weak;
         let wait = self.apply_timeout.min(self.deadline.saturating_duration_since(now) / 2);
-        match retry_at(now, *self.agrees_by.get_or_insert(now + wait)) {
+        let agrees_by = *self.agrees_by.get_or_insert(now + wait);
+        match retry_at(now, agrees_by) {
             Some(at) => Step::RouteAt(at),
             None if node.agreement.differs() => self.fail(Error::Quarantined),
             None => self.fail(Error::StoreNotReady),
@@ -329,7 +335,7 @@ impl Read {
     }
 
     /// Asks again soon. If no time is left, fails with `why`.
-    fn later(&self, now: Instant, why: Error) -> Step {
+    fn retry_or_fail(&self, now: Instant, why: Error) -> Step {
         retry_at(now, self.deadline).map_or_else(|| self.fail(why), Step::RouteAt)
     }
 
@@ -339,8 +345,7 @@ impl Read {
     }
 }
 
-/// After a start, the log that was there must be applied first: reads would show the past before
-/// that.
+/// Fails until the node has applied the log that it had at its start. Reads would be stale before.
 pub fn check_ready(node: &SharedState) -> Result<(), Error> {
     match node.applier.caught_up.load(Ordering::Acquire) {
         true => Ok(()),
@@ -350,6 +355,7 @@ pub fn check_ready(node: &SharedState) -> Result<(), Error> {
 
 /// A read of level none may set a limit to the age of the replica.
 pub fn check_fresh(node: &SharedState, options: &RequestOptions) -> Result<(), Error> {
+    // A database that lost applied entries at the start must catch up before any read.
     if node.is_set_back.load(Ordering::Relaxed) {
         check_ready(node)?;
     }
@@ -358,7 +364,8 @@ pub fn check_fresh(node: &SharedState, options: &RequestOptions) -> Result<(), E
     if is_fresh { Ok(()) } else { Err(Error::StaleRead) }
 }
 
-/// That a later index is applied proves nothing about one that a new history has skipped.
+/// Fails if a recovery or restore has lost the write at `min_index`. The new log skips such
+/// indexes, so a higher applied index does not prove that the write is there.
 pub fn check_not_lost(node: &SharedState, min_index: Index) -> Result<(), Error> {
     if min_index == Index(0) {
         return Ok(());

@@ -1,10 +1,10 @@
-//! A write that must be applied exactly once, whichever node leads: it is tried until its outcome
-//! is known or its time is over.
+//! The state machine of a write that must be applied exactly once, whichever node leads. It retries
+//! until the outcome is known or the deadline passes. `write::submit` carries out each [`Step`].
 //!
-//! A write may be tried again because it carries a request id. The database keeps the ids and
-//! outcomes of recent entries, and an entry whose id is known changes nothing. If an attempt
-//! certainly never reached a log, it is always safe to try again. If an attempt is still open at
-//! the deadline, the client learns that the outcome is unknown.
+//! Retries are safe because the write carries a request id. The database keeps the ids and outcomes
+//! of recent entries, and an entry whose id is known changes nothing. Old ids expire, so an id says
+//! after which index it was issued, and is refused if the kept ids do not reach back that far. If a
+//! failed write may have reached a log, the client learns that the outcome is unknown.
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::{Error, Written, access};
@@ -19,9 +19,9 @@ use ferrolite_transport::net::call::{CallAnswer, FailureKind};
 use raft::{Index, LogId};
 use std::time::{Duration, Instant};
 
-/// What a write needs after it has waited for the write lock.
+/// The time reserved for logging a write after its wait for the write lock.
 const LOG_TIME_MIN: Duration = Duration::from_secs(1);
-/// Each attempt copies and sends the whole commit, so it waits a second longer for so many bytes.
+/// Each attempt sends the whole commit, so a retry waits one more second per this many bytes.
 const RETRIED_BYTES_PER_S: usize = 32 << 20;
 
 /// How long a request that may take `timeout` waits for the write lock. The rest of its time is for
@@ -37,7 +37,7 @@ pub enum Step {
         payload: Vec<u8>,
         may_block: bool,
     },
-    /// Sends it to the leader; [`Write::on_response`] follows.
+    /// Sends the write to the leader; [`Write::on_response`] follows.
     Forward {
         payload: Vec<u8>,
         timeout: Duration,
@@ -55,16 +55,15 @@ pub struct Write {
     action: Action,
     request: RequestId,
     deadline: Instant,
-    /// Then the holder of the write lock must yield.
+    /// When a transaction that holds the write lock must yield it to this write.
     needs_lock_at: Instant,
     attempts: u32,
     election: ElectionWait,
-    /// The leader was another node, at least once.
+    /// At least one attempt was routed to another node.
     is_remote: bool,
     /// An attempt may have reached a log, and may still be applied.
-    open: bool,
-    /// The index that this node had applied before the first attempt. Every attempt has a later
-    /// one.
+    may_be_logged: bool,
+    /// This node's applied index before the first attempt. Any entry of this write comes later.
     began_at: Index,
 }
 
@@ -77,8 +76,8 @@ impl Write {
         applied: Index,
     ) -> Write {
         if request.is_short_lived && request.issued_after == Index(0) {
-            // This node may have been suspended, while its client repeated the write elsewhere and
-            // the key expired. Then its applied index is as old, and the write is refused.
+            // This node may have been suspended while its client retried elsewhere and the key
+            // expired. Its applied index then predates the kept ids, so the write is refused.
             request.issued_after = applied.max(Index(1));
         }
         Write {
@@ -89,7 +88,7 @@ impl Write {
             attempts: 0,
             election,
             is_remote: false,
-            open: false,
+            may_be_logged: false,
             began_at: applied,
         }
     }
@@ -100,7 +99,7 @@ impl Write {
 
     /// Makes one attempt, here or on the leader.
     pub fn attempt(&mut self, now: Instant, destination: Result<Destination, Error>) -> Step {
-        if self.open {
+        if self.may_be_logged {
             debug_assert!(
                 self.request.issued_after > Index(0),
                 "a repeated write is refused once its id may be forgotten"
@@ -120,12 +119,12 @@ impl Write {
                 Step::Propose { payload: self.payload(now), may_block: is_first }
             }
             Ok(Destination::Leader) => self.forward(now),
-            Err(Error::Quarantined) => self.later(now, Error::Quarantined),
+            Err(Error::Quarantined) => self.retry_or_fail(now, Error::Quarantined),
             // An election is under way. The first attempt usually does not wait for it.
             Err(Error::LeaderNotFound)
                 if (!is_first || self.election.waits_from_start) && self.election.goes_on(now) =>
             {
-                self.later(now, Error::LeaderNotFound)
+                self.retry_or_fail(now, Error::LeaderNotFound)
             }
             Err(error) => self.fail(error),
         }
@@ -150,7 +149,7 @@ impl Write {
         Step::Forward { payload: self.payload(now), timeout }
     }
 
-    /// The response of the node at the address `leader`.
+    /// Handles the response to [`Step::Forward`] from the node at the address `leader`.
     pub fn on_response(
         &mut self,
         now: Instant,
@@ -164,7 +163,7 @@ impl Write {
                     self.misunderstood(format!("the leader's response cannot be decoded: {error}"))
                 }
             },
-            Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
+            Ok(CallAnswer::NotLeader { .. }) => self.retry_or_fail(now, Error::NotLeader),
             Ok(CallAnswer::Failed(failure)) => match failure.kind {
                 FailureKind::Refused => self.fail(Error::Request(failure.text)),
                 FailureKind::NoSpace => self.fail(Error::NoSpace(failure.text)),
@@ -173,34 +172,34 @@ impl Write {
                     let refused = access::of_action(&self.action).map(Error::Unauthorized);
                     self.fail(refused.unwrap_or(Error::Request(failure.text)))
                 }
-                FailureKind::NotReady => self.later(now, Error::Request(failure.text)),
-                FailureKind::Unknown => self.lost(now, Error::Request(failure.text)),
+                FailureKind::NotReady => self.retry_or_fail(now, Error::Request(failure.text)),
+                FailureKind::Unknown => self.retry_unknown(now, Error::Request(failure.text)),
             },
             Ok(_) => self.misunderstood("unexpected type of response from the leader".into()),
-            Err(CallError::NotSent(text)) => self.later(now, Error::Request(text)),
-            Err(CallError::Unknown(text)) => self.lost(now, Error::Request(text)),
+            Err(CallError::NotSent(text)) => self.retry_or_fail(now, Error::Request(text)),
+            Err(CallError::Unknown(text)) => self.retry_unknown(now, Error::Request(text)),
         }
     }
 
     pub fn applied_here(&mut self, now: Instant, applied: Result<AppliedEntry, NodeError>) -> Step {
         match applied {
             Ok(applied) => self.applied(applied, None),
-            Err(NodeError::NotLeader | NodeError::Overwritten) => self.later(now, Error::NotLeader),
-            Err(NodeError::LeadershipLost) => self.lost(now, Error::LeadershipLost),
+            Err(NodeError::NotLeader | NodeError::Overwritten) => self.retry_or_fail(now, Error::NotLeader),
+            Err(NodeError::LeadershipLost) => self.retry_unknown(now, Error::LeadershipLost),
             // A commit may wait behind another large one, and its client cannot simply repeat it.
             Err(NodeError::EnqueueTimeout)
                 if self.attempts > 1 || matches!(self.action, Action::Commit(_)) =>
             {
-                self.later(now, Error::EnqueueTimeout)
+                self.retry_or_fail(now, Error::EnqueueTimeout)
             }
             Err(error) => self.fail(error.into()),
         }
     }
 
     fn applied(&mut self, AppliedEntry { id, outcome }: AppliedEntry, by: Option<String>) -> Step {
-        // The leader says that this id is older than the ids that it still keeps. But the id was
-        // drawn for this attempt. So this node is far behind the log, and nothing was applied.
-        if outcome.repeat == Repeat::Expired && !self.open && !self.request.is_from_client() {
+        // An id that this node has just drawn looks expired only because this node is far behind
+        // the log. Nothing was applied, so a retry under a new id is safe.
+        if outcome.repeat == Repeat::Expired && !self.may_be_logged && !self.request.is_from_client() {
             return Step::DrawId { after: id.index };
         }
         self.finish(written(id, outcome).map(|written| Written { served_by: by, ..written }))
@@ -221,27 +220,27 @@ impl Write {
             }
             Err(error) => return self.fail(error),
         }
-        self.later(now, Error::Request("the leader keeps request ids for too short a time".into()))
+        self.retry_or_fail(now, Error::Request("the leader keeps request ids for too short a time".into()))
     }
 
-    /// Nobody knows what became of the attempt.
-    fn lost(&mut self, now: Instant, why: Error) -> Step {
-        self.open = true;
+    /// Retries after an attempt whose outcome is unknown.
+    fn retry_unknown(&mut self, now: Instant, why: Error) -> Step {
+        self.may_be_logged = true;
         if mutant!("resent_under_a_new_id") && self.is_remote && !self.request.is_from_client() {
             return Step::DrawId { after: self.began_at };
         }
-        self.later(now, why)
+        self.retry_or_fail(now, why)
     }
 
-    /// The leader may have applied the write. Another attempt would get the same useless response.
+    /// Fails on an unreadable response, which a retry would get again. The write may be applied.
     fn misunderstood(&mut self, why: String) -> Step {
-        self.open = true;
+        self.may_be_logged = true;
         self.fail(Error::Request(why))
     }
 
     /// Tries again soon. If no time is left, fails with `why`.
-    fn later(&mut self, now: Instant, why: Error) -> Step {
-        if self.open && self.request.issued_after == Index(0) {
+    fn retry_or_fail(&mut self, now: Instant, why: Error) -> Step {
+        if self.may_be_logged && self.request.issued_after == Index(0) {
             // An earlier attempt may have been applied, and its id forgotten since. Then the next
             // attempt must be refused, not applied. What the client did with its key before this
             // request is not known here.
@@ -249,7 +248,7 @@ impl Write {
         }
         let mut pause = Duration::ZERO;
         if let Action::Commit(commit) = &mut self.action {
-            commit.is_resent = self.open;
+            commit.is_resent = self.may_be_logged;
             let seconds = commit.steps.view().encoded_bytes() / RETRIED_BYTES_PER_S;
             pause = Duration::from_secs(seconds as u64);
         }
@@ -257,7 +256,7 @@ impl Write {
     }
 
     fn fail(&self, why: Error) -> Step {
-        self.finish(Err(match self.open {
+        self.finish(Err(match self.may_be_logged {
             true => Error::OutcomeUnknown { why: why.to_string(), key: client_key(&self.request) },
             false => why,
         }))
@@ -290,7 +289,7 @@ pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
 
 /// The key as the client sent it.
 fn client_key(request: &RequestId) -> Option<String> {
-    // What a node adds to it follows a line break.
+    // The first byte is the kind of id. Anything that a node has appended follows a line break.
     let key = request.key()[1..].split(|byte| *byte == b'\n').next()?;
     (request.is_from_client() && !key.is_empty()).then(|| String::from_utf8_lossy(key).into_owned())
 }

@@ -1,8 +1,9 @@
-//! Queued writes: the statements of many clients go into the log as one request.
+//! Queued writes: the statements of many clients go into the log as one request. The HTTP API calls
+//! [`QueueWrites::enqueue`]. `admission` holds requests while the queue is full, `thread` writes
+//! the batches, and `waiter` stands for a client that waits for its batch.
 //!
-//! The queue thread collects the requests and writes one batch at a time. It tries again if a
-//! failure may pass, and responds to the clients that wait. It never waits for the log: the
-//! response comes through a channel of its own.
+//! The queue thread writes one batch at a time, retries after temporary failures, and responds to
+//! the waiting clients. It never blocks on the log: the response comes through a channel.
 //!
 //! If another node leads, it is asked in the name of all clients in the batch. If the leader does
 //! not permit the batch to all of them, each client gets a batch of its own. So a client without
@@ -40,8 +41,7 @@ pub type QueueDone = Done<u64>;
 /// What the HTTP API asks about queued writes.
 pub trait QueueWrites: Send + Sync + 'static {
     /// `/db/execute?queue`: takes statements for a later batch, in order. They wait while the queue
-    /// is full, for `timeout` at most. The caller blocks only while it has no capacity for their
-    /// bytes.
+    /// is full, for `timeout` at most. The caller blocks only while the queue's memory is used up.
     ///
     /// `done` runs exactly once. Without `wait` it runs as soon as the statements are in the queue.
     /// With `wait` it runs when their batch is written, or when `timeout` is over. An empty list
@@ -76,15 +76,15 @@ pub struct QueueOptions {
 /// A request in the queue.
 struct Queued {
     sequence: u64,
-    /// If another node leads, it must permit the statements to them.
+    /// The user to whom the leader must permit the statements, if they are forwarded.
     caller: Credentials,
     statements: Vec<Statement>,
     waiter: Option<Waiter>,
-    /// Dropped with the request.
+    /// The request's share of the queue's memory, which is freed when the request is dropped.
     _capacity: Reserved,
 }
 
-/// At least as many as in a log entry.
+/// An upper bound for the bytes that the statements take in a log entry.
 fn bytes_of(statements: &[Statement]) -> usize {
     let of_value = |value: &Value| match value {
         Value::Text(bytes) | Value::Blob(bytes) => bytes.len(),
@@ -127,10 +127,11 @@ impl QueueWrites for QueueHandle {
         let deadline = Instant::now() + timeout;
         let bytes = caller.heap_bytes() + bytes_of(&statements);
         let lock_wait_max = lock_wait_max(timeout);
-        // Requests count until they are written. One above the share is taken when the queue is
-        // empty, so each batch fits into a log entry, unless a single request does not.
+        // Requests count until they are written. One above the budget is admitted only to an empty
+        // queue, so each batch fits into a log entry, unless a single request does not.
         let take = |deadline| self.capacity.take(bytes, budget::get().queue_bytes, deadline);
         let capacity = take(Instant::now()).or_else(|| {
+            // The queue may be stuck behind the write lock, whose holder is urged to yield.
             let _urgency = self.admission.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
             take(deadline)
         });

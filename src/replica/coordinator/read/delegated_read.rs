@@ -1,6 +1,6 @@
-//! A `weak` read that the leader runs for a follower which is still applying a long write.
-//! For a follower whose replica differs or is being repaired, it runs the stronger levels too.
-//! `machine::read` decides when.
+//! Reads that the leader runs for a follower: [`Delegation`] is the follower's side, and [`serve`]
+//! the leader's. `machine::read` delegates a `weak` read while the follower applies a long write,
+//! and the stronger levels too while the follower's replica differs or is being repaired.
 //!
 //! The call names the index that the read must see, so its result is right whoever leads by then.
 //! If the leader cannot serve it, the read waits for the follower's own replica after all, and
@@ -24,7 +24,7 @@ use ferrolite_transport::net::call::{Call, CallAnswer, ReadCall, not_ready};
 use raft::Index;
 use std::time::Duration;
 
-/// Larger results do not travel: the leader holds them in memory.
+/// The leader declines larger results, because it must hold them in memory.
 const RESULT_BYTES_MAX: usize = 8 << 20;
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often a waiting read checks whether its client is still there.
@@ -42,13 +42,13 @@ impl Coordinator {
 /// A read of this node's client that the leader is to run.
 pub(in crate::coordinator) struct Delegation<'a> {
     pub coordinator: &'a Coordinator,
-    /// What the read must see.
+    /// The log index that the read must see.
     pub index: Index,
     pub options: &'a RequestOptions,
 }
 
 impl Delegation<'_> {
-    /// Has the leader run a request. `None`: it has not. Blocks.
+    /// Runs a request on the leader. Blocks. `None`: the caller must fall back to its own replica.
     pub fn read(&self, request: &Request, sink: &mut dyn ResultSink) -> Option<Result<(), Error>> {
         let outcome = self.call(request.clone(), false)?;
         for result in &outcome.results {
@@ -59,10 +59,10 @@ impl Delegation<'_> {
         Some(outcome.request_error.map_or(Ok(()), |text| Err(Error::Request(text))))
     }
 
-    /// The same for a step of a session.
+    /// As [`Delegation::read`], for one statement of a session.
     pub fn step(&self, statement: &Statement) -> Option<StepResult> {
         let request = Request { statements: vec![statement.clone()], ..Request::default() };
-        // The limit of this node may be higher than that of a result that travels.
+        // A result that is too large for the leader may still be within this node's own limit.
         let fits = |step: &StepResult| !step.as_ref().is_err_and(|it| it.code == Code::TOO_LARGE);
         match self.call(request, true)?.results.pop()? {
             StatementResult::Batch(mut result) => result.steps.pop()?.filter(fits),
@@ -75,15 +75,12 @@ impl Delegation<'_> {
         let route = coordinator.route().ok().filter(|_| coordinator.may_delegate());
         let Some(Route::Leader(leader)) = route else { return None };
         let index = index.max(Index(options.min_index));
-        // The leader gets another key than the client's, which a retry may be using by the time
-        // that this read is cancelled there.
+        // The read gets a random key for its cancellation on the leader. With the client's key, a
+        // late cancellation could hit the client's retry.
         let key: Box<[u8]> = hex::encode(random::bytes::<16>().ok()?).into_bytes().into();
         let sql = request.statements.iter().map(|statement| &*statement.sql);
-        let activity = coordinator.replica.node().ok()?.shared().activity.begin(
-            Kind::Read,
-            options.client(),
-            sql,
-        );
+        let node = coordinator.replica.node().ok()?;
+        let activity = node.shared().activity.begin(Kind::Read, options.client(), sql);
         let _watching = activity.watch();
         let timeout =
             coordinator.settings.read_deadline(options).saturating_duration_since(clock::now());
@@ -127,6 +124,7 @@ pub(in crate::coordinator) fn serve(
     }));
 }
 
+/// `None`: this node declines, for example because it is behind or the result is too large.
 fn run(
     coordinator: &Coordinator,
     call: ReadCall,
@@ -136,7 +134,8 @@ fn run(
     // The index of a linearizable read is committed, but may not be applied yet.
     let (done, applied) = oneshot::channel();
     coordinator.replica.when_applied(call.index, APPLY_WAIT_MAX, done);
-    applied.recv().ok()?.and(coordinator.replica.readable_node()).ok()?;
+    applied.recv().ok()?.ok()?;
+    coordinator.replica.readable_node().ok()?;
     let Action::Request(request) = Command::decode(&call.request).ok()?.action else {
         return None;
     };
@@ -159,7 +158,7 @@ fn run(
     (!collected.is_full).then(|| Outcome { results, ..Outcome::default() })
 }
 
-/// Results in memory, within the limits for large ones.
+/// Collects results in memory. A large result needs one of the process's limited permits.
 #[derive(Default)]
 struct Collected {
     results: Vec<StatementResult>,

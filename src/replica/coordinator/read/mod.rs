@@ -1,8 +1,10 @@
-//! Reads: first the permission to read, which depends on the level, then the read itself. A node
-//! reads its own replica, unless that differs from the leader's or a long write keeps it behind
-//! (`delegated_read`).
+//! The path of a read, which the HTTP API enters through [`ServeReads`]. A read first waits for a
+//! permit, which says that its consistency level is met. Then its SQL runs on this node's replica,
+//! or on the leader if this replica differs or is busy with a long write (`delegated_read`).
 //!
-//! `machine::read` decides what a read waits for.
+//! `machine::read` decides what a read waits for, and `readiness` tells whether one would succeed.
+//! With `min_index`, a client demands to see a log index, usually that of its last write. A restore
+//! or recovery begins a new history of the log (an epoch), which may have lost that write.
 
 pub(super) mod delegated_read;
 pub mod readiness;
@@ -36,8 +38,8 @@ const MIN_INDEX_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The permission to call [`ServeReads::read`] now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadPermit {
-    /// The read's position in the log; only for reads that went through it. Or, for a read that
-    /// the leader is to run, the index that it must see.
+    /// For a strong read, the index of its log entry. For a read that the leader is to run, the
+    /// index that it must see. Otherwise `None`.
     pub raft_index: Option<Index>,
     /// The Raft address of the leader that was asked; `None`: nobody was asked.
     pub served_by: Option<String>,
@@ -120,7 +122,7 @@ impl Coordinator {
         self.permit(options, true, done);
     }
 
-    /// The leader has not run a read that must see `index`. Runs `done` when this node may.
+    /// The fallback if the leader declines a read: runs `done` when this replica can serve `index`.
     pub(crate) fn await_own_replica(&self, index: Index, options: &RequestOptions, done: Done<()>) {
         let me = self.shared_self();
         let again = RequestOptions { redirect: false, ..options.clone() };
@@ -133,9 +135,10 @@ impl Coordinator {
         self.replica.when_applied(index, options.linearizable_timeout, applied);
     }
 
-    fn permit(&self, options: &RequestOptions, is_bound: bool, done: PermitDone) {
+    fn permit(&self, options: &RequestOptions, is_local_only: bool, done: PermitDone) {
         let done = self.behind_min_index(options, done);
         let node = match self.replica.readable_node() {
+            // The leader can run the reads of a replica that is under repair.
             Err(_)
                 if self.replica.is_under_repair()
                     && self.replica.has_level(FeatureLevel::FOURTH) =>
@@ -159,10 +162,10 @@ impl Coordinator {
         }
         let now = clock::now();
         let mut read = Read::new(now, level, options, self.restart.election_wait());
-        if is_bound {
+        if is_local_only {
             read.bind_to_replica();
         }
-        // Most reads end here, and need no memory of their own.
+        // Most reads get their permit at once, without allocating a `Reading`.
         match self.route_read(&mut read, now) {
             (Step::Finish(permit), _) => done(permit),
             (step, leader) => {
@@ -207,7 +210,7 @@ impl Coordinator {
         check_not_lost(node.shared(), Index(options.min_index))
     }
 
-    /// Runs a step of a session that only reads. Without a size, its rows are discarded.
+    /// Runs one read-only statement of a session. Without `response_bytes_max`, rows are discarded.
     pub(super) fn read_step_here(
         &self,
         step: &Statement,
@@ -230,7 +233,8 @@ impl Coordinator {
     }
 
     /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
-    /// would refuse it a read index. It responds to an empty reservation with the same index.
+    /// would refuse that client a read index, but an empty rowid reservation returns the same
+    /// index.
     pub(super) fn permit_writer(&self, options: &RequestOptions, done: PermitDone) {
         let me = self.shared_self();
         let timeout = options.linearizable_timeout;
@@ -240,7 +244,7 @@ impl Coordinator {
                     |applied: Result<_, _>| done(applied.map(|()| ReadPermit::default()));
                 me.replica.when_applied(raft_index, timeout, Box::new(permitted));
             }
-            // Whatever has become of it, it changes nothing.
+            // An empty reservation changes nothing, so the client may safely retry.
             Err(Error::OutcomeUnknown { .. } | Error::LeadershipLost) => {
                 done(Err(Error::NotLeader))
             }
@@ -261,34 +265,25 @@ impl Coordinator {
         let coordinator = self.shared_self();
         let request = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
         let request = request.in_name_of(options.callers.clone());
-        // Afterwards, because the wait may end with a snapshot of another history.
+        // The check for a lost write comes after the wait, which may end in another epoch.
         let me = self.shared_self();
         let done = move |permit: Result<ReadPermit, Error>| {
             let check =
                 |permit| check_not_lost(me.replica.node()?.shared(), min_index).map(|()| permit);
             done(permit.and_then(check));
         };
-        // A replica that has not reached the leader's epoch does not know what that has lost.
+        // A permit's index can replace the wait, unless it is in an epoch that this replica has not
+        // reached: the replica does not know yet which writes that epoch has lost.
         let is_covered = move |index: Index, applied: Index| {
             index >= min_index && !is_of_later_epoch(index, applied.max(min_index))
         };
-        Box::new(move |permit| match permit {
-            Ok(permit)
-                if permit
-                    .raft_index
-                    .is_some_and(|it| is_covered(it, coordinator.replica.applied_index())) =>
-            {
-                done(Ok(permit))
-            }
-            Ok(permit) => {
-                coordinator.ask_commit_index(min_index, timeout, request);
-                coordinator.replica.when_applied(
-                    min_index,
-                    timeout,
-                    Box::new(move |applied| done(applied.map(|()| permit))),
-                )
-            }
-            Err(error) => done(Err(error)),
+        Box::new(move |permit| {
+        let permit = match permit { Ok(permit) => permit, Err(error) => return done(Err(error)), };
+        let replica = &coordinator.replica;
+        if permit.raft_index.is_some_and(|index| is_covered(index, replica.applied_index())) { return done(Ok(permit)); }
+        coordinator.ask_commit_index(min_index, timeout, request);
+        let on_applied: Done<()> = Box::new(move |applied| done(applied.map(|()| permit)));
+        replica.when_applied(min_index, timeout, on_applied);
         })
     }
 
@@ -320,7 +315,7 @@ impl Coordinator {
 }
 
 impl CoordinatorSettings {
-    /// The end of a read that begins now.
+    /// The deadline of a read that begins now.
     pub(super) fn read_deadline(&self, options: &RequestOptions) -> Instant {
         let limit = match options.db_timeout.is_zero() {
             true => self.read_timeout,
@@ -346,8 +341,8 @@ impl Reading {
         self.carry_out(step, leader);
     }
 
-    /// Gives the read an event.
-    fn take(mut self: Box<Self>, event: impl FnOnce(&mut Read, &SharedState) -> Step) {
+    /// Passes an event to the state machine, and carries out the step that it returns.
+    fn advance(mut self: Box<Self>, event: impl FnOnce(&mut Read, &SharedState) -> Step) {
         let step = event(&mut self.read, self.coordinator.replica.reading_node().shared());
         self.carry_out(step, None);
     }
@@ -361,11 +356,11 @@ impl Reading {
             Step::RouteAt(at) => drop(coordinator.timer().at(at, || self.route())),
             Step::Redirect { timeout } => leader().redirect(timeout, self.done),
             Step::Confirm => node.read_index(Box::new(|index| {
-                self.take(|read, node| read.confirmed(clock::now(), index, node));
+                self.advance(|read, node| read.confirmed(clock::now(), index, node));
             })),
             Step::Barrier => {
                 let passed = Box::new(|permit| {
-                    self.take(|read, _| read.barrier_passed(clock::now(), permit))
+                    self.advance(|read, _| read.barrier_passed(clock::now(), permit))
                 });
                 permit_strong(node, passed);
             }
@@ -375,20 +370,20 @@ impl Reading {
                 let address = leader.address.clone();
                 let call = call.in_name_of(self.callers.clone());
                 let on_response = Box::new(|response| {
-                    self.take(|read, node| read.on_response(clock::now(), response, address, node));
+                    self.advance(|read, node| read.on_response(clock::now(), response, address, node));
                 });
                 leader.call_while_it_leads(call, timeout, on_response);
             }
             Step::Await { index, term, timeout } => {
                 if let Some(term) = term {
                     node.hear_commit(term, index);
-                    // Other levels wait for more than the leader has applied.
+                    // Only a weak read's index shows lag: others may not be applied anywhere yet.
                     if self.read.is_weak() {
                         coordinator.lag.note(node, index);
                     }
                 }
                 let applied = Box::new(move |applied: Result<(), Error>| {
-                    self.take(|read, node| {
+                    self.advance(|read, node| {
                         debug_assert!(
                             applied.is_err() || index <= node.applier.applied.get(),
                             "a read goes on only when its index is applied"

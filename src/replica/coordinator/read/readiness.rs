@@ -1,8 +1,8 @@
-//! Whether a read of the default level would be served. The probe takes the steps of such a read:
-//! the leader names the index that it has applied, and this node must apply as much.
+//! Tells `/readyz` whether a read of the default level (`weak`) would be served. The probe acts
+//! like such a read: the leader names the index that it has applied, and this node must reach it.
 //!
-//! So a long write concerns nobody while the leader applies it. A follower that needs longer for it
-//! stays ready while the leader runs its reads, or else for as long as a read would wait.
+//! So a long write makes no node unready while the leader applies it. A follower that needs longer
+//! stays ready while the leader can run its reads, or else for as long as a read would wait.
 
 use crate::coordinator::machine::read::check_ready;
 use crate::coordinator::routing::leader::Route;
@@ -37,11 +37,11 @@ impl Lag {
         let applied = node.applied();
         if applied < index {
             let mut oldest = self.0.lock();
-            *oldest = oldest.filter(|it| applied < it.0).or_else(|| Some((index, clock::now())));
+            if oldest.is_none_or(|(awaited, _)| awaited <= applied) { *oldest = Some((index, clock::now())); }
         }
     }
 
-    /// Whether a read that had to wait for that index has failed by now.
+    /// Whether a read that waited for the noted index would have timed out by now.
     fn is_too_long(&self, node: &NodeHandle) -> bool {
         let oldest = *self.0.lock();
         oldest.is_some_and(|(index, at)| {
@@ -51,7 +51,7 @@ impl Lag {
 }
 
 impl Coordinator {
-    /// What this node knows without asking the leader.
+    /// Whether this node is ready, as far as it can tell without asking the leader.
     pub(in crate::coordinator) fn can_serve(&self) -> bool {
         let Some(node) = self.replica.opened() else { return false };
         (self.leader().is_some() || self.replica.is_edge())
@@ -59,7 +59,7 @@ impl Coordinator {
             && check_ready(node.shared()).is_ok()
             && !self.is_too_far_behind(node)
             && !node.readers().is_unavailable(READ_WAIT_DEFAULT)
-            // Reads would be served, but the first writes had better wait for these.
+            // The first writes should wait until the feature level and extensions are agreed on.
             && !node.shared().upgrade.is_founding()
             && !node.shared().applier.extensions_pending.load(Ordering::Acquire)
     }
@@ -123,7 +123,7 @@ impl LeaderProbe {
     }
 }
 
-/// Such a leader names only its commit index, which it may not have applied yet.
+/// Asks a leader that does not know [`PROBE`] for its commit index, which it may not have applied.
 fn ask_earlier_release(coordinator: &Coordinator, timeout: Duration, done: Done<Index>) {
     let Ok(Route::Leader(leader)) = coordinator.route() else { return done(Err(Error::NotLeader)) };
     let on_response = Box::new(move |response| {

@@ -1,5 +1,5 @@
-//! What other nodes ask of this one. Runs on the network's threads: it responds at once, or passes
-//! a continuation on.
+//! Handles what other nodes send: Raft messages, snapshots, and calls such as forwarded writes. The
+//! network's threads call [`Inbound`], which responds to a call at once or from a callback.
 //!
 //! A call is never passed on to a third node. A node that does not lead responds with the leader
 //! that it knows. Before anything else, this node checks whether the clients in whose name the call
@@ -35,7 +35,8 @@ use std::time::Duration;
 const TEXT_UNLOGGED_FAILURES: &str = "the only node is damaged, and writes have failed on it that \
     a new member would apply. Restore it from a backup first";
 
-/// A new member would replay the log, which does not hold those decisions.
+/// Whether a damaged sole member has skipped writes without logging that. A new member would replay
+/// the log, and apply them.
 fn has_unlogged_failures(node: &NodeHandle) -> bool {
     let state = node.shared();
     state.damage.is_proven()
@@ -116,6 +117,7 @@ impl Service for Inbound {
             }
             Call::Write(write) => self.write(write, &call.callers, reply),
             Call::Read(read) => delegated_read::serve(&self.coordinator, read, call.callers, reply),
+            // `Call::Activity` also carries three unrelated requests, told apart by their text.
             Call::Activity(request) if request == fleet::FLEET_REQUEST => {
                 let fleet = serde_json::Value::from(fleet::own(&self.coordinator));
                 reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
@@ -125,11 +127,8 @@ impl Service for Inbound {
                 reply.send(if is_in_grace { CallAnswer::Done } else { CallAnswer::Stream(vec![]) });
             }
             Call::Activity(request) if request.starts_with(free_space::PREFIX) => {
-                reply.send(free_space::respond(
-                    &self.coordinator,
-                    from,
-                    &request[free_space::PREFIX.len()..],
-                ));
+                let request = &request[free_space::PREFIX.len()..];
+                reply.send(free_space::respond(&self.coordinator, from, request));
             }
             Call::Activity(request) => {
                 activity::serve(&self.coordinator, &self.access, &call.callers, &request, reply)
@@ -151,11 +150,10 @@ impl Service for Inbound {
                 self.coordinator.contention.statement_locks.step(id, step, passed);
             }
             Call::Stream(request) => match self.coordinator.parts.relay.get() {
-                Some(receiver) => receiver(
-                    call.callers.as_slice().first().cloned().unwrap_or_default(),
-                    request,
-                    reply,
-                ),
+                Some(receiver) => {
+                let caller = call.callers.as_slice().first().cloned().unwrap_or_default();
+                receiver(caller, request, reply);
+                }
                 None => reply.send(not_ready("store not open")),
             },
             Call::Verify { timeout } => self.verify(timeout, reply),
@@ -244,6 +242,7 @@ impl Service for Inbound {
         if wanted == backup_now::GOES_ON {
             return backup_now::serve_goes_on(&self.coordinator, feed).map_err(text);
         }
+        // A voter that is stopping may demand a last backup without a user's permission.
         let for_stop = wanted.strip_prefix(backup_now::FOR_STOP).filter(|_| self.is_voter(&from.0));
         if for_stop.is_none() && !peer_users::permits(&self.access, callers, Operation::Backup) {
             return Err(UNAUTHORIZED.to_owned());
@@ -287,13 +286,13 @@ impl Inbound {
         if codec::is_load_commit(&write.payload) {
             vars::cluster::NUM_LOAD_REQ.add(1);
         }
-        // The other node forgets the write when its client's time is over, but it may run on.
+        // Registered here too, because the write may run on after the other node has timed out.
         let client = Client { callers, key: None };
         let activity = node.shared().activity.begin(Kind::Forwarded, client, []);
         codec::set_label(&mut write.payload, activity.label());
         let coordinator = self.coordinator.shared_self();
-        // It must not wait for capacity here: other calls of the same node wait behind this one.
-        // The node asks again.
+        // Waiting for capacity would block the sender's other calls. If refused, the sender
+        // retries.
         node.without_waiting().propose_encoded(
             write.payload,
             Box::new(move |applied| {
@@ -308,6 +307,8 @@ impl Inbound {
         );
     }
 
+    /// Responds with the index that a follower must apply before it reads. `is_stamped` adds a
+    /// stamp: the leader's digest, against which the follower checks its replica.
     fn read_index(&self, level: ReadLevel, is_stamped: bool, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
         if let Err(error) = check_ready(node.shared()) {
@@ -317,16 +318,16 @@ impl Inbound {
         let node = &node.without_waiting();
         // Read the term after the index: it must not be older than the term in which the index
         // was committed.
-        let of_term = node.clone();
+        let leader = node.clone();
         let readable = move |index, logged| {
-            let make_response = || CallAnswer::Readable { term: of_term.term(), index, logged };
-            if is_stamped { Stamp::attach(&of_term, make_response) } else { make_response() }
+            let make_response = || CallAnswer::Readable { term: leader.term(), index, logged };
+            if is_stamped { Stamp::attach(&leader, make_response) } else { make_response() }
         };
         // A stamp must cover what earlier leaders have acknowledged.
         let needs_applied = level == ReadLevel::Weak
             || level == ReadLevel::Linearizable && node.level() >= FeatureLevel::SIXTH;
         match level {
-            // The other node asks again.
+            // This new leader has not applied those entries yet. The follower retries.
             _ if needs_applied && node.applied() < node.leads_from() => {
                 reply.send(not_ready(&Error::StoreNotReady.to_string()));
             }
@@ -349,6 +350,7 @@ impl Inbound {
         }
     }
 
+    /// Takes, renews or releases the write lock for the transaction `id` of another node.
     fn write_lock(&self, id: u64, step: WriteLockStep, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
         if step != WriteLockStep::Take {
@@ -358,13 +360,14 @@ impl Inbound {
                 .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
         }
         let coordinator = self.coordinator.shared_self();
-        let of_term = node.clone();
+        let leader = node.clone();
         let taken = Box::new(move |index| {
             reply.send(match index {
-                Ok(index) => Stamp::attach(&of_term, || CallAnswer::Readable {
-                    term: of_term.term(),
+                Ok(index) => Stamp::attach(&leader, || CallAnswer::Readable {
+                    term: leader.term(),
                     index,
-                    logged: (!of_term.is_write_lock_of(id)).then_some(index),
+                    // Here `logged` is a flag: `Some` says that the lock was not granted.
+                    logged: (!leader.is_write_lock_of(id)).then_some(index),
                 }),
                 Err(error) => failure(&coordinator, &error),
             });
@@ -404,7 +407,7 @@ fn failure(coordinator: &Coordinator, error: &NodeError) -> CallAnswer {
 }
 
 impl Coordinator {
-    /// What this node says about itself.
+    /// The response to `Call::Meta`: this node's identity and the position of its log.
     pub fn meta(&self) -> NodeInfo {
         let node = self.replica.opened();
         let recovering = self.replica.recovering().filter(|_| node.is_none());

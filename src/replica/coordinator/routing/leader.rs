@@ -1,6 +1,6 @@
-//! Who serves a request that needs the leader: this node, if it leads; or the leader, which this
-//! node asks; or the leader, to which the client goes itself (`redirect`). Writes, reads, loads,
-//! backups, the checks and the requests of operators all decide it here.
+//! Routes a request that needs the leader. This node serves it if it leads. Otherwise it calls the
+//! leader, or redirects the client there if the client has asked for that. Writes, reads, loads,
+//! backups and admin requests all begin with `Coordinator::route` or `route_for_client`.
 //!
 //! Responses of other nodes arrive on the network's threads.
 
@@ -13,8 +13,8 @@ use ferrolite_transport::net::{CallError, Calls, Continuation};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// While a response is awaited, this node checks so often whether the leader still leads. The time
-/// is a small part of an election, because it is added to every request that waits.
+/// How often a pending call checks whether the leader has changed. The interval is much shorter
+/// than an election, because it adds to the delay of a failover.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Who serves a request that needs the leader.
@@ -59,8 +59,8 @@ impl Coordinator {
         }
     }
 
-    /// As [`Coordinator::route`], for a client. `redirect` is set when the client wants to go to
-    /// the leader itself: the time that it may take to ask the leader for its URL.
+    /// As [`Coordinator::route`], for a client. `redirect` is set if the client wants a redirect,
+    /// and is the timeout for asking the leader for its URL.
     ///
     /// `None`: nothing is left to do here. `done` gets the reason, which may be a redirect.
     pub(in crate::coordinator) fn route_for_client<T: 'static>(
@@ -120,7 +120,7 @@ impl Leader<'_> {
     }
 }
 
-/// Ends a call that has no response yet when another node than the one at `address` leads.
+/// Polls until the call has its response, and fails it if the leader is no longer at `address`.
 fn poll_later(
     coordinator: Arc<Coordinator>,
     pending: &Arc<Pending<Result<CallAnswer, CallError>>>,

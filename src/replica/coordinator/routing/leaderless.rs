@@ -9,14 +9,14 @@ use ferrolite_transport::net::PeerLink;
 use raft::{Member, Suffrage};
 use std::time::Duration;
 
-/// Between two polls. A poll that finds a leader costs nothing.
+/// A poll that finds a leader is cheap, so polling never stops.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// An election takes about a second. If so many polls in a row find no leader, it is no election.
+/// Polls in a row without a leader before a warning is logged. An election takes about a second.
 const POLLS_MIN: u32 = 2;
-/// After so many, half a minute, the cluster is unlikely to recover by itself.
+/// Polls before the alarm. After half a minute the cluster is unlikely to recover by itself.
 const POLLS_ALARM: u32 = 15;
 
-/// What earlier polls have found.
+/// How many polls in a row have found no leader, and the reason that was logged last.
 #[derive(Default)]
 pub(in crate::coordinator) struct Watch {
     polls: u32,
@@ -53,7 +53,7 @@ impl Watch {
     }
 }
 
-/// `members` is what this node knows of the cluster, `links` its connections to them.
+/// Explains why there is no leader, from the known `members` and this node's `links` to them.
 pub(in crate::coordinator) fn reason(
     own_id: &str,
     members: &[Member],

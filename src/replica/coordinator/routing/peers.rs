@@ -1,4 +1,5 @@
-//! Questions to the other nodes: which of them respond, and how much the leader has committed.
+//! Asks other nodes for their state, for `/nodes`, `/leader` and `/readyz`: which of them respond,
+//! and how much the leader has committed. The way in is [`ReportNodes`].
 //!
 //! All nodes are asked at once, and no thread waits: continuations collect the responses on the
 //! network's threads.
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeReport {
     pub id: String,
-    /// URL of its API.
+    /// The URL of the node's HTTP API.
     pub api_addr: String,
     /// Raft address.
     pub addr: String,
@@ -31,7 +32,7 @@ pub struct NodeReport {
     pub leader: bool,
     /// How long the node took to respond.
     pub time: Duration,
-    /// The end of what it knows to be committed. 0 when the node did not respond.
+    /// 0 when the node did not respond.
     pub commit_index: u64,
     pub error: String,
 }
@@ -70,7 +71,7 @@ impl ReportNodes for Coordinator {
     fn nodes(&self, nonvoters: bool, timeout: Duration, done: NodesDone) {
         let node = match self.replica.node() {
             Ok(node) => node,
-            // It has no cluster yet.
+            // This node has not found its cluster yet.
             Err(Error::LeaderNotFound) => return done(Ok(Vec::new())),
             Err(error) => return done(Err(error)),
         };
@@ -132,8 +133,7 @@ fn without_leader(error: Error) -> Error {
 }
 
 impl Coordinator {
-    /// The end of what is committed, if another node leads and serves. Blocks for `timeout` at
-    /// most.
+    /// The leader's commit index, if another node leads and serves. Blocks for `timeout` at most.
     pub fn other_leader_commit(&self, timeout: Duration) -> Option<Index> {
         let Ok(Route::Leader(leader)) = self.route() else { return None };
         let (on_response, rx) = oneshot::channel();
@@ -145,7 +145,7 @@ impl Coordinator {
         }
     }
 
-    /// Makes a new connection to the leader, for what its handshake tells. Blocks.
+    /// Connects to the leader anew, because the handshake tells its current build. Blocks.
     #[doc(hidden)]
     pub fn greet_leader(&self, timeout: Duration) {
         if let (Some(net), Some((id, address))) = (self.parts.net.get(), self.leader())
@@ -197,7 +197,7 @@ fn ask_member(
 }
 
 impl Collector {
-    /// Takes one report. The last one sends all of them.
+    /// Stores one report. The call that stores the last one passes all of them to `done`.
     fn take(collector: &Mutex<Collector>, position: usize, report: NodeReport) {
         let mut state = collector.lock();
         state.reports[position] = Some(report);

@@ -1,5 +1,5 @@
-//! Brings a request to the node that holds its transaction, so that a load balancer may send each
-//! request to any node. What the bytes mean is known only to the front that made them.
+//! Brings a request to the holder, the node on which its transaction is open, so that a load
+//! balancer may send each request to any node. Only the HTTP API knows what the relayed bytes mean.
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::timer::pending::Pending;
@@ -14,7 +14,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A thread of the network responds to a probe, so even a busy node needs far less time.
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 
-/// Responds with [`CallAnswer::Stream`]. It runs on a thread of the network and must not block.
+/// Handles a relayed request on the holder, and responds with [`CallAnswer::Stream`]. It runs on a
+/// thread of the network and must not block.
 pub(crate) type RelayReceiver = Box<dyn Fn(Credentials, Vec<u8>, AnswerSender) + Send + Sync>;
 
 /// A short name of a node, for tokens that clients hold.
@@ -26,8 +27,8 @@ pub fn node_tag(id: &str) -> NodeTag {
 
 impl Coordinator {
     /// Sends `request` to the member `holder`. `done` runs on a thread of the network. A statement
-    /// may run for long, so it gives up only if the holder stays silent after a probe, for a few
-    /// seconds or a shorter `timeout`.
+    /// may run for long, so `timeout` limits only the probes that check whether the holder is
+    /// alive.
     #[doc(hidden)]
     pub fn relay(
         &self,
@@ -62,7 +63,7 @@ impl Coordinator {
     }
 }
 
-/// Asks the holder of a request again and again whether it is alive.
+/// Checks periodically that the holder is alive, and fails the relayed request if it is not.
 struct Probe {
     net: NetHandle,
     address: Arc<str>,

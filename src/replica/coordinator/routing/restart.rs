@@ -1,6 +1,9 @@
 //! Hides planned restarts from clients: requests wait through the short times in which a store
 //! opens or the leadership moves, instead of failing at once. With `-http-shutdown-delay` they also
-//! wait through an election.
+//! wait through an election. The server sets the state, and the HTTP API asks `should_hold`.
+//!
+//! A draining node still serves, but reports that it is not ready. The grace period is the time in
+//! which a node that stops without that delay finishes the work of its clients.
 
 use crate::coordinator::machine::ElectionWait;
 use crate::coordinator::replica::LocalReplica;
@@ -21,12 +24,13 @@ pub(super) const GRACE_REQUEST: &str = "in-grace";
 pub struct Restart {
     replica: Arc<LocalReplica>,
     election_wait: Duration,
-    is_hidden: AtomicBool,
+    /// Whether `-http-shutdown-delay` is set.
+    has_delay: AtomicBool,
     /// The node has data from an earlier run, and has not been ready since its start.
     is_returning: AtomicBool,
     is_draining: AtomicBool,
     refuses_transactions: AtomicBool,
-    /// The time of the signal, while a stop without a delay finishes the work of its clients.
+    /// When the stop signal came. Set only during the grace period.
     pub grace_began: Mutex<Option<Instant>>,
 }
 
@@ -38,7 +42,7 @@ impl Restart {
         Restart {
             replica,
             election_wait,
-            is_hidden: AtomicBool::new(false),
+            has_delay: AtomicBool::new(false),
             is_returning: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             refuses_transactions: AtomicBool::new(false),
@@ -47,7 +51,7 @@ impl Restart {
     }
 
     pub fn configure(&self, has_delay: bool, is_returning: bool) {
-        self.is_hidden.store(has_delay, Ordering::Release);
+        self.has_delay.store(has_delay, Ordering::Release);
         self.is_returning.store(is_returning, Ordering::Release);
     }
 
@@ -61,7 +65,7 @@ impl Restart {
         self.is_draining.load(Ordering::Acquire)
     }
 
-    /// From now on no transaction begins, because it could not end.
+    /// Refuses new transactions, which could not finish before the node stops.
     pub fn refuse_transactions(&self) {
         self.refuses_transactions.store(true, Ordering::Release);
     }
@@ -70,11 +74,11 @@ impl Restart {
         self.refuses_transactions.load(Ordering::Acquire)
     }
 
-    /// Whether a missing leader would be about to be replaced.
+    /// Whether a request that finds no leader should wait, because a new one is likely soon.
     pub(in crate::coordinator) fn expects_leader(&self) -> bool {
-        let is_hidden = self.is_hidden.load(Ordering::Acquire);
-        let silence_max = if is_hidden { self.election_wait } else { TRANSFER_TIME_MAX };
-        let node = self.replica.member().filter(|node| is_hidden || !node.is_leader());
+        let has_delay = self.has_delay.load(Ordering::Acquire);
+        let silence_max = if has_delay { self.election_wait } else { TRANSFER_TIME_MAX };
+        let node = self.replica.member().filter(|node| has_delay || !node.is_leader());
         let silence = node.and_then(|node| node.shared().leader_silence());
         self.is_draining() && !self.replica.is_edge()
             || silence.is_some_and(|silence| silence < silence_max)
@@ -86,6 +90,7 @@ impl Restart {
         wait
     }
 
+    /// Whether the node is still starting up after a restart. Once false, it stays false.
     fn is_returning(&self, is_ready: impl FnOnce() -> bool) -> bool {
         if !self.is_returning.load(Ordering::Acquire) {
             return false;
@@ -118,13 +123,13 @@ impl Coordinator {
         response_rx.iter().any(|response| matches!(response, Ok(CallAnswer::Done)))
     }
 
-    /// Whether a request that has waited for so long should wait on. A proxy without health checks
-    /// sends requests as soon as the port is open.
+    /// Whether a request should keep waiting after `waited`. A proxy without health checks sends
+    /// requests as soon as the port is open. `is_driver`: the request is from a database driver.
     #[doc(hidden)]
     pub fn should_hold(&self, needs_leader: bool, is_driver: bool, waited: Duration) -> bool {
         let is_leaderless = || self.restart.expects_leader() && self.leader().is_none();
         let awaits_store =
-            self.restart.is_hidden.load(Ordering::Acquire) || is_driver && waited < OPEN_WAIT_MAX;
+            self.restart.has_delay.load(Ordering::Acquire) || is_driver && waited < OPEN_WAIT_MAX;
         awaits_store && self.restart.is_returning(|| self.is_ready())
             || needs_leader && waited < self.settings.election_wait && is_leaderless()
     }

@@ -1,4 +1,5 @@
-//! Decides whether the cluster takes writes that make the database larger. Thread `disk`.
+//! Decides whether the cluster takes writes that make the database larger. [`SpaceWatch`] polls the
+//! disk on the thread `disk`, and `free_space` exchanges the figures with other nodes.
 //!
 //! A cluster goes on while a minority of its nodes fails, so a minority of full disks must not stop
 //! it either. The leader accepts such writes while its own disk and those of a majority of the
@@ -8,9 +9,9 @@
 //! gets full nevertheless, it stops taking entries until it has space (`node::space`).
 //! A node whose applier waits for space counts as short.
 //!
-//! The list of changes holds deleted rows, so it must stop growing too. Changes that wait for the
-//! webhook cannot be dropped: deletes are refused before they take the space of the log, which the
-//! cluster needs to record that the webhook has got them.
+//! The change stream stores deleted rows, so it must stop growing too. Changes that wait for the
+//! webhook cannot be dropped. So even deletes are refused before they use up the space that the log
+//! needs to record the delivery of those changes.
 
 pub(super) mod free_space;
 
@@ -35,14 +36,14 @@ use std::sync::atomic::Ordering;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Between two polls of a disk with much space.
+/// The pause between two polls of a disk with much space.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two polls of one with little space. Writes fill at most some megabytes in this time.
+/// The pause when space is tight. Writes fill at most some megabytes in this time.
 const POLL_INTERVAL_TIGHT: Duration = Duration::from_millis(100);
-/// Between two reports of a follower to the leader.
+/// How often a follower that is short of space tells the leader.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two attempts to hand the leadership over.
+/// The least time between two attempts to transfer leadership.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
 /// A voter that has responded in this time may become the leader.
 const CONTACT_MS_MAX: u64 = 1000;
@@ -52,7 +53,7 @@ const TEXT_BACKLOG: &str = "the disk is nearly full of changes that wait for the
 
 /// The running thread.
 pub struct SpaceWatch {
-    /// Dropped to stop it.
+    /// Dropped to stop the thread.
     stop_tx: Sender<()>,
     join: JoinHandle<()>,
 }
@@ -98,8 +99,9 @@ struct Watcher {
     reporter: Reporter,
     /// When this node last tried to hand the leadership over.
     handed_over: Option<Instant>,
-    /// Shared with a proposal that limits the list of changes, until that is answered.
+    /// A pending proposal to limit the change stream holds a clone, which prevents a second one.
     limiting: Arc<()>,
+    /// The state of the disk at the previous poll.
     before: DiskState,
 }
 
@@ -113,7 +115,7 @@ impl Watcher {
         loop {
             select! {
                 recv(stop_rx) -> _ => return,
-                // This node may have much space, and poll rarely.
+                // A follower's report ends the pause, which is long if this node has much space.
                 recv(heard_rx) -> _ => {}
                 default(pause) => {}
             }
@@ -133,7 +135,7 @@ impl Watcher {
                     self.reporter.report(&self.node, &self.net);
                 }
             }
-            // After the verdict, so that a write that has waited meets it.
+            // Waiting writes are woken only now, so that the decision above applies to them.
             let state = self.node.shared();
             if state.space.note_free_space(applied, state.small_writes_after(0))
                 && let Some(wake) = state.applying.wake_raft.get()
@@ -191,7 +193,8 @@ impl Watcher {
         }
     }
 
-    /// Keeps the list of changes at about its size. False: it grows nevertheless, and has no room.
+    /// Caps the change stream at about its current size. Returns false if undelivered changes make
+    /// it grow anyway, and there is no room for them.
     fn limit_changes(&self) -> bool {
         let state = self.node.shared();
         let readers = self.node.readers();

@@ -1,4 +1,9 @@
-//! What a node knows about itself, as plain data for `/status`, `/nodes` and `/readyz`.
+//! What a node knows about itself, as plain data for `/status`, `/nodes` and `/readyz`. The HTTP
+//! API asks through [`ReportStatus`].
+//!
+//! `services` holds each [`Service`] that adds a part to `/status`, such as `leadership`, `links`
+//! and `upgrade`. `alarms` collects the alarms, `clock_skew` and `follower_links` watch clocks and
+//! connections, and `fleet` lists the edge replicas.
 
 pub(super) mod alarms;
 pub mod clock_skew;
@@ -43,10 +48,12 @@ pub struct StoreStatus {
     pub ready: bool,
     /// Why this node serves nothing: its replica differs from the majority's.
     pub quarantine: Option<String>,
+    /// The leader's node id and Raft address.
     pub leader: Option<(String, String)>,
     /// Why no leader is known.
     pub no_leader: Option<String>,
     pub members: Vec<Member>,
+    /// The last applied entry. "fsm" is rqlite's name for the state machine.
     pub fsm_index: u64,
     pub fsm_term: u64,
     pub fsm_update_time_us: i64,
@@ -68,11 +75,11 @@ pub struct StoreStatus {
 /// The extensions of SQLite.
 #[derive(Clone, Debug, Default)]
 pub struct ExtensionsStatus {
-    /// Those that reads use.
+    /// The extensions that reads use.
     pub used: Arc<Extensions>,
     /// The entry from which on all nodes use them; 0: they are not agreed on yet.
     pub since: Index,
-    /// Why those of the flags are not in force.
+    /// Why the extensions that this node's flags name are not in use yet.
     pub wait: Option<String>,
 }
 
@@ -87,7 +94,7 @@ pub struct DiskStatus {
 
 /// Something that a node does beside its main work, such as automatic backups.
 pub trait Service: Send + Sync {
-    /// Its name in `/status`.
+    /// The service's key in `/status`.
     fn name(&self) -> &'static str;
 
     /// What `/status` shows under the name. Must not block.
@@ -191,17 +198,18 @@ impl ReportStatus for Coordinator {
     }
 
     fn services(&self) -> Vec<(&'static str, Value)> {
-        let alarms = ("alarms", alarms::status(self.raised()));
+        let alarms = alarms::status(self.raised());
         let names = || self.replica.opened().and_then(|node| node.readers().names().ok());
         let conflicts =
             self.contention.conflicts.list_without_values(ferrolite_base::sys::clock::now(), names);
-        let conflicts = Some(conflicts).filter(|list| !list.is_empty());
-        let others = [alarms].into_iter().chain(conflicts.map(|list| ("conflicts", list.into())));
-        let lineage =
-            self.replica.opened().map(|node| ("lineage", lineage(node, &self.settings.data_dir)));
+        let lineage = self.replica.opened().map(|node| lineage(node, &self.settings.data_dir));
         let warning = self.replica.member().and_then(|node| node.shared().role.warning());
-        let others = others.chain(warning.map(|text| ("warnings", json!([text]))));
-        self.services.statuses().into_iter().chain(others).chain(lineage).collect()
+        let mut parts = self.services.statuses();
+        parts.push(("alarms", alarms));
+        if !conflicts.is_empty() { parts.push(("conflicts", conflicts.into())); }
+        parts.extend(warning.map(|text| ("warnings", json!([text]))));
+        parts.extend(lineage.map(|lineage| ("lineage", lineage)));
+        parts
     }
 
     fn alarms(&self) -> Vec<String> {

@@ -1,5 +1,6 @@
 //! The timer thread: runs small jobs at their time, such as retries and timeouts. It waits only for
-//! the clock, so a job must return at once.
+//! the clock, so a job must return at once. Jobs are added through a [`TimerHandle`]. `pending`
+//! builds on it: a callback that ends with a response or a timeout, whichever comes first.
 //!
 //! Adding a job never blocks, because the raft thread does it too: the lock on the jobs is held
 //! only for moments.
@@ -14,7 +15,6 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The longest sleep.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 type Job = Box<dyn FnOnce() + Send>;

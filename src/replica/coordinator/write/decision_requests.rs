@@ -1,5 +1,8 @@
-//! Gets a decision for a statement that is long on this replica but was not on the leader
-//! (`sql::monitor::applying`). Another release of SQLite may take more steps, for example.
+//! Lets a follower remind the leader to decide about a long statement.
+//!
+//! A long statement commits only after the leader has logged a decision: done or cancelled
+//! (`sql::monitor::applying`). A statement may be long on a follower only, for example with another
+//! release of SQLite. Without a reminder, that follower would wait for ever.
 
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
@@ -10,6 +13,7 @@ use std::time::Duration;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Installs the hook through which the applier sends reminders. Only the first call has an effect.
 pub(in crate::coordinator) fn send_reminders(coordinator: &Coordinator, node: &NodeHandle) {
     let coordinator = coordinator.me.clone();
     let _ = node.shared().applying.remind_leader.set(Box::new(move |entry| {
@@ -24,7 +28,7 @@ pub(in crate::coordinator) fn send_reminders(coordinator: &Coordinator, node: &N
     }));
 }
 
-/// An entry that is not applied here gets its decision in the usual way.
+/// Handles a reminder on the leader. An entry that is not applied here yet is decided when it is.
 pub(in crate::coordinator) fn on_reminder(node: &NodeHandle, entry: Index) {
     if entry <= node.applied() && node.level() >= FeatureLevel::FOURTH {
         node.shared().applying.remind(entry);

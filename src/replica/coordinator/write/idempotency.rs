@@ -1,4 +1,5 @@
-//! The part `idempotency` of `/status`, and its alarm: how long the keys of clients are kept.
+//! The part `idempotency` of `/status`: how long the cluster keeps the `Idempotency-Key` of a
+//! write, by which it recognises a retry. An alarm is raised if keys are evicted early.
 
 use crate::coordinator::Service;
 use crate::node::NodeHandle;
@@ -27,7 +28,8 @@ impl Service for IdempotencyReport {
     }
 
     fn alarms(&self) -> Vec<String> {
-        let (retention, now_us) = (*self.0.shared().key_retention.lock(), now_us());
+        let retention = *self.0.shared().key_retention.lock();
+        let now_us = now_us();
         if !retention.is_cut_short(now_us) {
             return Vec::new();
         }

@@ -1,5 +1,10 @@
-//! Writes: through the log, and answered when they are applied. The entry is applied here, or on
-//! the leader that this node asks.
+//! The path of a write, which the HTTP API enters through [`ServeWrites`]. The write is proposed to
+//! the Raft log here or forwarded to the leader, and gets its response once it is applied.
+//!
+//! A write that may be sent twice gets a request id, by which replicas apply it only once, and
+//! `submit` retries it. `outbox` takes the writes of edge replicas, and `temporary_tables` converts
+//! requests for old feature levels. `idempotency` reports how long ids are kept, and
+//! `decision_requests` asks the leader whether a long statement commits.
 
 pub(super) mod decision_requests;
 pub mod idempotency;
@@ -50,8 +55,8 @@ pub trait ServeWrites {
     /// end.
     fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone);
 
-    /// A session that has this state, and checks its callers against `access`. `None`: this backend
-    /// has no sessions.
+    /// Opens a session (one client connection, with its transactions) that starts in this state and
+    /// checks its callers against `access`. `None`: this backend has no sessions.
     fn open_session(&self, _access: &Arc<AccessControl>, _state: SessionState) -> Option<Session> {
         None
     }
@@ -92,22 +97,22 @@ impl Coordinator {
         let Some((batch, plan)) = temporary_tables::as_batch(&action).filter(has_sessions) else {
             return self.write_action(action, options, options.once, done);
         };
-        let of_request = move |mut written: Written| {
+        let to_request_results = move |mut written: Written| {
             if let [StatementResult::Batch(result)] = &mut written.results[..] {
                 let steps = std::mem::take(&mut result.steps);
                 written.results = plan.results(steps)?;
             }
             Ok(written)
         };
-        let done: WriteDone = Box::new(move |written| done(written.and_then(of_request)));
+        let done: WriteDone = Box::new(move |written| done(written.and_then(to_request_results)));
         if self.replica.has_level(FeatureLevel::FIFTH) {
-            // The plan is still needed if its key has the stored result of an earlier level.
+            // This level needs no batch, but a retry may get the stored result of an earlier one.
             return self.write_action(action, options, options.once, done);
         }
         let Some(key) = &options.idempotency_key else {
             return self.write_action(Action::Batch(batch), options, options.once, done);
         };
-        // The id is that of the request as it was sent, which an earlier level may have applied.
+        // The id comes from the original request, which an earlier level may have applied.
         let id = RequestId::from_client(key, Index(0), &action);
         self.write_with_id(Action::Batch(batch), id, options, done);
     }
@@ -132,7 +137,8 @@ impl Coordinator {
         Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
     }
 
-    /// As [`Coordinator::route_for_client`]. Without a route, the write waits for the next leader.
+    /// As [`Coordinator::route_for_client`]. `None`: `done` gets an error or a redirect. `Some`
+    /// without a route: the write is to wait for the next leader.
     fn route_for_write(
         &self,
         options: &RequestOptions,
@@ -156,14 +162,13 @@ impl Coordinator {
         let Some((route, done)) = self.route_for_write(options, done) else { return };
         if let Some(Route::Here(node)) = route {
             if node.is_quarantined() {
-                // Nothing is applied before there is another snapshot: the response would not come.
+                // A quarantined replica applies nothing until it is repaired: the write would hang.
                 return done(Err(Error::Quarantined));
             }
-            // The common case: this node leads, and the client would not send the write again.
-            // A draining node is about to hand over, and must then forward the write. That can
-            // also happen while the write waits for the lock.
+            // In the common case the write is never resent, and needs no request id. It needs one
+            // if leadership may move first: this node is stopping, or the write lock delays it.
             let may_move = self.restart.is_draining() || node.is_write_lock_taken();
-            // Grants go into the log with the id of their request.
+            // A user's grants travel in the request id, so they need one too.
             let is_plain = !self.permissions.may_have_grants(&options.callers);
             if options.idempotency_key.is_none() && !once && is_plain && !may_move {
                 let activity = activity::begin_write(node, options.client(), &action);
@@ -177,8 +182,8 @@ impl Coordinator {
         self.submit(action, callers, key, options.timeout, done);
     }
 
-    /// Has an action applied exactly once, whichever node leads meanwhile. The request id is the
-    /// client's `key`, or drawn here. The leader must permit the action to `callers`.
+    /// Applies an action exactly once, even if the leader changes. The request id is made from the
+    /// client's `key`, or is random. The leader must permit the action to `callers`.
     pub(super) fn submit(
         &self,
         action: Action,
@@ -197,9 +202,11 @@ impl Coordinator {
             // The id is new, so no entry up to the applied one can carry it.
             None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
         };
-        match id.and_then(|id| {
-            Ok(id.sent_by(self.permissions.sender(&action, &callers, key.is_some())?))
-        }) {
+        let id = id.and_then(|id| {
+        let sender = self.permissions.sender(&action, &callers, key.is_some())?;
+        Ok(id.sent_by(sender))
+        });
+        match id {
             Ok(id) => {
                 Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt()
             }

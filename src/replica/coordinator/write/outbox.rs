@@ -1,4 +1,5 @@
-//! Writes from the outbox of an edge replica. `sql::apply::outbox` decides what becomes of each.
+//! Submits a write from an outbox: the queue in which an edge replica keeps writes until it can
+//! deliver them to the cluster. `sql::apply::outbox` commits or rejects each write exactly once.
 
 use super::submit::Submission;
 use super::{WriteDone, Written};
@@ -8,7 +9,7 @@ use ferrolite_base::command::{
     Action, FeatureLevel, Request, RequestId, Statement, StatementResult,
 };
 
-/// The final outcome of a write. Every repetition gets the same.
+/// The final outcome of a write. Every retry gets the same outcome.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Settled {
     Committed,
@@ -33,7 +34,7 @@ pub fn submit(
     let request = Request { statements, transaction: true, vm_steps_max, ..Request::default() };
     let action = Action::Execute(request);
     let callers = options.callers.clone();
-    // The stream belongs to whoever knows its secret, so the id names no owner.
+    // An outbox is identified by its secret, not by a user, so the id names no owner.
     let id = match coordinator.permissions.sender(&action, &callers, false) {
         Ok(sender) => RequestId::from_outbox(id, &action).sent_by(sender),
         Err(error) => return done(Err(error)),

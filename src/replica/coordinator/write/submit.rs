@@ -1,5 +1,6 @@
-//! Drives a [`Write`] that must be applied exactly once: proposes it here, sends it to the leader,
-//! or sets the timer for its next attempt.
+//! Drives a write that has a request id, by which replicas apply it once however often it is sent.
+//! The state machine [`Write`] picks each step, and a [`Submission`] carries it out: it proposes
+//! the write here, forwards it to the leader, or sets the timer for a retry.
 
 use super::WriteDone;
 use crate::activity::{Activity, Client, TEXT_WITHDRAWN};
@@ -16,8 +17,9 @@ use std::time::Duration;
 pub struct Submission {
     coordinator: Arc<Coordinator>,
     write: Write,
-    /// The leader must permit the action to them.
+    /// The users to whom the leader must permit the action.
     callers: Callers,
+    /// Lists the write for operators, who may cancel it. `None` if the store is not open.
     activity: Option<Activity>,
     may_block: bool,
     done: WriteDone,
@@ -35,6 +37,7 @@ impl Submission {
         let election = coordinator.restart.election_wait();
         let applied = coordinator.replica.applied_index();
         request.is_short_lived &= coordinator.replica.has_level(FeatureLevel::SIXTH);
+        // The first byte only tells which kind of id this is.
         let key = request.is_from_client().then(|| &request.key()[1..]);
         let register =
             |node| activity::begin_write(node, Client { callers: &callers, key }, &action);
@@ -83,7 +86,8 @@ impl Submission {
         }
     }
 
-    /// The leader may have confirmed a cancellation, and its response to the write may be lost.
+    /// Makes another attempt, unless somebody has tried to cancel the write. The leader may have
+    /// confirmed that cancellation while its response to the write was lost.
     fn retry(mut self: Box<Self>) {
         if !self.activity.as_ref().is_some_and(Activity::is_unwanted) {
             return self.attempt();

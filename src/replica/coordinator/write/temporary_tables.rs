@@ -1,8 +1,9 @@
-//! Requests with temporary tables at feature levels 3 and 4. Pure functions.
+//! Converts a request that uses temporary tables into a batch, and the batch's results back.
+//! `Coordinator::write` needs this while the cluster is at feature level 3 or 4.
 //!
-//! The applier may commit a request statement by statement, and after a crash in between the tables
-//! would be gone on one node only. So it refuses them there. The steps of a session are applied all
-//! at once, and such a request is turned into them.
+//! At those levels the applier refuses temporary tables in a request: it may commit statement by
+//! statement, and a crash in between would lose the tables on one node only. A batch (a list of
+//! conditional steps, one statement each) is applied all at once, so it may use them.
 
 use crate::coordinator::Error;
 use ferrolite_base::command::{
@@ -39,6 +40,7 @@ pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
     if request.queued || !request.statements.iter().any(|string| may_create(&string.sql)) {
         return None;
     }
+    // A step with `after` runs only if that earlier step has succeeded.
     let step = |sql: &str, after: Option<usize>| Step {
         condition: after.and_then(|step| u32::try_from(step).ok()).map(Condition::Ok),
         statement: Statement { sql: sql.to_owned(), parameters: Vec::new() },
@@ -79,6 +81,8 @@ pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
 }
 
 impl Plan {
+    /// One result for each SQL string. A step that is `None` was skipped.
+    ///
     /// # Errors
     /// The COMMIT has failed.
     pub(in crate::coordinator) fn results(
