@@ -399,7 +399,10 @@ impl Activity {
 
     /// Records that the transaction waits for its client.
     pub fn idles(&self) {
-        self.update(|slot| { slot.kind = Kind::IdleTransaction; slot.owner = None; });
+        self.update(|slot| {
+            slot.kind = Kind::IdleTransaction;
+            slot.owner = None;
+        });
     }
 
     /// Records that the transaction asks for the write lock. A cancellation calls `release`.

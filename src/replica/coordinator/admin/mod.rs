@@ -125,9 +125,9 @@ struct MembershipChange {
 
 /// The result of one attempt at a [`MembershipChange`], unless it was refused.
 enum Attempted {
-/// Holds the leader's Raft address, or `None` if this node leads.
-Changed(Option<String>),
-NoResponse(CallError),
+    /// Holds the leader's Raft address, or `None` if this node leads.
+    Changed(Option<String>),
+    NoResponse(CallError),
 }
 
 impl MembershipChange {
@@ -161,8 +161,8 @@ impl MembershipChange {
                 return;
             }
             done(outcome.and_then(|attempted| match attempted {
-            Attempted::Changed(leader) => Ok(leader),
-            Attempted::NoResponse(error) => Err(error_of(Err(error), operation)),
+                Attempted::Changed(leader) => Ok(leader),
+                Attempted::NoResponse(error) => Err(error_of(Err(error), operation)),
             }));
         });
         let redirect = options.redirect.then_some(options.timeout);

@@ -1,6 +1,5 @@
 //! Scores the statements over which this node's transactions conflict, and tells sessions which
-//! locks to take. A transaction wins if it commits, and loses if it fails on a conflict. Any
-//! thread.
+//! locks to take. A transaction wins if it commits, and loses if it conflicts. Any thread.
 //!
 //! A statement that has lost is hot for a while: concurrent transactions take its lock before they
 //! run it. If it keeps losing nevertheless, it starves, and they take the write lock too. That is
@@ -173,7 +172,13 @@ impl State {
     fn extend(&mut self, key: u64, now: Instant, until: Instant) -> &mut Streak {
         if self.streak(key, now).is_none() {
             evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
-            let new = Streak { score: 0, until, starves_until: now, duration: Duration::ZERO, is_suspended: false };
+            let new = Streak {
+                score: 0,
+                until,
+                starves_until: now,
+                duration: Duration::ZERO,
+                is_suspended: false,
+            };
             self.streaks.insert(key, new);
         }
         let streak = self.streaks.get_mut(&key).expect("it is there");
@@ -215,7 +220,13 @@ impl Conflicts {
         shape.last = now;
         state.note_hot(keys.shape, until);
         // One hot row must not make the statement hot for all other rows, nor one context for all.
-        let keys_to_score = if needs_write_lock || state.streak(keys.exact, now).is_some() { 1 } else if state.streak(keys.partial[0], now).is_some() { 1 + keys.partial.len() } else { usize::MAX };
+        let keys_to_score = if needs_write_lock || state.streak(keys.exact, now).is_some() {
+            1
+        } else if state.streak(keys.partial[0], now).is_some() {
+            1 + keys.partial.len()
+        } else {
+            usize::MAX
+        };
         for (key, limits) in keys.all().take(keys_to_score) {
             let streak = state.extend(key, now, until);
             streak.duration = streak.duration.max(attempt.duration);
@@ -253,7 +264,9 @@ impl Conflicts {
                 let Some(streak) = state.streak(key, now) else { continue };
                 let is_hot = streak.score >= limits.hot;
                 // Wins never take a score below `hot`: only time ends that state.
-                if streak.score != 0 && streak.score != limits.hot { streak.score -= 1; }
+                if streak.score != 0 && streak.score != limits.hot {
+                    streak.score -= 1;
+                }
                 if is_hot && was_contended && (key == keys.exact || !is_known) {
                     state.extend(key, now, now + attempt.hot_time());
                     state.note_hot(keys.shape, now + attempt.hot_time());
@@ -313,8 +326,7 @@ impl Conflicts {
     }
 
     /// As [`Conflicts::list`], but also hides values in double quotes, for `/status`. Such a text
-    /// is a value unless it is among the schema's `names`. That call may block, so it is made
-    /// lazily.
+    /// is a value unless it is among the schema's `names`. That call may block, so it is lazy.
     pub fn list_without_values(
         &self,
         now: Instant,

@@ -55,7 +55,7 @@ impl StatementLocks {
         let mut state = self.state.lock();
         let term = self.replica.node().map(|node| node.term()).unwrap_or_default();
         if state.term != term {
-        state.term = term;
+            state.term = term;
             state.table.clear();
         }
         work(&mut state);

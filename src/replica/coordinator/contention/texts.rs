@@ -81,7 +81,12 @@ pub(super) fn split_literals(sql: &str) -> (String, Vec<&str>) {
         }
         let text = &text[begin..];
         let is_literal = text.starts_with(|first: char| first == '\'' || first.is_ascii_digit());
-        if is_literal { literals.push(text); shape.push('?'); } else { shape.push_str(text); }
+        if is_literal {
+            literals.push(text);
+            shape.push('?');
+        } else {
+            shape.push_str(text);
+        }
     }
     shape.truncate(shape.floor_char_boundary(SHAPE_BYTES_MAX));
     (shape, literals)

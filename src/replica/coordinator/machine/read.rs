@@ -311,8 +311,7 @@ impl Read {
     }
 
     /// Delegates a read that this replica must not serve. A local-only read retries instead: a
-    /// check may clear the replica, or the leader may reach an entry at which the two can be
-    /// compared.
+    /// check may clear the replica, or the leader may reach an entry where both can be compared.
     fn leave_to_leader(
         &mut self,
         now: Instant,

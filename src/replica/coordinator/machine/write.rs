@@ -184,7 +184,9 @@ impl Write {
     pub fn applied_here(&mut self, now: Instant, applied: Result<AppliedEntry, NodeError>) -> Step {
         match applied {
             Ok(applied) => self.applied(applied, None),
-            Err(NodeError::NotLeader | NodeError::Overwritten) => self.retry_or_fail(now, Error::NotLeader),
+            Err(NodeError::NotLeader | NodeError::Overwritten) => {
+                self.retry_or_fail(now, Error::NotLeader)
+            }
             Err(NodeError::LeadershipLost) => self.retry_unknown(now, Error::LeadershipLost),
             // A commit may wait behind another large one, and its client cannot simply repeat it.
             Err(NodeError::EnqueueTimeout)
@@ -199,7 +201,10 @@ impl Write {
     fn applied(&mut self, AppliedEntry { id, outcome }: AppliedEntry, by: Option<String>) -> Step {
         // An id that this node has just drawn looks expired only because this node is far behind
         // the log. Nothing was applied, so a retry under a new id is safe.
-        if outcome.repeat == Repeat::Expired && !self.may_be_logged && !self.request.is_from_client() {
+        if outcome.repeat == Repeat::Expired
+            && !self.may_be_logged
+            && !self.request.is_from_client()
+        {
             return Step::DrawId { after: id.index };
         }
         self.finish(written(id, outcome).map(|written| Written { served_by: by, ..written }))
@@ -220,7 +225,8 @@ impl Write {
             }
             Err(error) => return self.fail(error),
         }
-        self.retry_or_fail(now, Error::Request("the leader keeps request ids for too short a time".into()))
+        let why = Error::Request("the leader keeps request ids for too short a time".into());
+        self.retry_or_fail(now, why)
     }
 
     /// Retries after an attempt whose outcome is unknown.

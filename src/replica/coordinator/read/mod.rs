@@ -233,8 +233,7 @@ impl Coordinator {
     }
 
     /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
-    /// would refuse that client a read index, but an empty rowid reservation returns the same
-    /// index.
+    /// would refuse that client a read index, but an empty rowid reservation gives the same one.
     pub(super) fn permit_writer(&self, options: &RequestOptions, done: PermitDone) {
         let me = self.shared_self();
         let timeout = options.linearizable_timeout;
@@ -278,12 +277,17 @@ impl Coordinator {
             index >= min_index && !is_of_later_epoch(index, applied.max(min_index))
         };
         Box::new(move |permit| {
-        let permit = match permit { Ok(permit) => permit, Err(error) => return done(Err(error)), };
-        let replica = &coordinator.replica;
-        if permit.raft_index.is_some_and(|index| is_covered(index, replica.applied_index())) { return done(Ok(permit)); }
-        coordinator.ask_commit_index(min_index, timeout, request);
-        let on_applied: Done<()> = Box::new(move |applied| done(applied.map(|()| permit)));
-        replica.when_applied(min_index, timeout, on_applied);
+            let permit = match permit {
+                Ok(permit) => permit,
+                Err(error) => return done(Err(error)),
+            };
+            let replica = &coordinator.replica;
+            if permit.raft_index.is_some_and(|index| is_covered(index, replica.applied_index())) {
+                return done(Ok(permit));
+            }
+            coordinator.ask_commit_index(min_index, timeout, request);
+            let on_applied: Done<()> = Box::new(move |applied| done(applied.map(|()| permit)));
+            replica.when_applied(min_index, timeout, on_applied);
         })
     }
 
@@ -370,7 +374,9 @@ impl Reading {
                 let address = leader.address.clone();
                 let call = call.in_name_of(self.callers.clone());
                 let on_response = Box::new(|response| {
-                    self.advance(|read, node| read.on_response(clock::now(), response, address, node));
+                    self.advance(|read, node| {
+                        read.on_response(clock::now(), response, address, node)
+                    });
                 });
                 leader.call_while_it_leads(call, timeout, on_response);
             }

@@ -37,7 +37,9 @@ impl Lag {
         let applied = node.applied();
         if applied < index {
             let mut oldest = self.0.lock();
-            if oldest.is_none_or(|(awaited, _)| awaited <= applied) { *oldest = Some((index, clock::now())); }
+            if oldest.is_none_or(|(awaited, _)| awaited <= applied) {
+                *oldest = Some((index, clock::now()));
+            }
         }
     }
 

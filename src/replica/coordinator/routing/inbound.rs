@@ -151,8 +151,8 @@ impl Service for Inbound {
             }
             Call::Stream(request) => match self.coordinator.parts.relay.get() {
                 Some(receiver) => {
-                let caller = call.callers.as_slice().first().cloned().unwrap_or_default();
-                receiver(caller, request, reply);
+                    let caller = call.callers.as_slice().first().cloned().unwrap_or_default();
+                    receiver(caller, request, reply);
                 }
                 None => reply.send(not_ready("store not open")),
             },
@@ -291,8 +291,7 @@ impl Inbound {
         let activity = node.shared().activity.begin(Kind::Forwarded, client, []);
         codec::set_label(&mut write.payload, activity.label());
         let coordinator = self.coordinator.shared_self();
-        // Waiting for capacity would block the sender's other calls. If refused, the sender
-        // retries.
+        // Waiting for capacity would block the sender's other calls. The sender retries instead.
         node.without_waiting().propose_encoded(
             write.payload,
             Box::new(move |applied| {

@@ -1,10 +1,12 @@
-//! Asks the leader for locks, keeps them and gives them back: drives `machine::lease`.
+//! A [`Claim`] is a transaction's hold on the cluster's write lock, or on the locks of its hot
+//! (often conflicting) statements. It asks the leader for them, renews their lease as
+//! `machine::lease` decides, and gives them back. Without its locks a transaction can still commit,
+//! but may conflict. The timer renews the lease, so a busy node does not lose a lock.
 //!
-//! The timer renews the lease, so that no wait for this node counts as silence of the client.
-//!
-//! From feature level 6 on, a silent transaction keeps the write lock until somebody waits. One
-//! that yields reserves the rowids of its new rows as it does so, ahead of all who wait. It also
-//! yields to a new leader, which knows nothing of its lock.
+//! A client is silent if it sends no request for `-write-lock-idle`. From feature level 6 on, its
+//! transaction still keeps the write lock until another write waits, and then yields: it gives the
+//! lock up and, ahead of all waiting writes, reserves the rowids of its new rows so that none of
+//! those writes takes them. It also yields to a new leader, which knows nothing of its lock.
 
 use crate::coordinator::access::error_of;
 use crate::coordinator::contention::statement_locks::Passed;
@@ -31,19 +33,19 @@ use std::time::{Duration, Instant};
 
 /// For a call whose response no client awaits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A holder with new rows looks for a new leader more often than the writes that wait for one, so
-/// that its reservation gets there first.
+/// Shorter than the retry interval of writes that wait for a new leader, so that the holder's
+/// reservation reaches that leader first.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a claim is about.
+/// Which locks a claim is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Locks {
     Write,
-    /// All those of the transaction's hot statements.
+    /// The locks of all the transaction's hot statements.
     Statements,
 }
 
-/// Locks as a transaction has them, or has asked for them. Dropping it gives them back.
+/// The locks that a transaction holds or has asked for. Dropping the claim gives them back.
 pub struct Claim(Arc<Shared>);
 
 struct Shared {
@@ -57,15 +59,16 @@ struct Shared {
 #[derive(Default)]
 struct State {
     lease: Lease,
-    /// Set as long as the leader may have the transaction on its list.
+    /// The next renewal. Set as long as the leader may list the transaction as holder or waiter.
     renewal: Option<TimerKey>,
-    /// The log entry of its commit, which this node may not have applied yet.
+    /// The log index of the transaction's commit, which this node may not have applied yet.
     committed: Index,
     /// By table, the largest rowid that the holder of the write lock has given to a new row.
     rowids: BTreeMap<String, i64>,
     has_yielded: bool,
     /// The term in which the write lock was granted.
     term: Option<Term>,
+    /// The timer job of [`Shared::poll_leader`]. It stays set when the polling has ended.
     leader_poll: Option<TimerKey>,
     /// A write runs whose rowids are not noted yet.
     is_assigning: bool,
@@ -73,14 +76,16 @@ struct State {
 }
 
 /// The leader's response to a request for the write lock.
-struct Turn {
+struct LockResponse {
+    /// This node must apply the log up to here before the transaction begins.
     index: Index,
+    /// The leader's digest, which this replica must match.
     stamp: Option<Stamp>,
     /// The term of the grant. Without one, the transaction goes on without the lock.
     granted_in: Option<Term>,
 }
 
-/// While it exists, the holder puts off yielding, so that it can reserve the rowids of its write.
+/// A guard around a write. It postpones yielding until the write's rowids are noted.
 pub struct Assigning(Arc<Shared>);
 
 impl Drop for Assigning {
@@ -131,14 +136,14 @@ impl Claim {
     /// `waits_until` the transaction leaves the queue and begins without the lock.
     pub fn take_write_lock(&self, waits_until: Instant, timeout: Duration, done: Done<()>) {
         let claim = self.queue(waits_until);
-        let granted = move |grant: Result<Turn, Error>| match grant {
+        let granted = move |grant: Result<LockResponse, Error>| match grant {
             Ok(_) if mutant!("lock_before_the_node_has_applied") => {
                 claim.state.lock().lease.resume();
                 done(Ok(()));
             }
-            Ok(Turn { index, stamp, granted_in }) => {
+            Ok(LockResponse { index, stamp, granted_in }) => {
                 claim.state.lock().lease.resume();
-                // The grant may have crossed the message with which it has left the queue.
+                // The transaction may have left the queue while the grant was on its way.
                 let is_queued = claim.state.lock().renewal.is_some();
                 match granted_in.filter(|_| is_queued) {
                     Some(term) => claim.state.lock().term = Some(term),
@@ -151,7 +156,7 @@ impl Claim {
                         "the holder of the lock begins on the newest data"
                     );
                     match (applied, stamp) {
-                        // It must not hold up all writes while it waits for its replica.
+                        // Waiting for the replica to match, with the lock, would block all writes.
                         (Ok(()), Some(stamp)) if !node.shared().agrees_with(&stamp) => {
                             done(Err(Error::Quarantined));
                         }
@@ -167,11 +172,12 @@ impl Claim {
             Ok(Route::Here(node)) => {
                 let id = self.0.id;
                 let leader = node.clone();
-                let turn = move |index| {
+                let response_at = move |index| {
                     let granted_in = leader.is_write_lock_of(id).then(|| leader.term());
-                    Turn { index, stamp: None, granted_in }
+                    LockResponse { index, stamp: None, granted_in }
                 };
-                let responded: ReadDone = Box::new(|it| granted(it.map(turn).map_err(Error::from)));
+                let responded: ReadDone =
+                    Box::new(|index| granted(index.map(response_at).map_err(Error::from)));
                 node.acquire_write_lock(id, responded);
             }
             Ok(Route::Leader(leader)) => {
@@ -180,8 +186,9 @@ impl Claim {
                     (Ok(CallAnswer::Readable { term, index, logged }), stamp) => {
                         let index = stamp.map_or(index, |stamp| index.max(stamp.index()));
                         coordinator.replica.reading_node().hear_commit(term, index);
+                        // The leader sets `logged` to say that it has not granted the lock.
                         let granted_in = logged.is_none().then_some(term);
-                        granted(Ok(Turn { index, stamp, granted_in }));
+                        granted(Ok(LockResponse { index, stamp, granted_in }));
                     }
                     (Err(_), _) => granted(Err(Error::NotLeader)),
                     (response, _) => granted(Err(error_of(response, Operation::Execute))),
@@ -198,7 +205,7 @@ impl Claim {
         self.0.state.lock().lease.resume();
     }
 
-    /// Runs a write of the transaction. The applier will need about as long for it.
+    /// Runs and times a write of the transaction. The applier will need about as long for it.
     pub fn timing<T>(&self, follows_schema_change: bool, write: impl FnOnce() -> T) -> T {
         self.0.state.lock().lease.begin_write(clock::now(), follows_schema_change);
         let result = write();
@@ -213,7 +220,7 @@ impl Claim {
         self.0.state.lock().lease.pause(until, admission::overloads());
     }
 
-    /// Call it before a write that may insert rows asks [`Claim::has_yielded`].
+    /// Begins a write that may insert rows. Call it before asking [`Claim::has_yielded`].
     pub fn assigning(&self) -> Assigning {
         let state = self.0.state.lock();
         match self.0.has_new_leader(&state) {
@@ -224,6 +231,7 @@ impl Claim {
         Assigning(Arc::clone(&self.0))
     }
 
+    /// Notes rowids to reserve when yielding. The first call starts the polling for a new leader.
     pub fn note_rowids(&self, assigned: &[RowidRange]) {
         let mut state = self.0.state.lock();
         if state.leader_poll.is_none() {
@@ -235,12 +243,12 @@ impl Claim {
         }
     }
 
-    /// Whether it has left the write lock to others, and has reserved the noted rowids.
+    /// Whether the transaction has yielded or never got the write lock, and so reserves its rowids.
     pub fn has_yielded(&self) -> bool {
         self.0.state.lock().has_yielded
     }
 
-    /// The same for its commit, which no later reservation may overtake.
+    /// As [`Claim::has_yielded`], but forgets the rowids, so no reservation overtakes the commit.
     pub fn has_yielded_before_commit(&self) -> bool {
         let mut state = self.0.state.lock();
         state.rowids.clear();
@@ -261,7 +269,7 @@ impl Claim {
         self.0.give_back();
     }
 
-    /// Does the same later, on any thread.
+    /// A callback that does [`Claim::give_back`] later, on any thread.
     pub fn releaser(&self) -> impl FnOnce() + Send + use<> {
         let claim = Arc::downgrade(&self.0);
         move || {
@@ -271,8 +279,8 @@ impl Claim {
         }
     }
 
-    /// Enough if the leader has released the write lock, because it got the COMMIT. False: it was
-    /// over.
+    /// Ends the claim without telling the leader, which frees the write lock itself at a COMMIT.
+    /// Returns false if the claim had ended already.
     pub fn stop_renewing(&self) -> bool {
         self.0.stop_renewing()
     }
@@ -308,7 +316,9 @@ impl Shared {
     fn renew_later(self: &Arc<Self>, state: &mut State) {
         let now = clock::now();
         let wait = state.lease.due_at(now).saturating_duration_since(now);
-        if let Some(earlier) = state.renewal.replace(self.after(wait, Shared::renew)) {
+        let renewal = self.after(wait, Shared::renew);
+        let earlier = state.renewal.replace(renewal);
+        if let Some(earlier) = earlier {
             self.coordinator.timer().cancel(earlier);
         }
     }
@@ -316,17 +326,26 @@ impl Shared {
     /// Runs `job` after `wait`, unless the claim is gone by then.
     fn after(self: &Arc<Self>, wait: Duration, job: fn(&Arc<Self>)) -> TimerKey {
         let claim = Arc::downgrade(self);
-        self.coordinator.timer().after(wait, move || claim.upgrade().iter().for_each(job))
+        self.coordinator.timer().after(wait, move || {
+            if let Some(claim) = claim.upgrade() {
+                job(&claim);
+            }
+        })
     }
 
+    /// Whether the write lock was granted in an earlier term, and the current leader is known.
     fn has_new_leader(&self, state: &State) -> bool {
         let term = self.coordinator.replica.reading_node().term();
         state.term.is_some_and(|granted| granted < term) && self.coordinator.route().is_ok()
     }
 
+    /// A timer job that repeats until there is a new leader, and then yields. That leader does not
+    /// know of the lock, and would give this transaction's rowids to other inserts.
     fn poll_leader(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        if state.rowids.is_empty() || state.renewal.is_none() {
+        let has_rowids_to_reserve = !state.rowids.is_empty();
+        let holds_lock = state.renewal.is_some();
+        if !has_rowids_to_reserve || !holds_lock {
             return;
         }
         if self.has_new_leader(&state) {
@@ -335,17 +354,20 @@ impl Shared {
         state.leader_poll = Some(self.after(LEADER_POLL_INTERVAL, Shared::poll_leader));
     }
 
+    /// A timer job that renews the lease, or gives the locks up if their time is over.
     fn renew(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        if state.renewal.take().is_none() {
+        let renewal = state.renewal.take();
+        if renewal.is_none() {
             return;
         }
+        // How long applying the commit may take. `None`: the time for the lock is over.
         let needed = state.lease.renew(clock::now(), admission::overloads());
         let is_silent = state.lease.is_silent(clock::now());
-        // Older leaders neither tell of all who wait, nor let a reservation go first.
-        let is_patient =
+        // Older leaders neither report every waiting write, nor let a reservation go first.
+        let can_yield =
             self.locks == Locks::Write && self.coordinator.replica.has_level(FeatureLevel::SIXTH);
-        if needed.is_none() && !(is_silent && is_patient) {
+        if needed.is_none() && !(is_silent && can_yield) {
             drop(state);
             return self.end();
         }
@@ -362,7 +384,7 @@ impl Shared {
         self.coordinator.notify_leader(self.id, WriteLockStep::Renew, &self.callers, move |left| {
             let needed = needed.unwrap_or_default();
             // A reservation needs some time to get ahead of the waiting write.
-            if is_patient && left >= RENEW_INTERVAL / 2 {
+            if can_yield && left >= RENEW_INTERVAL / 2 {
                 claim.yield_if_due(left, needed);
             } else if left < needed {
                 claim.end();
@@ -370,10 +392,11 @@ impl Shared {
         });
     }
 
-    /// Somebody waits for the write lock, and can do so for the time `left`.
+    /// Yields if the client is silent, or if a waiting write has too little time `left` for this
+    /// transaction's commit, which takes `needed`.
     fn yield_if_due(self: &Arc<Self>, left: Duration, needed: Duration) {
         let state = self.state.lock();
-        // If the leader took the lock away, neither earlier nor later rowids would be reserved.
+        // Yield before the leader takes the lock away, because then no rowids would be reserved.
         if left < needed + 2 * RENEW_INTERVAL || state.lease.is_silent(clock::now()) {
             self.yield_within(state, left.saturating_sub(RENEW_INTERVAL / 2));
         }
@@ -388,6 +411,7 @@ impl Shared {
         self.after(wait_max, |claim| claim.yield_now(claim.state.lock()));
     }
 
+    /// Gives the write lock up, and reserves the noted rowids if there are any.
     fn yield_now(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let Some(renewal) = state.renewal.take() else { return };
         state.has_yielded = true;
@@ -410,6 +434,7 @@ impl Shared {
             .attempt_without_waiting();
     }
 
+    /// Renews the write lock of a schema migration, which keeps it however long others wait.
     fn hold(&self) {
         match self.coordinator.route() {
             Ok(Route::Here(node)) => node.hold_write_lock(self.id),
@@ -421,7 +446,7 @@ impl Shared {
         }
     }
 
-    /// If the message is lost, the lease runs out.
+    /// Renews or releases the statement locks. If the message is lost, the lease runs out.
     fn notify(&self, step: StatementLockStep) {
         self.lock_statement(step, CALL_TIMEOUT, Box::new(drop));
     }
@@ -448,6 +473,7 @@ impl Shared {
         leader.call_while_it_leads(call, timeout, on_response);
     }
 
+    /// Tells the node that keeps the locks to release them.
     fn end(&self) {
         if self.locks == Locks::Statements {
             let index = self.coordinator.replica.applied_index().max(self.state.lock().committed);

@@ -1,7 +1,9 @@
-//! The locks that a concurrent transaction takes for its hot statements (`conflicts`).
+//! The locks that a concurrent transaction takes for its hot statements: those that recently caused
+//! conflicts (`contention::conflicts`). A concurrent transaction normally runs without the
+//! cluster's write lock. Each `Transaction` owns a [`HotLocks`], and asks it before a statement.
 //!
-//! It takes the lock of a statement before the write lock, and none after it. So the holder of the
-//! write lock waits for nobody, and no deadlock involves it.
+//! A transaction takes statement locks before the write lock, and none after it. So the holder of
+//! the write lock waits for nobody, and no deadlock involves it.
 //!
 //! A statement's lock ends with its transaction, after `-write-lock-idle` without a request, 3 s
 //! after its node has died, or when the leader changes. A transaction goes on without the lock if
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Each lock may cost a run of all earlier steps.
+/// After each lock, the transaction may have to run all its earlier steps again.
 const LOCKS_MAX: usize = 64;
 const WATCHED_MAX: usize = 4 * LOCKS_MAX;
 
@@ -34,34 +36,36 @@ pub enum WantedLock {
 
 pub struct HotLocks {
     pub claim: Option<Claim>,
-    /// The keys that it has asked for, and whether another transaction had each.
+    /// The locks that the transaction has asked for, and whether another transaction held each.
     asked: BTreeMap<u64, bool>,
-    /// Its statements that have a streak, by the keys of their locks.
+    /// The transaction's statements that have had recent conflicts, by the keys of their locks.
     watched: BTreeMap<u64, Keys>,
-    /// What `Conflicts::context` gives for its first statement.
+    /// A hash of the transaction's first statement, from `Conflicts::context`.
     context: u64,
-    /// When it began, moved by the time that it has waited for locks.
+    /// When the transaction began, plus the time that it has waited for locks.
     began: Instant,
     waits_since: Option<Instant>,
-    /// How long it keeps its locks unless it writes, from the age at which it got the first.
+    /// How long the transaction may keep its locks without writing, counted from `locked_at`.
     grace: Duration,
+    /// The time from `began` to the first lock.
     locked_at: Option<Duration>,
-    /// The job that takes them away.
-    reader_limit: Option<Limit>,
-    /// Set from its first lock to its first write.
+    /// The timer job that takes the locks away when `grace` is over.
+    reader_limit: Option<TimerGuard>,
+    /// Set from the transaction's first lock to its first write.
     reader: Option<Reader>,
     /// See [`HotLocks::yield_callback`].
     has_yielded: Arc<AtomicBool>,
 }
 
-/// The hot statements of a transaction that has only read. If it ends so, they are suspended.
+/// The locked statements of a transaction that has only read. If it never writes, they are
+/// suspended: no transaction locks them until their next conflict.
 struct Reader {
     coordinator: Arc<Coordinator>,
     statements: Vec<Keys>,
 }
 
 impl Drop for HotLocks {
-    /// The locks go afterwards, so their next holders see it.
+    /// The locks are released after this, so their next holders see the suspension.
     fn drop(&mut self) {
         if let Some(Reader { coordinator, statements }) = &self.reader {
             coordinator.contention.conflicts.suspend(statements, clock::now());
@@ -69,9 +73,10 @@ impl Drop for HotLocks {
     }
 }
 
-struct Limit(TimerHandle, TimerKey);
+/// Cancels a timer job when it is dropped.
+struct TimerGuard(TimerHandle, TimerKey);
 
-impl Drop for Limit {
+impl Drop for TimerGuard {
     fn drop(&mut self) {
         self.0.cancel(self.1);
     }
@@ -98,6 +103,8 @@ impl HotLocks {
         self.context = coordinator.contention.conflicts.context(first);
     }
 
+    /// The next lock that `statement` needs, if any. It is the write lock if the statement keeps
+    /// conflicting in spite of its own lock.
     pub fn wanted(
         &mut self,
         coordinator: &Coordinator,
@@ -109,7 +116,9 @@ impl HotLocks {
         if self.watched.len() < WATCHED_MAX {
             self.watched.insert(key, keys);
         }
-        self.grace = self.grace.max(grace?);
+        // A statement without a grace period is not hot.
+        let grace = grace?;
+        self.grace = self.grace.max(grace);
         if self.asked.len() < LOCKS_MAX && !self.asked.contains_key(&key) {
             return Some(WantedLock::StatementLock { key });
         }
@@ -128,7 +137,7 @@ impl HotLocks {
         self.waits_since.get_or_insert_with(clock::now);
     }
 
-    /// Gives the time that it has waited.
+    /// Returns how long the transaction has waited.
     pub fn end_wait(&mut self) -> Duration {
         let waited = self.waits_since.take().map(clock::since).unwrap_or_default();
         self.began += waited;
@@ -150,30 +159,30 @@ impl HotLocks {
         let claims = self.claim.iter().chain(write_lock);
         if self.grace.is_zero() {
             return;
-        } else if statements
-            .iter()
-            .any(|keys| coordinator.contention.conflicts.is_suspended(keys, now))
-        {
+        }
+        let conflicts = &coordinator.contention.conflicts;
+        if statements.iter().any(|keys| conflicts.is_suspended(keys, now)) {
             self.reader = None;
             return claims.for_each(Claim::give_back);
         }
         let releasers: Vec<_> = claims.map(Claim::releaser).collect();
-        let ends_at = self.began + *self.locked_at.get_or_insert(now - self.began) + self.grace;
+        let locked_at = *self.locked_at.get_or_insert(now - self.began);
+        let ends_at = self.began + locked_at + self.grace;
         let timer = coordinator.timer().clone();
-        let node = Arc::downgrade(&coordinator);
+        let weak = Arc::downgrade(&coordinator);
         let read = statements.clone();
         let key = timer.at(ends_at, move || {
-            if let Some(node) = node.upgrade() {
-                node.contention.conflicts.suspend(&read, clock::now());
+            if let Some(coordinator) = weak.upgrade() {
+                coordinator.contention.conflicts.suspend(&read, clock::now());
             }
             releasers.into_iter().for_each(|release| release());
         });
-        self.reader_limit = Some(Limit(timer, key));
+        self.reader_limit = Some(TimerGuard(timer, key));
         self.reader = Some(Reader { coordinator, statements });
     }
 
-    /// What ends the wait of a transaction whose snapshot keeps the WAL from restarting. The holder
-    /// of its lock could not commit, because the applier waits for that snapshot.
+    /// A callback that gives up the locks and the wait for one, for when this transaction's
+    /// snapshot blocks a checkpoint. The applier waits for that, so the holder could not commit.
     pub fn yield_callback(&self) -> Option<Box<dyn FnOnce() + Send>> {
         let release = self.claim.as_ref()?.releaser();
         let flag = Arc::clone(&self.has_yielded);
@@ -196,13 +205,12 @@ impl HotLocks {
         coordinator.contention.conflicts.win(self.watched.values(), &self.attempt());
     }
 
-    /// What `conflicts` must know of the transaction when it has won or lost.
+    /// What `conflicts` must know of the transaction after its commit or conflict.
     pub fn attempt(&self) -> Attempt<'_> {
         let now = clock::now();
-        let context = self.context;
-        // Then a conflict does not show that locks are useless.
+        // A conflict after yielding the locks does not show that they are useless.
         static NONE: BTreeMap<u64, bool> = BTreeMap::new();
         let asked = if self.has_yielded() { &NONE } else { &self.asked };
-        Attempt { context, asked, duration: now - self.began, now }
+        Attempt { context: self.context, asked, duration: now - self.began, now }
     }
 }

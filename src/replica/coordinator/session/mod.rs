@@ -1,14 +1,15 @@
-//! A session: what one connection to SQLite is for a client, on any node and below every protocol.
+//! A [`Session`] is to a client what a connection is in SQLite, on any node and for any protocol.
+//! The API calls [`Session::run`] with steps: statements, each with an optional condition.
 //!
-//! - Outside of a transaction, a read is a read like any other, and steps that write are one log
+//! - Outside of a transaction, a read takes the usual path, and steps that write become one log
 //!   entry together, with their conditions (`job`).
-//! - A transaction that stays open runs on a private overlay over a snapshot. Its COMMIT sends all
-//!   its steps and the digests of their results to the leader, which decides (`transaction`).
-//! - A transaction that writes takes the write lock, so that it does not conflict (`claim`). A
-//!   concurrent one reserves the rowids of its new rows instead (`rowids`), and takes a lock only
-//!   for a statement that has conflicted (`hot`).
+//! - An open transaction runs on an overlay: its private changes over a snapshot. COMMIT sends its
+//!   steps and digests of their results to the leader, which checks for conflicts (`transaction`).
+//! - A transaction that writes takes the cluster's write lock to avoid conflicts (`claim`). A
+//!   concurrent one (`mode`) reserves the rowids of its new rows instead (`rowids`), and takes a
+//!   lock only for a statement that has conflicted (`hot`).
 //!
-//! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
+//! SQL runs on the calling thread. A call that must wait returns [`Progress::Waits`] instead.
 
 mod claim;
 mod hot;
@@ -40,16 +41,15 @@ pub struct Session {
     state: SessionState,
     stage: Stage,
     raft_index: Option<Index>,
-    /// Set if the session is asked about the COMMIT of a certain transaction, which lies behind
-    /// this index of the log.
+    /// Set if the session repeats the COMMIT of a transaction that began after this log index.
     asks_since: Option<Index>,
     /// False: BEGIN means what it says, whatever `-transaction-mode` is.
     uses_transaction_mode: bool,
-    /// Of the steps of the last call.
+    /// How long each step of the last call took.
     durations: Vec<Duration>,
     /// `-db-max-result-size`.
     response_bytes_max: usize,
-    /// Takes the large results of the next call.
+    /// A file for the large results of the next call.
     spool: Option<Box<Spool>>,
 }
 
@@ -67,18 +67,14 @@ impl Session {
         access: Arc<AccessControl>,
         state: SessionState,
     ) -> Session {
-        let stage = Stage::Autocommit;
-        let asks_since = None;
-        let raft_index = None;
-        let uses_transaction_mode = true;
         Session {
             coordinator,
             access,
             state,
-            stage,
-            raft_index,
-            asks_since,
-            uses_transaction_mode,
+            stage: Stage::Autocommit,
+            raft_index: None,
+            asks_since: None,
+            uses_transaction_mode: true,
             durations: Vec::new(),
             response_bytes_max: VALUES_BYTES_MAX,
             spool: None,
@@ -103,8 +99,8 @@ impl Session {
         Session { asks_since: Some(index), ..self }
     }
 
-    /// Runs the steps in order, as far as `options.callers` may. Ends with [`Answer::Steps`].
-    /// Without steps, it only keeps an open transaction from being idle.
+    /// Runs the steps in order, with the permissions of `options.callers`. Ends with
+    /// [`Answer::Steps`]. Without steps, it only keeps an open transaction from being idle.
     pub fn run(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
         Job::new(self, steps, None, options).advance(None)
     }
@@ -122,7 +118,7 @@ impl Session {
         self.spool = self.coordinator.replica.node().ok().map(|node| Spool::new(node.readers()));
     }
 
-    /// The rows that the results of the last call lack.
+    /// The rows of the last call that went to the file instead of into its results.
     #[doc(hidden)]
     pub fn take_spool(&mut self) -> Option<Box<Spool>> {
         self.spool.take().filter(|spool| spool.has_rows())
@@ -153,7 +149,7 @@ impl Session {
         }
     }
 
-    /// No transaction is open. Then any node can go on with a new session that has the same state.
+    /// Whether no transaction is open. Then a new session with this state can continue on any node.
     pub fn is_autocommit(&self) -> bool {
         matches!(self.stage, Stage::Autocommit)
     }

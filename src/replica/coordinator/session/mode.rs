@@ -1,4 +1,7 @@
 //! Applies `-transaction-mode`, or a user's own mode, to the statement that opens a transaction.
+//!
+//! The mode says when a transaction takes the cluster's write lock: `Immediate` at its first
+//! statement, `Deferred` at its first write, and `Concurrent` normally never.
 
 use super::Session;
 use ferrolite_base::auth::Callers;
@@ -23,6 +26,7 @@ impl Session {
     }
 }
 
+/// Combines the setting with the mode `written` in `sql`. CONCURRENT, EXCLUSIVE and READONLY win.
 fn resolve(setting: TransactionMode, level: FeatureLevel, written: Mode, sql: &str) -> Mode {
     // The parser's `Mode` does not tell EXCLUSIVE from IMMEDIATE, nor READONLY from DEFERRED.
     let is_begin_with = |word| {

@@ -1,4 +1,6 @@
-//! How a session waits for the log or for another node without holding a thread.
+//! How a session waits for the log or for another node without holding a thread. A call returns
+//! [`Progress`]. If that is [`Waiting`], the caller registers a callback, which receives a
+//! [`Ready`]. The caller resumes that on a thread that may run SQL, and gets the next `Progress`.
 
 use super::Session;
 use super::job::{Event, Job};
@@ -19,7 +21,7 @@ pub enum Answer {
     Steps {
         /// One for each step; `None`: it was skipped.
         results: Vec<Option<StepResult>>,
-        /// A write has succeeded, or the COMMIT of earlier writes.
+        /// Whether a write, or the COMMIT of earlier writes, has succeeded.
         has_written: bool,
     },
     Described(Result<Description, SqlError>),
@@ -61,7 +63,7 @@ impl Waiting {
         self.job.needs_lock()
     }
 
-    /// Calls `wake` once, on any thread, perhaps at once. It must only pass its argument on.
+    /// Calls `wake` once, on any thread, perhaps at once. `wake` must neither block nor run SQL.
     pub fn then(self, wake: impl FnOnce(Ready) + Send + 'static) {
         let Waiting { job, mailbox } = self;
         let mut inner = mailbox.0.lock();
@@ -76,13 +78,13 @@ impl Waiting {
 }
 
 impl Ready {
-    /// Goes on. It may run SQL.
+    /// Continues the call, which may run SQL on this thread.
     pub fn resume(self) -> Progress {
         self.job.advance(Some(self.event))
     }
 }
 
-/// Where an event and the one who waits for it meet, whichever comes first.
+/// Hands one event to one callback, whichever of the two arrives first.
 #[derive(Clone, Default)]
 pub(super) struct Mailbox(Arc<Mutex<Inner>>);
 

@@ -1,9 +1,12 @@
-//! The rowids that a concurrent transaction has reserved and not used yet.
+//! The rowids that a transaction has reserved and not used yet. A transaction without the write
+//! lock reserves the rowids of its new rows from the leader, so that inserts do not collide.
 //!
-//! They serve only the request that has reserved them. An insert of a later request must get a
+//! Rowids serve only the request that has reserved them. An insert of a later request must get a
 //! larger rowid than every insert that was acknowledged in between.
 //!
-//! A write first runs to count the rowids that it needs, unless it keeps needing exactly one.
+//! `Transaction` runs a write with [`Rowids::supply`]. If that is too small, it calls `want`, and
+//! runs the write again after `receive`. A write that keeps needing one rowid reserves it ahead, as
+//! a guess, and so runs only once.
 
 use ferrolite_base::command::{Reservation, RowidRange, StatementResult};
 use ferrolite_sql::session::RowidPool;
@@ -16,14 +19,14 @@ const ATTEMPTS_MAX: u32 = 4;
 /// The most writes for which one reservation provides.
 const WRITES_AHEAD_MAX: usize = 4096;
 
-/// The most texts in [`SingleInserts`], and the longest.
+/// Limits for the number and the length of the SQL texts in [`SingleInserts`].
 const TEXTS_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 2048;
 
-/// A wrong guess leaves a gap, so it takes so many runs in a row.
+/// Runs in a row with exactly one rowid before a guess is made. A wrong guess leaves a gap.
 const RUNS_MIN: u32 = 16;
 
-/// By text, the table of which a write of this node has used exactly one rowid, and how often.
+/// The SQL texts that have used exactly one rowid: in which table, and how many times in a row.
 #[derive(Default)]
 pub(in crate::coordinator) struct SingleInserts(Mutex<BTreeMap<String, (String, u32)>>);
 
@@ -34,8 +37,9 @@ impl SingleInserts {
 
     pub fn note(&self, sql: &str, used: &[RowidRange]) {
         let mut texts = self.0.lock();
-        let ([RowidRange { table, count: 1, .. }], ..=TEXT_BYTES_MAX) = (used, sql.len()) else {
-            return drop(texts.remove(sql));
+        let table = match used {
+            [RowidRange { table, count: 1, .. }] if sql.len() <= TEXT_BYTES_MAX => table,
+            _ => return drop(texts.remove(sql)),
         };
         if let Some((_, runs)) = texts.get_mut(sql).filter(|(known, _)| known == table) {
             *runs = runs.saturating_add(1);
@@ -53,13 +57,14 @@ impl SingleInserts {
 pub struct Rowids {
     spare: Vec<RowidRange>,
     wanted: Reservation,
-    /// The reservations of the current write.
+    /// How many reservations the current write has made, without a guess.
     attempts: u32,
-    /// The current write has reserved in this table before it has run.
+    /// The table in which the current write has reserved a rowid before it ran.
     guess: Option<String>,
     /// How many rowids of each table the request has used.
     used: BTreeMap<String, u32>,
-    /// The last witness of each term, for the whole transaction (`node::consensus::rowid_cache`).
+    /// Log entries that back the transaction's reservations, the last of each term. They go to the
+    /// leader with the commit (`node::consensus::rowid_cache`).
     pub witnesses: Vec<LogId>,
 }
 
@@ -85,13 +90,13 @@ impl Rowids {
         true
     }
 
-    /// The write has run. Gives the rowids that it has used.
+    /// Takes the supply back after a write has run. Returns the rowids that the write has used.
     pub fn settle(&mut self, supply: RowidPool) -> Vec<RowidRange> {
         self.spare = supply.available;
         self.attempts = 0;
-        // Only its use shows that a guess lies above the rows of its table.
-        let unused =
-            self.guess.take().filter(|it| supply.used.iter().all(|used| used.table != *it));
+        // An unused guess is dropped: only using it shows that it lies above the table's rows.
+        let guess = self.guess.take();
+        let unused = guess.filter(|table| supply.used.iter().all(|used| used.table != *table));
         self.spare.retain(|range| range.count > 0 && Some(&range.table) != unused.as_ref());
         for RowidRange { table, count, .. } in &supply.used {
             let used = self.used.entry(table.clone()).or_default();
@@ -100,7 +105,7 @@ impl Rowids {
         supply.used
     }
 
-    /// The write lacks rowids. `steps_left` includes it.
+    /// Prepares a reservation for a write that lacks rowids. `steps_left` includes that write.
     pub fn want(&mut self, supply: RowidPool, steps_left: usize) {
         // A guess may lie too low, so the write reserves all its rowids anew.
         let mut missing = supply.missing;
@@ -134,7 +139,7 @@ impl Rowids {
         self.wanted.clone()
     }
 
-    /// Takes the results of that reservation.
+    /// Takes the leader's response to [`Rowids::reservation`].
     pub fn receive(&mut self, results: &[StatementResult]) {
         if let Some(witness) = self.wanted.witness(results) {
             self.witnesses.retain(|earlier| earlier.term != witness.term);

@@ -1,15 +1,16 @@
-//! An open transaction: its steps so far, what its client has observed, and the overlay that they
-//! run on.
+//! An open transaction: its steps (statements) so far, digests of their results, and the overlay
+//! that they run on, which holds private changes over a snapshot. `job` calls `wanted_lock` and
+//! `run` for each step. `commit` builds what the leader then validates, to find conflicts.
 //!
-//! It gets its overlay only at the first statement after BEGIN. If it takes the write lock later
-//! than that, it moves to a new snapshot, and runs its reads again if anything was written in
-//! between. So what it writes cannot conflict. A concurrent transaction moves in the same way
-//! before its first write, so that a conflict shows early, and when the lock of a hot statement has
-//! had another holder since its snapshot.
+//! A transaction gets its overlay at the first statement after BEGIN. If it takes the cluster's
+//! write lock later, it moves to a new snapshot, and repeats its reads if anything was written in
+//! between. So its writes cannot conflict. A concurrent transaction, which normally takes no write
+//! lock, moves in the same way before its first write, so that a conflict shows early. It also
+//! moves if the lock of a hot (often conflicting) statement had another holder since its snapshot.
 //!
-//! The holder of the write lock notes the rowids of its new rows. If it yields, they become
-//! reserved ones, and it reserves those of its later rows. One that has waited for the lock in vain
-//! reserves them all.
+//! The holder of the write lock notes the rowids of its new rows. If it yields the lock to other
+//! writes, it reserves those rowids and all later ones, so that no other insert takes them. A
+//! transaction that has waited for the lock in vain reserves them all.
 //!
 //! The rowids stay unreserved for rows that follow a schema change, if another write reaches a new
 //! leader first, or if the waiting write cannot wait for half a second or for the holder's current
@@ -67,32 +68,32 @@ pub struct Transaction {
     pub mode: Mode,
     start: Start,
     steps: KeptSteps,
-    /// How long they have taken here.
+    /// How long the steps have taken on this node.
     work: Duration,
-    /// What its SQL has left of `-db-write-timeout`, once it has asked for the write lock.
+    /// What remains of `-db-write-timeout`, once the transaction has asked for the write lock.
     time_left: Option<Duration>,
     commit_waits_since: Option<Instant>,
     pub rowids: Rowids,
-    /// The rowids of the steps from this one on are reserved only if it has yielded.
+    /// The first step under the write lock. Rowids from here on are reserved only after a yield.
     locked_from: usize,
-    /// It has changed only rows, and the rowids of all of them are known.
+    /// The transaction has changed only rows, and the rowids of all its new rows are known.
     can_keep_rowids: bool,
     /// A write has begun to run.
     has_tried_write: bool,
-    /// The snapshot against which their results hold.
+    /// The snapshot on which the steps have given their results.
     base: Base,
     /// The key of the next step's random numbers.
     number: u32,
-    /// Of the rows that they have written on that snapshot.
+    /// Hash of the rows that the steps have written on `base`.
     row_hash: Option<u64>,
-    /// The applier may compute other results even on that snapshot.
+    /// The applier may compute other results even on `base`, so the leader must always validate.
     needs_validation: bool,
-    /// Without an overlay, the transaction counts itself as open.
+    /// `Err` is no failure: while there is no overlay, it counts the transaction in the metrics.
     overlay: Result<OpenOverlay, OpenTransaction>,
-    /// It is dropped before the write lock, whose next holder must see what it has noted.
+    /// Dropped before `write_lock`, whose next holder must see the statements that this suspends.
     pub hot: HotLocks,
     pub write_lock: Option<Claim>,
-    /// Its snapshot lacks what was written before it got a lock.
+    /// The snapshot may lack what was written before the transaction got a lock.
     is_outdated: bool,
     /// This node has applied everything that the transaction must see.
     pub is_fresh: bool,
@@ -105,7 +106,7 @@ fn changes_only_rows(sql: &str) -> bool {
     matches!(tokens::leading(sql), Leading::Dml | Leading::With)
 }
 
-/// How a session's work on an overlay begins.
+/// The parameters for a new overlay, with a fresh random seed and the current time.
 pub fn start(state: SessionState, vm_steps_max: u64) -> Result<Start, SqlError> {
     let no_seed = |error| {
         SqlError::new(Code::UNAVAILABLE, format!("cannot generate random numbers: {error}"))
@@ -155,13 +156,15 @@ impl Transaction {
         })
     }
 
-    /// Nothing has run since it began.
+    /// Whether nothing has run since BEGIN or SAVEPOINT.
     pub fn is_empty(&self) -> bool {
         self.steps.has_only_opener()
     }
 
+    /// `None`: there is no overlay, or its snapshot was taken away during a [`Transaction::pause`].
     pub fn overlay(&mut self) -> Option<&mut OpenOverlay> {
-        if self.overlay.as_mut().is_ok_and(|overlay| !overlay.claim_snapshot()) {
+        let has_lost_snapshot = self.overlay.as_mut().is_ok_and(|it| !it.claim_snapshot());
+        if has_lost_snapshot {
             self.overlay = Err(OpenTransaction::begin());
         }
         self.overlay.as_mut().ok()
@@ -169,7 +172,7 @@ impl Transaction {
 
     /// Call it when the transaction waits for its client, or for the cluster for up to `timeout`.
     pub fn pause(&mut self, timeout: Option<Duration>) {
-        // One that only reads must never conflict, so it keeps its snapshot.
+        // A transaction that only reads must never conflict, so it keeps its snapshot.
         let is_movable = self.has_tried_write && self.is_movable();
         if let Ok(overlay) = &mut self.overlay {
             if let Some(timeout) = timeout {
@@ -181,12 +184,12 @@ impl Transaction {
         }
     }
 
-    /// Whether it may run its steps again on a newer snapshot, as its validation will anyway.
+    /// Whether the steps may run again on a newer snapshot, as they will in the validation anyway.
     fn is_movable(&self) -> bool {
         self.reserves_rowids() && self.work <= MOVABLE_WORK_MAX
     }
 
-    /// Why the node has rolled it back, if it has.
+    /// Why the node has rolled the transaction back, if it has.
     pub fn ended(&self) -> Option<SqlError> {
         match self.activity.is_cancelled() {
             true => Some(cancelled()),
@@ -200,7 +203,7 @@ impl Transaction {
         self.is_fresh = false;
     }
 
-    /// Whether it is concurrent and has not written. Then it must not fail.
+    /// Whether the transaction is concurrent and has not written. Then it must never conflict.
     fn is_reader(&self) -> bool {
         self.mode == Mode::Concurrent && !self.has_tried_write
     }
@@ -209,7 +212,7 @@ impl Transaction {
         self.write_lock.iter().chain(&self.hot.claim)
     }
 
-    /// The lock that it must ask for before it runs this step.
+    /// The lock that the transaction must ask for before it runs this step.
     pub fn wanted_lock(
         &mut self,
         coordinator: &Coordinator,
@@ -231,10 +234,13 @@ impl Transaction {
                     || self.rowids.are_unobtainable()
             }
         };
-        match needs_write_lock {
-            _ if !may_write => None,
-            false if self.mode == Mode::Concurrent => self.hot.wanted(coordinator, statement),
-            needs_write_lock => needs_write_lock.then_some(WantedLock::WriteLock),
+        if !may_write {
+            return None;
+        }
+        match self.mode {
+            _ if needs_write_lock => Some(WantedLock::WriteLock),
+            Mode::Concurrent => self.hot.wanted(coordinator, statement),
+            Mode::Immediate | Mode::Deferred => None,
         }
     }
 
@@ -258,12 +264,13 @@ impl Transaction {
         }
         let write_lock = Claim::new(Locks::Write, Arc::clone(coordinator), id, callers.clone());
         self.activity.locks(id, write_lock.releaser());
-        (self.write_lock, self.locked_from) = (Some(write_lock), self.steps.len());
+        self.write_lock = Some(write_lock);
+        self.locked_from = self.steps.len();
         self.time_left =
             coordinator.replica.node().ok().and_then(|node| node.shared().applying.timeout());
     }
 
-    /// Call it when the transaction has asked for the lock of a statement.
+    /// Lets a checkpoint end a reader's wait for a statement lock. Call it after asking for one.
     pub fn yield_to_checkpoints(&mut self) {
         if self.is_reader()
             && let (Ok(overlay), Some(give_way)) = (&mut self.overlay, self.hot.yield_callback())
@@ -272,7 +279,7 @@ impl Transaction {
         }
     }
 
-    /// Its wait for a lock is over. A statement's lock comes with its key and its pass.
+    /// Ends the wait for a lock. `passed` is the key and pass if that was a statement lock.
     pub fn end_wait(&mut self, coordinator: &Coordinator, passed: Option<(u64, Pass)>) {
         if let Some((key, pass)) = passed {
             self.hot.note_pass(key, pass);
@@ -285,15 +292,15 @@ impl Transaction {
         }
     }
 
-    /// Whether its new rows get reserved rowids. The holder of the write lock needs none.
+    /// Whether new rows get reserved rowids. The holder of the write lock needs none.
     fn reserves_rowids(&self) -> bool {
         self.mode == Mode::Concurrent
             && self.write_lock.is_none()
             && self.base.level >= FeatureLevel::FOURTH
     }
 
-    /// Runs a step, the first of `steps_left` in its request. `None`: it must run again after
-    /// [`Rowids::reservation`]. After the outer error the transaction is rolled back.
+    /// Runs a step, the first of `steps_left` in its request. `Ok(None)`: the step lacks rowids,
+    /// and must run again after [`Rowids::reservation`]. `Err`: the transaction is rolled back.
     pub fn run(
         &mut self,
         coordinator: &Coordinator,
@@ -327,8 +334,9 @@ impl Transaction {
         ignores_rows: bool,
         steps_left: usize,
     ) -> Result<Option<StepResult>, SqlError> {
-        let is_outdated = std::mem::take(&mut self.is_outdated)
-            || kind.writes() && self.may_have_outdated_reads(coordinator);
+        let is_outdated =
+            self.is_outdated || kind.writes() && self.may_have_outdated_reads(coordinator);
+        self.is_outdated = false;
         if kind.writes() {
             self.has_tried_write = true;
             self.hot.note_write();
@@ -336,7 +344,7 @@ impl Transaction {
         if is_outdated && self.is_reader() && self.overlay().is_some() {
             match self.catch_up(coordinator, callers) {
                 Ok(overlay) => self.overlay = Ok(overlay),
-                // It can go on reading its old snapshot, but no lock would let it commit a write.
+                // A reader can stay on its old snapshot, but no lock would let it commit a write.
                 Err(_) => self.claims().for_each(Claim::give_back),
             }
         } else if is_outdated || self.overlay().is_none() {
@@ -403,7 +411,7 @@ impl Transaction {
         Ok(Some(result))
     }
 
-    /// Whether a concurrent transaction has only read so far, and a write since may have hit that.
+    /// Whether a concurrent transaction has only read so far, and that data may have changed since.
     fn may_have_outdated_reads(&self, coordinator: &Coordinator) -> bool {
         self.is_movable()
             && !self.is_empty()
@@ -417,15 +425,13 @@ impl Transaction {
     pub fn note_conflict(&self, coordinator: &Coordinator, step: usize) {
         let needs_lock = step + 1 == self.steps.len() || step == Rejection::STEP_MAX;
         let blamed = if needs_lock { 1 } else { step };
-        let mut at = 0..;
+        let mut at = 0;
         let _ = self.steps.try_for_each(|step| {
-            if at.next() == Some(blamed) {
-                coordinator.contention.conflicts.lose(
-                    &step.statement,
-                    needs_lock,
-                    &self.hot.attempt(),
-                );
+            if at == blamed {
+                let attempt = self.hot.attempt();
+                coordinator.contention.conflicts.lose(&step.statement, needs_lock, &attempt);
             }
+            at += 1;
             Ok(())
         });
     }
@@ -436,7 +442,7 @@ impl Transaction {
         }
     }
 
-    /// Opens an overlay, and brings it to where the transaction is.
+    /// Opens an overlay on a new snapshot, and replays the steps. A changed result is a conflict.
     fn catch_up(
         &mut self,
         coordinator: &Coordinator,
@@ -450,7 +456,7 @@ impl Transaction {
         self.start.is_new = false;
         let reads_hold = overlay.base.reads_like(&self.base);
         self.steps.try_for_each(|step| {
-            // A short statement ends before it looks at these.
+            // Checked here because a short statement ends before it polls for cancellation.
             if cancel::is_cancelled() || cancel::is_late() {
                 return Err(cancelled());
             }
@@ -458,7 +464,8 @@ impl Transaction {
                 overlay.pass_over(step);
                 return Ok(());
             }
-            if overlay.repeat(step)? && !overlay.is_autocommit {
+            let has_same_result = overlay.repeat(step)?;
+            if has_same_result && !overlay.is_autocommit {
                 return Ok(());
             }
             if self.has_tried_write {
@@ -466,7 +473,8 @@ impl Transaction {
             }
             Err(conflict())
         })?;
-        (self.base, overlay.number) = (overlay.base, self.number);
+        self.base = overlay.base;
+        overlay.number = self.number;
         Ok(overlay)
     }
 
@@ -474,16 +482,19 @@ impl Transaction {
     /// the write lock, so a transaction that has asked for it goes on. So does one that has waited
     /// for `timeout`, because smaller commits could keep it waiting for ever.
     pub fn may_send_commit(&mut self, timeout: Duration) -> bool {
-        self.steps.reserve_for_commit()
-            || self.write_lock.is_some()
-            || clock::since(*self.commit_waits_since.get_or_insert_with(clock::now)) >= timeout
+        let has_memory = self.steps.reserve_for_commit();
+        if has_memory || self.write_lock.is_some() {
+            return true;
+        }
+        let waits_since = *self.commit_waits_since.get_or_insert_with(clock::now);
+        clock::since(waits_since) >= timeout
     }
 
     pub fn spilled_bytes(&self) -> u64 {
         self.steps.spilled_bytes()
     }
 
-    /// How much longer than another write its commit may take.
+    /// How much longer than an ordinary write the commit may take.
     pub fn commit_time(&self) -> Duration {
         let transfer = Duration::from_secs(self.steps.spilled_bytes() / COMMIT_BYTES_PER_S_MIN);
         self.work * COMMIT_TIME_PER_WORK + transfer

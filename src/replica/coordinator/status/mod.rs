@@ -206,7 +206,9 @@ impl ReportStatus for Coordinator {
         let warning = self.replica.member().and_then(|node| node.shared().role.warning());
         let mut parts = self.services.statuses();
         parts.push(("alarms", alarms));
-        if !conflicts.is_empty() { parts.push(("conflicts", conflicts.into())); }
+        if !conflicts.is_empty() {
+            parts.push(("conflicts", conflicts.into()));
+        }
         parts.extend(warning.map(|text| ("warnings", json!([text]))));
         parts.extend(lineage.map(|lineage| ("lineage", lineage)));
         parts

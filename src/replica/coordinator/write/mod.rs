@@ -203,8 +203,8 @@ impl Coordinator {
             None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
         };
         let id = id.and_then(|id| {
-        let sender = self.permissions.sender(&action, &callers, key.is_some())?;
-        Ok(id.sent_by(sender))
+            let sender = self.permissions.sender(&action, &callers, key.is_some())?;
+            Ok(id.sent_by(sender))
         });
         match id {
             Ok(id) => {

@@ -1,5 +1,6 @@
-//! One call of a session. It runs `steps` until it needs something from the cluster, asks for that
-//! (`requests`), and goes on with the response.
+//! A [`Job`] is one call of a session, with its steps (statements). [`Job::advance`] runs them on
+//! this node (`steps`) until one has a [`Need`] that only the cluster can meet. It asks for that
+//! (`requests`), and continues when the response arrives as an [`Event`].
 
 mod requests;
 mod steps;
@@ -24,8 +25,9 @@ pub struct Job {
     session: Session,
     steps: Vec<Step>,
     kinds: Vec<Kind>,
+    /// One for each finished step, so the length is the next step's position. `None`: skipped.
     results: Vec<Option<StepResult>>,
-    /// Of the results so far, and when the last of them came.
+    /// How long each step took, measured up to `timed_until`.
     durations: Vec<Duration>,
     timed_until: Instant,
     ignores_rows: bool,
@@ -51,16 +53,16 @@ pub struct Job {
 enum Need {
     /// The permission to read this node's replica, at the level of the call.
     Permit,
-    /// That this replica has the index which the permit names, and is like the leader's.
+    /// This replica must reach the permit's index, and match the leader's replica there.
     Applied(Index),
-    /// The permission to read for the snapshot of a transaction.
+    /// This replica must be fresh enough for a transaction's snapshot.
     Snapshot,
     WriteLock,
-    /// The lock of the next step, which is hot.
+    /// The lock of the next step, whose statement has recently caused conflicts.
     StatementLock {
         key: u64,
     },
-    /// A log entry of the steps from the next one up to this one.
+    /// A log entry of the steps from the next one up to, but without, `end`.
     Entry {
         end: usize,
     },
@@ -74,13 +76,13 @@ enum Need {
 
 /// What a job has waited for.
 pub enum Event {
-    /// With the outcome, if it was a write.
+    /// The response to a need. It is `Ok(Some)` only for a write.
     Responded(Result<Option<Written>, Error>),
     Permitted(ReadPermit),
     /// The wait for the lock with this key is over.
     Passed(u64, Pass),
     /// It is time to ask again.
-    Paused,
+    RetryDue,
     /// No response will come: the node stops.
     Stopped,
 }
@@ -159,19 +161,19 @@ impl Job {
         loop {
             let mailbox = Mailbox::default();
             match event {
-                Some(Event::Paused) => self.ask(&mailbox),
+                Some(Event::RetryDue) => self.ask(&mailbox),
                 Some(Event::Responded(Err(error))) if self.waits_for_leader(&error) => {
                     self.pause(&mailbox);
                 }
                 event => {
                     match event {
-                        Some(Event::Responded(response)) => self.take(response),
+                        Some(Event::Responded(response)) => self.on_response(response),
                         Some(Event::Permitted(permit)) => {
                             self.election.end();
                             self.permit = Some(Ok(permit));
                         }
                         Some(Event::Passed(key, pass)) => self.end_wait(Some((key, pass))),
-                        Some(_) => self.take(Err(self.stopped())),
+                        Some(_) => self.on_response(Err(self.stopped())),
                         None => {}
                     }
                     match self.work() {
@@ -197,17 +199,17 @@ impl Job {
 
     fn pause(&self, mailbox: &Mailbox) {
         let sender = mailbox.sender();
-        self.session.coordinator.timer().after(RETRY_INTERVAL, move || sender.send(Event::Paused));
+        let timer = self.session.coordinator.timer();
+        timer.after(RETRY_INTERVAL, move || sender.send(Event::RetryDue));
     }
 
-    /// Drivers do not retry, so an election is waited out here. After these errors nothing was
-    /// done.
+    /// Whether to retry after `error`. Drivers do not retry, so an election is waited out here.
     fn waits_for_leader(&mut self, error: &Error) -> bool {
         let now = clock::now();
-        let is_undone =
+        let had_no_effect =
             matches!(error, Error::LeaderNotFound | Error::NotLeader | Error::StoreNotReady);
-        // A second reservation only leaves a gap.
-        (is_undone || self.need == Need::Rowids && matches!(error, Error::LeadershipLost))
+        // Repeating a reservation is safe too: it only leaves a gap in the rowids.
+        (had_no_effect || self.need == Need::Rowids && matches!(error, Error::LeadershipLost))
             && now - self.began < self.options.timeout
             && !self.is_cancelled_by_stop()
             && self.election.goes_on(now)
@@ -229,8 +231,7 @@ impl Job {
         }
     }
 
-    /// The locks of the open transaction. A call that only keeps the transaction alive does not end
-    /// the silence of its client.
+    /// The locks whose idle time this call resets. A mere keep-alive resets none.
     fn claims_of_request(&self) -> impl Iterator<Item = &Claim> {
         let is_request = !self.steps.is_empty() || self.to_describe.is_some();
         let transaction = match &self.session.stage {
@@ -244,7 +245,7 @@ impl Job {
         let coordinator = Arc::clone(&self.session.coordinator);
         let waited = self.transaction().hot.end_wait();
         self.transaction().end_wait(&coordinator, passed);
-        // After a wait it may move to a newer snapshot.
+        // The transaction may now take a new snapshot, which a differing replica must not give.
         if coordinator.replica.node().is_ok_and(|node| node.shared().agreement.differs()) {
             self.transaction().is_fresh = false;
         }
@@ -277,7 +278,8 @@ impl Job {
         let new = self.results[self.durations.len()..].iter().flatten().count();
         if let Ok(new @ 1..) = u32::try_from(new) {
             let now = clock::now();
-            let share = (now - std::mem::replace(&mut self.timed_until, now)) / new;
+            let share = (now - self.timed_until) / new;
+            self.timed_until = now;
             self.durations.resize(self.results.len(), share);
         } else {
             self.durations.resize(self.results.len(), Duration::ZERO);

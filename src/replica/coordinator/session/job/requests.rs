@@ -1,4 +1,6 @@
-//! What a job asks of the cluster, and what it makes of the responses.
+//! The cluster's part of a [`Job`], which is one call of a session. `ask` sends the request for the
+//! job's current [`Need`], such as a lock or a commit. `on_response` turns the response into
+//! results of steps (statements), or into the state that lets the next step run.
 
 use super::{Event, Job, Need, done, ending_of};
 use crate::coordinator::machine::write::lock_wait_max;
@@ -20,7 +22,7 @@ impl Job {
         if self.need == Need::Commit && !self.transaction().may_send_commit(timeout) {
             return self.pause(mailbox);
         }
-        let mut extended = None;
+        let mut own_options = None;
         let sender = mailbox.sender();
         if self.need == Need::Permit {
             let failed = |error| Event::Responded(Err(error));
@@ -30,12 +32,8 @@ impl Job {
             return self.session.coordinator.permit_read(&self.options, Box::new(done));
         }
         if let Need::StatementLock { key } = self.need {
-            let times = self
-                .session
-                .coordinator
-                .replica
-                .node()
-                .map(|it| *it.shared().write_lock.times.lock());
+            let node = self.session.coordinator.replica.node();
+            let times = node.map(|node| *node.shared().write_lock.times.lock());
             let wait_max = lock_wait_max(timeout).min(times.unwrap_or_default().wait);
             self.transaction().pause(Some(wait_max.saturating_add(timeout)));
             let passed = Box::new(move |pass| sender.send(Event::Passed(key, pass)));
@@ -83,7 +81,7 @@ impl Job {
                 let transaction = self.transaction();
                 transaction.pause(Some(timeout));
                 let reservation = transaction.rowids.reservation();
-                extended = Some(RequestOptions {
+                own_options = Some(RequestOptions {
                     idempotency_key: None,
                     once: false,
                     ..self.options.clone()
@@ -101,7 +99,7 @@ impl Job {
                 let level = self.session.level();
                 let timeout = self.options.timeout.saturating_add(self.transaction().commit_time());
                 // A timeout of zero has a meaning of its own.
-                extended = (!self.options.timeout.is_zero())
+                own_options = (!self.options.timeout.is_zero())
                     .then(|| RequestOptions { timeout, ..self.options.clone() });
                 match self.transaction().commit(level) {
                     Ok(action) => action,
@@ -112,7 +110,7 @@ impl Job {
         };
         let done = Box::new(move |written: Result<_, _>| on_response(written.map(Some)));
         let coordinator = &self.session.coordinator;
-        let options = extended.as_ref().unwrap_or(&self.options);
+        let options = own_options.as_ref().unwrap_or(&self.options);
         let once = options.once || self.need == Need::Commit;
         match &options.idempotency_key {
             Some(key) if self.need == Need::CommitOutcome => {
@@ -121,6 +119,7 @@ impl Job {
                 let id = RequestId::from_client(key, since, &action);
                 coordinator.write_with_id(action, id, options, done);
             }
+            // Under the same key, a second write of this call would be taken for a retry.
             Some(_) if self.has_used_key => {
                 let options = options.of_part("step", self.results.len());
                 coordinator.write_action(action, &options, once, done);
@@ -129,6 +128,7 @@ impl Job {
         }
     }
 
+    /// The log entry for the steps from the next one up to `end`.
     fn entry(&self, end: usize) -> Batch {
         let step = |Step { condition, statement }: &Step| Step {
             condition: condition.as_ref().map(|condition| condition.after(&self.results)),
@@ -141,7 +141,7 @@ impl Job {
         Batch { steps, state, vm_steps_max: self.vm_steps_max(), told: None }
     }
 
-    pub(super) fn take(&mut self, response: Result<Option<Written>, Error>) {
+    pub(super) fn on_response(&mut self, response: Result<Option<Written>, Error>) {
         self.election.end();
         self.has_used_key |= matches!(self.need, Need::Entry { .. } | Need::Vacuum | Need::Commit);
         let unavailable = |error: Error| match SqlError::from(error) {
@@ -180,12 +180,13 @@ impl Job {
             }
             (Need::Entry { end }, response) => match self.batch_result(response) {
                 Ok(BatchResult { mut steps, state }) => {
+                    // A result beyond those of the steps says why the transaction was aborted.
                     if self.results.len() + steps.len() > end
                         && let Some(Some(Err(error))) = steps.pop()
                     {
                         self.abort(error);
                     }
-                    // Without results, a transaction was left open: it needs an overlay.
+                    // No results: the steps left a transaction open, and must run on this node.
                     self.unlogged_until = self.results.len() + 1;
                     self.session.state = SessionState { ignores_rows: false, ..state };
                     steps.into_iter().for_each(|result| self.push(result));
@@ -197,7 +198,7 @@ impl Job {
                             transaction was committed. Read its data to find out";
                 self.push(Some(Err(SqlError::new(Code::FORGOTTEN, text))));
             }
-            // That the question has failed says nothing about the COMMIT before it.
+            // A failure to look up the outcome says nothing about the earlier COMMIT.
             (Need::CommitOutcome, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
                 self.push(Some(Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.to_string()))));
             }
@@ -263,11 +264,12 @@ impl Job {
         }
     }
 
-    /// The error of a conflict has the position of the step that is the cause, if that is known.
+    /// The result of a COMMIT. A conflict is at the position of the step that caused it, or at
+    /// position 0 if that is unknown.
     fn commit_result(&mut self, response: Result<Option<Written>, Error>) -> StepResult {
         let mut steps = self.batch_result(response)?.steps;
-        let Some(result) = steps.pop().flatten().filter(|_| steps.iter().all(Option::is_none))
-        else {
+        let last = steps.pop().flatten();
+        let Some(result) = last.filter(|_| steps.iter().all(Option::is_none)) else {
             return Err(used_key());
         };
         let coordinator = Arc::clone(&self.session.coordinator);

@@ -1,4 +1,6 @@
-//! What a job runs on this node, up to the first step that needs the cluster.
+//! The local part of a [`Job`], which is one call of a session. `work` runs its steps (statements)
+//! until one has a [`Need`] that only the cluster can meet. Most steps then run again from the
+//! start. A transaction's steps run on an overlay: its private changes over a snapshot.
 
 use super::{Job, Need, done, stopping};
 use crate::activity::Kind as ActivityKind;
@@ -15,7 +17,6 @@ use ferrolite_sql::Restriction;
 use ferrolite_sql::session::kind::{Control, Kind, depends_on_pragmas};
 use ferrolite_sql::session::overlays::rolled_back;
 use ferrolite_sql::session::statement::no_transaction;
-use raft::Index;
 use std::sync::Arc;
 
 /// Why a step has no result yet, or has failed before it ran.
@@ -31,6 +32,7 @@ impl<E: Into<SqlError>> From<E> for Stop {
 }
 
 impl Job {
+    /// Runs the remaining steps. `Err` is no failure, but what the next step must wait for.
     pub(super) fn work(&mut self) -> Result<Answer, Need> {
         if let Some(sql) = self.to_describe.clone() {
             return match self.describe(&sql) {
@@ -62,7 +64,7 @@ impl Job {
         })
     }
 
-    /// Gives the grants by which each statement must be judged, if there are any.
+    /// Checks the callers' permission. Returns the grants that restrict their SQL, if any.
     pub(super) fn check_permitted(
         &self,
         operation: Operation,
@@ -107,21 +109,22 @@ impl Job {
 
     /// As [`Job::check_level`]. A node that has just started may be behind, so it catches up first.
     fn require_level(&self) -> Result<(), Stop> {
-        self.check_level().or_else(|error| self.require_permit().and(Err(error.into())))
+        let Err(error) = self.check_level() else { return Ok(()) };
+        self.require_permit()?;
+        Err(error.into())
     }
 
-    /// The index that a read must see, if this replica must not serve it yet.
-    fn lacks(&self) -> Result<Option<Index>, Stop> {
-        match &self.permit {
-            None => Err(Stop::Needs(Need::Permit)),
-            Some(Err(error)) => Err(error.clone().into()),
-            Some(Ok(permit)) => Ok(self.session.coordinator.replica.leaves_to_leader(permit)),
-        }
-    }
-
-    /// This node's replica may be read.
+    /// Succeeds once this node's replica is fresh enough for the call's reads.
     fn require_permit(&self) -> Result<(), Stop> {
-        self.lacks()?.map_or(Ok(()), |index| Err(Stop::Needs(Need::Applied(index))))
+        let permit = match &self.permit {
+            None => return Err(Stop::Needs(Need::Permit)),
+            Some(Err(error)) => return Err(error.clone().into()),
+            Some(Ok(permit)) => permit,
+        };
+        match self.session.coordinator.replica.leaves_to_leader(permit) {
+            Some(index) => Err(Stop::Needs(Need::Applied(index))),
+            None => Ok(()),
+        }
     }
 
     fn describe(&mut self, sql: &str) -> Result<Description, Stop> {
@@ -132,7 +135,11 @@ impl Job {
         if let Stage::Open(transaction) = &mut self.session.stage
             && let Some(overlay) = transaction.overlay()
         {
-            return Ok(overlay.describe(sql).inspect_err(|error| self.abort(error.clone()))??);
+            let described = overlay.describe(sql);
+            if let Err(error) = &described {
+                self.abort(error.clone());
+            }
+            return Ok(described??);
         }
         self.require_permit()?;
         if Kind::is_described_on_overlay(sql) {
@@ -144,6 +151,7 @@ impl Job {
         Ok(self.session.coordinator.replica.readable_node()?.readers().describe(sql)??)
     }
 
+    /// Runs a step. If the session has a spool, a large read puts its rows into that file.
     fn step_with_spool(&mut self, at: usize) -> Result<StepRows, Stop> {
         // An older leader could not validate a read that is larger than a result.
         let may_spool = self.session.spool.is_some()
@@ -160,7 +168,7 @@ impl Job {
         let kind = self.kinds[at].clone();
         let follows_failed_commit = std::mem::take(&mut self.session.state.has_failed_commit);
         let grants = match &kind {
-            // Clients expect that the transaction is still open then, as in SQLite.
+            // As in SQLite, clients expect a transaction to be still open after a failed COMMIT.
             Kind::Control(Control::Rollback) if follows_failed_commit => return Ok(done()?),
             Kind::Control(_) => self
                 .check_permitted(Operation::Query)
@@ -205,7 +213,7 @@ impl Job {
             let (end, writes) = closed_part(&self.kinds[at..]);
             self.unlogged_until = at + end;
             let operation = || access::of_steps(&self.steps[at..at + end]);
-            // Otherwise the steps are judged one by one.
+            // If the callers may not run all of these steps, each is checked on its own below.
             if writes && (!self.session.access.is_on() || self.may_write(operation())) {
                 self.unlogged_until = at;
                 self.require_level()?;
@@ -214,7 +222,7 @@ impl Job {
         }
         let coordinator = &self.session.coordinator;
         let statement = &self.steps[at].statement;
-        // The write of a user who may only read is refused on an overlay, with its table and right.
+        // A read-only user's write goes to an overlay, whose refusal names the table and right.
         let kind = if kind.writes() && !self.may_write(Operation::Execute) {
             Kind::OfSession
         } else {
@@ -248,13 +256,14 @@ impl Job {
                     Stage::Open(Transaction::new(statement.clone(), mode, start, activity));
                 Ok(done()?)
             }
+            // A lone COMMIT with a key is a retry, which asks for the outcome of the first.
             Kind::Control(Control::Commit)
                 if self.steps.len() == 1 && self.options.idempotency_key.is_some() =>
             {
                 self.check_permitted(Operation::Execute)?;
                 match self.require_level() {
                     Ok(()) => Err(Stop::Needs(Need::CommitOutcome)),
-                    // That says nothing about the COMMIT before this one.
+                    // This failure says nothing about the earlier COMMIT.
                     Err(Stop::Fails(error)) => {
                         Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.message).into())
                     }
@@ -268,7 +277,7 @@ impl Job {
                 };
                 let permit = self.permit.as_ref().and_then(|permit| permit.as_ref().ok());
                 let index = permit.and_then(|permit| coordinator.replica.leaves_to_leader(permit));
-                // The leader would collect the rows of a script.
+                // A script is not delegated: the leader would collect rows that nobody wants.
                 if let Some(result) = index.filter(|_| !self.ignores_rows).and_then(delegate) {
                     // The step may have seen more than the permit asks for, and so must the next.
                     self.permit = None;
@@ -314,7 +323,7 @@ impl Job {
             transaction.wanted_lock(coordinator, &self.steps[at].statement, kind, may_write);
         let need = match wanted {
             Some(WantedLock::WriteLock) => Some(Need::WriteLock),
-            // Before a statement's lock, so that nobody waits for this round trip.
+            // This round trip precedes a statement lock, so that the lock is not held during it.
             _ if !transaction.is_fresh => return Err(Stop::Needs(Need::Snapshot)),
             Some(WantedLock::StatementLock { key }) => Some(Need::StatementLock { key }),
             None => None,
@@ -336,13 +345,14 @@ impl Job {
             Ok(Some(ran)) => ran,
             Ok(None) => return Err(Stop::Needs(Need::Rowids)),
             Err(error) => {
-                // The step is taken again, as for a transaction that is aborted.
+                // Running the step again gives it the result for an aborted transaction.
                 let error = transaction.ended().unwrap_or(error);
                 self.abort(error);
                 return self.step(at);
             }
         };
         *state = overlay.state;
+        // The overlay is back in autocommit if this step has ended the transaction.
         match (overlay.is_autocommit, &result) {
             (false, _) => {}
             (true, Ok(_)) if overlay.has_written && !may_write => {
@@ -352,6 +362,7 @@ impl Job {
             }
             (true, Ok(_)) if overlay.has_written => {
                 if !transaction.activity.commits() {
+                    // The transaction was cancelled, which running the step again reports.
                     return self.step(at);
                 }
                 transaction.leave_overlay();
