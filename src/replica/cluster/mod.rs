@@ -1,18 +1,19 @@
 //! The membership of the cluster: how a node finds or forms its cluster, how nodes are added and
 //! removed, and what happens when members fail.
 //!
-//! The decisions are state machines without clock, thread or socket. Read `runtime` first.
+//! The server enters through [`open`] and [`Cluster`]. The decisions are state machines without
+//! clock, thread or socket, so that the simulator can run them. Read `runtime` first.
 //!
 //! | module, in reading order | what it does |
 //! |---|---|
 //! | `runtime` | the protocol of the state machines, and their driver |
 //! | [`open`], [`identity`] | a node starts: what its directory holds, and to which node it belongs |
-//! | `formation` | it finds its cluster: `-join`, `-bootstrap-expect` or a key-value service |
-//! | [`addresses`], [`disco`] | its own address, and those of other nodes |
-//! | `membership` | the leader adds, removes and reaps members, one change at a time |
+//! | `formation` | a new node finds its cluster: `-join`, `-bootstrap-expect` or a key-value service |
+//! | [`addresses`], [`disco`] | a node's own address, and the discovery of other nodes |
+//! | `membership` | the leader adds and removes members, and *reaps* (removes) silent ones |
 //! | `leadership` | a leader hands over to another voter |
 //! | [`recovery`] | `peers.json`, `-rejoin`, and a member that has lost its data |
-//! | `histories` | who gives way when nodes have different histories |
+//! | `histories` | which node stops serving when a recovery, restore or copy has forked the data |
 //!
 //! Threads: `open` and `leave` run on the main thread. `join` and `announce` run once after a
 //! start, `reaper`, `report` and `histories` always. Each call that must wait runs on its own
@@ -67,7 +68,7 @@ pub struct ClusterSettings {
     pub silent_after: Duration,
     /// After this time without contact a voter is removed; `None`: never.
     pub reap_after: Option<Duration>,
-    /// The same for read replicas.
+    /// Like `reap_after`, for read replicas.
     pub reap_read_only_after: Option<Duration>,
     /// The node leaves the cluster when it stops (`-raft-cluster-remove-shutdown`).
     pub leaves_at_stop: bool,

@@ -1,4 +1,9 @@
-//! The only way to ask the node for something. Cheap to clone; any thread may call every method.
+//! [`NodeHandle`], through which the coordinator, the cluster code and the network use a running
+//! node. Most methods send a `RaftInput` to the raft thread, and pass the result to a callback.
+//!
+//! A *payload* is an encoded command. A *barrier* is a log entry that changes no data. A
+//! *reservation* asks for rowids, and a *commit* holds the writes of an interactive transaction.
+//! The *write lock* lets one such transaction run while the leader holds other writes back.
 
 use super::consensus::ReceivedSnapshot;
 use super::state::shared::SharedState;
@@ -19,11 +24,11 @@ const PAYLOAD_BYTES_MAX: usize = raft::wal::PAYLOAD_BYTES_MAX as usize;
 /// How long a message from a peer may wait for capacity before it is dropped.
 const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Payloads up to this size are not counted: the number of connections bounds them.
+/// Payloads up to this size are exempt from `PROPOSED_BYTES_MAX`. The connection limit bounds them.
 const SMALL_PAYLOAD_BYTES: usize = 4 * 1024;
 /// A write of more bytes gets into the log only if the logs of a quorum have room for it.
 const LARGE_PAYLOAD_BYTES: usize = 4 * 1024 * 1024;
-/// Bytes that larger payloads may have together, from the proposal to the response.
+/// The memory budget for all payloads between their proposal and their response.
 const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// While payloads of more bytes than this wait, there may be no capacity for the largest commit.
 pub(super) const CROWDED_BYTES: usize = PROPOSED_BYTES_MAX / 3;
@@ -69,7 +74,7 @@ pub struct AppliedEntry {
 
 /// Called on any thread. It must return at once and never block.
 pub type ApplyDone = Box<dyn FnOnce(Result<AppliedEntry, NodeError>) + Send>;
-/// Called with the index up to which everything was committed before the question.
+/// Called with an index that covers every write committed before the read began.
 pub type ReadDone = Box<dyn FnOnce(Result<Index, NodeError>) + Send>;
 /// Called when a snapshot is done. `false`: there was nothing new.
 pub type SnapshotDone = Box<dyn FnOnce(Result<bool, NodeError>) + Send>;
@@ -123,15 +128,15 @@ impl NodeHandle {
         self.propose_within(action, Duration::MAX, 0, done);
     }
 
-    /// The same for a caller that waits for the outcome.
+    /// Proposes an action, and returns a channel on which the caller can wait for the outcome.
     pub(super) fn submit(&self, action: Action) -> Receiver<Result<AppliedEntry, NodeError>> {
         let (done, applied) = oneshot::channel();
         self.propose(action, done);
         applied
     }
 
-    /// Proposes a write that may wait for the write lock for `wait_max` at most. `label`
-    /// is that of its activity, or 0.
+    /// Proposes a write that waits at most `wait_max` for the write lock. `label` identifies the
+    /// request in the activity registry, or is 0.
     pub(crate) fn propose_within(
         &self,
         action: Action,
@@ -139,16 +144,16 @@ impl NodeHandle {
         label: u64,
         done: ApplyDone,
     ) {
-        // The raft thread stamps it when its position in the log is known.
+        // The raft thread adds the time and the random seed when it appends the entry.
         let mut payload = Command::encode_unstamped(&action, None);
-        // The applier may make its own copies before this thread runs again.
+        // Free the memory now: the applier may copy the payload before this thread runs again.
         drop(action);
         codec::limit_wait(&mut payload, wait_max);
         codec::set_label(&mut payload, label);
         self.propose_encoded(payload, done);
     }
 
-    /// The same with the encoded command. Every node must be able to decode it.
+    /// Like [`Self::propose`], for an encoded command. Every node must be able to decode it.
     pub fn propose_encoded(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some((why, request)) = self.state.refusal_of(&payload) {
             return self.refuse_unless_repeated(request, why, done);
@@ -156,8 +161,8 @@ impl NodeHandle {
         self.propose_payload(payload, done);
     }
 
-    /// A write that is committed gets its result again, even if it would be refused now. A barrier
-    /// with its key asks the applier for that, unless the logs have no room left either.
+    /// Refuses a write for lack of space, but gives the retry of a committed write its stored
+    /// result. A barrier with the same request id fetches that result, if the logs have room.
     fn refuse_unless_repeated(&self, request: Option<RequestId>, why: String, done: ApplyDone) {
         let can_ask = self.level() >= FeatureLevel::SIXTH
             && self.state.space.stall().is_none()
@@ -178,7 +183,8 @@ impl NodeHandle {
         self.propose_payload(payload, Box::new(response));
     }
 
-    /// Asks the database instead. While entries wait, a key that it lacks has an unknown outcome.
+    /// Reads the stored result of `request` from the database, without a log entry. If there is
+    /// none but entries are still unapplied, the outcome is unknown.
     fn look_up(&self, request: &RequestId, why: String) -> Result<AppliedEntry, NodeError> {
         let id = LogId { index: self.applied(), term: self.term() };
         let is_current = self.state.raft.status.lock().last_log_index <= id.index.0;
@@ -189,8 +195,8 @@ impl NodeHandle {
         }
     }
 
-    /// Puts the entry of a strong read through the log. A damaged only voter may refuse entries.
-    /// The read needs none there, because no other node can have acknowledged a write.
+    /// Logs the barrier of a strong read. `done` gets `None` if a damaged sole voter refuses the
+    /// entry. The read is still safe, because no other node can have acknowledged a write.
     pub(crate) fn barrier(
         &self,
         done: impl FnOnce(Result<Option<LogId>, NodeError>) + Send + 'static,
@@ -203,6 +209,7 @@ impl NodeHandle {
         self.propose(Action::Barrier, Box::new(applied));
     }
 
+    /// Checks for damage, disk space and memory, and then sends the payload to the raft thread.
     fn propose_payload(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some(why) = self.state.damage_refusal() {
             return done(Err(NodeError::NoSpace(why)));
@@ -212,7 +219,7 @@ impl NodeHandle {
         {
             return done(Ok(reserved));
         }
-        // Later levels decide at its position in the log.
+        // From feature level 6 on, the space for a VACUUM is checked when it is applied.
         if self.level() < FeatureLevel::SIXTH
             && begins_with_vacuum(&payload)
             && let Err(why) = self.check_space_for_vacuum()
@@ -223,7 +230,7 @@ impl NodeHandle {
             let error = NodeError::TooLarge { bytes: payload.len(), bytes_max: PAYLOAD_BYTES_MAX };
             return done(Err(error));
         }
-        // Followers whose log it has filled would not even take its refusal.
+        // A large entry could fill the followers' logs, leaving no room to log its refusal.
         let bytes = payload.len() as u64;
         let is_large = payload.len() > LARGE_PAYLOAD_BYTES
             && Tag::peek(&payload).is_some_and(Tag::has_sql)
@@ -256,7 +263,8 @@ impl NodeHandle {
         let fills_logs = is_large && self.check_space_for_entry(bytes + min_bytes).is_err();
         self.send(RaftInput::Propose { payload, done });
         if fills_logs {
-            // Its segment can be dropped only after another entry, and writes may be refused now.
+            // The entry's log segment can be dropped only after another entry, and no client write
+            // may be admitted to provide one.
             self.propose(Action::Barrier, Box::new(drop));
         }
     }
@@ -282,8 +290,8 @@ impl NodeHandle {
         self.send(RaftInput::ReadIndex(done));
     }
 
-    /// The same, but `done` runs when this node has applied the index. If the node stops before,
-    /// `done` is dropped.
+    /// Like [`Self::read_index`], but `done` runs only when this node has applied the index. If the
+    /// node stops first, `done` is dropped.
     pub fn apply_committed(&self, done: ReadDone) {
         let state = Arc::clone(&self.state);
         self.read_index(Box::new(move |index| match index {
@@ -299,14 +307,14 @@ impl NodeHandle {
     #[doc(hidden)]
     pub fn acquire_write_lock(&self, id: u64, done: ReadDone) {
         let node = self.without_waiting();
-        // Before it takes the lock, so that it does not hold up the others.
+        // Confirm the leadership first, so that nobody waits for the lock during that round trip.
         self.without_waiting().read_index(Box::new(move |index| match index {
             Ok(_) => node.send(RaftInput::TakeTurn(id, done)),
             Err(error) => done(Err(error)),
         }));
     }
 
-    /// Whether a request for the write lock that has just got its response has also got the lock.
+    /// Whether transaction `id` holds the write lock. Its request can succeed without the lock.
     pub(crate) fn is_write_lock_of(&self, id: u64) -> bool {
         self.state.write_lock.holder.load(Ordering::Relaxed) == id
     }
@@ -315,7 +323,7 @@ impl NodeHandle {
         self.state.write_lock.holder.load(Ordering::Relaxed) != 0
     }
 
-    /// Renews the write lock, or gives it back. Never blocks.
+    /// Renews the lease on the write lock if `keeps`, and otherwise releases it. Never blocks.
     #[doc(hidden)]
     pub fn keep_write_lock(&self, id: u64, keeps: bool) {
         let input = if keeps { RaftInput::RenewTurn(id) } else { RaftInput::EndTurn(id) };
@@ -336,7 +344,7 @@ impl NodeHandle {
         until.map(|until| until.saturating_duration_since(clock::now())).or(of_queue)
     }
 
-    /// Changes the members.
+    /// Proposes a membership change. Only the leader accepts one.
     pub fn change_membership(&self, change: Change, done: ChangeDone) {
         self.send(RaftInput::ChangeMembership { change, done });
     }
@@ -346,7 +354,7 @@ impl NodeHandle {
         self.send(RaftInput::TryAgain);
     }
 
-    /// The database differs from the others. This node serves nothing until it has a new snapshot.
+    /// Quarantines a replica that has diverged: it serves nothing until it has a new snapshot.
     pub fn distrust(&self, why: &str) {
         self.state.copy.quarantine.begin(why);
         self.state.copy.pins.cancel();
@@ -358,9 +366,8 @@ impl NodeHandle {
         self.send(RaftInput::Transfer { target, done });
     }
 
-    /// Another node said in a response that everything up to `index` is committed, and that it knew
-    /// this in `term` or before. Call it only if somebody waits for the index: the leader announces
-    /// it a little later anyway. Never blocks.
+    /// Reports that another node knew `index` to be committed in `term` or before. Call this only
+    /// if a request waits for the index, because the leader soon announces it anyway. Never blocks.
     pub fn hear_commit(&self, term: Term, index: Index) {
         let is_news = self.state.applier.applied.get() < index;
         if is_news && self.state.callers.commit_heard.fetch_max(index.0, Ordering::AcqRel) < index.0
@@ -401,7 +408,7 @@ impl NodeHandle {
         &self.readers
     }
 
-    /// What the threads of the node show.
+    /// The state that the threads of the node publish.
     #[doc(hidden)]
     pub fn shared(&self) -> &SharedState {
         &self.state
@@ -427,7 +434,7 @@ impl NodeHandle {
         self.state.copy.quarantine.is_on()
     }
 
-    /// At least the term in which anything was committed that is applied here.
+    /// The current Raft term. No entry that is applied here was committed in a later one.
     pub fn term(&self) -> Term {
         Term(self.state.raft.term.load(Ordering::Acquire))
     }
@@ -444,7 +451,8 @@ impl NodeHandle {
 
     fn send(&self, input: RaftInput) {
         let sent = match &input {
-            // Most reservations need no batch.
+            // A proposal need not wake a thread that gathers a batch. Most reservations need no
+            // batch, so they always wake it.
             RaftInput::Propose { payload, .. } if !codec::is_reservation(payload) => self
                 .raft_tx
                 .send_timeout_unless(&self.state.raft.gathers, input, self.apply_timeout),
@@ -458,7 +466,7 @@ impl NodeHandle {
     }
 }
 
-/// Few commands have the word near their beginning, and only those are decoded.
+/// Whether the command begins with VACUUM. A byte search spares most commands the decoding.
 fn begins_with_vacuum(payload: &[u8]) -> bool {
     payload.windows(6).take(1024).any(|word| word.eq_ignore_ascii_case(b"vacuum"))
         && Command::decode(payload)

@@ -1,10 +1,11 @@
-//! One replica. Two state machines decide: `consensus` what is committed, and `applier` how it gets
-//! into SQLite. Threads drive them, and a third writes the log to disk.
+//! One replica of the database, used by `coordinator` and `cluster`. It has two state machines:
+//! `consensus` decides what is committed, and `applier` executes that in SQLite. The threads `raft`
+//! and `applier` drive them, and the thread `wal` writes the Raft log.
 //!
 //! | module, in reading order | what it does |
 //! |---|---|
-//! | [`handle`] | the only way in |
-//! | [`state`] | what the parts show to each other |
+//! | [`handle`] | the way in: proposals, read indexes and membership changes |
+//! | [`state`] | the state that the threads share |
 //! | `consensus`, `applier` | the two state machines |
 //! | [`threads`], [`peers`] | their drivers, which talk through bounded channels, and the network |
 //! | [`startup`] | opens the data directory, and starts and stops the threads |
@@ -14,7 +15,8 @@
 //! | [`history`] | epochs, the time of entries, and reading the log back |
 //! | [`upgrade`] | the feature level and the extensions on which the nodes agree |
 //! | [`leadership`] | which voter should lead |
-//! | [`edge`] | the replica of an edge node, which has no log |
+//! | [`edge`] | a read-only replica that is no member of the cluster, and has no log |
+//! | [`database`], [`maintenance`], [`slow_log`] | the writer, scheduled VACUUM, slow SQL |
 //!
 //! # Channels
 //!
@@ -22,7 +24,7 @@
 //! |---|---|---|
 //! | `raft` | `RAFT_INBOX_MAX` | senders block; proposals give up after `-raft-apply-timeout` |
 //! | `wal`, `applier` | `WAL_INBOX_MAX`, `APPLIER_INBOX_MAX` | the rest stays in the outbox of `raft` |
-//! | `validate` | one group | cannot be full: `raft` sends the next after the verdicts |
+//! | `validate` | one group of transactions | never full: `raft` awaits the group's results |
 //! | `verify` | one request | further requests are refused |
 //! | `queue` | `-write-queue-capacity` | requests wait for their `timeout`, without a worker |
 //! | `timer` | one job for each waiting request | adding a job never blocks |

@@ -3,9 +3,10 @@
 //! files. It stands in for threads, clocks, sockets and HTTP. A run depends only on its seed.
 //!
 //! Reading order: `world` (the event queue), `host` and `process` (a machine and the node on it),
-//! `joining` (how it finds its cluster), `network`, `client` (requests). `scripts` tell one story
-//! each with these. `campaign` draws runs from seeds: `workload` and `faults` act, `history`
-//! judges, and `mutants` show that it would notice. `CONTRIBUTING.md` has the commands.
+//! `joining` (finding the cluster), `network`, `client` (requests). `files`, `profiles` and
+//! `snapshot` supply directories, handshakes and transfers. `scripts` are fixed scenarios.
+//! `campaign` generates random runs from `workload` and `faults`, and `history` checks what clients
+//! saw. `mutants` are deliberate bugs that it must catch. `CONTRIBUTING.md` has the commands.
 
 mod campaign;
 mod client;

@@ -1,10 +1,11 @@
-//! Finds other nodes. `Discovery` says where they may be; `cluster` asks them whether they belong
-//! to a cluster, and joins it or forms one with them.
+//! Node discovery. At startup, [`open`] picks the source of addresses that the flags name.
+//! `cluster` then asks the nodes at those addresses for their cluster, and joins it or forms one
+//! with them.
 //!
 //! Reading order: `discovery` (the interface), this file (the choice of a mode), `settings`
 //! (`-disco-config`), `dns` (name servers) with `resolver` (SRV records), `registry` (a key that
 //! names the leader) with `consul` and `etcd`, `lan` (the local network), `lookup_thread` (nobody
-//! waits long for a server outside of the cluster).
+//! waits long for a server outside of the cluster), `warnings` (dubious settings).
 
 mod consul;
 pub(crate) mod discovery;
@@ -42,10 +43,10 @@ impl Discovery for Fixed {
     }
 }
 
-/// Returns the discovery that the flags name. It follows its files.
+/// Returns the discovery that the flags name. `reloader` keeps LAN discovery's keys up to date.
 ///
 /// # Errors
-/// Its configuration is wrong. The text is the last line in the log.
+/// The configuration is invalid, or the discovery cannot start. The text is for the operator.
 pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Discovery>, String> {
     let Some(disco) = &config.cluster.disco else {
         return Ok(Arc::new(Fixed(config.cluster.join.clone())));

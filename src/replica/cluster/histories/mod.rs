@@ -1,6 +1,10 @@
-//! Decides who gives way when nodes have different histories of the database. `open` asks
-//! [`decide`] before the node serves, and `watch` while it runs. A node gives way only on proof:
-//! an address, a list of members or the word of a read replica is none.
+//! Prevents a split brain between *histories* of the database. A recovery or a restore starts a
+//! *successor*, a cluster with a new id. A *clone* runs on a copy of a data directory. A node
+//! *gives way* by joining the other cluster, or by being *barred* from serving (`superseded`).
+//!
+//! `open` calls [`decide`] before the node serves, and `watch` while it runs. `neighbours` asks the
+//! other nodes, and `conflicts` keeps the alarms. A node gives way only on proof, and an address, a
+//! list of members or the word of a read replica is not enough.
 //!
 //! The proof is a voter of a successor that has the id of one of this node's members. A read
 //! replica also accepts an unknown voter, if half of its own voters have joined that one, or if
@@ -31,11 +35,11 @@ pub(super) struct Own {
     pub epoch: Option<Epoch>,
     pub members: Vec<Member>,
     pub log_end: Index,
-    /// See [`Inventory`].
+    /// The node has founded its cluster alone, and nobody has joined it or written to it.
     pub is_unused: bool,
-    /// The address of its leader.
+    /// The address of this node's leader.
     pub leader: Option<String>,
-    /// What its files hold. `None`: the node runs, so they may still change.
+    /// What the data directory holds at startup. `None` once the node runs.
     pub files: Option<Inventory>,
     /// The clusters that have already run beside this one (`conflicts`).
     pub rivals: Vec<ClusterId>,
@@ -46,25 +50,25 @@ pub(super) struct Own {
 pub(super) enum HistoryDecision<'a> {
     /// Nothing is proven. Other histories only raise an alarm.
     Serve,
-    /// Its cluster has outlived any recovery, so even a barred node serves again.
+    /// The node's cluster has outlived any recovery, so even a barred node serves again.
     Resume,
-    /// It leads, and removes this member, which responds from a successor.
+    /// The node leads, and removes this member, which now belongs to a successor.
     Remove(&'a Member),
-    /// It gives up its unused cluster.
+    /// The node gives up its unused cluster to join another.
     Unite,
-    /// It sets its data aside, and joins the successor.
+    /// The node sets its data aside, and joins the successor.
     Follow(&'a Neighbour),
-    /// It keeps its files and serves nobody, also after a restart.
+    /// The node keeps its files and serves nobody, even after a restart.
     RefuseRequests(&'a Neighbour),
-    /// It does not serve in this run, because it is a clone of that node.
+    /// The node does not serve in this run, because it is a clone of this neighbour.
     CloneOf(&'a Neighbour),
-    /// The same, because it has a new address and is to join that clone of a running member.
+    /// As `CloneOf`: the node has a new address, and would join this clone of a running member.
     ClonedWith(&'a Neighbour),
-    /// The same, because it is the only voter and lacks entries which that node has committed.
+    /// As `CloneOf`: the node is the sole voter, but lacks what this neighbour has committed.
     Behind(&'a Neighbour),
 }
 
-/// `found` are the nodes that have just responded.
+/// Decides what this node does about `found`, the nodes that have just responded.
 pub(super) fn decide<'a>(
     settings: &ClusterSettings,
     own: &'a Own,
@@ -100,7 +104,7 @@ pub(super) fn decide<'a>(
     verdict
 }
 
-/// The arguments of [`decide`]. Its first four methods are the rules, in their order.
+/// The arguments of [`decide`]. The first four methods are its rules; `None` defers to the next.
 #[derive(Clone, Copy)]
 struct View<'a, 's> {
     settings: &'s ClusterSettings,
@@ -123,7 +127,7 @@ impl<'a> View<'a, '_> {
         if let Some(original) = originals().find(|it| it.has_id(me) && own.members.len() > 1) {
             return Some(HistoryDecision::CloneOf(original));
         }
-        // Its own original may just be restarting.
+        // This node's original may be restarting, so also look for clones of other members.
         let has_moved =
             own.members.iter().any(|it| it.id == *me && *it.address != *settings.address);
         if !has_moved {
@@ -175,7 +179,7 @@ impl<'a> View<'a, '_> {
         // A node that was removed stays out, until it is started with `-join`.
         let is_wanted = own.members.iter().any(|it| it.id == *me)
             || own.files.is_some() && settings.seeks_peers();
-        // It may have the last sound copy, and would get none in its place.
+        // A read replica may have the last sound copy, and a damaged successor can send no other.
         let is_spare = other.is_damaged && own.is_replica(settings);
         let can_join = is_wanted && other.leader.is_some() && !other.has_id(me) && !is_spare;
         let is_replica = own.is_replica(settings);
@@ -188,6 +192,7 @@ impl<'a> View<'a, '_> {
         })
     }
 
+    /// A sole voter that starts behind another member must be running on an old copy of its files.
     fn as_old_copy(self) -> Option<HistoryDecision<'a>> {
         let starts_alone = self.own.files.is_some() && self.own.is_only_voter(self.settings);
         if !starts_alone {
@@ -213,7 +218,7 @@ impl<'a> View<'a, '_> {
             own.rivals.contains(&epoch.cluster) || other.outlived_by.contains(&own.cluster);
         let Some(member) = self.member_named(other) else {
             let (gone, left): (Vec<_>, Vec<_>) = voters(&own.members).partition(|it| is_taken(it));
-            // It became a member in entries that this node has missed.
+            // `other` may have become a member in entries that this node has missed.
             let is_missed = matches!(epoch.cause, Cause::Recovery { parent, .. } if parent == own.cluster)
                 && epoch.ancestors.get(&own.cluster.to_string()) > Some(&own.log_end.0);
             return own.is_replica(settings)
@@ -227,11 +232,12 @@ impl<'a> View<'a, '_> {
             && own.only_voter() == Some(member)
             && *member.id.0 != *member.address
             && !other.is_blank;
-        // A clone that was recovered for a test has a member's id too, but has taken none.
+        // A clone that was recovered for a test has a member's id too, but has replaced no member.
         (other.succeeds(own.cluster) || replaces_only_voter)
             && (own.members.iter().any(is_taken) || !self.responds(member) && !is_rival)
     }
 
+    /// The neighbours that are in this node's cluster.
     fn ours(self) -> impl Iterator<Item = &'a Neighbour> {
         self.found.iter().filter(move |it| it.info.cluster == Some(self.own.cluster))
     }

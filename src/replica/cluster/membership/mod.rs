@@ -1,4 +1,7 @@
-//! How the leader adds and removes members, and how a member leaves.
+//! Adds and removes members. Calls from other nodes arrive in `service`. The leader adds a node in
+//! `admit`, and removes one for an operator in `readmit` or for its silence in `reaper`; `reaped`
+//! brings the latter back. `quorum` checks that a removal is safe, and `changes` runs one change at
+//! a time. In `leave`, a node that stops asks for its own removal.
 
 pub(super) mod admit;
 pub(super) mod changes;

@@ -1,8 +1,9 @@
-//! A start with `peers.json`: the survivors of a cluster begin a new epoch
-//! (`node::history::epoch`).
+//! Disaster recovery. After the loss of a quorum, an operator lists the *survivors* in `peers.json`
+//! (`peers_json`), and `open` calls `recover` at their next start. They compare logs (`survivors`),
+//! and begin a new *epoch*: a history with a new cluster id. None of them leads yet, so each
+//! derives that id from the old one and the voters in the file.
 //!
-//! Several survivors cannot draw its cluster id, because none of them leads yet. So each derives it
-//! from the old id and the voters in the file.
+//! `rejoin` replaces a member's unusable files, and `claimed` brings back one that has lost them.
 
 pub mod claimed;
 pub mod peers_json;
@@ -25,12 +26,13 @@ use peers_json::Peers;
 use raft::{ClusterId, LogId, Member};
 use survivors::{Epochs, NO_DATA, Survey, SurvivorStanding, await_survivors, survey, voters};
 
-/// The mark of a recovered node begins with this text if another node's log is longer.
+/// The reason for the quarantine of a survivor that must await a snapshot from a longer log.
 const BEHIND: &str = "recovered by hand, and missing what is only in the log of node ";
 
 impl Opener {
+    /// Starts with `peers.json`. `exists` says whether the directory holds data.
     pub(super) fn recover(self, cx: &Context, exists: bool, peers: Peers) -> Step<Opened> {
-        // The operator has decided what these files ask for.
+        // The operator's recovery overrides the marker files that keep this node from serving.
         check!(Superseded::forget(&cx.settings.data_dir));
         check!(claimed::forget(&cx.settings.data_dir));
         if !exists {
@@ -61,13 +63,13 @@ impl Opener {
     fn join_recovered(self, cx: &Context, peers: Peers, address: String) -> Step<Opened> {
         self.bootstrapper.join_at(cx, address).map(cx, move |_, formed| {
             let created = self.create(formed)?;
-            // Not earlier: after a crash, an empty node without the file might found a cluster.
+            // Retire the file last: after a crash, an empty node without it might found a cluster.
             peers.used()?;
             Ok(created)
         })
     }
 
-    /// `peers.json` on a node with data.
+    /// Recovers a node with data. `drawn` is a random cluster id, for a sole voter.
     fn compare_logs(
         self,
         cx: &Context,
@@ -78,8 +80,8 @@ impl Opener {
         let dir = &cx.settings.data_dir;
         let name = &cx.settings.node;
         log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
-        // It knows its own incarnation. The leader fills in those of the other nodes when it hears
-        // from them.
+        // A node knows only its own incarnation (the id of its data directory). The leader fills in
+        // those of the other nodes when it hears from them.
         let held = check!(store.inventory());
         let known = held.members.iter().find(|it| it.id == *name).map(|it| it.incarnation);
         let own = check!(identity::settle(dir, name, held.cluster, known, false));
@@ -102,7 +104,7 @@ impl Opener {
             if held.is_blank() && !matches!(survey.standing, SurvivorStanding::Behind(_)) {
                 check!(refuse_empty_start(&cx.settings.data_dir));
             }
-            // First, because the end of the old log is known only until its indexes are skipped.
+            // Record the epoch first: `keep_log` may skip indexes, which hides the old log's end.
             let epoch = |start| Epoch::recovered(epochs.new, (old, held.log_end.index), start, held.epoch.clone());
             check!(store.begin_epoch(epoch(held.log_end)));
             check!(keep_log(cx, &mut store, members, &held.members, survey));
@@ -124,7 +126,8 @@ fn cluster_to_recover(held: &Inventory) -> ClusterId {
     }
 }
 
-/// `None`: there is only one voter. It draws an id, so that two recoveries never share one.
+/// The new id that all survivors derive. `None` for a sole voter, which takes a random id so that
+/// two recoveries never share one.
 fn shared_id(old: ClusterId, members: &[Member]) -> Option<ClusterId> {
     let mut ids: Vec<&str> = voters(members).map(|voter| &*voter.id.0).collect();
     ids.sort_unstable();

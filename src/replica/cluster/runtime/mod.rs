@@ -1,8 +1,9 @@
-//! Runs the state machines of `cluster`. `step` is the protocol between them and their driver.
+//! Runs the state machines of `cluster`, such as joining or removing a node. A machine never waits:
+//! it returns an *effect*, such as a call to a peer, and is resumed with the outcome. Begin with
+//! `step`, which defines that. `driver` performs effects on a thread, and `tasks` in virtual time.
 //!
-//! `state` is the little that all machines share, and `control` their view of the running node. All
-//! other state belongs to one job each, and `jobs` connects those. `driver` runs a machine on the
-//! calling thread and performs its effects. In tests, `tasks` does that in virtual time.
+//! Machines reach their node through `control`, and peers through `ask`. `state` has what all of
+//! them share, and `jobs` owns the rest. `admin_threads` serves the requests that must wait.
 
 pub(super) mod admin_threads;
 pub(super) mod ask;

@@ -1,7 +1,8 @@
-//! What the applier does when it meets proven damage. That is no result of the entry, because other
-//! replicas apply it. So it halts until a snapshot replaces the database. Only a node without other
-//! members may let the entry fail, and only if nobody can have heard that it succeeded.
-//! `damaged_wal` goes first if the damage is in the `-wal` file.
+//! The applier's reaction to proven corruption of its database file, such as a bad page checksum.
+//! Other replicas apply the entry, so this one must not record a failure. It *halts*: it applies
+//! nothing until a snapshot replaces the database. Only a node without other members may let the
+//! entry fail, and only if the write cannot have been acknowledged. Damage in SQLite's `-wal` file
+//! goes to `damaged_wal` first.
 //!
 //! So a single node refuses all writes if one that needs the page is applied again after a crash,
 //! until `-skip-entry` gives it up. It does the same if every write needs the page, or if 32 failed
@@ -30,7 +31,7 @@ impl Applier {
         }
     }
 
-    /// The log keeps all that is not applied.
+    /// Halts the applier if damage caused the error, and otherwise ends the process.
     pub(super) fn halt_or_stop(&mut self, fatal: &Fatal) {
         self.require_damage(fatal);
         log::error!(target: "store", "nothing more is applied to the damaged database: {fatal}");
@@ -41,7 +42,7 @@ impl Applier {
         self.effects.push(Effect::Report(RaftInput::Applied));
     }
 
-    /// A batch is answered, and the `-wal` file was squashed or checkpointed with this result.
+    /// Handles the result of shrinking the `-wal` file, after a batch's clients were answered.
     pub(super) fn after_shrink_wal(&mut self, tidied: Result<(), Fatal>) {
         if self.state.has_other_voters() {
             if tidied.is_ok() {
@@ -61,6 +62,8 @@ impl Applier {
         outcome.unwrap_or_else(|fatal| self.halt_or_stop(&fatal));
     }
 
+    /// Handles a fatal error in a batch. A single node with a damaged page retries the entries one
+    /// by one, and fails the entry that needs the page. Any other damaged node halts.
     pub(super) fn batch_failed(&mut self, mut batch: Batch, fatal: &Fatal) {
         self.require_damage(fatal);
         self.writer.abandon_transaction();
@@ -100,13 +103,13 @@ impl Applier {
         }
     }
 
-    /// Both now and at the entry that is being applied.
+    /// Whether this node is the only member, both now and as of the entry being applied.
     pub(super) fn is_alone(&self) -> bool {
         let then = self.writer.membership().ok().and_then(|it| Membership::decode(&it).ok());
         then.is_some_and(|it| it.members().len() == 1) && self.state.raft.members.lock().len() == 1
     }
 
-    /// `None`: it must not fail, or that cannot be recorded.
+    /// Records the entry as failed. `None`: that is not allowed, or could not be written.
     fn fail_entry(&mut self, id: LogId, item: &Item) -> Option<Outcome> {
         if self.state.unarchived_skips() >= UNARCHIVED_SKIPS_MAX {
             return None;

@@ -1,8 +1,8 @@
-//! What the only voter does about a damaged frame of its `-wal` file. The frame cannot stay: it
-//! fails every checkpoint, and after a crash SQLite would drop all commits behind it.
+//! The applier's reaction to a damaged frame in SQLite's `-wal` file, when no other voter can send
+//! a snapshot. The frame fails every checkpoint, and a crash would lose all later commits.
 //!
-//! If the log can compute those commits again, the process starts anew, as after a power cut.
-//! Otherwise a checkpoint moves the damage into the database file, where it costs only its page.
+//! If the Raft log can replay those commits, the process restarts, as after a power cut. Otherwise
+//! a checkpoint moves the damage into the database file, where only that page is lost.
 
 use super::{Applier, publish::READERS_GRACE};
 use crate::node::space;
@@ -13,7 +13,7 @@ use raft::Index;
 use std::sync::atomic::Ordering;
 
 impl Applier {
-    /// Returns whether the `-wal` file was damaged. It is sound afterwards.
+    /// Repairs the `-wal` file, or restarts the process. `Ok(false)`: there was nothing to repair.
     pub(super) fn repair_wal(&mut self) -> Result<bool, Fatal> {
         if !self.state.damage.is_proven() {
             return Ok(false);
@@ -25,7 +25,7 @@ impl Applier {
         }
         if self.writer.applied_before_break().is_some_and(|it| self.can_replay_after(it)) {
             self.start_again();
-            // No page is given up while a start can bring it back.
+            // The restart has failed. Give up no page that a manual restart could recover.
             let why = "the -wal file is damaged: close other programs that use the database, and restart this node";
             return Err(Fatal::damaged(why));
         }
@@ -42,8 +42,8 @@ impl Applier {
         emptied.map(|()| true)
     }
 
-    /// At a stop: whether the `-wal` file stays as after a kill. A checkpoint would end at its
-    /// damaged frame, and leave pages of different commits in the database file.
+    /// At shutdown, handles a damaged `-wal` file and returns whether it is left for the next
+    /// start. A normal checkpoint would stop at the damage, and mix pages of different commits.
     pub(super) fn leaves_broken_wal(&mut self) -> bool {
         if !self.writer.is_wal_broken() {
             return false;
@@ -67,15 +67,15 @@ impl Applier {
         self.writer.keep_broken_wal(&kept)
     }
 
-    /// The log does not know which entries this node has let fail.
+    /// Whether the log has all entries after `applied`, and a replay would run no skipped one.
     fn can_replay_after(&self, applied: Index) -> bool {
         applied.0 >= self.state.damage.log_kept_after.load(Ordering::Acquire)
             && self.state.applier.skipped.lock().iter().all(|id| id.index <= applied)
     }
 
-    /// Returns only if that cannot be done.
+    /// Restarts the process to replay the log. Returns only on failure.
     fn start_again(&mut self) {
-        // With the note, the next start applies all of this again before it serves.
+        // The crash note makes the next start replay up to here before it serves reads.
         if self.keep_wal() && self.note.may_set_back(self.writer.applied().id) {
             log::error!(target: "store", "the -wal file is damaged: restarting to rebuild it from the log");
             space::restart();

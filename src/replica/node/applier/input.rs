@@ -1,4 +1,4 @@
-//! The inputs of the applier.
+//! The messages from the raft thread to the applier, which executes log entries in SQLite.
 
 use crate::node::consensus::ReceivedSnapshot;
 use crate::node::handle::{ApplyDone, NodeError, SnapshotDone};
@@ -9,19 +9,20 @@ use std::time::Instant;
 pub struct Committed {
     pub entry: Entry,
     pub done: Option<ApplyDone>,
-    /// When it was handed over.
+    /// When the raft thread sent the entry to the applier.
     pub since: Instant,
 }
 
 pub enum ApplierInput {
-    /// In log order, without gaps. Some are committed only once the gate opens (`early_apply`).
+    /// Entries in log order, without gaps. A sole voter may send them before their sync.
     Committed(Vec<Committed>),
-    /// The log that was there at start has been handed over.
+    /// All entries that the log held at startup have been sent.
     CaughtUp,
     /// This entry, which comes later, fails instead of being applied.
     Skip(LogId),
     /// Replace the database with a snapshot from a peer.
     Install(Box<ReceivedSnapshot>),
+    /// Sync the database, so that the log can be dropped except for `trailing` entries.
     Snapshot {
         trailing: Option<u64>,
         done: SnapshotDone,
@@ -30,10 +31,10 @@ pub enum ApplierInput {
 }
 
 impl ApplierInput {
-    /// Responds to an input that this thread did not take.
+    /// Fails the callers of an input that the applier will not process.
     pub fn refuse(self, error: &NodeError) {
         match self {
-            // The next start applies them.
+            // The next start applies these entries, so report an unknown outcome, not a failure.
             ApplierInput::Committed(entries) => {
                 entries
                     .into_iter()

@@ -1,6 +1,12 @@
-//! The applier: owns the only SQLite connection that writes. [`Schedule`] decides what it does
-//! next, and [`Applier`] does that and leaves [`Effect`]s. Neither has a clock, a thread or a
-//! channel: `node::threads::applier_thread` drives them, in the server and in the simulator.
+//! The applier executes committed log entries on the only SQLite connection that writes the
+//! database. `node::threads::applier_thread` calls [`Applier::next_task`] and [`Applier::run`], and
+//! carries out the resulting [`Effect`]s. No clock or thread is used here, for the simulator's
+//! sake.
+//!
+//! `input` has the messages, `schedule` turns them into tasks, and `publish` shares the results.
+//! The applier *stalls* while the disk is full (`stall`), and *halts* on corruption (`damage`,
+//! `damaged_wal`). A replica that has diverged is in *quarantine*: it serves nothing until a
+//! snapshot replaces its database. A *load* replaces the database with one that a client has sent.
 
 mod damage;
 mod damaged_wal;
@@ -52,6 +58,7 @@ pub(crate) enum Effect {
     CaughtUp,
     /// The snapshot needs extensions that this node lacks, so the process must end.
     Unusable(String),
+    /// Sends a message to the raft thread.
     Report(RaftInput),
     /// Responds to a client whose entry was handed over at `since`.
     Applied {
@@ -59,7 +66,7 @@ pub(crate) enum Effect {
         applied: AppliedEntry,
         since: Instant,
     },
-    /// The continuation of another caller, together with its result.
+    /// Runs the callback of any other caller.
     Respond(Box<dyn FnOnce() + Send>),
     /// Hashes this snapshot for the divergence check.
     Hash(HashSource, Pin),
@@ -80,12 +87,13 @@ pub(crate) struct Applier {
     writer: Database,
     readers: Arc<Readers>,
     state: Arc<SharedState>,
+    /// Tells the next process which entry was being applied at a crash.
     note: CrashNote,
-    /// The log of the start was discarded, so only the next snapshot catches up with it.
+    /// Entries were discarded during startup, so `Effect::CaughtUp` must wait for a snapshot.
     owes_caught_up: bool,
     /// Entries up to here are applied one by one, to find those that need a damaged page.
     unbatched_to: Index,
-    /// The damaged pages at the last look at the `-wal` file.
+    /// The pages that were known to be damaged when the `-wal` file was last checked.
     wal_checked_for: Vec<u32>,
     /// Set until the entry for which the disk had no room is applied.
     stall: Option<Stall>,
@@ -137,6 +145,7 @@ impl Applier {
         Some(task)
     }
 
+    /// Drops the queued entries, and tells their clients that the outcome is unknown.
     fn discard(&mut self) {
         self.end_stall();
         let response =
@@ -144,8 +153,8 @@ impl Applier {
         self.effects.extend(self.schedule.discard().map(response));
     }
 
-    /// `await_log` returns when all entries that the applier has are durable
-    /// (`node::threads::early_apply`).
+    /// Runs a task. `await_log` blocks until the log has synced the entries, which a sole voter
+    /// begins to execute before that (`node::threads::early_apply`).
     pub fn run(&mut self, task: Task, now: Instant, await_log: &dyn Fn()) {
         let is_halted = self.state.damage.is_halted();
         match task {
@@ -181,6 +190,7 @@ impl Applier {
         }
     }
 
+    /// Applies as much of the batch as possible, responds to those clients, and requeues the rest.
     fn apply(
         &mut self,
         Batch { mut items, mut waiters }: Batch,
@@ -233,6 +243,7 @@ impl Applier {
         }
     }
 
+    /// Executes entries in SQLite, and returns the outcomes of those that were completed.
     fn apply_items(
         &mut self,
         items: &[(LogId, Item)],
@@ -301,8 +312,8 @@ impl Applier {
         self.after_shrink_wal(tidied);
     }
 
-    /// The cluster has let an earlier entry fail. Checks that it failed here too. Call it before
-    /// the skip is applied, for the same reason.
+    /// Quarantines this replica if it has applied an entry that the cluster has skipped. This must
+    /// precede the applying of the skip, so that a crash in between repeats the check.
     fn on_skip(&mut self, entry: LogId) {
         if !self.writer.has_skipped(entry).unwrap_or_else(|fatal| self.stop(&fatal)) {
             self.quarantine(&format!("entry {entry} was applied here, but the cluster skipped it"));
@@ -317,7 +328,7 @@ impl Applier {
         log::info!(target: "store", "the cluster is at feature level {level}, with -fk={foreign_keys}");
         let has_data = self.writer.applied().changed > Index(0)
             || batch.iter().any(|(_, item)| item.has_sql());
-        // The only voter could get a snapshot from nobody.
+        // A sole voter could never leave the quarantine, because nobody can send it a snapshot.
         if own.level == FeatureLevel::FIRST
             && own.foreign_keys != foreign_keys
             && has_data
@@ -329,8 +340,8 @@ impl Applier {
         }
     }
 
-    /// These entries need extensions of SQLite that this node does not have, for example earlier
-    /// versions. Their result is in the leader's database.
+    /// Asks for the leader's snapshot, because the next entries need SQLite extensions that this
+    /// node lacks. A single node can only stop.
     fn take_snapshot_for(&mut self, lack: &str) {
         if self.state.raft.members.lock().len() <= 1 {
             stop_process("the log cannot be applied", &lack);
@@ -346,9 +357,8 @@ impl Applier {
         self.effects.push(Effect::Report(RaftInput::Distrust));
     }
 
-    /// Takes over a snapshot of the leader's database. Running reads finish first, new ones wait.
-    /// If it fails in the middle, the process ends, and the next start finds either the old
-    /// database or the new one.
+    /// Installs a peer's snapshot. If that fails midway, the process ends, and the next start finds
+    /// either the old database or the new one.
     fn install(&mut self, snapshot: ReceivedSnapshot) {
         let ReceivedSnapshot { meta, incoming, done } = snapshot;
         self.state.origin.adopt_offer();
@@ -464,7 +474,7 @@ impl Applier {
         }
     }
 
-    /// `None`: the applier has halted, or the disk is full.
+    /// Syncs the database and returns its last entry. `None`: it is damaged, or the disk is full.
     fn commit_full(&mut self) -> Option<LogId> {
         if self.state.damage.is_halted() {
             return None;
@@ -497,10 +507,11 @@ impl Applier {
         }
     }
 
+    /// Ends the process. If a full disk is the cause, it waits for space and restarts instead.
     fn stop(&self, fatal: &Fatal) -> ! {
         let what = format!("the database {} cannot be maintained", self.writer.file().display());
         let why = format!("{fatal}; {}", fatal.advice());
-        // For as long as the process waits for space.
+        // The wait for space may be long, and the applier must not look busy meanwhile.
         self.state.is_applying.store(false, Ordering::Relaxed);
         self.state.alarms.raise(Alarm::ApplierStopped, "", format!("{what}: {why}"));
         if fatal.is_of_temporary_files() {
@@ -519,7 +530,7 @@ impl Applier {
     }
 }
 
-/// For the mutant: a write stores 8 instead of 7.
+/// A deliberate bug that the simulator must detect: a write stores 8 instead of 7.
 fn alter_a_value(item: &mut Item) {
     if let Item::Encoded(bytes) = item
         && let Ok(mut command) = Command::decode(bytes)

@@ -1,5 +1,6 @@
-//! What the owner of the writing connection shows to the other threads, and how it replaces the
-//! database under them. Members and edge replicas share it.
+//! Publishes the writer's progress to other threads, and replaces the database under its readers.
+//! The applier and edge replicas both call this. A *pin* registers a long-lived read snapshot, such
+//! as a backup's, which must end before the database is replaced.
 
 use crate::node::database::Database;
 use crate::node::snapshots::pins::Pin;
@@ -14,11 +15,11 @@ use std::time::Duration;
 pub(super) const READERS_GRACE: Duration = Duration::from_secs(1);
 
 impl SharedState {
-    /// All that goes with the applied index. Call it before that is published.
+    /// Publishes the metadata of the last applied entry. Call this before publishing its index.
     pub(in crate::node) fn publish_applied(&self, writer: &Writer) {
         let applied = writer.applied();
         self.applier.last_entry_time_us.store(applied.time_us, Ordering::Relaxed);
-        // At level 4, a commit that deviates can have effects that `changed` omits.
+        // At feature level 4, `changed` may omit a commit whose results differed from its client's.
         let changed = applied.changed.max(self.result_mismatch.newest());
         self.applier.changed_index.store(changed.0, Ordering::Relaxed);
         self.applier.last_vacuum_us.store(applied.vacuum_us, Ordering::Relaxed);
@@ -36,8 +37,8 @@ impl SharedState {
         self.upgrade.show(writer.settings());
     }
 
-    /// For the divergence check: the database as it is after exactly the applied entry. `None`:
-    /// this node has no hash in this check.
+    /// Pins the database at the applied entry, so that the divergence check can hash it. `None`:
+    /// this node contributes no hash to that check.
     pub(in crate::node) fn begin_hash(&self, writer: &Writer) -> Option<(HashSource, Pin)> {
         let id = writer.applied().id;
         self.copy.hashes.begin(id.index);
@@ -81,7 +82,7 @@ impl SharedState {
             *self.lost_indexes.lock() = database.lost_indexes()?;
             Ok(())
         });
-        // Also after a failure: the stop may wait long for space, and the node serves reads then.
+        // Reopen even after a failure: the node serves reads while it waits for disk space.
         readers.reopen_if(!swap::is_interrupted(database.file()));
         replaced?;
         self.alarms.clear(Alarm::Damaged, "");

@@ -1,5 +1,6 @@
-//! Decides what the applier does next: which entries share a SQLite transaction, what must wait for
-//! them, and when the database is made durable. A state machine without clock, thread or database.
+//! Turns the applier's inputs ([`Schedule::push`]) into tasks ([`Schedule::next`]). It decides
+//! which entries share a SQLite transaction, and when the database is *made durable*: synced, so
+//! that the Raft log before that point can be dropped. It uses no clock, thread or database.
 
 use super::{ApplierInput, Committed};
 use crate::node::consensus::ReceivedSnapshot;
@@ -24,14 +25,14 @@ const UNCOMPACTED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Debug)]
 pub struct CompactionPolicy {
     pub entries: u64,
-    /// 0: this trigger is off.
+    /// A threshold in applied bytes, checked like `entries` once per `interval`. 0 turns it off.
     pub log_bytes: u64,
     pub interval: Duration,
 }
 
 /// One piece of work on the database.
 pub(crate) enum Task {
-    /// Notes that this entry comes next and alone, because it may have ended the last process.
+    /// Records the next entry in the crash note, so that another crash can be attributed to it.
     Announce(LogId),
     Apply(Batch),
     /// The entry fails instead of being applied.
@@ -44,7 +45,7 @@ pub(crate) enum Task {
     ShrinkWal,
     Install(Box<ReceivedSnapshot>),
     CaughtUp,
-    /// `done` hears whether there was anything new.
+    /// Syncs the database. `done` is told whether anything was applied since the last sync.
     MakeDurable {
         trailing: Option<u64>,
         done: Option<SnapshotDone>,
@@ -52,8 +53,8 @@ pub(crate) enum Task {
     Stop,
 }
 
-/// Entries for one transaction. One that may replace the database is alone, and one after which the
-/// database is checked is the last.
+/// Entries for one transaction. An entry that may replace the database is alone in its batch. An
+/// entry that belongs to a check of the database ends its batch.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub items: Vec<(LogId, Item)>,
@@ -66,12 +67,12 @@ pub(crate) struct Schedule {
     /// The rest of a batch that was applied only in part.
     rest: Option<Batch>,
     entries: VecDeque<Committed>,
-    /// What came after the entries. Nothing else is taken before it is done.
+    /// An input that waits behind `entries`, and blocks further inputs.
     behind: Option<ApplierInput>,
     /// These entries fail instead of being applied: the nodes have agreed on it, or the operator
     /// wants it.
     skips: Vec<LogId>,
-    /// Entries up to here are applied one by one (`node::repair::crash_note`).
+    /// After a crash, entries up to here are applied one by one, to find the one that caused it.
     careful_to: Index,
     announced: Option<LogId>,
     needs_wal_shrink: bool,
@@ -101,7 +102,7 @@ impl Schedule {
         }
     }
 
-    /// Whether it takes another input before the next task.
+    /// Whether `push` may be called before the next task.
     pub fn has_capacity(&self) -> bool {
         self.behind.is_none() && self.entries.len() < BATCH_ENTRIES_MAX
     }
@@ -127,21 +128,21 @@ impl Schedule {
         self.skips.push(entry);
     }
 
-    /// These entries come next.
+    /// Returns the unapplied part of a batch to the front of the queue.
     pub fn put_back(&mut self, rest: Batch) {
         debug_assert!(self.rest.is_none(), "no entry that was put back is lost");
         debug_assert!(!rest.items.is_empty(), "a batch has an entry");
         self.rest = Some(rest);
     }
 
-    /// Drops the entries that wait, and gives their clients. A snapshot or the next start brings
-    /// their result.
+    /// Drops the queued entries, and returns their callbacks. A snapshot or the next start makes up
+    /// for the entries.
     pub fn discard(&mut self) -> impl Iterator<Item = ApplyDone> {
         let begun = self.rest.take().into_iter().flat_map(|rest| rest.waiters).flatten();
         begun.map(|(done, _)| done).chain(self.entries.drain(..).filter_map(|it| it.done))
     }
 
-    /// Gives the clients of the entries that wait. The entries stay.
+    /// Takes the callbacks of the queued entries. The entries stay queued.
     pub fn take_clients(&mut self) -> impl Iterator<Item = ApplyDone> {
         let begun = self.rest.iter_mut().flat_map(|rest| &mut rest.waiters);
         let begun = begun.filter_map(|waiter| waiter.take().map(|(done, _)| done));
@@ -157,7 +158,7 @@ impl Schedule {
         index <= self.durable
     }
 
-    /// The database survives a power cut up to here, and holds nothing more.
+    /// Records that the database was synced with `index` as its last entry.
     pub fn made_durable(&mut self, index: Index) {
         self.durable = index;
         self.bytes_since_durable = 0;
@@ -173,7 +174,7 @@ impl Schedule {
         self.check_at
     }
 
-    /// `applied` is the index of the database, after the task before.
+    /// Returns the next task, if one is due. `applied` is the database's current index.
     pub fn next(&mut self, now: Instant, applied: Index) -> Option<Task> {
         if std::mem::take(&mut self.needs_wal_shrink) && !self.is_durable_to(applied) {
             return Some(Task::ShrinkWal);
@@ -223,14 +224,14 @@ impl Schedule {
             return Task::Skip(self.entries.pop_front().expect("it is the first"));
         }
         let is_careful = first.index <= self.careful_to;
-        // Before the entry is decoded: that may end the process too.
+        // Announce the entry before decoding it, because decoding may crash too.
         if is_careful && self.announced.replace(first) != Some(first) {
             return Task::Announce(first);
         }
         self.batch(if is_careful { 1 } else { self.entries.len().min(BATCH_ENTRIES_MAX) })
     }
 
-    /// At least one entry. It stops before an entry that must fail.
+    /// Takes at least one entry from the queue, and stops before an entry that must be skipped.
     fn batch(&mut self, entries_max: usize) -> Task {
         let mut batch = Batch::default();
         let mut bytes = 0;

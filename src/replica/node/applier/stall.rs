@@ -1,5 +1,6 @@
-//! What the applier does about the disk. Without room for the next entry it has rolled back, and
-//! waits until there is more or the leader refuses the entry. The log goes on meanwhile.
+//! The applier's handling of a full disk. Without room for an entry it rolls back and *stalls*,
+//! until space is freed or the leader refuses the entry on all replicas. Its `SpaceRequest` is
+//! *open* while that decision is outstanding. The Raft log goes on meanwhile.
 
 use super::{Applier, Effect};
 use crate::node::handle::{ApplyDone, NodeError};
@@ -15,22 +16,22 @@ use raft::Index;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Between two attempts. It doubles, because each may fill the disk again.
+/// The backoff between attempts. It doubles, because each attempt may fill the disk again.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// After this time it tries again even if the room seems too small.
+/// After this time the applier retries even if the free space seems too small.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Between two looks at a long `-wal` file.
+/// The time between checks of a long `-wal` file.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Stall {
     shortage: SpaceShortage,
-    /// Otherwise the next attempt is under way.
+    /// False while a retry is under way.
     is_waiting: bool,
-    /// The first look at the time after the last attempt.
+    /// When the current wait began. `stays_stalled` sets it.
     since: Option<Instant>,
     pause: Duration,
-    /// The leader could still refuse the entry at that time.
+    /// Whether the leader could still refuse the entry when the wait began.
     was_open: bool,
     remind_at: Option<Instant>,
     is_durable: bool,
@@ -41,11 +42,11 @@ impl Applier {
         self.stall.as_ref().is_some_and(|stall| stall.is_waiting)
     }
 
-    /// The entry is the first of those that wait. `has_client`: its response is awaited here.
+    /// Stalls at the first queued entry. `has_client`: a client awaits its result on this node.
     pub(super) fn begin_stall(&mut self, shortage: SpaceShortage, has_client: bool) {
         let SpaceShortage { entry, bytes, refusal, marked, is_large, is_queued, .. } = shortage;
         blame_machine();
-        // No other replica can have applied it, and nobody has heard of its result.
+        // A small write may be refused only if no other replica or client can have seen it succeed.
         let is_private = || {
             !is_queued && self.is_alone() && (has_client || !self.note.may_be_acknowledged(entry))
         };
@@ -102,11 +103,11 @@ impl Applier {
             applying.send_reminder(entry);
         }
         if !std::mem::replace(&mut stall.is_durable, true) {
-            // So that the log before it can be dropped.
+            // Sync once per wait, so that old log segments can be dropped to free space.
             self.make_durable(None, None);
         }
         if !is_open && !self.state.raft.is_leader.load(Ordering::Acquire) {
-            // Other nodes apply their entries long before this one.
+            // Do not keep clients waiting here: other nodes apply their writes much sooner.
             let response = |done: ApplyDone| {
                 Effect::Respond(Box::new(|| done(Err(NodeError::LeadershipLost))))
             };
@@ -122,7 +123,7 @@ impl Applier {
         }
     }
 
-    /// Call it after entries were applied without a shortage.
+    /// Ends the stall if the entry that caused it is now applied.
     pub(super) fn note_progress(&mut self) {
         let applied = self.writer.applied().id.index;
         if self.stall.as_ref().is_some_and(|stall| stall.shortage.entry <= applied) {
@@ -140,8 +141,8 @@ impl Applier {
         }
     }
 
-    /// Truncates a long `-wal` file on a tight disk, also while nothing is written. Gives the time
-    /// of the next look.
+    /// Truncates a long `-wal` file on a nearly full disk, even while nothing is written. Returns
+    /// the time of the next check, if one is needed.
     pub fn watch_wal(&mut self, now: Instant) -> Option<Instant> {
         let room = self.state.space.room()?.clone();
         if self.trim_at.is_some_and(|at| now >= at) && !self.state.damage.is_proven() {
@@ -164,18 +165,18 @@ impl Applier {
         self.trim_at.filter(|at| *at > now)
     }
 
-    /// The `-wal` file may have grown.
+    /// Schedules a check of the `-wal` file, which may have grown.
     pub(super) fn expect_long_wal(&mut self, now: Instant) {
         self.trim_at.get_or_insert(now + TRIM_INTERVAL);
     }
 
-    /// Whether the failure is one that space will end. The writer can go on then.
+    /// Resets the writer if a full disk caused the error. Returns whether the writer can go on.
     pub(super) fn survives(&mut self, fatal: &Fatal) -> bool {
         let room = self.state.space.room().filter(|_| fatal.is_of_full_disk());
         room.inspect(|room| room.note_refusal()).is_some() && self.writer.start_over().is_ok()
     }
 
-    /// See `snapshot_space`.
+    /// Frees disk space for an incoming snapshot, if `space::snapshot_space` has asked for that.
     pub(super) fn run_space_task(&mut self) {
         let space_task = self.state.space_task.lock().take();
         let may_vacate =

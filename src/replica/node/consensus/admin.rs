@@ -1,4 +1,5 @@
-//! What operators ask for: to change the members, and to hand over the leadership.
+//! Passes membership changes and leadership transfers to the Raft core (`replica`), and reports
+//! their outcome to the caller of `NodeHandle`. Runs on the raft thread.
 
 use super::Consensus;
 use crate::node::handle::{AdminError, AppliedEntry, ChangeDone, NodeError, TransferDone};
@@ -7,7 +8,7 @@ use raft::{Change, ChangeError, NodeId, RoleChange, RoleKind, TransferError};
 impl Consensus {
     pub(super) fn change_membership(&mut self, change: Change, done: ChangeDone) {
         match self.replica.change_membership(change) {
-            // It is the last entry of the log, so it comes after all proposals.
+            // The change is now the last entry of the log, so `pending` stays in log order.
             Ok(id) => self.pending.push(
                 id,
                 Box::new(move |applied| {

@@ -1,18 +1,19 @@
-//! A leader whose heartbeats pass while its entries do not, as on a link with a wrong MTU, would
-//! lead for ever and commit nothing. It first tries new connections, and then gives way.
+//! Detects a *blocked* leader: its heartbeats arrive but its entries do not, as on a link with a
+//! wrong MTU. It would lead for ever and commit nothing. So it reconnects, and if that does not
+//! help it *gives way*: it steps down and sits out the election. Each round calls `check_blockage`.
 
 use super::{Consensus, Effect, Links};
 use raft::{Envelope, Index, Message, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Time is counted in checks, so that a pause of this node does not count.
+/// The least time between checks. Timeouts count checks, so a pause of this node triggers none.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// A voter is blocked after so many checks without a sign that data reaches it.
 const QUIET_CHECKS: u32 = 10;
 /// If the voters are blocked again within so many checks, the new connections have not helped.
 const RELAPSE_CHECKS: u32 = 3 * QUIET_CHECKS;
-/// A follower cannot see whether its links are repaired, and each try may stop the writes again.
+/// How long a node that gave way reports itself unfit to lead. It cannot test its links meanwhile.
 const SUSPICION_TIME: Duration = Duration::from_secs(300);
 /// A leader that gives way has the longest log, and would win again. So it leaves this many
 /// election timeouts to the other voters.
@@ -90,7 +91,7 @@ impl Consensus {
                 continue;
             }
             responding += 1;
-            // Another leader would have to wait for such a voter too.
+            // A voter without disk space is not blocked: another leader would wait for it too.
             let is_busy = self.state.space.short_peers().contains(&peer.id);
             let signs = (peer.matched, links.figures(&peer.id).receipts);
             let (seen, since) =

@@ -1,5 +1,5 @@
-//! A replica that knows that it differs from its leader's lets the other voters go first. It may
-//! have the only complete log, so it waits only for a while.
+//! Keeps a follower from standing for election while its data is known to differ from the leader's.
+//! It may have the only complete log, so the other voters get only a head start.
 
 use super::Consensus;
 use raft::{Replica, RoleKind};
@@ -8,7 +8,7 @@ use std::time::Duration;
 const HEAD_START: Duration = Duration::from_secs(3);
 
 impl Consensus {
-    /// Lets the timeouts of the replica run out.
+    /// Fires the timeouts of the Raft core. Every round of the consensus machine calls this.
     pub(super) fn tick(&mut self) {
         if self.replica.leader().is_some() {
             self.leader_known_at = self.now.at;
@@ -19,20 +19,20 @@ impl Consensus {
         self.without_campaign(yields_election, |it| it.tick(now_ms));
     }
 
-    /// Whether it refuses to take over from the leader. That ends soon, because the leader may be
-    /// the replica that is wrong.
+    /// Whether this node refuses a leadership transfer. It does so only briefly, because the leader
+    /// may be the replica that is wrong.
     pub(super) fn declines_transfer(&self) -> bool {
         self.state.agreement.differed_at().is_some_and(|at| self.now.at < at + HEAD_START)
     }
 
-    /// With `yields_election`, the replica starts no election in `step`.
+    /// Runs `step` on the Raft core, which starts no election meanwhile if `yields_election`.
     pub(super) fn without_campaign<T>(
         &mut self,
         yields_election: bool,
         step: impl FnOnce(&mut Replica) -> T,
     ) -> T {
-        // A candidacy that a transfer has begun goes on. In a quarantine, the trust is not ours to
-        // give back.
+        // Raft does not campaign while it distrusts its state machine. A quarantined replica must
+        // not regain trust here, and a candidacy that a transfer has begun must go on.
         let is_follower = self.replica.role() == RoleKind::Follower;
         if !yields_election || !is_follower || self.state.copy.quarantine.is_on() {
             return step(&mut self.replica);

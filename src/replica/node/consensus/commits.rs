@@ -1,4 +1,6 @@
-//! The one place that decides whether an interactive transaction commits.
+//! Decides on the leader whether an interactive transaction commits; `proposals` calls it. To
+//! *validate* a transaction is to run it again on the newest data. A *winner* gets the results that
+//! its client saw, and a *loser* has a conflict.
 //!
 //! A commit names its base: the index against which its results are known to hold. If no write lies
 //! behind that index in the log, it is proposed at once. All others are validated in groups:
@@ -7,8 +9,8 @@
 //! 2. When all proposed writes are applied, the validator runs the waiting transactions.
 //! 3. The winners are proposed in that order, each naming the one before. The window closes.
 //!
-//! A reservation of rowids is a write only for transactions whose rowids are not reserved. For the
-//! others it neither calls for a validation nor waits for one.
+//! A reservation of rowids (`rowid_cache`) counts as a write only for transactions that do not
+//! reserve theirs. For *concurrent* ones, which do, it neither causes a validation nor awaits one.
 //!
 //! A loser gets no entry, unless an earlier attempt of it may be in the log. Then only the log can
 //! say that it is not committed, so it gets an entry without steps under its request id.
@@ -35,7 +37,7 @@ pub(super) struct Commits {
     /// The last write that this node has proposed, and the last reservation of rowids.
     last_write: LogId,
     last_reservation: LogId,
-    /// In order of arrival.
+    /// Transactions that await validation, in order of arrival.
     waiting: VecDeque<Candidate>,
     window: Window,
 }
@@ -61,7 +63,7 @@ enum Window {
 }
 
 impl Commits {
-    /// The payload has become this entry.
+    /// Records that `payload` was appended to the log as entry `id`.
     pub(super) fn note_proposal(&mut self, id: LogId, payload: &[u8]) {
         debug_assert!(
             (id.term, id.index) > (self.last_write.term, self.last_write.index),
@@ -76,7 +78,7 @@ impl Commits {
 
     /// Whether this proposal must wait for the end of the window.
     pub(super) fn holds_back(&self, payload: &[u8]) -> bool {
-        // An entry that is withheld would keep the window open until it is skipped.
+        // A skip must pass: the window may be waiting for the very entry that it skips.
         self.is_window_open()
             && codec::is_write(payload)
             && codec::skipped(payload).is_none()
@@ -111,7 +113,7 @@ impl Commits {
         self.waiting.len()
     }
 
-    /// Nothing of them is proposed. The validator may still respond, so its window stays.
+    /// Fails all unproposed transactions. A running validation keeps its window until it responds.
     pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
         let mut refused: Vec<_> = self.waiting.drain(..).collect();
         match std::mem::take(&mut self.window) {
@@ -127,7 +129,7 @@ impl Commits {
             .for_each(|candidate| effects.respond(candidate.done, Err(error.clone())));
     }
 
-    /// The validator has judged the first transactions of its group.
+    /// Takes the results for a prefix of the group. The rest waits for the next window.
     pub(super) fn take_verdicts(
         &mut self,
         verdicts: Vec<Result<(), Rejection>>,
@@ -168,7 +170,7 @@ impl Candidate {
 }
 
 impl Consensus {
-    /// The driver can carry out [`Effect::Validate`]. Otherwise such commits are refused.
+    /// Declares that the driver supports [`Effect::Validate`]. Commits that need it fail otherwise.
     pub fn enable_validation(&mut self) {
         self.commits.has_validator = true;
     }
@@ -190,14 +192,14 @@ impl Consensus {
         if counts { write.index.max(reservation.index) } else { write.index }
     }
 
-    /// Takes a proposal if it is a commit, and otherwise gives it back.
+    /// Proposes a commit or queues it for validation. `Err` hands any other proposal back.
     pub(super) fn take_commit(&mut self, held: Held) -> Result<(), Held> {
         if !self.replica.is_leader() || !codec::is_commit(&held.payload) {
             return Err(held);
         }
         let candidate = Candidate::of(held);
         let current = self.base_needed(!candidate.commit.is_concurrent)..=self.replica.last().index;
-        // Its statements were judged by the grants of their time, which may have changed since.
+        // A restricted user's grants may have changed since the statements ran, so always validate.
         let is_restricted = candidate.request.as_ref().is_some_and(|id| id.sender.grants.is_some());
         let holds = current.contains(&candidate.commit.base) && !is_restricted
             || mutant!("commit_without_validation");
@@ -228,7 +230,7 @@ impl Consensus {
         {
             if verdict.is_ok() && !self.has_witnesses(&candidate.commit) {
                 verdict = Err(SqlError::new(Code::BUSY, TEXT_NO_WITNESS).into());
-                // The later verdicts rest on its writes.
+                // The later transactions were validated on top of this one's writes.
                 self.commits.wait_again(judged.drain(..).map(|(candidate, _)| candidate));
             }
             if let (Err(rejection), false) = (&verdict, candidate.commit.is_resent) {
@@ -245,7 +247,7 @@ impl Consensus {
             debug_assert!(follows < Some(index), "winners are logged in the order of validation");
             follows = if verdict.is_ok() { Some(index) } else { follows };
         }
-        // Their verdicts rest on a log that has not come about.
+        // The remaining results assumed another order of writes, so validate those again.
         self.commits.wait_again(judged.into_iter().map(|(candidate, _)| candidate));
         self.proposals.release_from_window();
     }

@@ -1,5 +1,6 @@
-//! Decides whether a long statement commits (`sql::monitor::applying`), and reads such decisions
-//! ahead.
+//! Logs the leader's *decisions*: entries that tell all replicas whether a long statement or a
+//! large transaction of an earlier entry commits. Appliers wait for them in the middle of that
+//! entry (`sql::monitor::applying`), so each round passes them on ahead of the log order.
 //!
 //! The leader logs "done" when the statement has ended in its own applier, and "cancelled" if that
 //! is wanted before. It logs nothing about a statement that its log has decided already, so each
@@ -7,7 +8,8 @@
 //!
 //! A large transaction fits if the leader has prepared it and a quorum has room for it. A leader
 //! without room hands over if a quorum has more, and refuses it otherwise. It must also leave room
-//! for the writes behind it in the log that cannot be refused.
+//! for the writes behind it in the log that cannot be refused. A small write can be refused only if
+//! the leader has *marked* its entry (`sql::apply::marks`).
 
 use super::Consensus;
 use ferrolite_base::command::{
@@ -21,7 +23,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// How long a new leader waits for reports. A voter with `-disk-min-free 0` sends none.
+/// How long a new leader awaits reports of free space. A voter with `-disk-min-free 0` sends none.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a leader without room waits for its successor before it refuses the write.
 const HAND_OVER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -29,7 +31,7 @@ const HAND_OVER_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 struct Logged {
     at: Index,
-    /// The sequence number of its append; 0: it was in the log at the start.
+    /// The sequence number of the append that wrote the decision, or 0 if it predates this process.
     append: u64,
     decision: Decision,
 }
@@ -40,9 +42,9 @@ pub(crate) struct Decisions {
     in_log: Vec<Logged>,
     /// The writes without a mark that are not applied yet.
     unmarked: VecDeque<Index>,
-    /// Until when this leader waits for the reports of its voters in this term; `None`: no longer.
+    /// A term, and its deadline for the voters' reports of free space. `None`: the wait is over.
     awaits_reports: (Term, Option<Instant>),
-    /// When the open case times out.
+    /// When the undecided statement times out.
     pub(super) due_at: Option<Instant>,
     /// The write for which this node has last tried to hand the leadership over, and when.
     handed_over: Option<(StatementId, Instant)>,
@@ -93,12 +95,13 @@ impl Consensus {
         self.state.applying.decided(in_log.extract_if(.., is_final).map(|it| it.decision));
     }
 
+    /// On the leader, logs the decisions that its own applier or a follower's is waiting for.
     pub(super) fn decide(&mut self) {
         let applying = &self.state.applying;
         let case = applying.undecided_statement();
         let reminder = applying.take_reminder();
         self.skips.decisions.due_at = None;
-        // After a refusal the applier begins anew, and an exemption may rule out a refusal.
+        // Let a pending refusal or exemption settle first: either changes what is left to decide.
         let changes_cases = |it: Decision| matches!(it.ending, Ending::NoSpace | Ending::Exempt);
         if !self.replica.is_leader() || self.skips.decisions.all().any(changes_cases) {
             return;
@@ -128,8 +131,8 @@ impl Consensus {
         }
     }
 
-    /// Whether a quorum has told this leader its room. One with a large disk could otherwise fill
-    /// those of all others right after its election.
+    /// Whether a quorum has reported its free space, or the wait for that is over. A new leader
+    /// with a large disk could otherwise fill the disks of all followers.
     pub(super) fn knows_room(&mut self) -> bool {
         let (term, until) = &mut self.skips.decisions.awaits_reports;
         if std::mem::replace(term, self.replica.term()) != *term {
@@ -146,6 +149,7 @@ impl Consensus {
         until.is_none()
     }
 
+    /// Logs whether a transaction fits on the disks, unless this leader must wait or hand over.
     fn decide_space(&mut self, case: SpaceRequest) {
         let SpaceRequest { commit, refusal, bytes, is_large, is_short, .. } = case;
         let decisions = &self.skips.decisions;
@@ -157,7 +161,7 @@ impl Consensus {
         let is_alone = self.replica.membership().is_some_and(|(_, it)| it.members().len() == 1);
         let refusal = refusal.filter(|id| !decisions.all().any(|it| it.rules_out_refusal(*id)));
         let (statement, lack) = match refusal {
-            // Its applier must hear that it is not refused, as a node has joined meanwhile.
+            // Only a single node may refuse this write, and another has joined meanwhile.
             Some(_) if !is_large && !is_alone => (commit, None),
             Some(id) if is_short && self.hands_over(id, bytes) => return,
             Some(id) if is_short => (id, Some("this node has no room for it".to_owned())),
@@ -177,13 +181,13 @@ impl Consensus {
         }
     }
 
-    /// What the writes behind this entry may add to the database without asking.
+    /// The most bytes that the unmarked writes after `entry` may add to the database.
     fn promised_after(&self, entry: Index) -> u64 {
         let unmarked = &self.skips.decisions.unmarked;
         (unmarked.len() - unmarked.partition_point(|at| *at <= entry)) as u64 * REFUSABLE_BYTES
     }
 
-    /// Why a transaction that this node has prepared does not fit.
+    /// Why a transaction that this node has prepared does not fit on a quorum. `None`: it fits.
     fn lack_for(&self, case: SpaceRequest) -> Option<String> {
         let SpaceRequest { commit, bytes, growth, marked, .. } = case;
         if growth == 0 {
@@ -198,7 +202,7 @@ impl Consensus {
         })
     }
 
-    /// Spares the next small transactions of the entry their decisions, as far as there is room.
+    /// Lets as many of the entry's next small transactions as fit commit without a decision.
     fn exempt_after(&mut self, case: SpaceRequest) {
         let SpaceRequest { commit, refusal, growth, .. } = case;
         if commit.number == u32::MAX || self.state.upgrade.level() < FeatureLevel::SEVENTH {
@@ -207,14 +211,14 @@ impl Consensus {
         let count = self.state.small_writes_after(growth + self.promised_after(commit.entry));
         let number = u32::try_from(u64::from(commit.number) + count).unwrap_or(u32::MAX);
         let before = self.state.applying.exempt_to(commit.entry).max(commit.number);
-        // Only where every replica waits can none have used the rest of the earlier exemption.
+        // An exemption may shrink only while every replica waits, so that none has used the rest.
         if number > before || number < before && refusal.is_some() {
             let statement = StatementId { number, ..commit };
             self.propose_decision(Decision { statement, ending: Ending::Exempt });
         }
     }
 
-    /// Whether another node is about to lead and to decide.
+    /// Hands the leadership to a voter with more space. Returns whether to wait for that transfer.
     fn hands_over(&mut self, id: StatementId, bytes: u64) -> bool {
         let now = self.now.at;
         if let Some((_, since)) = self.skips.decisions.handed_over.filter(|it| it.0 == id) {
@@ -227,8 +231,8 @@ impl Consensus {
         true
     }
 
-    /// It passes the writes that wait, because they wait for it. During a transfer of the
-    /// leadership it is refused, and a later round tries again.
+    /// Logs a decision unless the statement has one. It bypasses the queued writes, which depend on
+    /// it. During a leadership transfer the proposal fails, and a later round retries.
     fn log_decision(&mut self, statement: StatementId, ending: Ending) {
         if self.skips.decisions.all().any(|it| it.statement >= statement) {
             return;

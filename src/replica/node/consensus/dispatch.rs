@@ -1,4 +1,5 @@
-//! Hands entries to the log and, when they are committed, to the applier.
+//! At the end of each round, sends new entries to the log's thread and committed ones to the
+//! applier. It also decides when a restarted node has *caught up*, and so may serve reads.
 
 use super::{Consensus, Effect};
 use crate::node::applier::{ApplierInput, Committed};
@@ -28,8 +29,8 @@ impl Consensus {
         }
     }
 
-    /// The entries of this append for the applier, if it may have them before they are durable
-    /// (`node::threads::early_apply`). Call it before the log gets the append.
+    /// Returns the entries that a sole voter may execute while the log syncs them. A *gate* delays
+    /// their COMMIT until the sync (`node::threads::early_apply`). Call this before the append.
     fn early_entries(&mut self, append: &Append) -> Option<ApplierInput> {
         let first = append.entries.first()?.id;
         // The gate is closed only for these entries, so the applier must be done with all others.
@@ -56,12 +57,12 @@ impl Consensus {
         Some(ApplierInput::Committed(entries.collect()))
     }
 
-    /// Searches for entries that must fail. Call it before anything is handed to the applier.
+    /// Tells the applier which entries to skip, and withholds undecided ones. Precedes `hand_over`.
     pub(super) fn settle_skips(&mut self) {
         for entry in self.skips.decided(self.replica.commit(), self.replica.handed_over()) {
             self.send_applier(ApplierInput::Skip(entry));
         }
-        // The snapshot would otherwise be outdated on arrival.
+        // Apply nothing while a snapshot is awaited, or it would be outdated on arrival.
         let for_repair = self.awaits_snapshot().then(|| self.replica.handed_over().next());
         self.replica.withhold_from(for_repair.or(self.skips.withheld_from()));
         if !self.skips.is_waiting() && self.state.copy.suspect.lock().is_some() {
@@ -69,7 +70,7 @@ impl Consensus {
         }
     }
 
-    /// `in_log` comes first, and must be read back from the log.
+    /// Sends committed entries to the applier: first `in_log`, from disk, and then `committed`.
     pub(super) fn hand_over(&mut self, in_log: Option<LogRange>, committed: Vec<Entry>) {
         if let Some(range) = in_log {
             debug_assert!(
@@ -109,8 +110,8 @@ impl Consensus {
         self.replay.send(input, &mut self.effects);
     }
 
-    /// Once the log that was there at the start is with the applier, reads do not show the past any
-    /// more.
+    /// Marks the node as caught up once the log that it had at startup is with the applier. Before
+    /// that is applied, reads could return older data than they did before the restart.
     pub(super) fn check_caught_up(&mut self) {
         if self.caught_up {
             return;
@@ -118,7 +119,7 @@ impl Consensus {
         // Another leader may have removed entries that were never committed.
         let mut goal = self.log.last_at_start.min(self.replica.last().index);
         if self.state.is_set_back.load(Ordering::Relaxed) {
-            // If its log was set aside, all that it had shown precedes the entry that took it back.
+            // A node that has rejoined with an empty log must reach the entry that readmitted it.
             goal = self.replica.membership().map_or(goal, |(since, _)| since.max(goal));
         }
         let settled = match self.replica.is_leader() {

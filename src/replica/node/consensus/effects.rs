@@ -1,4 +1,5 @@
-//! What the consensus machine asks its driver to do.
+//! The outputs of the consensus machine. It does no I/O itself, so each *round* (one pass over its
+//! inputs) leaves effects for its driver, `node::threads::raft_thread`.
 
 use crate::node::applier::ApplierInput;
 use crate::node::threads::validator::Group;
@@ -6,7 +7,7 @@ use crate::node::threads::wal_thread::WalInput;
 use raft::{Contact, Envelope, NodeId};
 use std::time::Instant;
 
-/// The driver carries them out in order.
+/// An action for the driver, which must keep the order of the effects.
 pub(crate) enum Effect {
     Log(WalInput),
     Apply(ApplierInput),
@@ -15,7 +16,7 @@ pub(crate) enum Effect {
     CloseGate {
         append: u64,
     },
-    /// Completed by `RaftInput::Validated`.
+    /// Checks transactions for conflicts. `RaftInput::Validated` brings the results.
     Validate(Group),
     /// The nodes to which connections are kept from now on.
     Connect(Vec<Contact>),
@@ -27,7 +28,7 @@ pub(crate) enum Effect {
         peer: NodeId,
         address: String,
     },
-    /// The continuation of a caller, together with its result.
+    /// Runs a caller's callback with its result.
     Respond(Box<dyn FnOnce() + Send>),
 }
 
@@ -51,7 +52,7 @@ impl Effects {
 /// When the next round is due, if no input comes first.
 pub(crate) struct Wait {
     pub until: Instant,
-    /// It is also due when the applier has advanced.
+    /// Whether progress of the applier should also start a round.
     pub for_applied: bool,
     /// New proposals would only wait for the next batch, so they need no round of their own.
     pub gathers: bool,

@@ -1,4 +1,5 @@
-//! A node judges whether it would be a good leader (`node::leadership`).
+//! Judges periodically whether this node is *fit* to lead: healthy and up to date. A leader reads
+//! the result before it hands over to a voter of higher priority (`node::leadership`).
 
 use super::Consensus;
 use crate::node::leadership::Backoff;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// A fit node has applied what was committed this long ago.
 const LAG_MAX: Duration = Duration::from_secs(1);
-/// A node that has known no leader for longer was away. An election takes less.
+/// A node without a leader for this long counts as cut off, because an election takes less.
 const ABSENCE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -58,7 +59,7 @@ impl Consensus {
         }
     }
 
-    /// Whatever has cost this node the leadership may do so again.
+    /// Backs off after an involuntary loss of the leadership, because its cause may recur.
     pub(super) fn note_lost_leadership(&mut self) {
         if !self.state.leadership.is_yielding.load(Ordering::Acquire) {
             self.fitness.backoff.fail(self.now.at);

@@ -1,4 +1,5 @@
-//! The inputs of the consensus machine.
+//! The inputs of the consensus machine: the time, and the messages that other threads send to the
+//! raft thread. In the names of the variants, a *turn* is the write lock and a *copy* a snapshot.
 
 use crate::node::handle::{
     AdminError, ApplyDone, ChangeDone, NodeError, ReadDone, SnapshotDone, TransferDone,
@@ -13,11 +14,11 @@ use raft::{
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The time of a round, on all clocks.
+/// The time of a round (one pass over the inputs), on all clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Now {
     pub at: Instant,
-    /// See `clock::boot_now`.
+    /// Unlike `at`, this clock also advances while the machine is suspended.
     pub boot: Instant,
     /// Microseconds since the Unix epoch.
     pub wall_us: i64,
@@ -36,9 +37,10 @@ pub enum RaftInput {
         done: ApplyDone,
     },
     ReadIndex(ReadDone),
-    /// A transaction asks for the write lock, keeps it, or gives it back.
+    /// The transaction with this id asks for the write lock.
     TakeTurn(u64, ReadDone),
     RenewTurn(u64),
+    /// Like `RenewTurn`, for a migration, which does not lose the lock to waiting writes.
     HoldWriteLock(u64),
     EndTurn(u64),
     /// From the thread `validate`: whether each of the first transactions of its group commits.
@@ -66,6 +68,7 @@ pub enum RaftInput {
     },
     /// From the network: a peer's connection has ended.
     LostContact(NodeId),
+    /// Sync the database, and drop the log except for `trailing` entries.
     Snapshot {
         trailing: Option<u64>,
         done: SnapshotDone,
@@ -82,7 +85,7 @@ pub enum RaftInput {
         range: LogRange,
         done: LogReadDone,
     },
-    /// From the WAL thread: entries that were asked for.
+    /// From the WAL thread: entries that were read back for the applier.
     Entries(Vec<Entry>),
     /// From the WAL thread: entries for a peer that is behind.
     PeerEntries {
@@ -99,26 +102,25 @@ pub enum RaftInput {
         durable: LogId,
         trailing: Option<u64>,
     },
-    /// From the applier: something was applied, and this thread waits for that.
+    /// Only wakes the raft thread, for example because the applier has advanced.
     Applied,
     /// From a peer: it needs a snapshot of the database, even if the log would be enough.
     CopyWanted(NodeId),
-    /// From a snapshot's thread: what it contains.
+    /// From the thread that sends a snapshot: `last` is the last entry in it.
     CopyBegun {
         peer: NodeId,
         last: LogId,
     },
-    /// From a snapshot's thread, at its end: the peer has taken the snapshot over, or the reason
-    /// why not.
+    /// From the same thread: the peer has installed the snapshot, or the transfer has failed.
     CopyEnded {
         peer: NodeId,
         sent: Result<LogId, String>,
     },
     /// From a peer: a snapshot of its database.
     CopyArrived(Box<ReceivedSnapshot>),
-    /// From the applier: the database is that snapshot now.
+    /// From the applier: this snapshot has replaced the database.
     CopyInstalled(SnapshotMeta),
-    /// The database differs from the others.
+    /// The database differs from the other replicas, so this node must not be elected.
     Distrust,
     /// Apply the entry that was withheld because it had ended this process.
     TryAgain,
@@ -126,7 +128,7 @@ pub enum RaftInput {
 }
 
 impl RaftInput {
-    /// Responds to an input that this thread did not take.
+    /// Fails the caller of an input that the raft thread will not process.
     pub fn refuse(self, error: NodeError) {
         match self {
             RaftInput::Propose { done, .. } => done(Err(error)),
@@ -142,7 +144,7 @@ impl RaftInput {
     }
 }
 
-/// A complete snapshot of the database that has arrived. `done` hears whether it was taken over.
+/// A snapshot that has arrived completely. `done` is told whether it was installed.
 pub struct ReceivedSnapshot {
     pub meta: SnapshotMeta,
     pub incoming: Incoming,

@@ -1,5 +1,5 @@
-//! What a leader concludes about peers that are behind: whether they advance, and whether the log
-//! or a snapshot is the cheaper way for them.
+//! The leader's bookkeeping about followers that lag, for `peers`: whether each makes progress, and
+//! whether the log or a snapshot is the cheaper way to catch up.
 
 use raft::{Entry, Index};
 use std::collections::VecDeque;
@@ -10,6 +10,7 @@ const STALL_MS: u64 = 60_000;
 const FAILURES_MAX: u32 = 5;
 /// A shorter log is never worth a snapshot.
 const BACKLOG_BYTES_MIN: u64 = 8 << 20;
+/// The backlog is sampled once per this many bytes.
 const MARK_BYTES: u64 = 256 << 10;
 const MARKS_MAX: usize = 2048;
 
@@ -22,8 +23,8 @@ pub(super) struct PeerProgress {
 }
 
 impl PeerProgress {
-    /// `receipts` rises while a large entry or a snapshot reaches the peer. Returns whether the
-    /// peer has advanced, or needs nothing.
+    /// Returns whether the peer has advanced or is up to date. It has acknowledged `matched` of a
+    /// log that ends at `last`. `receipts` rises while a large entry or a snapshot reaches it.
     pub(super) fn note(
         &mut self,
         now_ms: u64,
@@ -48,7 +49,7 @@ impl PeerProgress {
 #[derive(Default)]
 pub(super) struct Backlog {
     bytes: u64,
-    /// The sum of bytes up to some entries.
+    /// Samples of an entry's index and the total bytes up to it.
     marks: VecDeque<(Index, u64)>,
 }
 
@@ -63,8 +64,8 @@ impl Backlog {
         self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
     }
 
-    /// The log from before this index up to `applied` is clearly larger than the database. Clearly,
-    /// because statements compress better than pages.
+    /// The index before which a follower is better served by a snapshot, or 0. The log from there
+    /// to `applied` is twice the database's size, because statements compress better than pages.
     pub(super) fn snapshot_cheaper_before(&self, applied: Index, database_bytes: u64) -> Index {
         let mut marks = self.marks.iter().rev().skip_while(|(index, _)| *index > applied);
         let end = marks.next().map_or(0, |(_, sum)| *sum);

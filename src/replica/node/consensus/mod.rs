@@ -1,14 +1,14 @@
-//! The decisions of a node around its [`Replica`], as a state machine without clock, thread or
-//! socket. A round takes the time and the inputs that have arrived, and leaves [`Effect`]s.
-//! `node::threads::raft_thread` drives it, in the server and in the simulator.
+//! The consensus machine: wraps the Raft core ([`Replica`]) with batching, transactions and
+//! snapshots, without clock, thread or socket. A *round* takes the time and the new inputs, and
+//! leaves [`Effect`]s. `node::threads::raft_thread` drives it, in the server and in the simulator.
 //!
-//! It also reads what the other parts show in [`SharedState`], and shows its own state there before
+//! It reads the progress of other threads from [`SharedState`], and publishes its own there before
 //! any effect of the round is carried out.
 //!
-//! Reading order: `input`, `effects`, [`Consensus::round`]. Then the way of a write: `proposals`,
-//! `pending`, `dispatch`. Then `reads`, `write_lock`, `commits` and `rowid_cache`
-//! (transactions), `decisions` (long statements), `peers`, `pauses`, `snapshots`, `admin`,
-//! `fitness`, `blockage`.
+//! Begin with `input`, `effects` and [`Consensus::round`]. A write passes `proposals`, `pending`
+//! and `dispatch`, which uses `replay`, `skips` and `decisions`. Reads use `reads` and `pauses`.
+//! Transactions use `write_lock`, `commits` and `rowid_cache`. Followers are served by `peers`,
+//! `lag` and `snapshots`. Who leads is steered by `admin`, `candidacy`, `fitness` and `blockage`.
 
 mod admin;
 mod blockage;
@@ -91,7 +91,7 @@ pub(crate) struct Consensus {
     blockage: blockage::Blockage,
     fitness: fitness::FitnessRecord,
     snapshots: snapshots::Snapshots,
-    /// Waits for the end of a transfer of the leadership that was begun here.
+    /// The callback of the leadership transfer that this node has begun.
     transferring: Option<TransferDone>,
     /// Keeps the order of what goes to the applier.
     replay: replay::Replay,
@@ -114,7 +114,7 @@ pub(crate) struct Consensus {
 }
 
 impl Consensus {
-    /// With `retires_when_removed`, a removed node says that it is shut down.
+    /// With `retires_when_removed`, a node that is removed from the cluster reports `Shutdown`.
     pub fn new(
         replica: Replica,
         state: Arc<SharedState>,
@@ -154,7 +154,7 @@ impl Consensus {
         }
     }
 
-    /// Sets the entries that must not be applied, as the log and the last process tell.
+    /// Sets the entries that must not be applied, which startup found in the log and crash note.
     pub fn set_skips(&mut self, skips: Skips) {
         self.skips = skips;
     }
@@ -172,6 +172,7 @@ impl Consensus {
         self.follow_replica();
     }
 
+    /// Handles the inputs and timeouts, proposes what is due, and returns when to run again.
     pub fn round(
         &mut self,
         now: Now,
@@ -278,8 +279,8 @@ impl Consensus {
         }
     }
 
-    /// The applied index may be higher than the index handed over: a snapshot has just been
-    /// installed, and the replica does not know it yet.
+    /// Tells the Raft core what is applied, up to what it has handed over. The database is ahead of
+    /// that when a snapshot has just been installed.
     fn report_applied(&mut self) {
         let before = std::mem::replace(&mut self.applied_seen, self.state.applier.applied.get());
         if self.applied_seen > before && self.replica.is_leader() {

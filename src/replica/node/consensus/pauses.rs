@@ -1,17 +1,18 @@
-//! Notices that this node was suspended or stopped. What it then finds in its sockets and its inbox
-//! may be as old as the pause, so that proves neither a recent contact nor that it still leads.
+//! Detects from a late round of the raft thread that the process was suspended. Buffered messages
+//! may then be as old as the pause, so they prove neither recent contact nor leadership. The
+//! findings go to `node::state::freshness`, where reads check how stale their data may be.
 
 use super::Consensus;
 use raft::{LogId, Message, ReadToken};
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// A round that is so late follows a pause.
+/// A round that is this late counts as following a pause.
 const PAUSE_MS_MIN: u64 = 500;
-/// So long after a pause, a message may be one that has waited.
+/// For this long after a pause, messages are assumed to come from the buffers.
 const DRAIN_MS: u64 = 1000;
 
-/// Times are those of `node::state::freshness`.
+/// Times are milliseconds since startup, on the clock that includes suspends.
 #[derive(Default)]
 pub(super) struct Pauses {
     /// The time of the current round, and the latest time for the next.
@@ -30,7 +31,7 @@ impl Pauses {
 }
 
 impl Consensus {
-    /// Call it first in a round.
+    /// Begins a round. After a pause, a leader asks a quorum to confirm that it still leads.
     pub(super) fn detect_pause(&mut self) {
         let pauses = &mut self.pauses;
         let now_ms = self.state.boot_ms(self.now.boot);
@@ -46,7 +47,7 @@ impl Consensus {
         }
     }
 
-    /// Call it last in a round, with the time for the next.
+    /// Ends a round. Reads may trust this node's leadership until the round due `at` is overdue.
     pub(super) fn expect_round(&mut self, at: Instant) {
         let wait_ms = at.saturating_duration_since(self.now.at).as_millis() as u64;
         self.pauses.overdue_ms = Some(self.pauses.now_ms + wait_ms + PAUSE_MS_MIN);
@@ -56,13 +57,13 @@ impl Consensus {
         }
     }
 
-    /// An election is as good a proof.
+    /// Records a won election, which proves the leadership as a confirmed read does.
     pub(super) fn note_election(&mut self) {
         self.pauses.proof = None;
         self.expect_round(self.now.at);
     }
 
-    /// The current leader has sent its term and its commit index.
+    /// Records a message from the leader. Just after a pause, it is dated to the pause's start.
     pub(super) fn note_contact(&self, commit: LogId) {
         let Pauses { now_ms, draining, .. } = self.pauses;
         let ms = draining.map_or(now_ms, |(began_ms, _)| began_ms).max(1);

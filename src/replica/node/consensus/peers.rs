@@ -1,5 +1,5 @@
-//! Messages from and to other nodes, and what this node shows of them: the members, the leader, and
-//! how far each peer is behind.
+//! Passes Raft messages between the network and the Raft core (`replica`) in each round. It also
+//! publishes the members, the leader and each follower's lag, for `/status` and `cluster`.
 
 use super::lag::{Backlog, PeerProgress};
 use super::pauses::commit_in;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Between two polls of the peers for `/status` and the reaper.
+/// How often the state of the peers is published.
 const CONTACTS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Peers {
@@ -22,7 +22,7 @@ pub(super) struct Peers {
     pub(super) backlog: Backlog,
     contacts_next: Instant,
     log_ages: LogAges,
-    /// Whether this node was a member at the last poll.
+    /// Whether this node was a member in the last round.
     standing: Standing,
     /// `-raft-remove-shutdown`: a removed node says that it is shut down.
     retires_when_removed: bool,
@@ -48,7 +48,7 @@ impl Peers {
 /// Tells how old the entries of the log are, to a tenth of a second.
 #[derive(Default)]
 struct LogAges {
-    /// At each time, in milliseconds, the log ended with this entry. Only where it had grown.
+    /// Samples of the time in milliseconds and the last index, taken when the log has grown.
     ends: VecDeque<(u64, Index)>,
 }
 
@@ -73,7 +73,7 @@ impl LogAges {
 }
 
 impl Consensus {
-    /// Whether only a further entry can end the applier's wait, and the log can still take one.
+    /// Whether the applier awaits the leader's decision on disk space, and the log has room for it.
     fn needs_decision(&self) -> bool {
         let space = &self.state.space;
         self.state.applying.open_space_request().is_some()
@@ -88,7 +88,7 @@ impl Consensus {
         let brings_entries =
             matches!(&envelope.message, Message::Append { entries, .. } if !entries.is_empty());
         if brings_entries && self.state.space.level() == DiskState::Full && !self.needs_decision() {
-            // As if the network had lost it: the leader sends it again.
+            // Drop the entries as if the network had lost them. The leader sends them again.
             return;
         }
         if matches!(envelope.message, Message::HeartbeatReply { .. }) {

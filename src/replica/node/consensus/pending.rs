@@ -1,4 +1,6 @@
-//! The proposals of this leader that are not committed yet, in log order, and who waits for them.
+//! The callbacks of entries that this node has proposed and that are not committed yet. Each goes
+//! to the applier with its entry, or fails: with `Overwritten` if the entry will never be applied,
+//! and with `LeadershipLost` if its outcome is unknown.
 
 use super::Effects;
 use crate::node::handle::{ApplyDone, NodeError};
@@ -9,7 +11,7 @@ use std::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Pending {
-    /// Each with the time at which it got its position in the log.
+    /// In log order: the entry, its callback, and when it was appended.
     waiting: VecDeque<(LogId, ApplyDone, Instant)>,
     /// Set when this node does not lead any more. At this time the clients hear that the outcome is
     /// unknown.
@@ -51,8 +53,7 @@ impl Pending {
         None
     }
 
-    /// The client of an entry that goes to the applier before it is committed. The entry keeps its
-    /// position here until then.
+    /// Takes the callback of an entry that is applied before its commit, and leaves a no-op.
     pub(super) fn take_early(&mut self, id: LogId) -> Option<ApplyDone> {
         let at = self.waiting.binary_search_by_key(&id.index, |(id, ..)| id.index).ok()?;
         let (proposed, done, _) = &mut self.waiting[at];
@@ -68,8 +69,8 @@ impl Pending {
         }
     }
 
-    /// This node does not lead any more, so another node decides whether these entries are applied.
-    /// What is not known at `deadline` counts as unknown.
+    /// After a loss of the leadership, sets how long clients wait for the next leader to commit or
+    /// replace their entries.
     pub fn give_until(&mut self, deadline: Instant) {
         if !self.waiting.is_empty() {
             self.until.get_or_insert(deadline);

@@ -1,4 +1,5 @@
-//! Decides when the leader proposes what clients have sent.
+//! Decides when the leader appends client requests to the log. `hold` queues a proposal, and each
+//! round of the consensus machine calls `propose_held`.
 //!
 //! While entries of this leader are on their way, new proposals wait for the next batch, as in
 //! Nagle's algorithm (RFC 896). When the last of those entries is committed, they wait a little
@@ -8,10 +9,11 @@
 //! load that is most of the cost of a write. A client that writes alone never waits, and no client
 //! waits longer than `GATHER_MAX`.
 //!
-//! A small write cannot be refused once it is in the log. So only as many are proposed as would fit
-//! at their largest, and the others wait until the disk is measured again. If none would fit, they
-//! go one by one, with a mark that makes them refusable. A crowd gets marks too, if the
-//! extra round for their decision is shorter than the wait.
+//! A small write cannot be refused for lack of disk space once it is in the log. So only as many
+//! are proposed as would fit at their largest, and the others wait until the disk is measured
+//! again. If none would fit, they go one by one with a *mark*, which makes replicas await the
+//! leader's decision. A *crowd*, a queue too long for two measurements, gets marks instead of
+//! waiting.
 
 use super::{Consensus, Effects};
 use crate::activity::{TEXT_WITHDRAWN, WriteRef};
@@ -40,29 +42,29 @@ const RETURN_PERCENT: u32 = 70;
 /// comes from one client that writes alone, or alternates with another.
 const TOGETHER_MIN: usize = 2;
 
-/// How long writes wait for the write lock if they take the capacity of others, who wait for
-/// `-raft-apply-timeout` only.
+/// The longest wait for the write lock once the waiting writes use much of the memory budget. Other
+/// proposals wait for that memory, and fail after `-raft-apply-timeout`.
 pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// If the disk is not measured, because reads hold all connections, writes go on at this interval.
 const MEASURE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// With room for fewer unmarked writes, a crowd must wait.
+/// A crowd is admitted only if the disk has room for this many unmarked writes.
 const CROWD_ROOM_MIN: u64 = 4;
-/// Larger writes wait too, because the log must keep its room.
+/// The largest write that is admitted with a crowd, because the log needs disk space too.
 const CROWD_BYTES_MAX: usize = 16 << 10;
-/// And so do all while the log has so many entries that are not applied.
+/// No crowd is admitted while this many entries are unapplied.
 const CROWD_ENTRIES_MAX: u64 = 1024;
 
 #[derive(Default)]
 pub(super) struct Proposals {
-    /// In order of arrival.
+    /// Proposals for the next batch, in order of arrival.
     held: VecDeque<Held>,
     behind_lock: BehindLock,
     /// Writes that wait while transactions are validated (`commits`).
     behind_window: VecDeque<Held>,
     batch: Option<Batch>,
-    /// The last time when proposals were due, it was decided to wait until then.
+    /// Until when the last round has decided to gather proposals. `None`: it did not wait.
     waits_until: Option<Instant>,
 }
 
@@ -77,7 +79,7 @@ pub(super) struct Held {
 pub(super) enum Unproposed {
     /// The replica has no capacity now.
     NoCapacity(Held),
-    /// Its client has the response.
+    /// The proposal has failed, and its client has been told.
     Refused,
 }
 
@@ -86,7 +88,7 @@ pub(super) enum Unproposed {
 struct BehindLock {
     writes: VecDeque<Held>,
     bytes: usize,
-    /// When one of them cannot wait any longer.
+    /// The earliest deadline of these writes.
     until: Option<Instant>,
 }
 
@@ -104,16 +106,16 @@ impl BehindLock {
 /// The batch that was proposed last.
 struct Batch {
     last: Index,
-    /// Those whose clients may write again at once.
+    /// The number of entries whose clients are likely to write again at once.
     entries: usize,
     sent: Instant,
-    /// Set when the batch is committed: other proposals wait for its clients until then, or until
-    /// so many are held.
+    /// Set when the batch is committed: the deadline for its clients to write again, and the number
+    /// of held proposals at which all of them have.
     return_until: Option<(Instant, usize)>,
 }
 
 impl Batch {
-    /// New proposals wait until then.
+    /// Until when new proposals wait behind this batch. `held` is their current number.
     fn holds_until(&mut self, commit: Index, held: usize, now: Instant) -> Instant {
         let latest = self.sent + GATHER_MAX;
         if commit < self.last {
@@ -136,8 +138,8 @@ impl Proposals {
     /// When the proposals need the next round. `gathers_until` is what
     /// [`Consensus::gathers_until`] says at the end of this one.
     ///
-    /// The pause may have ended during the round. Nothing else would start another for what was
-    /// kept back, so that one is due at once.
+    /// The wait may have ended during the round. The next round is then due at once, because
+    /// nothing else would wake the thread for the held proposals.
     pub(super) fn due_at(&self, gathers_until: Option<Instant>, now: Instant) -> Option<Instant> {
         let is_kept_back = self.waits_until.is_some() && !self.held.is_empty();
         gathers_until.or(is_kept_back.then_some(now))
@@ -159,7 +161,7 @@ impl Proposals {
         self.behind_lock.until = None;
     }
 
-    /// They are older than all that are held.
+    /// Requeues the writes that have waited for a validation, in front because they are older.
     pub(super) fn release_from_window(&mut self) {
         self.behind_window.drain(..).rev().for_each(|held| self.held.push_front(held));
     }
@@ -204,8 +206,8 @@ impl Consensus {
         }
     }
 
-    /// Cancels writes that wait for the write lock. An earlier attempt may be in the log already,
-    /// so a barrier with the request id takes the place of each, and finds that out.
+    /// Cancels waiting writes on request. An earlier attempt of such a write may be in the log, so
+    /// a barrier (an empty entry) with the same request id replaces it, to find that out.
     pub(super) fn withdraw_writes(&mut self) {
         let withdrawals = std::mem::take(&mut *self.state.write_lock.withdrawals.lock());
         for (name, cancelled) in withdrawals {
@@ -255,7 +257,7 @@ impl Consensus {
             .filter(|until| now < *until)
     }
 
-    /// Proposes what can be proposed now.
+    /// Proposes validated transactions, then other writes, and then starts the next validation.
     pub(super) fn propose_held(&mut self) {
         self.finish_validation();
         self.propose_in_order();
@@ -266,10 +268,10 @@ impl Consensus {
         );
     }
 
-    /// Leaves the proposals that wait for the next batch, and stops when too much is uncommitted.
+    /// Proposes held requests until one must wait, for example for disk space or log capacity.
     fn propose_in_order(&mut self) {
         let sent = self.now.at;
-        // The winners of a validation have just begun a batch, and the writes behind them join it.
+        // If validated transactions have begun a batch in this round, the held writes join it.
         let is_begun = self.proposals.batch.as_ref().is_some_and(|batch| batch.sent == sent);
         self.proposals.waits_until = self.gathers_until().filter(|_| !is_begun);
         let is_crowd = self.is_crowd();
@@ -278,7 +280,7 @@ impl Consensus {
             let payload = &self.proposals.held[at].payload;
             // Validation gathers concurrent transactions by itself.
             if self.proposals.waits_until.is_some() && !codec::is_concurrent_commit(payload) {
-                // Its transaction has held the write lock, so no later commit may overtake it.
+                // This transaction has held the write lock, so no later commit may overtake it.
                 if codec::lock_id(payload).is_some() {
                     break;
                 }
@@ -286,8 +288,8 @@ impl Consensus {
                 continue;
             }
             let held = self.proposals.held.remove(at).expect("it is there");
-            // While an entry is withheld, the replica soon has no capacity for more. The entry that
-            // decides about the withheld one must still find capacity.
+            // While an entry that crashed this node is withheld from the applier, uncommitted and
+            // unapplied entries pile up. Keep the capacity for the entry that skips it.
             let waits_for_skip = self.skips.is_waiting() && codec::skipped(&held.payload).is_none();
             let waits_for_settings = self.state.upgrade.is_founding()
                 && self.replica.is_leader()
@@ -299,14 +301,15 @@ impl Consensus {
                 break;
             }
             if self.replica.is_leader() && !is_urgent && codec::is_write(&held.payload) {
-                // In this order, because the verdict about the room is published first.
+                // Read the capacity before the refusal: they are published in the opposite order.
                 let has_room = self.knows_room()
                     && self
                         .has_capacity_for_write(is_crowd && held.payload.len() <= CROWD_BYTES_MAX);
                 // The disks may have got short of space while the write has waited.
                 if let Some((why, request)) = self.state.refusal_of(&held.payload) {
                     let error = match request.is_some_and(|id| id.is_from_client()) {
-                        // It may repeat a committed write. Its next attempt finds that out.
+                        // The write may repeat a committed one. This error causes a retry, which
+                        // looks that up.
                         true => NodeError::Overwritten,
                         false => NodeError::NoSpace(why),
                     };
@@ -335,6 +338,7 @@ impl Consensus {
             && self.state.upgrade.level() >= FeatureLevel::SEVENTH
     }
 
+    /// Whether the disk allows one more write, or the wait for a measurement has timed out.
     fn has_capacity_for_write(&self, is_of_crowd: bool) -> bool {
         let last = self.replica.last().index;
         let is_overdue = |batch: &Batch| self.now.at >= batch.sent + MEASURE_WAIT_MAX;
@@ -344,7 +348,7 @@ impl Consensus {
                 && self.proposals.batch.as_ref().is_none_or(is_overdue)
     }
 
-    /// Returns the index of the entry. The entries of one round are one batch.
+    /// Appends the proposal to the log, and returns its index. A round's entries form one batch.
     pub(super) fn try_propose(&mut self, held: Held) -> Result<Index, Unproposed> {
         let Held { mut payload, done, since } = held;
         let now = self.now.at;
@@ -352,8 +356,8 @@ impl Consensus {
         if self.replica.is_leader() {
             self.stamp(&mut payload);
         }
-        // A commit has lost its reads, so it cannot wait for another validation. It takes no more
-        // memory in the log than it would here.
+        // A commit bypasses the capacity limit: its reads are stripped, so it could not be
+        // validated again. It takes no more memory in the log than it would here.
         let is_commit = codec::is_commit(&payload);
         let entry = match is_commit {
             true => memory::into_shared(std::mem::take(&mut payload)),
@@ -395,7 +399,7 @@ impl Consensus {
         Err(Unproposed::Refused)
     }
 
-    /// Writes the time and the random seed into a command.
+    /// Writes the time and the random seed into a command. The seed also carries the mark.
     pub(super) fn stamp(&mut self, payload: &mut [u8]) {
         let time_us = self.clock.next_time_at(self.state.upgrade.level(), self.now.wall_us);
         let has_mark =
@@ -403,8 +407,8 @@ impl Consensus {
         codec::stamp(payload, time_us, codec::marked_seed(self.clock.next_seed(), has_mark));
     }
 
-    /// Whether the changes of the next entry would be kept as the flags ask. If not, proposes what
-    /// is missing; ask again when more is applied.
+    /// Whether the change stream is set up as the flags ask, so that it misses no write. If not,
+    /// this proposes the setup, and the caller retries when more is applied.
     fn prepare_change_list(&mut self) -> bool {
         let list = &self.state.change_list;
         let (Some(wanted), Some(term_start)) = (list.wanted.get(), self.replica.term_start())
@@ -415,7 +419,7 @@ impl Consensus {
             return true;
         }
         let applied = self.replica.applied_index();
-        // Entries of earlier leaders may turn it on or off.
+        // Unapplied entries of earlier leaders may turn the change stream on or off.
         if applied < term_start {
             return false;
         }

@@ -1,5 +1,5 @@
 //! Linearizable reads: the leader confirms with a quorum that it still leads, and names the index
-//! that the reader must have applied.
+//! that the reader must have applied. This is Raft's ReadIndex, behind `NodeHandle::read_index`.
 
 use super::{Consensus, Effects};
 use crate::node::handle::{NodeError, ReadDone};
@@ -14,7 +14,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// Tokens come back nearly in order.
+    /// Removes a read's callback. The search is short, because reads complete nearly in order.
     fn take(&mut self, token: ReadToken) -> ReadDone {
         let at = self.waiting.iter().position(|(waiting, _)| *waiting == token);
         at.and_then(|at| self.waiting.remove(at)).expect("the replica answers what was asked").1
@@ -59,9 +59,9 @@ impl Consensus {
         }
     }
 
-    /// What a read on any node must see, if the replica says `commit`. When a second voter is added
-    /// while early entries are synced, the replica waits for it, but the entries are applied and
-    /// acknowledged. They are safe, because that voter cannot lead without this one.
+    /// The index that a read must see. It exceeds `commit` if a sole voter has acknowledged entries
+    /// right at their sync (`early_apply`) while a second voter was added, for whom Raft now waits.
+    /// Those entries are safe, because the new voter cannot be elected without this one.
     pub(super) fn readable(&self, commit: Index) -> Index {
         match mutant!("read_index_without_early_entries") {
             false => commit.max(self.state.applier.applied.get()),

@@ -1,5 +1,5 @@
-//! Keeps the order of what goes to the applier while some entries must first be read back from the
-//! log.
+//! The queue from the consensus machine to the applier. It keeps the inputs in order while some
+//! committed entries must first be read back from the log on disk.
 //!
 //! It must never hold much of the log in memory. So it asks for the next piece only when most of
 //! the earlier ones are applied. This happens not only after a start: a node that applies slowly
@@ -19,8 +19,7 @@ const UNAPPLIED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 #[derive(Default)]
 pub(crate) struct Replay {
-    /// The first step is a range of the log, which must be read before the rest can go; or the
-    /// queue is empty.
+    /// Either empty, or headed by a range of the log that holds up the later steps.
     queue: VecDeque<Step>,
     /// The beginning of the first range has been asked for.
     reading: bool,
@@ -50,7 +49,7 @@ impl Replay {
         self.queue.push_back(Step::InLog(range));
     }
 
-    /// The WAL thread has read these entries.
+    /// Passes on the entries that the WAL thread has read from the start of the first range.
     pub fn took(&mut self, entries: Vec<Entry>, since: Instant, effects: &mut Effects) {
         assert!(std::mem::take(&mut self.reading), "entries come only when asked for");
         let Some(Step::InLog(range)) = self.queue.front_mut() else {
@@ -121,7 +120,7 @@ impl Replay {
         }
     }
 
-    /// Whether it waits until more is applied.
+    /// Whether the next read of the log waits for the applier to advance.
     pub fn waits_for_applied(&self) -> bool {
         !self.queue.is_empty() && !self.reading
     }

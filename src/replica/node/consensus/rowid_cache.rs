@@ -1,4 +1,6 @@
-//! Rowids that the leader has reserved ahead, so that most reservations need no log entry.
+//! A concurrent transaction asks the leader for a *reservation* of rowids, so that its inserts
+//! collide with no others. The leader reserves extra rowids through the log and caches them here,
+//! so most reservations need no entry. The ways in are `reserve_at_once` and `reserve_from_cache`.
 //!
 //! Ids must rise in the order of acknowledgement, and other inserts get theirs above all that are
 //! reserved. So the cache serves a table only for a *run*, which ends when a write puts a row in or
@@ -32,17 +34,17 @@ const AHEAD_MAX: u32 = 1024;
 
 /// If no write has become the witness after this time, the leader logs a barrier.
 const WITNESS_WAIT_MAX: Duration = Duration::from_millis(100);
-/// A transaction that outlives more leaders conflicts.
+/// How many terms are remembered. A transaction with a witness from an older term conflicts.
 const TERMS_MAX: usize = 64;
 
-/// The applier's thread fills it in the order of the log, and any thread takes from it.
+/// Spare rowids by table. The applier's thread adds them in log order, and any thread takes them.
 #[derive(Default)]
 pub(crate) struct RowidCache {
     term: Term,
-    /// It rises whenever a run ends.
+    /// Incremented whenever a run ends, to recognise reservations from an earlier run.
     generation: u64,
     tables: BTreeMap<String, Table>,
-    /// The only voter needs no witness.
+    /// The witness that responses name now. `None`: there is no run, or no other voter.
     witness: Option<LogId>,
     /// When a response has first named this witness.
     named_at: Option<Instant>,
@@ -52,11 +54,12 @@ pub(crate) struct RowidCache {
 
 #[derive(Default)]
 struct Table {
-    /// The generation in which its run began.
+    /// The generation in which the table's run began.
     since: u64,
-    /// The end of the last reservation that was applied.
+    /// Rowids that are reserved in the log and not given out yet.
     spare: Range<i64>,
     reservations: u32,
+    /// A reservation with extra rowids is on its way through the log.
     is_filling: bool,
     /// The largest rowid that was written in the run.
     largest: i64,
@@ -109,7 +112,7 @@ impl RowidCache {
         }
     }
 
-    /// The first rowid of each range, if it has them all.
+    /// Takes all wanted ranges and returns the first rowid of each, or takes none.
     fn take(&mut self, wanted: &[RowidRange]) -> Option<Vec<i64>> {
         let first = |it: &RowidRange| self.tables.get(&it.table)?.first_for(it);
         let firsts: Vec<i64> = wanted.iter().map(first).collect::<Option<_>>()?;
@@ -125,7 +128,7 @@ impl RowidCache {
         Some(firsts)
     }
 
-    /// What the log is asked for instead.
+    /// Returns the range to reserve through the log: `wanted`, plus extra rowids for a busy table.
     fn enlarge(&mut self, wanted: &RowidRange) -> RowidRange {
         let new = Table { since: self.generation, ..Table::default() };
         let table = self.tables.entry(wanted.table.clone()).or_insert(new);
@@ -141,7 +144,7 @@ impl RowidCache {
         for (granted, wanted) in granted.iter().zip(wanted) {
             let Some(table) = self.tables.get_mut(&granted.table) else { continue };
             if generation < table.since {
-                // Its client gets larger ids than these.
+                // This older reservation gets larger rowids, so the spare ones are void.
                 table.spare = 0..0;
                 continue;
             }
@@ -166,7 +169,7 @@ impl RowidCache {
 }
 
 impl SharedState {
-    /// What the payload asks for, if it is a reservation and the cluster has this level.
+    /// The ranges that a reservation asks for. `None` for other payloads, and below `level`.
     fn wanted_rowids(&self, payload: &[u8], level: FeatureLevel) -> Option<Vec<RowidRange>> {
         if !codec::is_reservation(payload) || self.upgrade.level() < level {
             return None;
@@ -200,10 +203,10 @@ impl SharedState {
 }
 
 impl Consensus {
-    /// Call it with everything that is proposed.
+    /// Ends all runs if this proposed entry may write rowids that the cache would not hear of.
     pub(super) fn end_runs_for(&self, payload: &[u8]) {
         let keeps_runs = match Tag::peek(payload) {
-            // The applier reports their rows before any client learns of them.
+            // The applier reports these rowids to `note_written` before any client sees them.
             Some(Tag::Execute | Tag::Request | Tag::Batch | Tag::Reserve) => true,
             Some(Tag::Commit) => codec::is_concurrent_commit(payload),
             _ => !codec::is_write(payload),
@@ -213,7 +216,7 @@ impl Consensus {
         }
     }
 
-    /// Call it last in a round, so that no entry is sent while it is still named as the witness.
+    /// Makes the next entry the witness. Runs last in a round, before the new entries are sent.
     pub(super) fn publish_witness(&self) {
         let mut cache = self.state.rowid_cache.lock();
         let next = LogId { term: self.replica.term(), index: self.replica.last().index.next() };
@@ -227,7 +230,7 @@ impl Consensus {
         cache.witness = is_needed.then_some(next);
     }
 
-    /// Lets the open transactions of a quiet cluster survive a failover.
+    /// Logs an empty entry as the witness on an idle cluster, so transactions survive a failover.
     pub(super) fn log_overdue_witness(&mut self) {
         let named_at = self.state.rowid_cache.lock().named_at;
         if named_at.is_some_and(|at| self.now.at >= at + WITNESS_WAIT_MAX) {
@@ -235,7 +238,7 @@ impl Consensus {
         }
     }
 
-    /// Call it before a transfer of the leadership, which then makes no transaction conflict.
+    /// Ends all runs and logs the witness, so that a leadership transfer causes no conflict.
     pub(super) fn close_rowid_cache(&mut self) {
         self.state.rowid_cache.lock().end_all_runs();
         if self.state.rowid_cache.lock().named_at.is_some() {
@@ -258,8 +261,8 @@ impl Consensus {
             || mutant!("rowids_without_a_witness")
     }
 
-    /// Responds to a reservation from the cache, or gives what must be proposed for it. Any other
-    /// proposal comes back as it is.
+    /// Returns `None` after serving a reservation from the cache. Otherwise returns what to
+    /// propose: an enlarged reservation that refills the cache, or any other proposal unchanged.
     pub(super) fn reserve_from_cache(
         &mut self,
         payload: Vec<u8>,
@@ -284,7 +287,7 @@ impl Consensus {
         let asked = Reservation { wanted: wanted.iter().map(|it| cache.enlarge(it)).collect() };
         let generation = cache.generation;
         drop(cache);
-        // Without its request id: a repetition must not get the stored rowids, which go to others.
+        // Omit the request id: a retry must not get the stored range, parts of which go to others.
         let mut enlarged = Command::encode_unstamped(&Action::Reserve(asked.clone()), None);
         if let Some(wait_max) = codec::wait_max(&payload) {
             codec::limit_wait(&mut enlarged, wait_max);

@@ -1,5 +1,5 @@
-//! Some entries of the log say that an earlier entry must fail. This is the list of them, and how
-//! far the applier may go meanwhile.
+//! Tracks *skips*: log entries which say that an earlier entry must fail unexecuted, because it
+//! crashes the nodes that apply it. `dispatch` asks here how far the applier may go.
 //!
 //! Before an entry is applied, it must be known whether it fails. So if a later entry names it, it
 //! is withheld until that later entry is committed (then it fails) or replaced by another one (then
@@ -21,9 +21,9 @@ struct Skip {
 pub struct Skips {
     /// In log order.
     in_log: Vec<Skip>,
-    /// The entry at which this process has ended. It is withheld until the other nodes were asked.
+    /// The entry at which this node has crashed. It is withheld until the other nodes were asked.
     suspect: Option<Suspect>,
-    /// The other kind of entry that is about an earlier one.
+    /// Decisions about long statements and disk space, which also refer to earlier entries.
     pub(crate) decisions: Decisions,
 }
 
@@ -40,7 +40,7 @@ impl Skips {
         );
     }
 
-    /// The log is about to change.
+    /// Follows a change of the log: forgets the skips that it removes, and scans its new entries.
     pub fn appended(&mut self, append: &Append) {
         if let Some(to) = append.reset_to {
             self.in_log.retain(|skip| skip.at.index > to.index);
@@ -56,7 +56,7 @@ impl Skips {
         self.suspect = suspect;
     }
 
-    /// Whether an entry is withheld because this process has ended at it.
+    /// Whether an entry is withheld because this node has crashed at it.
     pub fn is_waiting(&self) -> bool {
         self.suspect.is_some()
     }

@@ -1,5 +1,5 @@
-//! Snapshots for peers that need entries from before the start of the log, and the compaction that
-//! drops those entries.
+//! Decides on the raft thread when to send a snapshot of the database to a peer, whether to install
+//! one that has arrived, and how much of the log to drop. Other threads move the data.
 
 use super::{Consensus, Effect, ReceivedSnapshot};
 use crate::node::applier::ApplierInput;
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 /// Snapshots that this node sends at the same time. Each reads the whole database.
 const TRANSFERS_USUAL: usize = 2;
-/// Snapshots over slow links must not hold up the others. So one more begins after each such time,
-/// up to `TRANSFERS_MAX`.
+/// One more transfer may begin after each such interval, up to `TRANSFERS_MAX`, so that slow links
+/// do not hold up the other peers.
 const EXTRA_TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
 const TRANSFERS_MAX: usize = 16;
 /// Between two attempts to send a snapshot to the same peer.
@@ -30,12 +30,12 @@ const CATCH_UP_STALL_MAX: Duration = Duration::from_secs(30);
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Snapshots {
-    /// Snapshots that are being sent, and the last entry in each. Its receiver needs the log after
-    /// that entry.
+    /// Running transfers, each with the snapshot's last entry once that is known. The receiver
+    /// needs the log after that entry.
     transfers: BTreeMap<NodeId, Option<LogId>>,
     /// Peers that wait for a snapshot, and the time from which they may get it.
     transfers_wanted: BTreeMap<NodeId, Instant>,
-    /// Peers that have taken over a snapshot and now need the log after it.
+    /// Peers that have installed a snapshot and now need the log after it.
     catching_up: BTreeMap<NodeId, CatchUp>,
     /// Peers to which a snapshot could not be sent, and the time until which they wait.
     backoff_until: BTreeMap<NodeId, Instant>,
@@ -74,6 +74,7 @@ impl Snapshots {
 /// A peer that has installed a snapshot.
 struct CatchUp {
     matched: Index,
+    /// When the peer last made progress.
     seen: Instant,
     until: Instant,
 }
@@ -181,15 +182,16 @@ impl Consensus {
         }
     }
 
-    /// Whether this node has asked for one, because of damage or for lack of space.
+    /// Whether this node has asked for a snapshot, because of damage or for lack of space.
     pub(super) fn awaits_snapshot(&self) -> bool {
         self.state.copy.quarantine.is_held()
             || !self.replica.is_leader() && self.state.space.bypass_from.lock().is_some()
     }
 
-    /// A complete snapshot has arrived. The applier takes it over if the replica agrees.
+    /// Sends a received snapshot to the applier, unless the Raft core rejects it.
     pub(super) fn snapshot_arrived(&mut self, snapshot: ReceivedSnapshot) {
         let last = self.replica.last();
+        // A damaged sole voter is repaired from a read replica that has applied its whole log.
         if self.state.damage.is_proven()
             && self.is_sole_voter()
             && (snapshot.meta.last, self.replica.handed_over()) == (last, last.index)
@@ -198,7 +200,8 @@ impl Consensus {
             return self.send_applier(ApplierInput::Install(Box::new(snapshot)));
         }
         let mut offered = self.replica.offer_snapshot(&snapshot.meta);
-        // In an idle cluster, it ends with the last entry that the applier has got.
+        // In an idle cluster a repair is no newer than the database. Raft accepts such a snapshot
+        // only for a distrusted state machine.
         if matches!(offered, Err(raft::SnapshotError::Stale))
             && self.awaits_snapshot()
             && snapshot.meta.last.index == self.replica.handed_over()
@@ -208,7 +211,7 @@ impl Consensus {
         }
         match offered {
             Ok(()) => {
-                // The log may never bring the decisions about the entries before it.
+                // The applier must not await decisions about entries that the snapshot covers.
                 self.state.applying.give_up(snapshot.meta.last.index);
                 self.send_applier(ApplierInput::Install(Box::new(snapshot)));
             }
@@ -222,14 +225,13 @@ impl Consensus {
         }
     }
 
-    /// The applier has taken the snapshot over.
+    /// Moves the Raft core on to the snapshot that the applier has installed.
     pub(super) fn snapshot_installed(&mut self, meta: SnapshotMeta) {
         debug_assert!(
             meta.last.index <= self.state.applier.applied.get(),
             "the log is reset only after the database holds the snapshot"
         );
-        // Set it before the log is reset. Otherwise the entries that are only in the snapshot would
-        // seem to be lost.
+        // Record this before the log is reset, or the snapshot's entries would seem to be lost.
         self.log.database_durable = meta.last;
         self.pending.pass(meta.last.index, &mut self.effects);
         if std::mem::take(&mut self.snapshots.is_from_replica) {

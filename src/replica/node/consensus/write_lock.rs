@@ -1,8 +1,8 @@
-//! The write lock: the leader lets one transaction at a time work on the newest data, and
-//! holds other writes back meanwhile.
+//! The write lock: the leader lets one interactive transaction at a time work on the newest data,
+//! and holds other writes back meanwhile. Requests come from `NodeHandle::acquire_write_lock`.
 //!
 //! The lock only prevents conflicts. A transaction that does not get it, or loses it, goes on and
-//! is validated (`commits`). So nothing here is stored or replicated.
+//! is checked for conflicts at its commit (`commits`). So nothing here is stored or replicated.
 //!
 //! Only the node of a transaction knows whether its client is silent or waits for us. That node
 //! renews a lease, and gives the lock back. The leader takes it away for two reasons: the lease has
@@ -30,13 +30,13 @@ const QUEUE_MAX: usize = 4096;
 pub(super) struct WriteLock {
     queue: VecDeque<Asked>,
     current: Option<Grant>,
-    /// What the node's state says of the writes that wait.
+    /// The last published `writes_wait_until`, kept to avoid taking its mutex in every round.
     shown_until: Option<Instant>,
 }
 
 struct Asked {
     id: u64,
-    /// Then the transaction goes on without the lock.
+    /// At this deadline the transaction goes on without the lock.
     waits_until: Instant,
     lease_ends: Instant,
     done: ReadDone,
@@ -46,10 +46,10 @@ struct Grant {
     id: u64,
     /// Called when the writes ahead of the holder are committed.
     done: Option<ReadDone>,
-    /// The last of them, once all are proposed.
+    /// The index of the last write ahead of the holder, once all of those are proposed.
     after: Option<Index>,
     lease_ends: Instant,
-    /// As its last renewal has said.
+    /// Whether the holder is a schema migration, according to its last renewal.
     is_migration: bool,
 }
 
@@ -69,8 +69,8 @@ impl WriteLock {
         self.current.as_ref().is_some_and(|grant| grant.id == id)
     }
 
-    /// The holder, if the payload is the reservation of rowids with which it gives the lock up. The
-    /// id of that request begins with the holder's.
+    /// Returns the holder's id if the payload is a reservation of rowids with which the holder
+    /// gives up the lock. The request id of such a reservation begins with the holder's id.
     pub(super) fn given_up_by(&self, payload: &[u8]) -> Option<u64> {
         let holder = self.current.as_ref().filter(|_| codec::is_reservation(payload))?.id;
         let request = Command::decode(payload).ok()?.request?;
@@ -104,9 +104,9 @@ impl Consensus {
         self.proposals.needs_lock_at().filter(|_| !is_migration)
     }
 
-    /// `done` gets the index that the transaction's snapshot must have.
+    /// Queues a transaction for the lock. `done` gets the index that its snapshot must have.
     pub(super) fn request_write_lock(&mut self, id: u64, done: ReadDone) {
-        // It asks again if the response was lost.
+        // Drop any earlier request: a transaction asks again if the response was lost.
         self.release_write_lock(id);
         debug_assert!(
             !self.write_lock.is_of(id) && self.write_lock.queue.iter().all(|it| it.id != id),
@@ -124,7 +124,7 @@ impl Consensus {
         }
     }
 
-    /// Lets a transaction begin without the lock.
+    /// Tells a waiting transaction to begin, although it does not hold the lock.
     fn resume_holder(&mut self, done: ReadDone) {
         let index = self.readable(self.replica.commit());
         self.effects.respond(done, Ok(index));
@@ -142,7 +142,7 @@ impl Consensus {
         }
     }
 
-    /// The writes that have waited go first. So none waits for more than one holder.
+    /// Passes the lock on. Blocked writes go first, so none waits for more than one holder.
     fn next_holder(&mut self) {
         if let Some(done) = self.write_lock.current.take().and_then(|grant| grant.done) {
             self.resume_holder(done);
@@ -154,7 +154,7 @@ impl Consensus {
                 self.resume_holder(done);
                 continue;
             }
-            // The holder takes its rowids from above the cache.
+            // The holder's inserts get rowids above the cached ones, which become unusable.
             self.state.rowid_cache.lock().end_all_runs();
             self.write_lock.current =
                 Some(Grant { id, done: Some(done), after: None, lease_ends, is_migration: false });
@@ -162,7 +162,7 @@ impl Consensus {
         }
     }
 
-    /// Ends what has taken too long. Call it before proposing.
+    /// Ends the waits and the lease whose deadlines have passed. Runs before a round proposes.
     pub(super) fn expire_write_lock(&mut self) {
         let Some(lease_ends) = self.write_lock.current.as_ref().map(Grant::expires_at) else {
             return;

@@ -1,8 +1,9 @@
 //! Which voter should lead (`-raft-leader-priority`). Elections know nothing of this, because the
 //! least wanted voter may have the only complete log.
 //!
-//! Each node judges itself (`consensus::fitness`) and tells the result in its profile. A leader
-//! asks for that (`candidates`) and hands over (`cluster::leadership`).
+//! Each node judges whether it is *fit*, that is healthy and up to date (`consensus::fitness`), and
+//! waits longer after each failure (`backoff`). A leader asks the voters for their fitness
+//! (`candidates`) and hands over (`cluster::leadership`). This file has the state that they share.
 
 mod backoff;
 pub(crate) mod candidates;
@@ -18,7 +19,7 @@ use std::time::Instant;
 #[derive(Default)]
 pub struct Leadership {
     pub(super) fitness: Mutex<Fitness>,
-    /// When a part of a load was last committed.
+    /// When a chunk of an uploaded database was last committed.
     pub(crate) loaded_at: Mutex<Option<Instant>>,
     pub(crate) is_stopping: AtomicBool,
     /// This leader is handing over to a better voter, which says nothing against its own fitness.

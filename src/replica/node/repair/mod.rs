@@ -1,5 +1,10 @@
-//! Finds and repairs what is wrong with a replica: damaged pages (`damage`), data that differs from
-//! that of other replicas (`verify`), and an entry that ends the process (`suspect`).
+//! Finds and repairs three kinds of fault in a replica. `damage` handles corrupt pages. `verify`
+//! finds data that differs between replicas. `suspect` has the nodes agree to skip an entry that
+//! crashes them, which `crash_note` identifies.
+//!
+//! A wrong replica is in `quarantine`: it serves nothing until a snapshot replaces its database,
+//! which `diverged_database` keeps. `replica_mismatch` and `result_mismatch` raise alarms, and
+//! `check_schedule` remembers when the periodic checks last ran.
 
 pub(super) mod check_schedule;
 pub mod crash_note;

@@ -1,4 +1,6 @@
-//! Snapshots of the database: those that this node holds or backs up, and those that it receives.
+//! Snapshots: consistent views of the whole database. `local_snapshot` holds one open, `backup`
+//! makes a backup of one, and `pins` ends them all before the database is replaced. `snapshot_in`
+//! receives the leader's snapshot, which `peers::net_peers` sends.
 
 pub mod backup;
 pub mod local_snapshot;

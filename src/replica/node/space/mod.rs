@@ -1,14 +1,17 @@
-//! What a node does when the disk of its data directory gets full.
+//! Handles a disk that fills up. The thread `disk` measures it into [`Space`], which the raft
+//! thread and the applier consult. `free_space` tracks the voters' disks, `snapshot_space` makes
+//! room for a snapshot, and `bypass` asks for one in place of entries that do not fit.
 //!
 //! A small write that finds the disk full cannot be refused, because other nodes may have applied
 //! it. So the leader logs only as many as fit at their largest, and marks the others as refusable
 //! (`sql::apply::marks`). And the cluster stops growing while there is still space for the log, for
-//! SQLite's `-wal` file and for deletes. `-disk-min-free` is that space. Its parts are the levels:
+//! SQLite's `-wal` file and for deletes. `-disk-min-free` is that space, and defines the levels
+//! (`disk_state`). The *reserve* is a file that holds space back for an emergency.
 //!
 //! | free | level | what the node does |
 //! |---|---|---|
-//! | below 4 times | `Tight` | keeps less of its log and a reserve |
-//! | below | `Low` | as the leader, refuses what makes the database larger (`coordinator::space`) |
+//! | below 4 times the minimum | `Tight` | keeps less of its log, and creates the reserve |
+//! | below the minimum | `Low` | as the leader, refuses what makes the database larger (`coordinator::space`) |
 //! | below a half | `Low` | deletes the reserve |
 //! | below a quarter | `Full` | as a follower, takes no more entries. Raft sends them again later |
 //!
@@ -49,22 +52,21 @@ pub(crate) use disk_state::DiskState;
 #[doc(hidden)]
 pub use crate::released::node::space::*;
 
-/// The reserve, in the data directory.
 const RESERVE_FILE: &str = "disk-reserve";
 
 /// A follower that is short of space says so every second. The leader believes it for this time.
 const REPORT_VALID: Duration = Duration::from_secs(4);
 
-/// Between two polls of a full disk by a thread that cannot go on.
+/// How often a thread that waits for space checks the disk.
 const FULL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// If the disk seems to have space, it has a quota, or temporary files had filled it. The next
-/// attempt comes after this time.
+/// The wait before a restart if the disk seems to have space, because a quota or temporary files
+/// caused the error.
 const SCRATCH_PAUSE: Duration = Duration::from_secs(10);
 
 /// The disk of this process, for [`is_used_up`].
 static DISK: OnceLock<Disk> = OnceLock::new();
-/// Its measure, for a thread that has met a quota and cannot go on.
+/// The space accounting of that disk, to which a failing thread reports that it has hit a quota.
 static ROOM: Mutex<Weak<DiskSpace>> = Mutex::new(Weak::new());
 
 /// The disk of a data directory.
@@ -100,7 +102,7 @@ impl Disk {
         Some(Disk { dir, min_bytes })
     }
 
-    /// This disk or that of the log, if it has less than this part of its minimum.
+    /// Returns the data disk or the log's disk, if it has less than `min_bytes / divisor` free.
     fn below(&self, divisor: u64) -> Option<Disk> {
         let is_below =
             |it: &Disk| it.free_bytes().is_some_and(|free| free < it.min_bytes / divisor);
@@ -115,8 +117,8 @@ impl Disk {
         let _ = fs::remove_file(self.dir.join(RESERVE_FILE));
     }
 
-    /// The level that follows `before`. It gets better only when there is an eighth more space than
-    /// it needs, so that it does not change all the time. `free` is without what the database owes.
+    /// The level that follows `before`. To avoid flapping, it improves only with an eighth to
+    /// spare. `free` excludes the database's pending growth, and `reusable` is its free space.
     fn level(&self, before: DiskState, free: u64, reusable: u64) -> DiskState {
         let min = self.min_bytes;
         let enough =
@@ -134,7 +136,7 @@ impl Disk {
         }
     }
 
-    /// The same if `spare` bytes will be free soon. The log can use only those that are free now.
+    /// Like `level`, if `spare` bytes will be free soon. The log can use only what is free now.
     fn level_with(&self, before: DiskState, free: u64, spare: u64, reusable: u64) -> DiskState {
         match self.level(before, free, reusable) {
             DiskState::Full => DiskState::Full,
@@ -175,7 +177,7 @@ impl Disk {
 /// What the threads of the node know of the disk. The thread `disk` writes it.
 pub struct Space {
     disk: Disk,
-    /// `None` without a minimum.
+    /// `None` with `-disk-min-free 0`.
     room: Option<Arc<DiskSpace>>,
     free_bytes: AtomicU64,
     level: AtomicU8,
@@ -191,11 +193,11 @@ pub struct Space {
     heard: (Sender<()>, Receiver<()>),
     refuses: AtomicBool,
     refusal: Mutex<String>,
-    /// While it refuses what makes the database larger, deletes are among that.
+    /// Deletes are refused too, because the change stream would have to keep their rows.
     pub(crate) deletes_grow: AtomicBool,
     /// The entries up to this index fit unless they are large.
     fits_to: AtomicU64,
-    /// The applied index when that was measured.
+    /// The applied index when `fits_to` was measured.
     measured_at: AtomicU64,
 }
 
@@ -236,7 +238,7 @@ impl Space {
         &self.disk
     }
 
-    /// The one measure for all that needs much space.
+    /// The accounting that all large users of the disk share. `None` with `-disk-min-free 0`.
     pub(crate) fn room(&self) -> Option<&Arc<DiskSpace>> {
         self.room.as_ref()
     }
@@ -273,7 +275,7 @@ impl Space {
         }
     }
 
-    /// At the last poll, without what the database file will still take.
+    /// The free bytes at the last poll, less the pending growth of the database file.
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
@@ -310,7 +312,7 @@ impl Space {
         self.level.store(level as u8, Ordering::Relaxed);
     }
 
-    /// Wakes the thread `disk`. If the channel is full, that polls anyway.
+    /// Wakes the thread `disk`. A full channel means that a wake-up is pending already.
     pub(crate) fn poll_soon(&self) {
         let _ = self.heard.0.try_send(());
     }
@@ -334,8 +336,7 @@ impl Space {
         short.keys().cloned().collect()
     }
 
-    /// From now on this node refuses, as the leader, what makes the database larger. `None`: not
-    /// any more.
+    /// Sets the error with which this leader refuses growing writes. `None` accepts them again.
     pub fn refuse(&self, why: Option<String>) {
         let refuses = why.is_some();
         if let Some(why) = why {
@@ -344,7 +345,7 @@ impl Space {
         self.refuses.store(refuses, Ordering::Release);
     }
 
-    /// So many small writes fitted when `applied` was applied. True: more are admitted than before.
+    /// Records that `writes` small writes fit after `applied`. Returns whether more are admitted.
     pub(crate) fn note_free_space(&self, applied: Index, writes: u64) -> bool {
         let fits_to = applied.0.saturating_add(writes);
         let has_more = self.fits_to.swap(fits_to, Ordering::AcqRel) < fits_to;
@@ -362,15 +363,15 @@ impl Space {
         self.fits_to.load(Ordering::Acquire).saturating_sub(measured_at)
     }
 
-    /// Has the disk polled when half of those are applied, so that no write waits for that.
+    /// Polls the disk once half of the admitted writes are applied, so that none waits for a poll.
     pub(crate) fn measure_ahead(&self, applied: Index) {
         if !self.fits(Index(applied.0 + self.unmarked_max() / 2)) {
             self.poll_soon();
         }
     }
 
-    /// Whether a write fits at this index, or all before it are measured. If not, the disk is
-    /// polled.
+    /// Whether a write may be logged at `index`: it fits, or the disk was measured after all
+    /// earlier entries. If not, this requests a poll.
     pub(crate) fn admits(&self, index: Index) -> bool {
         let fits = self.fits(index) || index.0 <= self.measured_at.load(Ordering::Acquire) + 1;
         if !fits {
@@ -419,9 +420,8 @@ pub(super) fn has_spare_space() -> bool {
     disk.is_none_or(|disk| disk.free_bytes().is_none_or(|free| free / 2 >= disk.min_bytes))
 }
 
-/// Waits until a full disk has space, and starts the program again, in this process. For a thread
-/// that cannot go on, after an error that is in the log already. Returns if `ends` says so, or if
-/// the program cannot be started.
+/// Waits until a full disk has space, and restarts the program in this process. `ends` must sleep
+/// for the given time, and return true to give up. This returns only then, or if the restart fails.
 pub fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
     let Some(disk) = DISK.get() else { return };
     let mut pause = Duration::ZERO;

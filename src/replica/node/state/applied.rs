@@ -1,4 +1,5 @@
-//! The index that this node has applied. The applier writes it, and every thread may read it.
+//! The index of the last log entry in this node's database. The applier publishes it. Any thread
+//! may read it, or register a *continuation*: a callback that runs when an index is reached.
 
 use parking_lot::Mutex;
 use raft::Index;
@@ -12,6 +13,7 @@ pub type OnApplied = Box<dyn FnOnce() + Send>;
 #[derive(Default)]
 pub struct AppliedIndex {
     value: AtomicU64,
+    /// The number of continuations, so that `publish` can skip the lock when there are none.
     waiters: AtomicU64,
     lock: Mutex<Continuations>,
 }
@@ -61,14 +63,14 @@ impl AppliedIndex {
         }
     }
 
-    /// Another history begins at `index`, which may be lower. Only an edge replica outlives that.
+    /// Lowers the index, for an edge replica that follows a recovered or restored cluster.
     pub(crate) fn begin_again(&self, index: Index) {
         self.value.fetch_min(index.0, Ordering::SeqCst);
     }
 
-    /// Runs `run` as soon as `index` is applied: now, here, if it is. Otherwise it is kept until
-    /// then, which may be for ever. So a caller that does not wait any more must call
-    /// [`AppliedIndex::forget`] with the key that this returns.
+    /// Runs `run` once `index` is applied. If it is already, `run` runs here and `None` is
+    /// returned. The index may never be reached, so a caller that gives up must pass the returned
+    /// key to [`AppliedIndex::forget`].
     pub fn when(&self, index: Index, run: OnApplied) -> Option<WaitKey> {
         if self.get() >= index {
             run();
@@ -105,7 +107,6 @@ impl AppliedIndex {
         drop(waiting);
     }
 
-    /// Continuations that wait.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> usize {
         self.lock.lock().waiting.len()

@@ -1,5 +1,5 @@
-//! How old the data of a member may be, and whether a leader can trust that it still leads. The
-//! raft thread writes it, and any thread reads it.
+//! Tracks how stale this node's data may be, and whether a leader can trust that it still leads.
+//! The raft thread records its contacts here, and reads compare `staleness` with their limit.
 //!
 //! Times are milliseconds after the start of the node, on the clock that counts a suspend.
 
@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The age of a replica that is behind is known to about this part of it.
+/// A lagging replica's staleness is exact to about one part in this many, which bounds the memory.
 const RESOLUTION: u64 = 32;
 
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub struct Freshness {
     pub(in crate::node) commits: Mutex<Commits>,
     /// When this node last knew that it leads.
     led_ms: AtomicU64,
-    /// Its raft thread is overdue from then on, so another node may lead. 0: no other node can.
+    /// When the raft thread counts as paused, so that another node may lead. 0: no other node can.
     leads_until_ms: AtomicU64,
     /// The commit index, while this node leads as the only voter. A linearizable read needs no
     /// confirmation then. It is written before any effect of its round is carried out.
@@ -37,19 +37,20 @@ impl Freshness {
 /// What the leaders have said about their commit index, and when.
 #[derive(Default)]
 pub(in crate::node) struct Commits {
-    /// The leader's term and commit index at each time, as far as they are not applied.
+    /// The announced terms and commit indexes that are not applied yet, each with its arrival time.
     waiting: VecDeque<(LogId, u64)>,
     /// The last time at which the leader had committed nothing that is not applied here.
     current_ms: Option<u64>,
 }
 
 impl Commits {
+    /// Records an announcement. It replaces the previous one if that is equal or close in time.
     pub(in crate::node) fn hear(&mut self, mut commit: LogId, now_ms: u64, applied: LogId) {
         self.settle(applied);
         if let (Some(&(_, first_ms)), Some(&(last, _))) =
             (self.waiting.front(), self.waiting.back())
         {
-            // Heartbeats overtake entries, whose news is then older.
+            // A heartbeat may overtake an append, which then announces an older commit index.
             commit.index = commit.index.max(last.index);
             let is_near =
                 |ms| now_ms.saturating_sub(ms) <= now_ms.saturating_sub(first_ms) / RESOLUTION;
@@ -60,7 +61,8 @@ impl Commits {
         self.waiting.push_back((commit, now_ms));
     }
 
-    /// A new leader knows all that is committed only when an entry of its own term is.
+    /// Drops applied announcements, and returns `current_ms`. The term must be reached too, because
+    /// a new leader knows the true commit index only after it has committed an entry of its own.
     fn settle(&mut self, applied: LogId) -> Option<u64> {
         let is_applied = |it: &LogId| it.index <= applied.index && it.term <= applied.term;
         while let Some((_, ms)) = self.waiting.pop_front_if(|(commit, _)| is_applied(commit)) {
@@ -71,7 +73,7 @@ impl Commits {
 }
 
 impl NodeState {
-    /// `moment` comes from [`clock::boot_now`].
+    /// Converts a `moment` from [`clock::boot_now`] to milliseconds since startup.
     pub(crate) fn boot_ms(&self, moment: Instant) -> u64 {
         moment.saturating_duration_since(self.facts.started.0).as_millis() as u64
     }

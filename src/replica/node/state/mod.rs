@@ -1,5 +1,6 @@
-//! What the threads of a node show to each other and to the rest of the process. Readers never have
-//! to ask the raft thread.
+//! The state that a node's threads publish, so that nobody has to ask the raft thread for it. The
+//! way in is `shared::SharedState`, which wraps [`NodeState`]. `applied` lets callers wait for an
+//! index, `freshness` tracks staleness, `status` has plain reports, and `role` checks a flag.
 //!
 //! The fields are grouped by the thread that writes them. Where a field has other writers, its
 //! comment says so.
@@ -26,7 +27,7 @@ use std::time::{Duration, Instant};
 #[doc(hidden)]
 pub use crate::released::node::state::*;
 
-/// The progress of a node's threads. It is the base of `SharedState`, where new fields go.
+/// The progress of a node's threads. This type is released, so new fields go into `SharedState`.
 #[derive(Default)]
 pub struct NodeState {
     pub facts: Facts,
@@ -39,12 +40,12 @@ pub struct NodeState {
     /// Continuous backups still need the log from this index on; 0: there are none. Their thread
     /// writes it.
     pub archive_needs_from: AtomicU64,
-    /// Changes wait until they are sent on, and the flags of this node do not say to whom. The
-    /// maintenance thread writes it.
+    /// The change stream holds undelivered changes, but this node's flags name no receiver. The
+    /// maintenance thread writes this.
     pub changes_stuck: AtomicBool,
 }
 
-/// Known at the start, and the same until the end.
+/// Values that are fixed at startup.
 #[derive(Default)]
 pub struct Facts {
     pub cluster: ClusterId,
@@ -99,11 +100,11 @@ pub struct ApplierState {
     pub skipped: Mutex<Vec<LogId>>,
     /// The extensions of SQLite that are in force.
     pub extensions: Mutex<InForce>,
-    /// Wakes the thread `extensions`: others are in force, or the node stops.
+    /// Wakes the thread `extensions` when the extensions change or the node stops.
     pub extensions_changed: Condvar,
-    /// Those of the flags may be in force in a moment, so clients had better wait.
+    /// The extensions that the flags name may be in force in a moment, so clients should wait.
     pub extensions_pending: AtomicBool,
-    /// Why those of the flags are not in force yet. The thread `extensions` writes it.
+    /// Why the configured extensions are not in force yet. The thread `extensions` writes this.
     pub extensions_wait: Mutex<Option<String>>,
     /// The log that was there at the start is applied. Before that, reads would show the past. The
     /// raft thread sets it too, on a node that is the only voter.
@@ -121,19 +122,18 @@ pub struct CallerState {
     pub strong_read_term: AtomicU64,
 }
 
-/// Flags by which one thread tells another one something.
+/// Flags with which one thread asks another to act.
 #[derive(Default)]
 pub struct Signals {
-    /// The raft thread waits until more is applied. The applier takes the flag back and wakes it.
+    /// The raft thread waits until more is applied. The applier clears the flag and wakes it.
     pub wants_applied: AtomicBool,
-    /// A node has taken over a snapshot of the database. The thread `verify` takes the flag back
-    /// and checks all replicas.
+    /// A node has installed a snapshot. The thread `verify` clears the flag and compares replicas.
     pub verify_wanted: AtomicBool,
     /// The node stops: long work in the background ends early.
     pub stopping: AtomicBool,
 }
 
-/// When the node was opened. Its milliseconds count from here.
+/// When the node was opened. Timestamps in milliseconds count from here.
 #[derive(Clone, Copy, Debug)]
 pub struct Started(pub Instant);
 
@@ -150,7 +150,7 @@ impl Started {
 }
 
 impl NodeState {
-    /// What the raft thread shows. It may not have heard yet that an applied entry is committed.
+    /// The raft thread's status, raised to the applied index, which can be ahead on a sole voter.
     #[doc(hidden)]
     pub fn raft_status(&self) -> RaftStatus {
         let mut status = self.raft.status.lock().clone();

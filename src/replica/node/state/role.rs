@@ -16,8 +16,9 @@ pub struct RoleCheck(Mutex<Roles>);
 
 #[derive(Default)]
 struct Roles {
+    /// `None` until startup has passed the flag in.
     non_voter_flag: Option<bool>,
-    /// Unlike the list of members, this never shows the past while the node catches up.
+    /// The role according to Raft. Unlike the member list, it is not stale during a catch-up.
     standing: Standing,
 }
 

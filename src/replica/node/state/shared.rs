@@ -1,4 +1,6 @@
 //! The state that the threads of a node share with each other and with the rest of the process.
+//! Other modules reach it through `NodeHandle::shared`. The *applier* is the thread that executes
+//! log entries in SQLite. Most fields have a type of their own, whose module explains it.
 
 use super::NodeState;
 use super::freshness::Freshness;
@@ -31,18 +33,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use std::time::Instant;
 
-/// It dereferences to the [`NodeState`], which has the progress of the log and of the applier.
+/// All shared state. It dereferences to [`NodeState`], the progress of the log and the applier.
 #[derive(Default)]
 pub struct SharedState {
     pub base: Arc<NodeState>,
     pub upgrade: UpgradeState,
     pub change_list: ChangeList,
-    /// The only voter has started with a database that may lack what it had shown, as after a power
-    /// cut. It needs nobody to catch up, so no read is served before. The same holds for the
-    /// empty database of a node that has set its data aside, and for one whose damaged `-wal` file
-    /// has lost commits. The start writes it.
+    /// Set at startup if the database may lack data that this node has served, so reads must wait
+    /// until it has caught up. That applies to a sole voter after a power cut, to a node that has
+    /// set its data aside, and to one whose damaged `-wal` file has lost commits.
     pub is_set_back: AtomicBool,
-    /// The applier writes it.
+    /// Statistics of the stored idempotency keys. The applier writes this.
     pub key_retention: Mutex<KeyRetention>,
     /// The peers that lack entries and do not advance. The raft thread writes it.
     pub stalled: Mutex<Vec<NodeId>>,
@@ -52,36 +53,37 @@ pub struct SharedState {
     pub database_size: Mutex<(Index, u64)>,
     pub(crate) rowid_cache: Mutex<RowidCache>,
     pub gate: Gate,
-    /// The raft thread writes it.
+    /// How stale the data may be. The raft thread writes this.
     pub freshness: Freshness,
     /// The indexes of writes that were lost in a recovery or a restore. The applier writes them.
     pub lost_indexes: Mutex<Vec<Range<Index>>>,
     pub damage: Damage,
     pub leadership: Arc<Leadership>,
     pub write_lock: WriteLockState,
-    /// From the flags, at the start.
+    /// `-transaction-mode`, set at startup.
     pub transaction_mode: Mutex<TransactionMode>,
-    /// `-metered-link`, from the start.
+    /// `-metered-link`, set at startup.
     pub is_metered: AtomicBool,
     pub role: RoleCheck,
     /// An edge replica has followed this node since its start.
     pub is_followed: AtomicBool,
     pub result_mismatch: ResultMismatch,
     pub replica_mismatch: ReplicaMismatch,
-    /// The applier writes them.
+    /// Hashes of recent write results, by which replicas are compared. The applier writes them.
     pub digests: Digests,
     pub agreement: Agreement,
     /// The row hashes that belong to the validator's last verdicts. `RaftInput::Validated` is a
     /// released item, so it cannot carry them. Only one group is validated at a time.
     pub(crate) validated_rows: Mutex<Vec<Option<u64>>>,
-    /// See `Writer::kept_statements`. The applier writes it before `applier.skipped`.
+    /// The skipped entries that had committed some statements, and how many. The applier writes
+    /// this before `applier.skipped`.
     pub kept_statements: Mutex<Vec<(raft::Index, u64)>>,
     pub origin: Origin,
     pub(crate) leader_history: LeaderHistory,
     pub last_repair: LastRepair,
-    /// The applier is at work, and not idle or stuck. It writes this.
+    /// Whether the applier is executing entries, as opposed to idle or stuck.
     pub is_applying: AtomicBool,
-    /// Any thread raises and clears them.
+    /// Any thread may raise and clear alarms.
     pub alarms: AlarmRegistry,
     /// The statement that the applier runs, and the decisions about long ones.
     pub applying: Arc<Applying>,
@@ -90,7 +92,7 @@ pub struct SharedState {
     pub(crate) free_space: VoterSpace,
     /// What the applier does for an incoming snapshot when it next makes the database durable.
     pub(crate) space_task: Mutex<Option<SpaceTask>>,
-    /// Any thread registers what it does for a client.
+    /// The running requests of clients, for `/db/activity`.
     pub activity: Arc<Registry>,
     pub(crate) election_timeout: Duration,
 }
@@ -103,10 +105,10 @@ impl Deref for SharedState {
     }
 }
 
-/// The raft thread writes it, except for the times and the withdrawals.
+/// The leader's lock for transactions. The raft thread writes all but `times` and `withdrawals`.
 #[derive(Default)]
 pub struct WriteLockState {
-    /// From the flags, at the start.
+    /// The lock's timeouts, set at startup.
     pub times: Mutex<WriteLockTimes>,
     /// The transaction that has the lock; 0: none.
     pub holder: AtomicU64,
@@ -114,8 +116,8 @@ pub struct WriteLockState {
     pub writes_wait_until: Mutex<Option<Instant>>,
     /// Other transactions wait for the lock.
     pub has_queue: AtomicBool,
-    /// The names of waiting writes that are to be cancelled. Each sender gets a message when its
-    /// write is, and is dropped otherwise.
+    /// The names of waiting writes to cancel. Each sender gets a message if its write was
+    /// cancelled, and is dropped otherwise.
     pub(crate) withdrawals: Mutex<Vec<(String, crossbeam_channel::Sender<()>)>>,
 }
 
@@ -125,12 +127,12 @@ pub struct WriteLockState {
 pub struct ReplicaState {
     /// On while this replica differs from the others.
     pub quarantine: Quarantine,
-    /// How many snapshots of the leader's database this process has taken over.
+    /// How many snapshots this process has installed.
     pub taken_over: AtomicU64,
     /// Hashes of this replica, where the log asked for them.
     pub hashes: Hashes,
-    /// The entry that has ended this process before, while it is withheld from the applier.
+    /// The entry at which this node has crashed, while it is withheld from the applier.
     pub suspect: Mutex<Option<Suspect>>,
-    /// Snapshots that are held for long.
+    /// The long-lived read snapshots of backups, transfers and hashes.
     pub pins: Arc<Pins>,
 }

@@ -1,4 +1,4 @@
-//! Plain data about a node, which the raft thread makes and every layer above shows.
+//! Plain reports of a node's Raft state. The raft thread publishes them for `/status` and metrics.
 
 use raft::LogId;
 
@@ -20,21 +20,19 @@ pub struct RaftStatus {
     pub configuration_index: u64,
     pub num_peers: u64,
     pub log_bytes: u64,
-    /// `None` on the leader. Otherwise the milliseconds since the leader was last heard, or `None`
-    /// if it never was.
+    /// Milliseconds since the leader was last heard. `Some(None)`: never. `None`: this node leads.
     pub last_contact_ms: Option<Option<u64>>,
 }
 
-/// When a peer last responded to this leader.
+/// What the leader knows of one follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerContact {
     pub id: String,
-    /// It votes, or will vote when it has caught up.
+    /// Whether the peer is a voter in the newest membership.
     pub voter: bool,
     pub last_contact_ms: u64,
-    /// The last entry of the log that it has acknowledged to this leader. The term is 0 when that
-    /// entry has left the log.
+    /// The last entry that the peer has acknowledged. Its term is 0 if it has left the log.
     pub matched: LogId,
-    /// Milliseconds since the oldest entry that it lacks was written; 0: it has all.
+    /// The age of the oldest entry that the peer lacks, or 0 if it lacks none.
     pub behind_ms: u64,
 }

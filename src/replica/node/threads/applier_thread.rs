@@ -1,5 +1,6 @@
-//! The applier's thread: drives `node::applier`. It gives it what is in the inbox, has it run its
-//! tasks, and carries out their effects.
+//! The thread that executes committed entries in SQLite. It feeds the raft thread's messages to the
+//! state machine `node::applier`, runs its tasks, and carries out their effects. The server calls
+//! `run`, and the simulator calls `step`.
 //!
 //! It waits only for its inbox, the disk, the log's sync (`early_apply`), the decision about a long
 //! statement or a large write, and capacity in the inbox of the raft thread. The only foreign code
@@ -28,7 +29,7 @@ use std::time::{Duration, Instant};
 /// Inputs from the raft thread that may wait here. The raft thread keeps the rest and goes on.
 pub const APPLIER_INBOX_MAX: usize = 64;
 
-/// Between two looks at the disk while the applier waits for space.
+/// How often the disk is checked while the applier waits for space.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct ApplierThread {
@@ -37,7 +38,7 @@ pub struct ApplierThread {
     raft_tx: InboxSender<RaftInput>,
     state: Arc<SharedState>,
     prefetch: Prefetch,
-    /// Has a snapshot hashed for the divergence check. The simulator has no thread for that.
+    /// Starts hashing a snapshot to compare replicas. The simulator replaces it to avoid a thread.
     pub(crate) hash: Hasher,
 }
 
@@ -69,12 +70,12 @@ impl ApplierThread {
         }
     }
 
-    /// The database is known to survive a power cut up to here.
+    /// Records that the database is already synced up to `durable`.
     pub fn is_durable_to(&mut self, durable: LogId) {
         self.applier.schedule.made_durable(durable.index);
     }
 
-    /// This entry fails instead of being applied.
+    /// Makes this entry fail instead of being applied.
     pub fn skip(&mut self, entry: LogId) {
         self.applier.schedule.skip(entry);
     }
@@ -83,7 +84,7 @@ impl ApplierThread {
         let mut first = None;
         while let Some(wake) = self.step(first) {
             if self.applier.is_stalled() {
-                // It may have no capacity for another input.
+                // Leave the inbox alone: the stalled applier may have no room for an input.
                 self.state.applying.await_change(STALL_POLL_INTERVAL);
                 first = None;
                 continue;
@@ -163,7 +164,7 @@ impl ApplierThread {
                         applied.id.index <= self.state.applier.applied.get(),
                         "a write is acknowledged only after reads can see it"
                     );
-                    // The time until `durable_at` was the log's.
+                    // The wait for the log's sync does not count as time spent applying.
                     let since = durable_at.map_or(since, |at| at.max(since));
                     metrics::WRITE_APPLY.took(ended.saturating_duration_since(since));
                     done(Ok(applied));

@@ -31,7 +31,7 @@ impl Gate {
         debug_assert!(earlier.is_none(), "one append at a time is applied early");
     }
 
-    /// All appends up to this one are durable.
+    /// Reports that all appends up to this one are durable, which opens a gate that awaits one.
     pub(super) fn synced(&self, append: u64) {
         let mut state = self.state.lock();
         if state.awaited.take_if(|awaited| *awaited <= append).is_some() {
@@ -45,7 +45,7 @@ impl Gate {
         self.state.lock().awaited.is_none()
     }
 
-    /// Returns when all entries that the applier has are durable.
+    /// Blocks until the gate is open, so that all entries that the applier has are durable.
     pub(in crate::node) fn pass(&self) {
         let poll = || self.is_open().then_some(());
         let sleep = || self.opened.wait_while(&mut self.state.lock(), |it| it.awaited.is_some());

@@ -1,8 +1,8 @@
-//! A bounded crossbeam channel whose receiver sleeps at once instead of spinning first.
+//! The inbox of the raft, WAL and applier threads: a bounded channel with a cheaper way to wait.
 //!
-//! A blocking receive of the channel yields the processor about ten times before it sleeps. On two
-//! cores, with every request crossing four threads, that took a fifth of the machine. Here the
-//! receiver parks its thread, and a sender wakes it.
+//! Crossbeam's blocking receive yields the processor about ten times before it sleeps, which costs
+//! a fifth of a two-core machine. Here the receiver parks its thread, and a sender wakes it.
+//! `Polling` decides whether to poll briefly first.
 
 use crossbeam_channel::{
     Receiver, SendError, SendTimeoutError, Sender, TryRecvError, TrySendError, bounded,
@@ -18,7 +18,7 @@ type Waker = Arc<OnceLock<Thread>>;
 
 /// The sending half; cheap to clone.
 pub struct InboxSender<T> {
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`, which must disconnect before it wakes the receiver.
     tx: Option<Sender<T>>,
     waker: Waker,
 }
@@ -89,8 +89,8 @@ impl<T> InboxSender<T> {
         Ok(())
     }
 
-    /// As `send_timeout`, but does not wake the receiver while it is `busy`. The receiver checks
-    /// into the inbox before it next sleeps without that flag.
+    /// As `send_timeout`, but does not wake the receiver while `busy` is set. The receiver checks
+    /// its inbox after it clears the flag, so the input is not missed.
     pub fn send_timeout_unless(
         &self,
         busy: &AtomicBool,
@@ -126,7 +126,6 @@ impl<T> InboxSender<T> {
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 impl<T> Inbox<T> {
-    /// The next input, if there is one.
     pub fn try_recv(&self) -> Option<T> {
         self.rx.try_recv().ok()
     }

@@ -1,4 +1,7 @@
-//! The threads that drive the state machines of a node, and the channels between them.
+//! The threads of a node, which `startup::open` starts with `spawn`. Read `raft_thread` first: it
+//! drives consensus, and sends work to `wal_thread` (the Raft log), `applier_thread` (SQLite) and
+//! `validator` (conflict checks of transactions). `inbox` and `outbox` carry their messages.
+//! `early_apply` lets a sole voter execute entries while the log syncs them.
 
 pub mod applier_thread;
 pub(super) mod early_apply;

@@ -1,5 +1,5 @@
-//! Messages of the raft thread that a full inbox has not taken yet, in order. So the raft thread
-//! never blocks.
+//! Sends the raft thread's messages to the WAL thread and the applier. If an inbox is full, they
+//! queue here in order. The raft thread must not block, because both threads may wait for it.
 
 use super::applier_thread::ApplierInput;
 use super::inbox::InboxSender;
@@ -7,8 +7,7 @@ use super::wal_thread::WalInput;
 use crossbeam_channel::TrySendError;
 use std::collections::VecDeque;
 
-/// Lives on the raft thread. The queues stay short: the replica itself bounds what is uncommitted
-/// and unapplied.
+/// The queues need no limit, because the Raft core bounds the uncommitted and unapplied entries.
 pub struct Outbox {
     wal: Lane<WalInput>,
     applier: Lane<ApplierInput>,
@@ -36,7 +35,7 @@ impl Outbox {
         self.wal.waiting.is_empty() && self.applier.waiting.is_empty()
     }
 
-    /// Tries again what did not fit before.
+    /// Retries the messages that found an inbox full.
     pub fn flush(&mut self) {
         self.wal.flush();
         self.applier.flush();

@@ -1,5 +1,5 @@
-//! The raft thread: drives the consensus machine (`node::consensus`). It gives it the time and what
-//! is in the inbox, and carries out its effects.
+//! The raft thread drives the state machine `node::consensus` in *rounds*: it passes in the time
+//! and the inbox, and carries out the effects. The server calls `run`, and the simulator `step`.
 //!
 //! It never reads or writes a disk, and never blocks. Messages for peers go into the queues of
 //! `net`, whose threads own the sockets. What a full inbox of the WAL thread or the applier does
@@ -34,7 +34,7 @@ const ROUND_INPUTS_MAX: usize = 1024;
 pub struct RaftThread {
     consensus: Consensus,
     pub(crate) inbox: Inbox<RaftInput>,
-    /// Those of the next round.
+    /// The inputs collected for the next round.
     inputs: Vec<RaftInput>,
     outbox: Outbox,
     peers: Box<dyn PeerNetwork>,
@@ -58,7 +58,7 @@ impl RaftThread {
         RaftThread { consensus, inbox, inputs: Vec::new(), outbox, peers, validator: None, state }
     }
 
-    /// Sets the entries that must not be applied, as the log and the last process tell.
+    /// Sets the entries that must not be applied, which startup found in the log and crash note.
     pub fn set_skips(&mut self, skips: Skips) {
         self.consensus.set_skips(skips);
     }
@@ -95,7 +95,7 @@ impl RaftThread {
             let waits = wait.for_applied || !self.outbox.is_empty();
             self.state.signals.wants_applied.store(waits, Ordering::SeqCst);
             fence(Ordering::SeqCst);
-            // It may have applied something before it saw the flag.
+            // The applier may have advanced before it saw the flag, so check again.
             if !waits || !self.consensus.has_news_of_applier() {
                 break wait;
             }
@@ -104,10 +104,10 @@ impl RaftThread {
         Some(if self.inputs.is_empty() { wait.until } else { clock::now() })
     }
 
-    /// `None`: the node stops.
+    /// Runs one round. Returns `None` if the inbox held `Stop`.
     fn round(&mut self, first: Option<RaftInput>) -> Option<Wait> {
-        // Before the inbox is read. So the round has all that arrived until this time, wherever
-        // this thread is paused.
+        // Read the clock before the inbox. Then no timeout fires for a message that had arrived in
+        // time, even if this thread is paused in between.
         let now = now();
         let arrived = first.into_iter().chain(std::iter::from_fn(|| self.inbox.try_recv()));
         for input in arrived.take(ROUND_INPUTS_MAX) {

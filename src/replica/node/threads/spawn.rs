@@ -1,5 +1,5 @@
-//! Critical threads (raft, WAL, applier, queue). If one of them panics, the process ends: a node
-//! that works only in part but still responds is worse than none.
+//! Starts the critical threads of a node, and ends the process when one panics or meets a fatal
+//! error. A node that works only in part but still responds is worse than none.
 
 use crate::node::repair::crash_note::blame_machine;
 use crate::node::space;
@@ -7,7 +7,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{Builder, JoinHandle};
 
-/// Only the applier needs so much.
+/// The stack of each critical thread, sized for the applier's SQL.
 pub(crate) const STACK_BYTES: usize = ferrolite_sql::limits::APPLIER_STACK_BYTES;
 
 /// Starts a thread whose panic aborts the process. The panic hook has already printed where and
@@ -33,19 +33,20 @@ pub fn stop_process(what: &str, why: &dyn std::fmt::Display) -> ! {
     stop(what, why, space::is_used_up())
 }
 
-/// The same after an error that says that the disk is full. It may not look full: it may have a
-/// quota, or the thread `disk` may just have given up the reserve.
+/// Like [`stop_process`], after a "disk full" error. It waits even if the disk does not look full:
+/// there may be a quota, or the reserve file may just have been deleted.
 pub fn stop_for_full_disk(what: &str, why: &dyn std::fmt::Display) -> ! {
     stop(what, why, space::is_watched())
 }
 
-/// The same after SQLite's temporary files have filled a disk. They are gone now, but the next
-/// attempt may fill it again.
+/// Like [`stop_process`], after SQLite's temporary files have filled a disk. It always waits: the
+/// files are gone now, but the next attempt may fill the disk again.
 pub fn stop_for_temporary_files(what: &str, why: &dyn std::fmt::Display) -> ! {
     stop(what, why, true)
 }
 
 fn stop(what: &str, why: &dyn std::fmt::Display, waits: bool) -> ! {
+    // The next start must not suspect the current log entry of causing a crash.
     blame_machine();
     if waits {
         log::error!(target: "ferrolite", "{what}: {why}");
@@ -57,7 +58,7 @@ fn stop(what: &str, why: &dyn std::fmt::Display, waits: bool) -> ! {
     end_process(what, why)
 }
 
-/// The same where the entry that is being applied may be the reason.
+/// Logs the error and exits. Called directly, it counts as a crash at the entry being applied.
 pub fn end_process(what: &str, why: &dyn std::fmt::Display) -> ! {
     #[cfg(test)]
     assert!(

@@ -1,6 +1,7 @@
-//! The thread `validate`: on the leader it runs the transactions that `consensus::commits` sends
-//! it, and responds with their verdicts. Writes wait meanwhile, so each validation is an
-//! activity that can be cancelled, and has a time limit.
+//! The leader's thread `validate` checks interactive transactions for conflicts, on behalf of
+//! `consensus::commits`. It reruns a group of them on an *overlay*, a private view of the newest
+//! data, and compares the results with those that their clients saw. Writes wait meanwhile, so each
+//! validation has a time limit, and is listed as an activity that can be cancelled.
 
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
@@ -19,9 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// After this time no further transaction of a group is begun. They go first in the next one.
+/// After this time, the remaining transactions of a group are left for the next group.
 const GROUP_TIME_MAX: Duration = Duration::from_millis(50);
-/// For one transaction that has not asked for the write lock.
+/// The time limit for validating a transaction that has not asked for the write lock.
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Transactions in the order in which they are to commit.
@@ -39,7 +40,7 @@ fn is_unwanted() -> bool {
     NODE.with(|node| node.get().is_some_and(is_over))
 }
 
-/// Ends when the raft thread has ended.
+/// Validates groups until the raft thread ends.
 pub(in crate::node) fn run(
     groups: &Receiver<Group>,
     raft_tx: &InboxSender<RaftInput>,
@@ -53,7 +54,7 @@ pub(in crate::node) fn run(
     }
 }
 
-/// The verdicts of the first transactions of the group; at least one.
+/// Validates a prefix of the group, at least one transaction. `Ok` means that it may commit.
 pub(crate) fn validate(
     state: &SharedState,
     readers: &Arc<Readers>,
@@ -78,7 +79,7 @@ pub(crate) fn validate(
         let _restriction = Restriction::to(grants.as_ref());
         let verdict = validation.judge(&commit);
         if !activity.commits() {
-            // The overlay may hold its effects, so the others need a new one.
+            // The overlay may hold the cancelled transaction's writes, so the rest needs a new one.
             verdicts.push(Err(cancelled().into()));
             break;
         }

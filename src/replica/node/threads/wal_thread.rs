@@ -1,6 +1,6 @@
-//! The WAL thread: owns the log files. It writes what the raft thread asks for, and one sync serves
-//! everything that waits. It reports what is durable as (term, index): so a late report never
-//! counts for entries that have replaced others.
+//! The WAL thread owns the files of the Raft log (not SQLite's `-wal` file). It serves the raft
+//! thread's requests, with one sync for all that wait. It reports what is durable as (term, index),
+//! so that a late report never counts for entries that have replaced others.
 //!
 //! It never decides anything. A failed write or sync ends the process: the kernel may already have
 //! dropped the pages, and a second sync would report success although they are lost.
@@ -17,20 +17,20 @@ use raft::{Append, Entry, Index, LogId, LogRange, LogRead};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Appends that wait for one sync at most. More than the raft thread can produce while a sync runs:
-/// it sends one for each of its rounds.
+/// The capacity of the inbox. The raft thread sends one append per round, and so rarely fills it
+/// during one sync.
 pub const WAL_INBOX_MAX: usize = 256;
 
 /// How much of the log one read brings into memory, in bytes of payload.
 pub const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The same for the archive of the log. Appends wait meanwhile, so it is little.
+/// The limit of one read for the archive (continuous backups). It is small, because appends wait.
 const ARCHIVE_READ_BYTES_MAX: u64 = 256 * 1024;
 
 /// The size of the log on disk, apart from entries that the database does not hold durably yet. A
 /// follower that needs older entries gets a snapshot of the database, which is quicker.
 pub const LOG_BYTES_KEPT: u64 = 64 * 1024 * 1024;
-/// The same while the disk has little space.
+/// Replaces `LOG_BYTES_KEPT` while the disk has little space.
 pub const LOG_BYTES_KEPT_TIGHT: u64 = 8 * 1024 * 1024;
 
 /// The log is kept for continuous backups up to this size. If their destination cannot be reached
@@ -40,18 +40,18 @@ pub const ARCHIVE_LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// After this long without an input the log is idle.
 const IDLE_TIME: Duration = Duration::from_secs(1);
-/// The least time between two marks. With one after each write, a write every few seconds would
-/// send three times as much to the disk.
+/// The least time between two durability marks (see `idle`). A mark after each write would triple
+/// the disk traffic of a node that writes every few seconds.
 const MARK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub enum WalInput {
     /// Write and sync; completed by `RaftInput::Durable` with the same sequence number.
     Append(Append),
-    /// Read entries from the first on; completed by `RaftInput::Entries` with one or more of them.
+    /// Read a non-empty prefix of the range for the applier; completed by `RaftInput::Entries`.
     Read(LogRange),
-    /// The same for a peer; completed by `RaftInput::PeerEntries`.
+    /// Read entries for a peer; completed by `RaftInput::PeerEntries`.
     ReadForPeer(LogRead),
-    /// The same for the archive of the log.
+    /// Read applied entries, as for continuous backups; completed by the callback.
     ReadForArchive(LogRange, LogReadDone),
     /// Drop whole segments up to `kept_from`. While the log is larger than `bytes_kept`, also drop
     /// those up to `needless`. Entries after `archived` are kept even then, as long as the log is
@@ -67,7 +67,7 @@ pub(crate) struct Written {
     last: Option<(u64, LogId)>,
     entries: u64,
     began: Instant,
-    /// The node stops.
+    /// `Stop` has arrived, so the thread ends after this sync.
     pub is_last: bool,
 }
 
@@ -116,7 +116,7 @@ pub struct WalThread {
 }
 
 impl WalThread {
-    /// Runs until the node stops, and opens `gate` after each sync.
+    /// Runs until the node stops. Each sync opens `gate`, where the applier may wait to commit.
     pub(crate) fn serve(mut self, gate: &Gate) {
         let mut next_mark = Instant::now();
         let mut large = LargeEntry::default();
@@ -254,7 +254,7 @@ impl WalThread {
         );
         match before {
             Some(before) if !entries.is_empty() => Ok(LogPiece { before, entries }),
-            // A snapshot of the database was just taken over, and the log is to begin after it.
+            // A snapshot was just installed, and the log is about to be reset to its end.
             _ => Err(LogReadError::Dropped(first)),
         }
     }

@@ -1,8 +1,10 @@
-//! Rolling upgrades: the feature level and the other replicated [`Settings`].
+//! Rolling upgrades: changes the replicated [`Settings`], among them the *feature level*, the
+//! version of the rules by which all replicas apply the log. The server starts [`Upgrade`].
 //!
-//! Nodes learn each other's builds and flags when they connect (`net::builds`). When those of all
-//! members ask for a change (`roster`), the thread `upgrade` of the leader has each member confirm
-//! them and proposes the change. `transition` compares replicas while builds are mixed.
+//! Nodes exchange *profiles*, their builds and flags, when they connect (`net::builds`). When all
+//! profiles ask for a change (`roster`), the leader has each member confirm its own, and proposes
+//! the change. `transition` compares replicas while builds are mixed, `extensions` agrees on SQLite
+//! extensions, and `last_build` keeps a build that is too old out of the data directory.
 //!
 //! What the manual leaves out about older nodes and levels:
 //!
@@ -54,7 +56,7 @@ use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// While clients wait for the first settings.
+/// The poll interval while a new cluster's clients wait for its first settings.
 const FOUNDING_INTERVAL: Duration = Duration::from_millis(10);
 /// A new cluster that has had a leader for so long serves at level 1: a member is silent or old.
 const FOUNDING_TIME_MAX: Duration = Duration::from_secs(2);
@@ -71,7 +73,7 @@ pub struct UpgradeState {
     woken: Condvar,
     /// A new cluster waits for its first settings, so that no write is applied without them.
     is_founding: AtomicBool,
-    /// Somebody has asked for the status.
+    /// A client has asked for the status, so a follower should refresh the members' profiles.
     pub is_watched: AtomicBool,
     /// The member that has not confirmed its profile.
     pub silent: Mutex<Option<NodeId>>,
@@ -97,7 +99,7 @@ impl UpgradeState {
         }
     }
 
-    /// For the applier.
+    /// Publishes the settings that the applier has put in force.
     pub(super) fn show(&self, in_force: Settings) {
         *self.in_force.lock() = in_force;
         self.is_founding.store(false, Ordering::Release);
@@ -131,6 +133,7 @@ impl NodeHandle {
     }
 }
 
+/// The thread `upgrade`, which watches the profiles and proposes new settings.
 pub struct Upgrade {
     net: NetHandle,
     own_id: String,
@@ -264,7 +267,7 @@ impl Upgrade {
         self.warned = warnings;
     }
 
-    /// Proposes the change that all members ask for. True: it is applied.
+    /// Proposes the change that all members ask for. Returns whether a change was applied.
     fn lead(&mut self, node: &NodeHandle) -> bool {
         let mut roster = self.roster(node);
         let silent = &node.state.upgrade.silent;
@@ -286,7 +289,7 @@ impl Upgrade {
         verify::propose(node, Action::Configure(settings), deadline).is_ok()
     }
 
-    /// Only the leader connects to every member anyway.
+    /// Refreshes old profiles on a follower, which unlike the leader is not connected to everyone.
     fn refresh(&mut self, node: &NodeHandle) {
         let roster = self.roster(node);
         let votes = roster.entries.iter().any(|entry| entry.is_own && entry.votes());
@@ -306,7 +309,7 @@ impl Upgrade {
         }
     }
 
-    /// Whether the member has reported its profile just now.
+    /// Asks the member for its profile, and returns whether it has responded.
     fn ask(&mut self, node: &NodeHandle, RosterEntry { member, .. }: &RosterEntry) -> bool {
         let timeout =
             if node.state.upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };

@@ -1,4 +1,5 @@
-//! Stories about a cluster, one in each test. They take no real time, and end alike on every run.
+//! Scripted tests on the simulator, one module per topic, with shared helpers in `kit`. Each test
+//! takes a cluster through a fixed scenario in virtual time, with the same result on every run.
 
 mod alarms;
 mod blockage;

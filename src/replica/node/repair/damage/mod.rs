@@ -1,5 +1,6 @@
-//! What is known about damage in this node's database file. `scrub` looks for it, and `repair` gets
-//! sound pages from the leader. The only voter gets them `from_replica`.
+//! [`Damage`] records corruption of this node's database file, for the applier, backups and alarms.
+//! `scrub` searches the file in the background, and `repair` fetches sound pages from the leader. A
+//! sole voter fetches them from a read replica (`from_replica`).
 //!
 //! Only two things prove damage: a page that fails its checksum, and a failed integrity check of
 //! tables and indexes. SQLITE_CORRUPT alone does not, because a client can provoke it with SQL.
@@ -27,7 +28,7 @@ use std::thread::Thread;
 
 /// Finding the table of a page may read the whole file, so only the first pages are named.
 const NAMED_PAGES_MAX: usize = 4;
-/// The database lists at least 64 failed entries, and the archive must see each of them there.
+/// The database remembers at least this many skipped entries. Continuous backups must see each.
 pub(in crate::node) const UNARCHIVED_SKIPS_MAX: usize = 64;
 
 const ADVICE_MEMBER: &str = "This node repairs itself as soon as a healthy node leads";
@@ -41,7 +42,7 @@ const ADVICE_EDGE: &str = "An edge replica that is up to date has all rows too: 
 const ADVICE_REPLICA: &str = "This node repairs itself as soon as it reaches a read replica with an identical, intact \
      database";
 
-/// Any thread may use it.
+/// The damage that has been found so far. Any thread may use it.
 #[derive(Default)]
 pub struct Damage {
     found: Mutex<Found>,
@@ -111,12 +112,12 @@ impl Damage {
         self.found.lock().integrity_error.is_some()
     }
 
-    /// What is damaged.
+    /// Describes the damage, if any is proven.
     pub fn finding(&self) -> Option<String> {
         if self.is_proven() { self.found.lock().text() } else { None }
     }
 
-    /// Something could not be read. The scrub and the integrity check find out why.
+    /// Requests an integrity check, after a read error that may or may not be damage.
     pub fn suspect(&self) {
         self.wants_integrity_check.store(true, Ordering::Release);
     }
@@ -129,7 +130,7 @@ impl Damage {
         self.wants_scrub.store(true, Ordering::Release);
     }
 
-    /// The members have changed, or there is damage.
+    /// Wakes the repair thread, because damage was found or the members have changed.
     pub(in crate::node) fn wake_repair(&self) {
         if let Some(thread) = self.repair_thread.get() {
             thread.unpark();
@@ -140,7 +141,7 @@ impl Damage {
         self.update(|found| found.halt = Some(error));
     }
 
-    /// The database was replaced. Nobody may hold a pin.
+    /// Clears the findings after the database was replaced. No snapshot may be open.
     pub(in crate::node) fn forget(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.update(|found| *found = Found::default());
@@ -159,13 +160,13 @@ impl Damage {
 }
 
 impl SharedState {
-    /// Takes over the verdicts of the checksums, and returns whether the database is damaged.
+    /// Records the pages that have failed their checksums. Returns whether damage is proven.
     pub(crate) fn review_damage(&self, database: &Path) -> bool {
         let damage = &self.damage;
         if !damage.is_proven() && checksums::damaged_pages(database).is_empty() {
             return false;
         }
-        // With the pin, no finding about the old file can follow its replacement.
+        // The pin delays a replacement of the file, so no old finding is recorded for the new one.
         if let Some(_pin) = self.copy.pins.take() {
             let pages = checksums::damaged_pages(database);
             damage.update(|found| found.pages.clone_from(&pages));
@@ -206,7 +207,7 @@ impl SharedState {
         })
     }
 
-    /// Why the only voter takes no writes now.
+    /// The error for writes, if damage keeps this sole voter from accepting them.
     pub(in crate::node) fn damage_refusal(&self) -> Option<String> {
         let report = self.damage_report().filter(|_| !self.has_other_voters())?;
         let refuses = self.damage.is_halted()
@@ -223,6 +224,7 @@ impl SharedState {
             && self.applier.caught_up.load(Ordering::Acquire)
     }
 
+    /// Counts the skipped entries that continuous backups have not stored yet.
     pub(in crate::node) fn unarchived_skips(&self) -> usize {
         let from = self.archive_needs_from.load(Ordering::Acquire);
         self.applier.skipped.lock().iter().filter(|id| from > 0 && id.index.0 >= from).count()

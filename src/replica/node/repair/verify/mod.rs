@@ -1,6 +1,7 @@
 //! The divergence check: every node hashes its database at the same position in the log, and the
 //! leader compares the hashes. The hash that wins goes into the log as a verdict. A node with
-//! another hash quarantines itself and asks for a new snapshot.
+//! another hash quarantines itself and asks for a new snapshot. It serves nothing meanwhile.
+//! Between checks, replicas compare *digests*: cheap hashes of their write results.
 //!
 //! | module | its job |
 //! |---|---|
@@ -12,7 +13,7 @@
 //! | `leader_history` | who led before, which breaks a tie |
 //! | `repair` | what a replica in quarantine does |
 //!
-//! None of them blocks. The thread `verify` (in this file) drives them, and so does the simulator.
+//! None of them blocks. [`Verifier`] drives them on the thread `verify`, as does the simulator.
 
 mod agreement;
 mod check;
@@ -69,7 +70,7 @@ impl Peers for NetHandle {
     }
 }
 
-/// A call that may be under way.
+/// A call to another node, polled without blocking. It holds `None` when no call is under way.
 #[derive(Default)]
 pub(in crate::node) struct PendingCall(Option<Receiver<Result<CallAnswer, CallError>>>);
 
@@ -88,7 +89,7 @@ impl PendingCall {
         self.0.is_some()
     }
 
-    /// Gives the end of the call once. The network ends every call by its timeout.
+    /// Returns the result once, when it has arrived. The network ends every call by its timeout.
     pub fn take(&mut self) -> Option<Result<CallAnswer, CallError>> {
         let response = match self.0.as_ref()?.try_recv() {
             Ok(response) => response,
@@ -179,8 +180,8 @@ pub struct VerifierHandle {
 }
 
 impl VerifierHandle {
-    /// Makes a check after the one that may be under way. `timeout` is the limit for both. If
-    /// another caller waits already, it is refused.
+    /// Queues a check behind the running one, if any. `timeout` includes that wait. If another
+    /// request is queued already, this one fails with [`BUSY`].
     pub fn check(&self, timeout: Duration, done: CheckDone) {
         let input = VerifyInput::Check { deadline: clock::now() + timeout, done };
         if let Err(refused) = self.tx.try_send(input)
@@ -192,7 +193,7 @@ impl VerifierHandle {
 }
 
 impl Verifier {
-    /// `interval`: `None` turns the automatic check off.
+    /// Starts the thread. Without an `interval`, it makes no periodic checks.
     pub fn start(
         node: NodeHandle,
         net: NetHandle,
@@ -223,7 +224,7 @@ impl Verifier {
 fn run(mut checker: Checker, rx: &Receiver<VerifyInput>) {
     loop {
         let wake = checker.poll(Instant::now());
-        // A caller waits in the channel meanwhile, where the next one finds it.
+        // Leave a queued request in the channel, so that further ones are refused as busy.
         if checker.is_checking() {
             std::thread::sleep(wake.saturating_duration_since(Instant::now()));
             continue;
