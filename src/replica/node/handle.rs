@@ -369,9 +369,11 @@ impl NodeHandle {
     /// Reports that another node knew `index` to be committed in `term` or before. Call this only
     /// if a request waits for the index, because the leader soon announces it anyway. Never blocks.
     pub fn hear_commit(&self, term: Term, index: Index) {
-        let is_news = self.state.applier.applied.get() < index;
-        if is_news && self.state.callers.commit_heard.fetch_max(index.0, Ordering::AcqRel) < index.0
-        {
+        if index <= self.state.applier.applied.get() {
+            return;
+        }
+        let heard_before = self.state.callers.commit_heard.fetch_max(index.0, Ordering::AcqRel);
+        if heard_before < index.0 {
             let _ = self.raft_tx.try_send(RaftInput::HearCommit { term, index });
         }
     }

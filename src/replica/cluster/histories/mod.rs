@@ -180,9 +180,9 @@ impl<'a> View<'a, '_> {
         let is_wanted = own.members.iter().any(|it| it.id == *me)
             || own.files.is_some() && settings.seeks_peers();
         // A read replica may have the last sound copy, and a damaged successor can send no other.
-        let is_spare = other.is_damaged && own.is_replica(settings);
-        let can_join = is_wanted && other.leader.is_some() && !other.has_id(me) && !is_spare;
         let is_replica = own.is_replica(settings);
+        let is_spare = other.is_damaged && is_replica;
+        let can_join = is_wanted && other.leader.is_some() && !other.has_id(me) && !is_spare;
         Some(if can_join && (is_replica || is_expected) {
             HistoryDecision::Follow(other)
         } else if is_replica {

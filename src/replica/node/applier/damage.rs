@@ -91,7 +91,8 @@ impl Applier {
         if id.index > self.unbatched_to {
             self.unbatched_to = last.index;
         } else if is_unacknowledged && let Some(outcome) = self.fail_entry(*id, item) {
-            let applied = AppliedEntry { id: batch.items.remove(0).0, outcome };
+            let (id, _) = batch.items.remove(0);
+            let applied = AppliedEntry { id, outcome };
             if let Some((done, since)) = batch.waiters.remove(0) {
                 self.effects.push(Effect::Applied { done, applied, since });
             }

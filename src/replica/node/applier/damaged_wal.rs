@@ -19,12 +19,13 @@ impl Applier {
             return Ok(false);
         }
         let pages = self.state.damage.pages();
-        let is_news = std::mem::replace(&mut self.wal_checked_for, pages) != self.wal_checked_for;
+        let is_news = pages != self.wal_checked_for;
+        self.wal_checked_for = pages;
         if !is_news || !self.writer.is_wal_broken() {
             return Ok(false);
         }
         if self.writer.applied_before_break().is_some_and(|it| self.can_replay_after(it)) {
-            self.start_again();
+            self.restart_process();
             // The restart has failed. Give up no page that a manual restart could recover.
             let why = "the -wal file is damaged: close other programs that use the database, and restart this node";
             return Err(Fatal::damaged(why));
@@ -74,7 +75,7 @@ impl Applier {
     }
 
     /// Restarts the process to replay the log. Returns only on failure.
-    fn start_again(&mut self) {
+    fn restart_process(&mut self) {
         // The crash note makes the next start replay up to here before it serves reads.
         if self.keep_wal() && self.note.may_set_back(self.writer.applied().id) {
             log::error!(target: "store", "the -wal file is damaged: restarting to rebuild it from the log");

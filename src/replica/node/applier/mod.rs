@@ -61,11 +61,7 @@ pub(crate) enum Effect {
     /// Sends a message to the raft thread.
     Report(RaftInput),
     /// Responds to a client whose entry was handed over at `since`.
-    Applied {
-        done: ApplyDone,
-        applied: AppliedEntry,
-        since: Instant,
-    },
+    Applied { done: ApplyDone, applied: AppliedEntry, since: Instant },
     /// Runs the callback of any other caller.
     Respond(Box<dyn FnOnce() + Send>),
     /// Hashes this snapshot for the divergence check.
@@ -167,7 +163,7 @@ impl Applier {
                 self.state.is_applying.store(true, Ordering::Relaxed);
                 self.apply(batch, now, await_log);
                 self.state.applying.task_ended();
-                self.expect_long_wal(now);
+                self.schedule_wal_check(now);
             }
             Task::Skip(committed) => {
                 await_log();
@@ -205,13 +201,13 @@ impl Applier {
         let count = if items[0].0.index <= self.unbatched_to { 1 } else { items.len() };
         let (last, item) = &items[count - 1];
         let applied = match self.writer.has_space_for(last.index, item) {
-            Ok(true) => {
-                self.exchange_for(*last, item).and_then(|is_exchanged| match is_exchanged {
-                    true => Ok(vec![Outcome::default()]),
-                    false => self.apply_items(&items[..count], now, await_log),
-                })
-            }
-            has_room => has_room.map(|_| Vec::new()),
+            Ok(true) => match self.exchange_for(*last, item) {
+                Ok(true) => Ok(vec![Outcome::default()]),
+                Ok(false) => self.apply_items(&items[..count], now, await_log),
+                Err(fatal) => Err(fatal),
+            },
+            Ok(false) => Ok(Vec::new()),
+            Err(fatal) => Err(fatal),
         };
         let outcomes = match applied {
             Ok(outcomes) => outcomes,
@@ -252,7 +248,7 @@ impl Applier {
     ) -> Result<Vec<Outcome>, Fatal> {
         let (_, item) = items.last().expect("a batch has an entry");
         if let Some(lack) = self.writer.lack_for(items).map(str::to_owned) {
-            self.take_snapshot_for(&lack);
+            self.request_snapshot_for(&lack);
         }
         if let Item::Command(Command { action, .. }) = item {
             match action {
@@ -342,7 +338,7 @@ impl Applier {
 
     /// Asks for the leader's snapshot, because the next entries need SQLite extensions that this
     /// node lacks. A single node can only stop.
-    fn take_snapshot_for(&mut self, lack: &str) {
+    fn request_snapshot_for(&mut self, lack: &str) {
         if self.state.raft.members.lock().len() <= 1 {
             stop_process("the log cannot be applied", &lack);
         }
@@ -481,7 +477,7 @@ impl Applier {
         }
         let committed = self.writer.commit_full();
         if let Err(fatal) = &committed
-            && !self.survives(fatal)
+            && !self.recover_from_full_disk(fatal)
         {
             self.halt_or_stop(fatal);
         }

@@ -225,7 +225,8 @@ impl Schedule {
         }
         let is_careful = first.index <= self.careful_to;
         // Announce the entry before decoding it, because decoding may crash too.
-        if is_careful && self.announced.replace(first) != Some(first) {
+        if is_careful && self.announced != Some(first) {
+            self.announced = Some(first);
             return Task::Announce(first);
         }
         self.batch(if is_careful { 1 } else { self.entries.len().min(BATCH_ENTRIES_MAX) })
@@ -272,8 +273,8 @@ impl Schedule {
 
 /// Whether the database is checked after this entry, or the entry tells the result of a check.
 fn is_check(item: &Item) -> bool {
-    let is_word = |action: &Action| matches!(action, Action::Verdict { .. } | Action::Skip { .. });
-    item.ends_batch() || matches!(item, Item::Command(command) if is_word(&command.action))
+    let is_result = |it: &Action| matches!(it, Action::Verdict { .. } | Action::Skip { .. });
+    item.ends_batch() || matches!(item, Item::Command(command) if is_result(&command.action))
 }
 
 #[cfg(test)]

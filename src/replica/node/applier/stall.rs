@@ -102,7 +102,8 @@ impl Applier {
             stall.remind_at = Some(now + REMINDER_INTERVAL);
             applying.send_reminder(entry);
         }
-        if !std::mem::replace(&mut stall.is_durable, true) {
+        if !stall.is_durable {
+            stall.is_durable = true;
             // Sync once per wait, so that old log segments can be dropped to free space.
             self.make_durable(None, None);
         }
@@ -150,14 +151,15 @@ impl Applier {
             // After a VACUUM, only a checkpoint shrinks the database file.
             let vacuum_us = self.writer.applied().vacuum_us;
             let must_shrink = vacuum_us != self.shrunk_us && room.free() / 4 < room.min_bytes();
-            let trimmed =
-                match must_shrink || self.is_stalled() && room.wal_bytes() > WAL_HEADER_BYTES {
-                    true => self.writer.truncate_wal().map(|is_done| {
-                        self.shrunk_us = if is_done { vacuum_us } else { self.shrunk_us };
-                    }),
-                    false => self.writer.trim_wal(),
-                };
-            trimmed.unwrap_or_else(|fatal| self.after_shrink_wal(Err(fatal)));
+            if must_shrink || (self.is_stalled() && room.wal_bytes() > WAL_HEADER_BYTES) {
+                match self.writer.truncate_wal() {
+                    Ok(true) => self.shrunk_us = vacuum_us,
+                    Ok(false) => {}
+                    Err(fatal) => self.after_shrink_wal(Err(fatal)),
+                }
+            } else if let Err(fatal) = self.writer.trim_wal() {
+                self.after_shrink_wal(Err(fatal));
+            }
             let is_left = must_shrink && vacuum_us != self.shrunk_us;
             let must_look_again = is_left || self.is_stalled() || room.has_long_wal();
             self.trim_at = must_look_again.then(|| now + TRIM_INTERVAL);
@@ -166,14 +168,16 @@ impl Applier {
     }
 
     /// Schedules a check of the `-wal` file, which may have grown.
-    pub(super) fn expect_long_wal(&mut self, now: Instant) {
+    pub(super) fn schedule_wal_check(&mut self, now: Instant) {
         self.trim_at.get_or_insert(now + TRIM_INTERVAL);
     }
 
     /// Resets the writer if a full disk caused the error. Returns whether the writer can go on.
-    pub(super) fn survives(&mut self, fatal: &Fatal) -> bool {
+    pub(super) fn recover_from_full_disk(&mut self, fatal: &Fatal) -> bool {
         let room = self.state.space.room().filter(|_| fatal.is_of_full_disk());
-        room.inspect(|room| room.note_refusal()).is_some() && self.writer.start_over().is_ok()
+        let Some(room) = room else { return false };
+        room.note_refusal();
+        self.writer.start_over().is_ok()
     }
 
     /// Frees disk space for an incoming snapshot, if `space::snapshot_space` has asked for that.

@@ -2,27 +2,25 @@
 //! their outcome to the caller of `NodeHandle`. Runs on the raft thread.
 
 use super::Consensus;
-use crate::node::handle::{AdminError, AppliedEntry, ChangeDone, NodeError, TransferDone};
+use crate::node::handle::{AdminError, ApplyDone, ChangeDone, NodeError, TransferDone};
 use raft::{Change, ChangeError, NodeId, RoleChange, RoleKind, TransferError};
 
 impl Consensus {
     pub(super) fn change_membership(&mut self, change: Change, done: ChangeDone) {
         match self.replica.change_membership(change) {
             // The change is now the last entry of the log, so `pending` stays in log order.
-            Ok(id) => self.pending.push(
-                id,
-                Box::new(move |applied| {
+            Ok(id) => {
+                let respond: ApplyDone = Box::new(move |applied| {
                     done(match applied {
-                        Ok(AppliedEntry { id, .. }) => Ok(id),
+                        Ok(entry) => Ok(entry.id),
                         Err(NodeError::Overwritten) => {
                             Err(AdminError::Failed("another leader decided otherwise".into()))
                         }
                         Err(_) => Err(AdminError::Unknown),
                     });
-                }),
-                self.now.at,
-                &mut self.effects,
-            ),
+                });
+                self.pending.push(id, respond, self.now.at, &mut self.effects);
+            }
             Err(error) => self.effects.respond(done, Err(change_error(error))),
         }
     }

@@ -96,7 +96,8 @@ impl Consensus {
             let signs = (peer.matched, links.figures(&peer.id).receipts);
             let (seen, since) =
                 standstill.progress.entry(peer.id.clone()).or_insert((signs, check));
-            if std::mem::replace(seen, signs) != signs || is_busy || peer.matched > commit {
+            if *seen != signs || is_busy || peer.matched > commit {
+                *seen = signs;
                 *since = check;
             } else if check >= *since + QUIET_CHECKS {
                 blocked.push(peer.id);

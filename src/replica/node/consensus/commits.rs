@@ -124,9 +124,9 @@ impl Commits {
             }
             Window::Proposing { judged, .. } => refused.extend(judged.into_iter().map(|it| it.0)),
         }
-        refused
-            .into_iter()
-            .for_each(|candidate| effects.respond(candidate.done, Err(error.clone())));
+        for candidate in refused {
+            effects.respond(candidate.done, Err(error.clone()));
+        }
     }
 
     /// Takes the results for a prefix of the group. The rest waits for the next window.
@@ -245,7 +245,9 @@ impl Consensus {
             let Some(index) = self.propose_commit(candidate, entry) else { break };
             base = self.last_write();
             debug_assert!(follows < Some(index), "winners are logged in the order of validation");
-            follows = if verdict.is_ok() { Some(index) } else { follows };
+            if verdict.is_ok() {
+                follows = Some(index);
+            }
         }
         // The remaining results assumed another order of writes, so validate those again.
         self.commits.wait_again(judged.into_iter().map(|(candidate, _)| candidate));

@@ -135,7 +135,8 @@ impl Consensus {
     /// with a large disk could otherwise fill the disks of all followers.
     pub(super) fn knows_room(&mut self) -> bool {
         let (term, until) = &mut self.skips.decisions.awaits_reports;
-        if std::mem::replace(term, self.replica.term()) != *term {
+        if *term != self.replica.term() {
+            *term = self.replica.term();
             let has_marks = self.state.upgrade.level() >= FeatureLevel::SEVENTH;
             *until = (has_marks && self.state.space.room().is_some())
                 .then(|| self.now.at + REPORTS_WAIT_MAX);
@@ -173,9 +174,8 @@ impl Consensus {
         if ending == Ending::Fits {
             self.exempt_after(SpaceRequest { refusal, ..case });
         }
-        if self.propose_decision(Decision { statement, ending })
-            && let Some(lack) = lack
-        {
+        let is_proposed = self.propose_decision(Decision { statement, ending });
+        if is_proposed && let Some(lack) = lack {
             let entry = statement.entry;
             log::warn!(target: "store", "the write of log entry {entry} is refused: it needs at least {bytes} bytes of disk space, and {lack}");
         }
@@ -237,7 +237,8 @@ impl Consensus {
         if self.skips.decisions.all().any(|it| it.statement >= statement) {
             return;
         }
-        if self.propose_decision(Decision { statement, ending }) && ending != Ending::Done {
+        let is_proposed = self.propose_decision(Decision { statement, ending });
+        if is_proposed && ending != Ending::Done {
             let StatementId { entry, number } = statement;
             let why = if ending == Ending::TimedOut { "-db-write-timeout" } else { "a request" };
             log::warn!(target: "store", "{why} cancels statement {number} of log entry {entry}");

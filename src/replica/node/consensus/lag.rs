@@ -11,8 +11,8 @@ const FAILURES_MAX: u32 = 5;
 /// A shorter log is never worth a snapshot.
 const BACKLOG_BYTES_MIN: u64 = 8 << 20;
 /// The backlog is sampled once per this many bytes.
-const MARK_BYTES: u64 = 256 << 10;
-const MARKS_MAX: usize = 2048;
+const SAMPLE_BYTES: u64 = 256 << 10;
+const SAMPLES_MAX: usize = 2048;
 
 /// Whether one peer gets closer to the end of the log.
 #[derive(Default)]
@@ -50,27 +50,27 @@ impl PeerProgress {
 pub(super) struct Backlog {
     bytes: u64,
     /// Samples of an entry's index and the total bytes up to it.
-    marks: VecDeque<(Index, u64)>,
+    samples: VecDeque<(Index, u64)>,
 }
 
 impl Backlog {
     pub(super) fn add(&mut self, entries: &[Entry]) {
         for entry in entries {
             self.bytes += entry.payload.len() as u64;
-            if self.marks.back().is_none_or(|(_, sum)| self.bytes >= sum + MARK_BYTES) {
-                self.marks.push_back((entry.id.index, self.bytes));
+            if self.samples.back().is_none_or(|(_, sum)| self.bytes >= sum + SAMPLE_BYTES) {
+                self.samples.push_back((entry.id.index, self.bytes));
             }
         }
-        self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
+        self.samples.drain(..self.samples.len().saturating_sub(SAMPLES_MAX));
     }
 
     /// The index before which a follower is better served by a snapshot, or 0. The log from there
     /// to `applied` is twice the database's size, because statements compress better than pages.
     pub(super) fn snapshot_cheaper_before(&self, applied: Index, database_bytes: u64) -> Index {
-        let mut marks = self.marks.iter().rev().skip_while(|(index, _)| *index > applied);
-        let end = marks.next().map_or(0, |(_, sum)| *sum);
+        let mut samples = self.samples.iter().rev().skip_while(|(index, _)| *index > applied);
+        let end = samples.next().map_or(0, |(_, sum)| *sum);
         let worth = BACKLOG_BYTES_MIN.max(2 * database_bytes);
-        marks.find(|(_, sum)| end - sum > worth).map_or(Index(0), |(index, _)| *index)
+        samples.find(|(_, sum)| end - sum > worth).map_or(Index(0), |(index, _)| *index)
     }
 }
 

@@ -124,7 +124,8 @@ impl Batch {
         let (until, all) = *self.return_until.get_or_insert_with(|| {
             let together = self.entries >= TOGETHER_MIN;
             let pause = now.saturating_duration_since(self.sent) * RETURN_PERCENT / 100;
-            (if together { (now + pause).min(latest) } else { now }, held + self.entries)
+            let until = if together { (now + pause).min(latest) } else { now };
+            (until, held + self.entries)
         });
         if held < all { until } else { until.min(now) }
     }
@@ -191,15 +192,13 @@ impl Consensus {
         let held = Held { payload, done, since: self.now.at };
         let lock_id = codec::lock_id(&held.payload).or(leaving);
         let holds_lock = lock_id.is_some_and(|id| self.write_lock.is_of(id));
-        match goes_first {
-            false
-                if self.write_lock.is_taken() && !holds_lock && codec::is_write(&held.payload) =>
-            {
-                let wait_max = self.state.write_lock.times.lock().wait;
-                self.proposals.behind_lock.push(held, wait_max);
-            }
-            true => self.proposals.held.push_front(held),
-            false => self.proposals.held.push_back(held),
+        if goes_first {
+            self.proposals.held.push_front(held);
+        } else if self.write_lock.is_taken() && !holds_lock && codec::is_write(&held.payload) {
+            let wait_max = self.state.write_lock.times.lock().wait;
+            self.proposals.behind_lock.push(held, wait_max);
+        } else {
+            self.proposals.held.push_back(held);
         }
         if let Some(id) = lock_id {
             self.release_write_lock(id);
@@ -247,14 +246,10 @@ impl Consensus {
         if !self.replica.is_leader() {
             return None;
         }
-        let commit = self.replica.commit();
-        let held = self.proposals.held.len();
+        let batch = self.proposals.batch.as_mut()?;
         let now = self.now.at;
-        self.proposals
-            .batch
-            .as_mut()
-            .map(|batch| batch.holds_until(commit, held, now))
-            .filter(|until| now < *until)
+        let until = batch.holds_until(self.replica.commit(), self.proposals.held.len(), now);
+        (now < until).then_some(until)
     }
 
     /// Proposes validated transactions, then other writes, and then starts the next validation.
@@ -301,10 +296,9 @@ impl Consensus {
                 break;
             }
             if self.replica.is_leader() && !is_urgent && codec::is_write(&held.payload) {
+                let is_of_crowd = is_crowd && held.payload.len() <= CROWD_BYTES_MAX;
                 // Read the capacity before the refusal: they are published in the opposite order.
-                let has_room = self.knows_room()
-                    && self
-                        .has_capacity_for_write(is_crowd && held.payload.len() <= CROWD_BYTES_MAX);
+                let has_room = self.knows_room() && self.has_capacity_for_write(is_of_crowd);
                 // The disks may have got short of space while the write has waited.
                 if let Some((why, request)) = self.state.refusal_of(&held.payload) {
                     let error = match request.is_some_and(|id| id.is_from_client()) {
@@ -333,8 +327,9 @@ impl Consensus {
 
     /// Whether the waiting writes would need more than two rounds without marks.
     fn is_crowd(&self) -> bool {
-        (CROWD_ROOM_MIN..self.proposals.held.len() as u64 / 2)
-            .contains(&self.state.space.unmarked_max())
+        let room = self.state.space.unmarked_max();
+        room >= CROWD_ROOM_MIN
+            && room < self.proposals.held.len() as u64 / 2
             && self.state.upgrade.level() >= FeatureLevel::SEVENTH
     }
 

@@ -51,18 +51,14 @@ impl Replay {
 
     /// Passes on the entries that the WAL thread has read from the start of the first range.
     pub fn took(&mut self, entries: Vec<Entry>, since: Instant, effects: &mut Effects) {
-        assert!(std::mem::take(&mut self.reading), "entries come only when asked for");
+        assert!(self.reading, "entries come only when asked for");
+        self.reading = false;
         let Some(Step::InLog(range)) = self.queue.front_mut() else {
             unreachable!("a range is being read")
         };
-        let first = entries.first();
-        let last = entries.last();
-        assert_eq!(
-            first.map(|e| e.id.index),
-            Some(range.first),
-            "the log answers from where it was asked"
-        );
-        let last = last.expect("there is a first").id.index;
+        let first = entries.first().map(|entry| entry.id.index);
+        assert_eq!(first, Some(range.first), "the log answers from where it was asked");
+        let last = entries.last().expect("there is a first").id.index;
         assert!(last <= range.last, "the log answers no more than was asked");
         debug_assert_eq!(entries.len() as u64, last.0 - range.first.0 + 1, "a piece has no gap");
         let bytes = entries.iter().map(|e| e.payload.len() as u64).sum();

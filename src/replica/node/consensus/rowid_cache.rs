@@ -149,8 +149,8 @@ impl RowidCache {
                 continue;
             }
             let is_adjacent = table.spare.end == granted.first;
-            table.spare =
-                if is_adjacent { table.spare.start } else { granted.first }..granted.end();
+            let start = if is_adjacent { table.spare.start } else { granted.first };
+            table.spare = start..granted.end();
             table.is_filling &= granted.count == wanted.count;
             // A later write of the same batch has been noted already.
             self.end_run_if_overtaken(&granted.table);
@@ -274,7 +274,8 @@ impl Consensus {
         let term = self.replica.term();
         let state = Arc::clone(&self.state);
         let mut cache = state.rowid_cache.lock();
-        if std::mem::replace(&mut cache.term, term) != term {
+        if cache.term != term {
+            cache.term = term;
             cache.end_all_runs();
         }
         if let Some(firsts) = cache.take(&wanted) {

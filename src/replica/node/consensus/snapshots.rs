@@ -114,14 +114,9 @@ impl Consensus {
             || (self.snapshots.transfers.len() < TRANSFERS_MAX
                 && now >= self.snapshots.extra_transfer_from)
         {
-            let next = self
-                .snapshots
-                .transfers_wanted
-                .iter()
-                .filter(|(_, at)| **at <= now)
-                .min_by_key(|(_, at)| **at)
-                .map(|(peer, _)| peer.clone());
-            let Some(peer) = next else { return };
+            let due = self.snapshots.transfers_wanted.iter().filter(|(_, at)| **at <= now);
+            let Some((peer, _)) = due.min_by_key(|(_, at)| **at) else { return };
+            let peer = peer.clone();
             self.snapshots.transfers_wanted.remove(&peer);
             let address = self.address_of(&peer);
             let repairs_leader = self.replica.leader() == Some(&peer)
@@ -194,7 +189,8 @@ impl Consensus {
         // A damaged sole voter is repaired from a read replica that has applied its whole log.
         if self.state.damage.is_proven()
             && self.is_sole_voter()
-            && (snapshot.meta.last, self.replica.handed_over()) == (last, last.index)
+            && snapshot.meta.last == last
+            && self.replica.handed_over() == last.index
         {
             self.snapshots.is_from_replica = true;
             return self.send_applier(ApplierInput::Install(Box::new(snapshot)));

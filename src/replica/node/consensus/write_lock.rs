@@ -113,7 +113,7 @@ impl Consensus {
             "a transaction holds or awaits the lock once"
         );
         if self.write_lock.queue.len() >= QUEUE_MAX {
-            return self.resume_holder(done);
+            return self.begin_without_lock(done);
         }
         let now = self.now.at;
         let waits_until = now + self.state.write_lock.times.lock().wait;
@@ -125,7 +125,7 @@ impl Consensus {
     }
 
     /// Tells a waiting transaction to begin, although it does not hold the lock.
-    fn resume_holder(&mut self, done: ReadDone) {
+    fn begin_without_lock(&mut self, done: ReadDone) {
         let index = self.readable(self.replica.commit());
         self.effects.respond(done, Ok(index));
     }
@@ -134,7 +134,7 @@ impl Consensus {
     pub(super) fn release_write_lock(&mut self, id: u64) {
         if let Some(at) = self.write_lock.queue.iter().position(|asked| asked.id == id) {
             let asked = self.write_lock.queue.remove(at).expect("just found");
-            self.resume_holder(asked.done);
+            self.begin_without_lock(asked.done);
         }
         if self.write_lock.is_of(id) || (id == ANY_LOCK_HOLDER && self.holder_yields_at().is_some())
         {
@@ -145,13 +145,13 @@ impl Consensus {
     /// Passes the lock on. Blocked writes go first, so none waits for more than one holder.
     fn next_holder(&mut self) {
         if let Some(done) = self.write_lock.current.take().and_then(|grant| grant.done) {
-            self.resume_holder(done);
+            self.begin_without_lock(done);
         }
         self.proposals.release_blocked_writes();
         while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
             // Below level 4, a node may have a build that renews nothing while it waits.
             if self.now.at >= lease_ends && self.state.upgrade.level() >= FeatureLevel::FOURTH {
-                self.resume_holder(done);
+                self.begin_without_lock(done);
                 continue;
             }
             // The holder's inserts get rowids above the cached ones, which become unusable.
@@ -164,16 +164,15 @@ impl Consensus {
 
     /// Ends the waits and the lease whose deadlines have passed. Runs before a round proposes.
     pub(super) fn expire_write_lock(&mut self) {
-        let Some(lease_ends) = self.write_lock.current.as_ref().map(Grant::expires_at) else {
-            return;
-        };
+        let Some(grant) = &self.write_lock.current else { return };
+        let lease_ends = grant.expires_at();
         if !self.replica.is_leader() {
             return self.refuse_write_lock(&NodeError::NotLeader);
         }
         let now = self.now.at;
         while let Some(asked) = self.write_lock.queue.pop_front_if(|asked| now >= asked.waits_until)
         {
-            self.resume_holder(asked.done);
+            self.begin_without_lock(asked.done);
         }
         if [lease_ends, self.holder_yields_at()].into_iter().flatten().any(|at| now >= at) {
             self.next_holder();
@@ -191,7 +190,8 @@ impl Consensus {
             );
         }
         let until = self.holder_yields_at();
-        if std::mem::replace(&mut self.write_lock.shown_until, until) != until {
+        if self.write_lock.shown_until != until {
+            self.write_lock.shown_until = until;
             *self.state.write_lock.writes_wait_until.lock() = until;
         }
         let holder = self.write_lock.current.as_ref().map_or(0, |grant| grant.id);

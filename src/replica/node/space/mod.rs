@@ -270,7 +270,8 @@ impl Space {
 
     pub(super) fn set_stall(&self, why: Option<String>) {
         let is_stalled = why.is_some();
-        if std::mem::replace(&mut *self.stall.lock(), why).is_some() != is_stalled {
+        let was_stalled = std::mem::replace(&mut *self.stall.lock(), why).is_some();
+        if was_stalled != is_stalled {
             self.poll_soon();
         }
     }
@@ -287,8 +288,12 @@ impl Space {
     /// Checks the disk, and the database if there is not much space.
     pub(crate) fn poll(&self, readers: &Readers) -> DiskState {
         let Some(free) = self.disk.free_bytes() else { return self.level() };
-        let room = self.room().inspect(|room| room.probe_quota());
-        let (free, owed_max) = room.map_or((free, 0), |room| (room.free(), room.wal_bytes()));
+        let room = self.room();
+        if let Some(room) = room {
+            room.probe_quota();
+        }
+        let free = room.map_or(free, |room| room.free());
+        let owed_max = room.map_or(0, |room| room.wal_bytes());
         let space = match free.saturating_sub(owed_max) < self.disk.tight_bytes() {
             true => readers.file_space().unwrap_or_default(),
             false => FileSpace::default(),
@@ -348,8 +353,9 @@ impl Space {
     /// Records that `writes` small writes fit after `applied`. Returns whether more are admitted.
     pub(crate) fn note_free_space(&self, applied: Index, writes: u64) -> bool {
         let fits_to = applied.0.saturating_add(writes);
-        let has_more = self.fits_to.swap(fits_to, Ordering::AcqRel) < fits_to;
-        self.measured_at.swap(applied.0, Ordering::AcqRel) < applied.0 || has_more
+        let fitted_to = self.fits_to.swap(fits_to, Ordering::AcqRel);
+        let measured_before = self.measured_at.swap(applied.0, Ordering::AcqRel);
+        fitted_to < fits_to || measured_before < applied.0
     }
 
     /// Whether a small write is known to fit at this index. If not, it needs a mark.

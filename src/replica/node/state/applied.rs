@@ -49,10 +49,9 @@ impl AppliedIndex {
         assert!(before <= index.0, "the applied index never goes back: {before} -> {index}");
         if self.waiters.load(Ordering::SeqCst) > 0 {
             let reached = {
+                let first_later = WaitKey { index: index.0.saturating_add(1), number: 0 };
                 let mut guard = self.lock.lock();
-                let later = guard
-                    .waiting
-                    .split_off(&WaitKey { index: index.0.saturating_add(1), number: 0 });
+                let later = guard.waiting.split_off(&first_later);
                 std::mem::replace(&mut guard.waiting, later)
             };
             let counted = self.waiters.fetch_sub(reached.len() as u64, Ordering::SeqCst);

@@ -60,14 +60,8 @@ impl ApplierThread {
         let _ = state.applying.wake_raft.set(wake);
         let prefetch = Prefetch::new(Arc::clone(&readers));
         let applier = Applier::new(writer, readers, Arc::clone(&state), policy, note);
-        ApplierThread {
-            applier,
-            inbox,
-            raft_tx,
-            state,
-            prefetch,
-            hash: Box::new(verify::spawn_hash),
-        }
+        let hash: Hasher = Box::new(verify::spawn_hash);
+        ApplierThread { applier, inbox, raft_tx, state, prefetch, hash }
     }
 
     /// Records that the database is already synced up to `durable`.

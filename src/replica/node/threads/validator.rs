@@ -72,7 +72,10 @@ pub(crate) fn validate(
         let client = Client { callers: &Callers::default(), key: None };
         let statements = commit.steps.view().texts().map(|step| step.sql);
         let activity = state.activity.begin(Kind::Validation, client, statements);
-        let grants = request.inspect(|id| activity.sent_as(id)).and_then(|id| id.sender.grants);
+        if let Some(id) = &request {
+            activity.sent_as(id);
+        }
+        let grants = request.and_then(|id| id.sender.grants);
         let optimistic = (!commit.has_asked_for_lock).then_some(TRANSACTION_TIME_MAX);
         let limit = optimistic.into_iter().chain(timeout).min();
         let _watching = activity.watch().until(limit.and_then(|limit| now.checked_add(limit)));

@@ -201,10 +201,10 @@ impl Upgrade {
         };
         // The log may hold the settings already. A proposal would wait for all of its replay.
         let log_end = Index(node.state.raft_status().last_log_index);
-        while is_due(self.roster(&node))
-            && Instant::now() < deadline
-            && !(node.applied() >= log_end && self.lead(&node))
-        {
+        while is_due(self.roster(&node)) && Instant::now() < deadline {
+            if node.applied() >= log_end && self.lead(&node) {
+                break;
+            }
             thread::sleep(FOUNDING_INTERVAL / 10);
         }
         let may_rise =

@@ -152,7 +152,8 @@ impl Damage {
         change(&mut found);
         let is_proven = found.text().is_some();
         self.is_halted.store(found.halt.is_some(), Ordering::Release);
-        if !self.is_proven.swap(is_proven, Ordering::AcqRel) && is_proven {
+        let was_proven = self.is_proven.swap(is_proven, Ordering::AcqRel);
+        if is_proven && !was_proven {
             metrics::DAMAGE_FOUND.fetch_add(1, Ordering::Relaxed);
             self.wake_repair();
         }
