@@ -12,7 +12,7 @@ pub(crate) fn event(route: &Route, method: &str) -> Option<&'static str> {
         ([Permission::Load], _) => Some("load"),
         ([Permission::Remove], _) => Some("remove"),
         ([Permission::LeaderOps], "POST") => Some("stepdown"),
-        ([], "DELETE") if route.is_activity() => Some("cancel"),
+        ([Permission::Activity], "DELETE") => Some("cancel"),
         ([_, _], _) if route.path == router::IMPORT => Some("import"),
         _ => None,
     }

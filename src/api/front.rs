@@ -225,19 +225,13 @@ impl Front {
         origin: Origin,
     ) -> AccessDecision {
         let access = &self.api.access;
-        if route.has_sessions() || (route.is_activity() && route.cancels_own(head.method)) {
+        if route.has_sessions() || route.cancels_own(head.method) {
             return streams::admission(access, caller, origin);
         }
-        if route.is_activity() {
-            return access.check_activity(caller, Some(origin));
-        }
-        if route.is_for_edges() {
-            return access.check_replicate(caller, Some(origin));
-        }
-        match access.check(caller, Some(origin), route.permissions) {
+        match access.authorize(caller, Some(origin), route.permissions) {
             // Whoever may load must be able to ask which cluster this is, as `undo` does.
             AccessDecision::Refused if (head.path, head.query) == ("/status", "key=lineage") => {
-                access.check(caller, Some(origin), &[Permission::Load])
+                access.authorize(caller, Some(origin), &[Permission::Load])
             }
             decision => decision,
         }
@@ -248,12 +242,7 @@ impl Front {
         if let Some(hits) = route.hits {
             hits.add(1);
         }
-        let is_guarded = || {
-            !route.permissions.is_empty()
-                || route.has_sessions()
-                || route.is_activity()
-                || route.is_for_edges()
-        };
+        let is_guarded = || !route.permissions.is_empty() || route.has_sessions();
         if self.api.access.is_on() && is_guarded() {
             let counter = if is_permitted { &vars::http::AUTH_OK } else { &vars::http::AUTH_FAIL };
             counter.add(1);

@@ -60,14 +60,13 @@ pub(crate) enum Needs {
     All(&'static [Permission]),
     /// To read or to write.
     Session,
-    Replicate,
 }
 
 impl Needs {
     /// `None`: nothing, or the request ends within seconds anyway.
     pub fn of(route: &Route, params: &Params) -> Option<Needs> {
         match route.permissions {
-            [] if route.is_for_edges() => Some(Needs::Replicate),
+            [Permission::Activity] => None,
             [] => route.has_sessions().then_some(Needs::Session),
             [Permission::Changes] if params.q.is_some() => {
                 Some(Needs::All(&[Permission::Changes, Permission::Query]))
@@ -134,14 +133,12 @@ impl Authorization for Admission {
         let version = self.access.version();
         if !self.is_revoked() && self.version.swap(version, Ordering::Relaxed) != version {
             // Without an origin, or a removed user could stay by running into the rate limit.
-            let has =
-                |needed| self.access.check(&self.caller, None, needed) == AccessDecision::Permitted;
+            let has = |needed| {
+                self.access.authorize(&self.caller, None, needed) == AccessDecision::Permitted
+            };
             let is_permitted = match self.needs {
                 Needs::All(needed) => has(needed),
                 Needs::Session => has(&[Permission::Query]) || has(&[Permission::Execute]),
-                Needs::Replicate => {
-                    self.access.check_replicate(&self.caller, None) == AccessDecision::Permitted
-                }
             };
             let is_kept = |tables| readable(&self.access, &self.caller).allow_reads_of(tables);
             let is_permitted = is_permitted && self.tables.as_deref().is_none_or(is_kept);

@@ -4,6 +4,9 @@
 //! of a node without the service. Hrana is libSQL's protocol, an *activity* is a running statement
 //! or transaction, and an *edge replica* is a node outside Raft, with an *outbox* for writes.
 
+#[doc(hidden)]
+pub use crate::released::router::{Route as ReleasedRoute, find as released_find};
+
 use crate::engine::HeadView;
 use crate::front::ApiCall;
 use crate::handlers::edge;
@@ -37,7 +40,7 @@ pub(crate) enum OnEdge {
 }
 
 /// One line of the table.
-pub struct Route {
+pub(crate) struct Route {
     pub path: &'static str,
     pub kind: Match,
     /// Empty means every method.
@@ -87,12 +90,12 @@ impl Route {
 
     /// Whether this route lists or cancels activities, which needs the permission `activity`.
     pub(crate) fn is_activity(&self) -> bool {
-        self.permissions.is_empty() && self.path.starts_with(ACTIVITY)
+        self.permissions == [Activity]
     }
 
     /// Whether edge replicas call this route, which needs the permission `replicate`.
     pub(crate) fn is_for_edges(&self) -> bool {
-        self.permissions.is_empty() && self.path.starts_with("/db/edge/")
+        self.permissions == [Replicate]
     }
 
     pub(crate) fn is_outbox(&self) -> bool {
@@ -123,7 +126,7 @@ impl Route {
         self.path == ACTIVITY && method == "DELETE"
     }
 
-    fn matches(&self, path: &str) -> bool {
+    pub(crate) fn matches(&self, path: &str) -> bool {
         match self.kind {
             Match::Exact => path == self.path,
             Match::Prefix => path.starts_with(self.path),
@@ -132,7 +135,7 @@ impl Route {
 }
 
 /// The first route that matches a decoded path.
-pub fn find(path: &str) -> Option<&'static Route> {
+pub(crate) fn find(path: &str) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.matches(path))
 }
 
@@ -210,14 +213,15 @@ impl Route {
 
 use Match::{Exact, Prefix};
 use Permission::{
-    Backup, Changes, Execute, LeaderOps, Load, Query, Ready, Remove, Snapshot, Status, Ui,
+    Activity, Backup, Changes, Execute, LeaderOps, Load, Query, Ready, Remove, Replicate, Snapshot,
+    Status, Ui,
 };
 
 static STATEMENTS: Route = route("/", Exact, POST, &[], streams::unavailable).measured(&HRANA);
 
 /// The first match is used, so that the order matters.
 #[rustfmt::skip]
-static ROUTES: &[Route] = &[
+pub(crate) static ROUTES: &[Route] = &[
     route("", Exact, ANY, &[], console::root),
     route("/", Exact, ANY, &[], console::root),
     route("/console", Exact, ANY, &[], console::without_slash),
@@ -231,11 +235,11 @@ static ROUTES: &[Route] = &[
     route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
     route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),
     route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),
-    route(ACTIVITY, Exact, GET_DELETE, &[], activity::unavailable).typed(JSON),
-    route(ACTIVITY_ID, Prefix, DELETE, &[], activity::unavailable).typed(JSON),
-    route(LOG_PATH, Exact, GET_POST, &[], edge::unavailable),
-    route(WRITES_PATH, Exact, POST, &[], edge::unavailable),
-    route(SNAPSHOT_PATH, Exact, GET_POST, &[], edge::unavailable),
+    route(ACTIVITY, Exact, GET_DELETE, &[Activity], activity::unavailable).typed(JSON),
+    route(ACTIVITY_ID, Prefix, DELETE, &[Activity], activity::unavailable).typed(JSON),
+    route(LOG_PATH, Exact, GET_POST, &[Replicate], edge::unavailable),
+    route(WRITES_PATH, Exact, POST, &[Replicate], edge::unavailable),
+    route(SNAPSHOT_PATH, Exact, GET_POST, &[Replicate], edge::unavailable),
     route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/cursor", Exact, POST, &[], streams::unavailable).measured(&HRANA),
@@ -293,16 +297,11 @@ mod tests {
                 let method = method.to_uppercase();
                 assert!(route.allows(&method), "{method} {path} has no route");
                 let names = operation["x-permissions"].as_array().expect("x-permissions is a list");
-                let needs_activity = route.is_activity() && !route.cancels_own(&method);
-                let (activity, names): (Vec<_>, Vec<_>) =
-                    names.iter().partition(|name| **name == ferrolite_base::auth::ACTIVITY);
-                assert_eq!(activity.len(), usize::from(needs_activity), "{method} {path}");
-                let (replicate, names): (Vec<&Value>, Vec<_>) =
-                    names.into_iter().partition(|name| **name == ferrolite_base::auth::REPLICATE);
-                assert_eq!(replicate.len(), usize::from(route.is_for_edges()), "{method} {path}");
                 let named = names.iter().map(|name| Permission::from_name(name.as_str()?));
                 let named: Option<Vec<_>> = named.collect();
-                assert_eq!(named.as_deref(), Some(route.permissions), "{method} {path}");
+                let needed: &[Permission] =
+                    if route.cancels_own(&method) { &[] } else { route.permissions };
+                assert_eq!(named.as_deref(), Some(needed), "{method} {path}");
                 described.push((route, method));
             }
         }
@@ -334,7 +333,7 @@ mod tests {
         ] {
             assert_eq!(
                 find(path).expect("a path of the API").permissions,
-                operation.permissions(),
+                operation.needs(),
                 "{path}"
             );
         }

@@ -49,7 +49,9 @@ pub mod http {
         pub use ferrolite_api::reply::{ApiReply, body, empty, json, text_error, with};
     }
     pub mod router {
-        pub use ferrolite_api::router::{ENDPOINTS, Match, OTHER, Route, find, takes_database};
+        pub use ferrolite_api::router::{
+            ENDPOINTS, Match, OTHER, ReleasedRoute as Route, released_find as find, takes_database,
+        };
     }
     pub mod statements {
         pub use ferrolite_api::statements::{

@@ -3,7 +3,7 @@
 pub mod auth {
     pub use ferrolite_base::auth::{
         AccessControl, AccessDecision as Verdict, CREDENTIAL_BYTES_MAX, Callers, CredentialFile,
-        Credentials, FileError, Operation, Origin, OwnUser, Permission,
+        Credentials, FileError, Operation, Origin, OwnUser, ReleasedPermission as Permission,
     };
     #[doc(hidden)]
     pub mod hash_command {

@@ -396,7 +396,7 @@ fn credentials(config: &Config, reloader: &Reloader) -> Result<(Arc<AccessContro
         false => (Permission::Join, "join"),
     };
     let joins = !config.cluster.join.is_empty() || config.cluster.disco.is_some();
-    if joins && access.check(&user, None, &[needed]) == AccessDecision::Refused {
+    if joins && access.authorize(&user, None, &[needed]) == AccessDecision::Refused {
         log::warn!(
             target: "rqlited",
             "nodes with the users of {} do not let this node join: -join-as must name a user with the permission {name:?}",

@@ -161,7 +161,7 @@ impl Rights {
         }
         // In this order: a user who is removed in between has no grants, but is refused.
         self.grants = access.grants_on_changes(&self.caller);
-        let verdict = access.check(&self.caller, Some(self.origin), self.needed);
+        let verdict = access.authorize(&self.caller, Some(self.origin), self.needed);
         if verdict == AccessDecision::Permitted {
             self.version = version;
         }

@@ -71,7 +71,7 @@ impl ReadyCheck {
     fn alarms(mut self, coordinator: Option<&Coordinator>) {
         let ApiCall { api, caller, request, .. } = &self.call;
         let origin = Some(Origin::new(request.peer.ip()));
-        let may_see = || api.access.check(caller, origin, &[Permission::Status]);
+        let may_see = || api.access.authorize(caller, origin, &[Permission::Status]);
         let alarms = match coordinator.filter(|_| may_see() != AccessDecision::Permitted) {
             Some(coordinator) => {
                 coordinator.raised().iter().map(ActiveAlarm::line_without_detail).collect()

@@ -189,7 +189,7 @@ pub(crate) fn admission(
     caller: &Credentials,
     origin: Origin,
 ) -> AccessDecision {
-    let check = |needed: &[Permission]| access.check(caller, Some(origin), needed);
+    let check = |needed: &[Permission]| access.authorize(caller, Some(origin), needed);
     // The strictest check comes first, so that any password that the session will verify later is
     // counted by the limit on guesses.
     match check(&[Permission::Query, Permission::Execute]) {

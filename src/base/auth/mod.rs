@@ -21,6 +21,8 @@ pub mod password;
 mod recheck;
 mod roles;
 
+#[doc(hidden)]
+pub use crate::released::auth::Permission as ReleasedPermission;
 pub use attempts::Origin;
 pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials};
 pub use file::{CredentialFile, FileError};
@@ -65,10 +67,14 @@ pub enum Permission {
     Ui,
     /// Follow the changes of all tables.
     Changes,
+    /// List and cancel what all users run.
+    Activity,
+    /// Follow the cluster as an edge replica.
+    Replicate,
 }
 
 /// The names in the file. One permission has two names.
-const NAMES: [(&str, Permission); 15] = [
+const NAMES: [(&str, Permission); 17] = [
     ("all", Permission::All),
     ("join", Permission::Join),
     ("join-read-only", Permission::JoinReadOnly),
@@ -84,16 +90,11 @@ const NAMES: [(&str, Permission); 15] = [
     ("leader-ops", Permission::LeaderOps),
     ("ui", Permission::Ui),
     ("changes", Permission::Changes),
+    ("activity", Permission::Activity),
+    ("replicate", Permission::Replicate),
 ];
 
-/// The permission to list and cancel what all users run. It is no [`Permission`], because that enum
-/// is released and cannot grow.
-pub const ACTIVITY: &str = "activity";
-/// The same for the permission to follow as an edge replica.
-pub const REPLICATE: &str = "replicate";
-
 impl Permission {
-    #[doc(hidden)]
     pub fn from_name(name: &str) -> Option<Permission> {
         NAMES.iter().find(|(known, _)| *known == name).map(|(_, permission)| *permission)
     }
@@ -108,28 +109,22 @@ impl Permission {
 struct Permissions(u32);
 
 impl Permissions {
-    const ACTIVITY: Permissions = Permissions(1 << 15);
-    const REPLICATE: Permissions = Permissions(1 << 14);
     /// The user has grants on tables.
-    const GRANTED: Permissions = Permissions(1 << 16);
+    const GRANTED: Permissions = Permissions(1 << 30);
     /// The user expires at some time.
-    const EXPIRING: Permissions = Permissions(1 << 17);
+    const EXPIRING: Permissions = Permissions(1 << 31);
 
     fn of(list: &[Permission]) -> Permissions {
         Permissions(list.iter().fold(0, |bits, permission| bits | permission.bit()))
     }
 
     fn from_name(name: &str) -> Option<Permissions> {
-        match name {
-            ACTIVITY => Some(Permissions::ACTIVITY),
-            REPLICATE => Some(Permissions::REPLICATE),
-            _ => Permission::from_name(name).map(|it| Permissions(it.bit())),
-        }
+        Permission::from_name(name).map(|it| Permissions(it.bit()))
     }
 
     fn unknown(name: &str) -> String {
         let known = NAMES.map(|(name, _)| name).join(", ");
-        format!("there is no permission {name:?}; there are {known}, {ACTIVITY}, {REPLICATE}")
+        format!("there is no permission {name:?}; there are {known}")
     }
 
     fn has(self, mark: Permissions) -> bool {
@@ -286,41 +281,15 @@ impl AccessControl {
     /// coordinator enforces them.
     ///
     /// It may block for the time of some slow hashes, but only the first time for each caller.
-    pub fn check(
+    #[doc(hidden)]
+    pub fn authorize(
         &self,
         caller: &Credentials,
         origin: Option<Origin>,
         needed: &[Permission],
     ) -> AccessDecision {
-        self.check_all(caller, origin, Permissions::of(needed))
-    }
-
-    /// The same for the permission [`ACTIVITY`].
-    #[doc(hidden)]
-    pub fn check_activity(&self, caller: &Credentials, origin: Option<Origin>) -> AccessDecision {
-        self.check_all(caller, origin, Permissions::ACTIVITY)
-    }
-
-    /// The same for the permission [`REPLICATE`].
-    #[doc(hidden)]
-    pub fn check_replicate(&self, caller: &Credentials, origin: Option<Origin>) -> AccessDecision {
-        self.check_all(caller, origin, Permissions::REPLICATE)
-    }
-
-    /// Whether the caller for whom another node asks has the permission [`ACTIVITY`].
-    #[doc(hidden)]
-    pub fn permits_activity(&self, callers: &Callers) -> bool {
-        let caller = callers.as_slice().first().cloned().unwrap_or_default();
-        self.check_activity(&caller, None) == AccessDecision::Permitted
-    }
-
-    fn check_all(
-        &self,
-        caller: &Credentials,
-        origin: Option<Origin>,
-        needed: Permissions,
-    ) -> AccessDecision {
         let Some(guard) = &self.guard else { return AccessDecision::Permitted };
+        let needed = Permissions::of(needed);
         let everybody = guard.users.read().everybody;
         if everybody.include(needed) {
             return AccessDecision::Permitted;
@@ -328,7 +297,7 @@ impl AccessControl {
         // The grants of everybody are not for a wrong password: they would hide it from its client.
         let own = match caller.is_anonymous() {
             true => Ok(Some(Permissions::default())),
-            false if needed == Permissions::REPLICATE => {
+            false if needed == Permissions::of(&[Permission::Replicate]) => {
                 guard.authenticate_within(caller, origin, WAITING_MAX_FOR_EDGES)
             }
             false => guard.authenticate(caller, origin),
@@ -338,6 +307,13 @@ impl AccessControl {
             Ok(Some(own)) if everybody.with(own).admit(needed) => AccessDecision::Permitted,
             Ok(_) => AccessDecision::Refused,
         }
+    }
+
+    /// Whether the caller for whom another node asks has the permission `activity`.
+    #[doc(hidden)]
+    pub fn permits_activity(&self, callers: &Callers) -> bool {
+        let caller = callers.as_slice().first().cloned().unwrap_or_default();
+        self.authorize(&caller, None, &[Permission::Activity]) == AccessDecision::Permitted
     }
 
     /// For a request that everybody may make, but whose response shows whether its password is
@@ -354,7 +330,7 @@ impl AccessControl {
         }
     }
 
-    /// Whether a client has the name and password of a user. Costs as much as `check`.
+    /// Whether a client has the name and password of a user. Costs as much as `authorize`.
     pub fn knows(&self, caller: &Credentials, origin: Origin) -> bool {
         let Some(guard) = &self.guard else { return false };
         !caller.is_anonymous() && matches!(guard.authenticate(caller, Some(origin)), Ok(Some(_)))
@@ -372,7 +348,7 @@ impl AccessControl {
     /// Whether every one of `callers`, for whom another node asks, may request `operation`.
     pub fn permits_all(&self, callers: &Callers, operation: Operation) -> bool {
         let permits = |caller: &Credentials| {
-            self.check(caller, None, operation.permissions()) == AccessDecision::Permitted
+            self.authorize(caller, None, operation.needs()) == AccessDecision::Permitted
         };
         match callers.as_slice() {
             [] => permits(&Credentials::anonymous()),
@@ -640,7 +616,7 @@ mod tests {
     }
 
     fn permits(access: &AccessControl, caller: &Credentials, needed: &[Permission]) -> bool {
-        access.check(caller, None, needed) == AccessDecision::Permitted
+        access.authorize(caller, None, needed) == AccessDecision::Permitted
     }
 
     const FILE: &str = r#"[
@@ -784,14 +760,14 @@ mod tests {
         for name in ["ann", "bob", "plain"] {
             // The second time it is cached.
             for _ in 0..2 {
-                let right = access.check(&caller(name, name), here, &[Permission::Query]);
+                let right = access.authorize(&caller(name, name), here, &[Permission::Query]);
                 assert_eq!(right, AccessDecision::Permitted, "{name}");
-                let wrong = access.check(&caller(name, "x"), here, &[Permission::Query]);
+                let wrong = access.authorize(&caller(name, "x"), here, &[Permission::Query]);
                 assert_eq!(wrong, AccessDecision::Refused, "{name}");
             }
         }
         assert_eq!(
-            access.check(&caller("ann", "ann"), here, &[Permission::Load]),
+            access.authorize(&caller("ann", "ann"), here, &[Permission::Load]),
             AccessDecision::Refused
         );
         assert!(file.credentials_of("plain").is_ok());
@@ -810,7 +786,7 @@ mod tests {
         let access = AccessControl::of(&mixed()).expect("random numbers");
         let (here, there) = (client("10.0.0.1"), client("10.0.0.2"));
         let check = |name: &str, password: &str, from| {
-            access.check(&caller(name, password), from, &[Permission::Query])
+            access.authorize(&caller(name, password), from, &[Permission::Query])
         };
         assert_eq!(check("ann", "ann", here), AccessDecision::Permitted);
         // The same wrong password is not a new guess.
@@ -835,7 +811,7 @@ mod tests {
     fn a_new_file_is_valid_at_once() {
         let access = AccessControl::of(&mixed()).expect("random numbers");
         let here = client("10.0.0.1");
-        let check = |name| access.check(&caller(name, name), here, &[Permission::Query]);
+        let check = |name| access.authorize(&caller(name, name), here, &[Permission::Query]);
         assert_eq!(
             (check("ann"), check("new")),
             (AccessDecision::Permitted, AccessDecision::Refused)
@@ -854,7 +830,8 @@ mod tests {
     fn who_was_let_in_is_checked_again_without_a_slow_hash() {
         let mut file = mixed();
         let access = AccessControl::of(&file).expect("random numbers");
-        let check = |name, origin| access.check(&caller(name, name), origin, &[Permission::Query]);
+        let check =
+            |name, origin| access.authorize(&caller(name, name), origin, &[Permission::Query]);
         for name in ["ann", "bob"] {
             assert_eq!(check(name, client("10.0.0.1")), AccessDecision::Permitted);
         }
@@ -883,7 +860,7 @@ mod tests {
         let file = r#"[{"username": "ann", "password": "a", "perms": ["query"]}]"#;
         let (access, address) = (access(file), "10.0.0.1".parse().expect("valid"));
         let check = |password: &str, origin| {
-            access.check(&caller("ann", password), Some(origin), &[Permission::Query])
+            access.authorize(&caller("ann", password), Some(origin), &[Permission::Query])
         };
         let mut guesses =
             (0..1000).map(|guess| check(&guess.to_string(), Origin::of_node(address)));
@@ -900,10 +877,11 @@ mod tests {
         let access = AccessControl::of(&mixed()).expect("random numbers");
         let waiting = access.guard.as_ref().expect("on").hash_queue.waiting();
         let check = |password: &str, address| {
-            access.check(&caller("ann", password), client(address), &[Permission::Query])
+            access.authorize(&caller("ann", password), client(address), &[Permission::Query])
         };
         waiting.store(WAITING_MAX_FOR_EDGES, Ordering::Relaxed);
-        let verdict = access.check_replicate(&caller("ann", "ann"), client("10.0.0.1"));
+        let verdict =
+            access.authorize(&caller("ann", "ann"), client("10.0.0.1"), &[Permission::Replicate]);
         assert_eq!(
             (verdict, check("ann", "10.0.0.1")),
             (AccessDecision::Later(hash_queue::BUSY_WAIT), AccessDecision::Permitted)
@@ -936,7 +914,9 @@ mod tests {
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..WAITING_MAX)
                 .map(|_| {
-                    scope.spawn(|| access.check(&caller("ann", "ann"), here, &[Permission::Query]))
+                    scope.spawn(|| {
+                        access.authorize(&caller("ann", "ann"), here, &[Permission::Query])
+                    })
                 })
                 .collect();
             for thread in threads {

@@ -1,7 +1,7 @@
 //! What is decided by a user's name alone: how the audit log shows a caller, and what a user may do
 //! whose password another node has checked.
 
-use super::{AccessControl, Credentials, Guard, Origin, Permissions};
+use super::{AccessControl, Credentials, Guard, Origin, Permission, Permissions};
 use crate::telemetry::audit::{Line, User};
 
 /// Why a caller with credentials was refused.
@@ -43,7 +43,7 @@ impl AccessControl {
         let Some(guard) = &self.guard else { return true };
         let users = guard.users.read();
         let own = users.named.get(name).map(|user| user.permissions).unwrap_or_default();
-        users.everybody.with(own).include(Permissions::ACTIVITY)
+        users.everybody.with(own).include(Permissions::of(&[Permission::Activity]))
     }
 }
 

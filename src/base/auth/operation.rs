@@ -22,7 +22,8 @@ pub enum Operation {
 
 impl Operation {
     /// The permissions that the user needs; all of them.
-    pub const fn permissions(self) -> &'static [Permission] {
+    #[doc(hidden)]
+    pub const fn needs(self) -> &'static [Permission] {
         match self {
             Operation::Execute => &[Permission::Execute],
             Operation::Query => &[Permission::Query],

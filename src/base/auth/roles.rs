@@ -153,7 +153,7 @@ impl AccessControl {
         let Some(guard) = self.guard.as_ref().filter(|_| self.may_have_grants(callers)) else {
             return Ok(None);
         };
-        let needed = Permissions::of(operation.permissions());
+        let needed = Permissions::of(operation.needs());
         let of_caller = |caller: &Credentials| {
             let users = Arc::clone(&guard.users.read());
             if users.everybody.include(needed) {
@@ -262,7 +262,7 @@ mod tests {
         ];
         let access = AccessControl::of(&file(&format!("{}, {SENSOR}", users.join(","))).unwrap());
         let access = access.unwrap();
-        let check = |needed| access.check(&caller("pump", "p"), None, &[needed]);
+        let check = |needed| access.authorize(&caller("pump", "p"), None, &[needed]);
         assert_eq!(
             [Permission::Query, Permission::Ready].map(check),
             [AccessDecision::Permitted; 2]
@@ -313,7 +313,7 @@ mod tests {
         let at = |wall_us| {
             simulated::set(Some(Time { now: Instant::now(), wall_us, step: Duration::ZERO }));
             let seen =
-                (access.check(&caller("a", "p"), None, &[Permission::Query]), access.version());
+                (access.authorize(&caller("a", "p"), None, &[Permission::Query]), access.version());
             simulated::set(None);
             seen
         };

@@ -2,7 +2,7 @@
 //! thread of the connection.
 
 use ferrolite_base::auth::{
-    AccessControl, AccessDecision, Callers, Credentials, Operation, Origin,
+    AccessControl, AccessDecision, Callers, Credentials, Operation, Origin, Permission,
 };
 use ferrolite_transport::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind,
@@ -20,7 +20,7 @@ pub(in crate::coordinator) fn permits(
     operation: Operation,
 ) -> bool {
     let permits = |caller: &Credentials| {
-        let verdict = access.check(caller, origin(), operation.permissions());
+        let verdict = access.authorize(caller, origin(), operation.needs());
         if let (AccessDecision::Refused, Some(origin)) = (verdict, origin()) {
             access.audit_refusal(caller, origin);
         }
@@ -39,12 +39,12 @@ pub(in crate::coordinator) fn may_guess(
     call: &CallWithCredentials,
 ) -> bool {
     let Some(caller) = call.callers.as_slice().first() else { return true };
-    let check = |operation: Operation| access.check(caller, origin(), operation.permissions());
+    let check = |operation: Operation| access.authorize(caller, origin(), operation.needs());
     let verdict = match call.call {
         // Only the name is sent, which is no guess.
         _ if caller.password().is_empty() => return true,
         Call::Stream(_) => check(Operation::Request),
-        Call::Activity(_) => access.check_activity(caller, origin()),
+        Call::Activity(_) => access.authorize(caller, origin(), &[Permission::Activity]),
         _ => return true,
     };
     !matches!(verdict, AccessDecision::Later(_))
