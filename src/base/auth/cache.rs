@@ -22,9 +22,13 @@ const ENTRIES_MAX: usize = 1024;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fingerprint([u8; blake3::OUT_LEN]);
 
-/// What was found out about credentials: the permissions of their user, or `None` if they are
-/// wrong.
-pub type AuthResult = Option<Permissions>;
+/// The result of checking credentials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuthResult {
+    /// The credentials belong to a user with these permissions.
+    Valid(Permissions),
+    Invalid,
+}
 
 pub struct CredentialCache {
     key: [u8; blake3::KEY_LEN],
@@ -59,10 +63,10 @@ impl CredentialCache {
     /// `None` if nothing is known.
     pub fn lookup(&self, of: &Fingerprint, now: Instant) -> Option<AuthResult> {
         if let Some((permissions, until)) = self.right.read().get(of) {
-            return (now < *until).then_some(Some(*permissions));
+            return (now < *until).then_some(AuthResult::Valid(*permissions));
         }
         let wrong = self.wrong.read();
-        wrong.get(of).filter(|(_, until)| now < *until).map(|_| None)
+        wrong.get(of).filter(|(_, until)| now < *until).map(|_| AuthResult::Invalid)
     }
 
     /// False: the same guess was counted lately.
@@ -72,8 +76,10 @@ impl CredentialCache {
 
     pub fn insert(&self, of: Fingerprint, auth_result: AuthResult, now: Instant) {
         match auth_result {
-            Some(permissions) => _ = put(&self.right, of, (permissions, now + RIGHT_TIME), now),
-            None => _ = put(&self.wrong, of, ((), now + WRONG_TIME), now),
+            AuthResult::Valid(permissions) => {
+                _ = put(&self.right, of, (permissions, now + RIGHT_TIME), now)
+            }
+            AuthResult::Invalid => _ = put(&self.wrong, of, ((), now + WRONG_TIME), now),
         }
     }
 }
@@ -113,8 +119,8 @@ mod tests {
         let there = Some(Origin::new("10.0.0.2".parse().expect("valid")));
         let permissions = Permissions::of(&[Permission::Query]);
         let right = cache.fingerprint(&caller("bob", "secret"), here);
-        cache.insert(right, Some(permissions), now);
-        assert_eq!(cache.lookup(&right, now), Some(Some(permissions)));
+        cache.insert(right, AuthResult::Valid(permissions), now);
+        assert_eq!(cache.lookup(&right, now), Some(AuthResult::Valid(permissions)));
         assert_eq!(cache.lookup(&right, now + RIGHT_TIME), None);
         for (username, password, origin) in [
             ("bob", "secret", there),
@@ -127,8 +133,8 @@ mod tests {
             assert_eq!(cache.lookup(&other, now), None, "{username} {password}");
         }
         let wrong = cache.fingerprint(&caller("bob", "x"), here);
-        cache.insert(wrong, None, now);
-        assert_eq!(cache.lookup(&wrong, now), Some(None));
+        cache.insert(wrong, AuthResult::Invalid, now);
+        assert_eq!(cache.lookup(&wrong, now), Some(AuthResult::Invalid));
         assert_eq!(cache.lookup(&wrong, now + WRONG_TIME), None);
     }
 
@@ -137,10 +143,10 @@ mod tests {
         let cache = CredentialCache::new([4; 32]);
         let now = Instant::now();
         let right = cache.fingerprint(&caller("bob", "secret"), None);
-        cache.insert(right, Some(Permissions::default()), now);
+        cache.insert(right, AuthResult::Valid(Permissions::default()), now);
         for n in 0..3 * ENTRIES_MAX {
             let wrong = cache.fingerprint(&caller("bob", &n.to_string()), None);
-            cache.insert(wrong, None, now);
+            cache.insert(wrong, AuthResult::Invalid, now);
         }
         assert!(cache.lookup(&right, now).is_some());
         assert_eq!(cache.wrong.read().len(), ENTRIES_MAX);

@@ -1,5 +1,6 @@
 //! The name and the password that a client sent. They are not checked yet.
 
+use parking_lot::RwLock;
 use std::fmt;
 use std::sync::Arc;
 
@@ -102,6 +103,24 @@ impl Callers {
 impl From<Credentials> for Callers {
     fn from(caller: Credentials) -> Callers {
         Callers(if caller.is_anonymous() { Vec::new() } else { vec![caller] })
+    }
+}
+
+/// The user in whose name this node asks other nodes (`-join-as`). Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct OwnUser(Arc<RwLock<Credentials>>);
+
+impl OwnUser {
+    pub fn new(credentials: Credentials) -> OwnUser {
+        OwnUser(Arc::new(RwLock::new(credentials)))
+    }
+
+    pub fn get(&self) -> Credentials {
+        self.0.read().clone()
+    }
+
+    pub fn set(&self, credentials: Credentials) {
+        *self.0.write() = credentials;
     }
 }
 

@@ -1,7 +1,7 @@
 //! What is decided by a user's name alone: how the audit log shows a caller, and what a user may do
 //! whose password another node has checked.
 
-use super::{AccessControl, Credentials, Guard, Origin, Permission, Permissions};
+use super::{AccessControl, Authenticator, Credentials, Origin, Permission, Permissions};
 use crate::telemetry::audit::{Line, User};
 
 /// Why a caller with credentials was refused.
@@ -30,24 +30,24 @@ impl AccessControl {
     /// wrong. A request without credentials is no login: every browser begins with one.
     #[doc(hidden)]
     pub fn audit_refusal(&self, caller: &Credentials, origin: Origin) {
-        if let Some(guard) = &self.guard
+        if let Some(authenticator) = &self.authenticator
             && self.knows(caller, origin)
         {
-            guard.audit(caller, Some(origin), Refusal::Permission);
+            authenticator.audit(caller, Some(origin), Refusal::Permission);
         }
     }
 
     /// Whether the user with this name, or everybody, has the permission `activity`.
     #[doc(hidden)]
     pub fn permits_activity_by_name(&self, name: &str) -> bool {
-        let Some(guard) = &self.guard else { return true };
-        let users = guard.users.read();
+        let Some(authenticator) = &self.authenticator else { return true };
+        let users = authenticator.users.read();
         let own = users.named.get(name).map(|user| user.permissions).unwrap_or_default();
         users.everybody.with(own).include(Permissions::of(&[Permission::Activity]))
     }
 }
 
-impl Guard {
+impl Authenticator {
     /// Without an origin, this node only checks again whom it has let in.
     pub(super) fn audit(&self, caller: &Credentials, origin: Option<Origin>, why: Refusal) {
         let Some(origin) = origin else { return };

@@ -2,8 +2,9 @@
 //! would take minutes, in which a removed user stays in. So the new users inherit what needs no
 //! slow hash. For the same reason, a fleet's next requests need none.
 
+use super::Credentials;
 use super::cache::AuthResult;
-use super::{Credentials, Secret, User, Users};
+use super::users::{Secret, User, Users};
 
 impl Users {
     pub(super) fn inherit(&mut self, before: &Users) {
@@ -35,9 +36,9 @@ impl Users {
         key: &[u8; blake3::KEY_LEN],
     ) -> Option<AuthResult> {
         if self.removed.contains(caller.username()) {
-            return Some(None);
+            return Some(AuthResult::Invalid);
         }
-        self.compare_proven(caller, key).filter(Option::is_some)
+        self.compare_proven(caller, key).filter(|result| *result != AuthResult::Invalid)
     }
 
     /// Compares with the password that the slow hash has accepted. `None`: it has accepted none.
@@ -48,6 +49,7 @@ impl Users {
     ) -> Option<AuthResult> {
         let given = blake3::keyed_hash(key, caller.password().as_bytes());
         let user = self.named.get(caller.username())?;
-        Some((*user.proven.get()? == given).then_some(user.permissions))
+        let is_right = *user.proven.get()? == given;
+        Some(if is_right { AuthResult::Valid(user.permissions) } else { AuthResult::Invalid })
     }
 }

@@ -136,8 +136,8 @@ impl AccessControl {
     /// False: if these callers were admitted, then by their permissions. It checks no password.
     #[doc(hidden)]
     pub fn may_have_grants(&self, callers: &Callers) -> bool {
-        let Some(guard) = &self.guard else { return false };
-        let users = guard.users.read();
+        let Some(authenticator) = &self.authenticator else { return false };
+        let users = authenticator.users.read();
         users.was_everybody_restricted
             || callers.as_slice().iter().any(|it| users.may_have_grants(it))
     }
@@ -150,16 +150,18 @@ impl AccessControl {
         callers: &Callers,
         operation: Operation,
     ) -> Result<Option<Arc<Grants>>, Unauthorized> {
-        let Some(guard) = self.guard.as_ref().filter(|_| self.may_have_grants(callers)) else {
+        let Some(authenticator) =
+            self.authenticator.as_ref().filter(|_| self.may_have_grants(callers))
+        else {
             return Ok(None);
         };
         let needed = Permissions::of(operation.needs());
         let of_caller = |caller: &Credentials| {
-            let users = Arc::clone(&guard.users.read());
+            let users = Arc::clone(&authenticator.users.read());
             if users.everybody.include(needed) {
                 return Ok(None);
             }
-            let is_known = guard.is_known(caller);
+            let is_known = authenticator.is_known(caller, None);
             let user = users.named.get(caller.username()).filter(|_| is_known);
             match user {
                 Some(user) if users.everybody.with(user.permissions).include(needed) => Ok(None),
@@ -181,7 +183,7 @@ impl AccessControl {
     #[doc(hidden)]
     pub fn may_only_read(&self, caller: &Credentials) -> bool {
         let may_have_grants =
-            self.guard.as_ref().is_some_and(|it| it.users.read().may_have_grants(caller));
+            self.authenticator.as_ref().is_some_and(|it| it.users.read().may_have_grants(caller));
         may_have_grants
             && matches!(self.grants(&caller.clone().into(), Operation::Execute), Ok(Some(it)) if !it.allow_writes())
     }
@@ -189,15 +191,18 @@ impl AccessControl {
     /// The grants that limit which changes a caller sees, who has the permission `changes`.
     #[doc(hidden)]
     pub fn grants_on_changes(&self, caller: &Credentials) -> Option<Arc<Grants>> {
-        let guard = self.guard.as_ref()?;
-        let users = Arc::clone(&guard.users.read());
-        let grants = match (users.named.get(caller.username()), &users.everybodys_grants) {
-            // A name alone can only take rights away.
-            (Some(user), common) if common.is_none() || guard.is_known(caller) => {
-                if user.sees_all_changes { None } else { user.grants.as_ref() }
-            }
-            (_, common) => common.as_ref(),
-        };
+        let authenticator = self.authenticator.as_ref()?;
+        let users = Arc::clone(&authenticator.users.read());
+        let grants =
+            match (users.named.get(caller.username()), &users.everybodys_grants) {
+                // A name alone can only take rights away.
+                (Some(user), common)
+                    if common.is_none() || authenticator.is_known(caller, None) =>
+                {
+                    if user.sees_all_changes { None } else { user.grants.as_ref() }
+                }
+                (_, common) => common.as_ref(),
+            };
         grants.map(|it| it.get())
     }
 
@@ -205,8 +210,9 @@ impl AccessControl {
     /// one. `None` without access control.
     #[doc(hidden)]
     pub fn key_owner(&self, callers: &Callers) -> Option<u64> {
-        let guard = self.guard.as_ref()?;
-        let caller = callers.as_slice().first().filter(|caller| guard.is_known(caller));
+        let authenticator = self.authenticator.as_ref()?;
+        let caller =
+            callers.as_slice().first().filter(|caller| authenticator.is_known(caller, None));
         let hash = blake3::hash(caller.map_or("", Credentials::username).as_bytes());
         Some(LE::read_u64(hash.as_bytes()))
     }
