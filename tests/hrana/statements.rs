@@ -58,7 +58,7 @@ fn a_bad_request_runs_nothing() {
         (json!(7), "must be a string"),
         (json!({"params": []}), "q is missing"),
         (with(json!(1)), "must be a list"),
-        (with(json!([[1]])), "must be an object"),
+        (with(json!([[1]])), "a value that is not a scalar must be an object"),
         (with(json!([u64::MAX])), "64 bits"),
         (with(json!([{"base64": "!"}])), "not valid base64"),
     ] {

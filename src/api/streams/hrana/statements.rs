@@ -42,7 +42,7 @@ impl Reader<'_> {
                 Ok(())
             })?;
         } else {
-            sql = Some(self.string("a statement must be an object")?);
+            sql = Some(self.string("a statement that is not an object")?);
         }
         Ok(Statement { sql: needed(sql, "q")?.into_owned(), parameters })
     }
@@ -51,7 +51,7 @@ impl Reader<'_> {
         if self.scanner.peek() != Some(b'{') {
             let parameter =
                 |reader: &mut Self| Ok(Parameter { name: None, value: reader.plain_value()? });
-            return self.list("params must be an object", parameter);
+            return self.list("params, if not an object,", parameter);
         }
         // `object` would skip a member that is null.
         self.scanner.take(b'{')?;
@@ -80,7 +80,7 @@ impl Reader<'_> {
             }
             _ => {
                 let mut base64 = None;
-                self.object("a value must be a number, a string or null", |reader, key| {
+                self.object("a value that is not a scalar", |reader, key| {
                     match key {
                         "base64" => base64 = Some(reader.string("base64")?),
                         _ => reader.scanner.skip()?,
