@@ -182,7 +182,10 @@ impl Overlays {
         if let Some(interrupter) = slot.interrupter.get() {
             interrupter.interrupt();
         }
-        slot.held.try_lock_for(wait).map(|mut held| held.take()).is_some()
+        let Some(mut held) = slot.held.try_lock_for(wait) else { return false };
+        // The connection closes under the lock: `close` takes an empty slot for a closed one.
+        *held = None;
+        true
     }
 
     /// Runs `wait`, and meanwhile releases the snapshots that transactions offer.
