@@ -101,6 +101,14 @@ pub struct Transaction {
     pub activity: Activity,
 }
 
+/// What became of a step that [`Transaction::run`] was given.
+pub enum StepRun<'a> {
+    /// The step's result, and the overlay as the step has left it.
+    Ran(StepResult, &'a OpenOverlay),
+    /// The step must run again after [`Rowids::reservation`].
+    NeedsRowids,
+}
+
 /// Whether a write leaves the schema, the statistics and the file's settings as they are.
 fn changes_only_rows(sql: &str) -> bool {
     matches!(tokens::leading(sql), Leading::Dml | Leading::With)
@@ -299,8 +307,7 @@ impl Transaction {
             && self.base.level >= FeatureLevel::FOURTH
     }
 
-    /// Runs a step, the first of `steps_left` in its request. `Ok(None)`: the step lacks rowids,
-    /// and must run again after [`Rowids::reservation`]. `Err`: the transaction is rolled back.
+    /// Runs a step, the first of `steps_left` in its request. `Err`: the transaction is rolled back.
     pub fn run(
         &mut self,
         coordinator: &Coordinator,
@@ -309,7 +316,7 @@ impl Transaction {
         kind: &Kind,
         ignores_rows: bool,
         steps_left: usize,
-    ) -> Result<Option<(StepResult, &OpenOverlay)>, SqlError> {
+    ) -> Result<StepRun<'_>, SqlError> {
         let time_left = self.time_left.filter(|_| !self.is_reader() || kind.writes());
         let deadline = time_left.and_then(|left| clock::now().checked_add(left));
         let _watching = self.activity.watch().until(deadline);
@@ -322,18 +329,18 @@ impl Transaction {
             self.leave_overlay();
             return Err(timed_out());
         }
-        Ok(ran?.zip(self.overlay.as_ref().ok()))
+        let Some(result) = ran? else { return Ok(StepRun::NeedsRowids) };
+        let Ok(overlay) = &self.overlay else { unreachable!("the step has run on it") };
+        Ok(StepRun::Ran(result, overlay))
     }
 
-    fn run_on_overlay(
+    /// Opens the overlay for a step of this kind, or moves it to a newer snapshot if necessary.
+    fn prepare_overlay(
         &mut self,
         coordinator: &Coordinator,
         callers: &Callers,
-        statement: Statement,
         kind: &Kind,
-        ignores_rows: bool,
-        steps_left: usize,
-    ) -> Result<Option<StepResult>, SqlError> {
+    ) -> Result<(), SqlError> {
         let is_outdated =
             self.is_outdated || kind.writes() && self.may_have_outdated_reads(coordinator);
         self.is_outdated = false;
@@ -351,14 +358,32 @@ impl Transaction {
             self.overlay = Err(OpenTransaction::begin());
             self.overlay = Ok(self.catch_up(coordinator, callers)?);
         }
+        Ok(())
+    }
+
+    /// Whether the transaction has yielded the write lock, and so needs reserved rowids.
+    fn reserves_after_yield(&self) -> bool {
+        self.write_lock.as_ref().is_some_and(Claim::has_yielded) && !self.rowids.are_unobtainable()
+    }
+
+    /// Runs a step and records it for the commit. `None`: the step lacks rowids.
+    fn run_on_overlay(
+        &mut self,
+        coordinator: &Coordinator,
+        callers: &Callers,
+        statement: Statement,
+        kind: &Kind,
+        ignores_rows: bool,
+        steps_left: usize,
+    ) -> Result<Option<StepResult>, SqlError> {
+        self.prepare_overlay(coordinator, callers, kind)?;
         self.can_keep_rowids &= !kind.writes() || changes_only_rows(&statement.sql);
         let keeps_rowids =
             *kind == Kind::Write && self.can_keep_rowids && self.base.level >= FeatureLevel::SIXTH;
         let _assigning = self.write_lock.as_ref().filter(|_| keeps_rowids).map(Claim::assigning);
+        // A supply is the pool of reserved rowids from which the step takes those of new rows.
         let needs_supply = *kind == Kind::Write && self.reserves_rowids()
-            || keeps_rowids
-                && self.write_lock.as_ref().is_some_and(Claim::has_yielded)
-                && !self.rowids.are_unobtainable();
+            || keeps_rowids && self.reserves_after_yield();
         if needs_supply
             && let Some(table) = coordinator.contention.single_inserts.table_of(&statement.sql)
             && self.rowids.guess(table, steps_left)
@@ -386,13 +411,14 @@ impl Transaction {
             })?,
             None => overlay.record(statement)?,
         };
-        match overlay.supply.take() {
+        step.rowids = match overlay.supply.take() {
             Some(supply) if !supply.missing.is_empty() && !overlay.is_autocommit => {
                 self.rowids.want(supply, steps_left);
                 return Ok(None);
             }
-            supply => step.rowids = supply.map(|supply| self.rowids.settle(supply)),
-        }
+            Some(supply) => Some(self.rowids.settle(supply)),
+            None => None,
+        };
         if let Some(used) = &step.rowids {
             coordinator.contention.single_inserts.note(&step.statement.sql, used);
         }

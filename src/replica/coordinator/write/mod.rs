@@ -38,6 +38,15 @@ pub struct Written {
 /// Called exactly once, on any thread.
 pub type WriteDone = Done<Written>;
 
+/// Where a write goes. The callback is handed back unless routing has used it.
+enum WriteRoute<'a> {
+    Known(Route<'a>, WriteDone),
+    /// The write is to wait for the next leader.
+    AwaitsLeader(WriteDone),
+    /// The client gets an error or a redirect.
+    Declined,
+}
+
 /// A client's `db_timeout` becomes a number of steps of SQLite's virtual machine before the write
 /// is logged: this many for each millisecond. Every replica then stops at the same step, whatever
 /// its clock says. A small machine runs about this many; a fast one runs more.
@@ -128,7 +137,10 @@ impl Coordinator {
             Ok(id) => id,
             Err(error) => return done(Err(Error::Request(error.to_string()))),
         };
-        let Some((_, done)) = self.route_for_write(options, done) else { return };
+        let done = match self.route_for_write(options, done) {
+            WriteRoute::Known(_, done) | WriteRoute::AwaitsLeader(done) => done,
+            WriteRoute::Declined => return,
+        };
         let callers = options.callers.clone();
         let id = match self.permissions.sender(&action, &callers, id.is_from_client()) {
             Ok(sender) => id.sent_by(sender),
@@ -137,18 +149,19 @@ impl Coordinator {
         Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
     }
 
-    /// As [`Coordinator::route_for_client`]. `None`: `done` gets an error or a redirect. `Some`
-    /// without a route: the write is to wait for the next leader.
-    fn route_for_write(
-        &self,
-        options: &RequestOptions,
-        done: WriteDone,
-    ) -> Option<(Option<Route<'_>>, WriteDone)> {
+    /// As [`Coordinator::route_for_client`], but waits for a leader that is expected soon.
+    fn route_for_write(&self, options: &RequestOptions, done: WriteDone) -> WriteRoute<'_> {
         if !options.redirect && self.restart.expects_leader() {
-            return Some((self.route().ok(), done));
+            return match self.route() {
+                Ok(route) => WriteRoute::Known(route, done),
+                Err(_) => WriteRoute::AwaitsLeader(done),
+            };
         }
         let redirect = options.redirect.then_some(options.timeout);
-        self.route_for_client(redirect, done).map(|(route, done)| (Some(route), done))
+        match self.route_for_client(redirect, done) {
+            Some((route, done)) => WriteRoute::Known(route, done),
+            None => WriteRoute::Declined,
+        }
     }
 
     /// With `once`, the action gets a request id even if this node leads.
@@ -159,7 +172,11 @@ impl Coordinator {
         once: bool,
         done: WriteDone,
     ) {
-        let Some((route, done)) = self.route_for_write(options, done) else { return };
+        let (route, done) = match self.route_for_write(options, done) {
+            WriteRoute::Known(route, done) => (Some(route), done),
+            WriteRoute::AwaitsLeader(done) => (None, done),
+            WriteRoute::Declined => return,
+        };
         if let Some(Route::Here(node)) = route {
             if node.is_quarantined() {
                 // A quarantined replica applies nothing until it is repaired: the write would hang.

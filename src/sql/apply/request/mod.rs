@@ -29,6 +29,7 @@ use crate::policy::settings::PragmaSettings;
 use ferrolite_base::command::{Action, Command, Outcome, Repeat, Request};
 use raft::LogId;
 use script_errors::ScriptRun;
+use strings::StringsEnd;
 use transactions::{ClientState, ClientTransaction};
 
 /// A request while its statements run.
@@ -111,7 +112,9 @@ impl<'a> RequestRun<'a> {
         if self.request.transaction {
             self.db.set_savepoint()?;
         }
-        let Some((mut outcome, has_failed)) = self.run_strings()? else { return Ok(None) };
+        let StringsEnd::Ran { mut outcome, has_failed } = self.run_strings()? else {
+            return Ok(None);
+        };
         self.has_committed = self.scope.has_effects;
         if self.request.transaction {
             if !self.may_commit(&mut outcome, has_failed)? {
@@ -127,7 +130,9 @@ impl<'a> RequestRun<'a> {
         if self.request.transaction {
             self.db.begin()?;
         }
-        let (mut outcome, has_failed) = self.run_strings()?.expect("checked in run_strings");
+        let StringsEnd::Ran { mut outcome, has_failed } = self.run_strings()? else {
+            unreachable!("checked in run_strings")
+        };
         if !self.request.transaction {
             self.db.begin()?;
         } else if !self.may_commit(&mut outcome, has_failed)? {

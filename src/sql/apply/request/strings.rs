@@ -20,11 +20,18 @@ use crate::sqlite::Script;
 use ferrolite_base::command::{self, Outcome, StatementResult};
 use std::time::Instant;
 
+/// How the strings of a request have ended.
+pub enum StringsEnd {
+    /// `has_failed`: the request stopped at an error, or left a transaction open.
+    Ran { outcome: Outcome, has_failed: bool },
+    /// The entry must be applied alone.
+    NeedsAlone,
+}
+
 impl RequestRun<'_> {
     /// Runs the request's strings in order: all of them, or up to the first error if they are one
-    /// transaction. The bool is true if it stopped at an error or left a transaction open. `None`:
-    /// the entry must be applied alone.
-    pub fn run_strings(&mut self) -> Result<Option<(Outcome, bool)>, Fatal> {
+    /// transaction.
+    pub fn run_strings(&mut self) -> Result<StringsEnd, Fatal> {
         let request = self.request;
         let (done, mut outcome) = self.skip_done()?;
         for (number, string) in request.statements.iter().enumerate().skip(done) {
@@ -34,7 +41,7 @@ impl RequestRun<'_> {
             if string.sql.is_empty() {
                 let is_unfinished = self.end_request(&mut outcome)?;
                 if is_unfinished && request.transaction {
-                    return Ok(Some((outcome, true)));
+                    return Ok(StringsEnd::Ran { outcome, has_failed: true });
                 }
             }
             match slow::watched(&string.sql, true, || self.run_string(string))? {
@@ -47,12 +54,12 @@ impl RequestRun<'_> {
                     self.db.observers.partial_results.string_ended(Some(&error));
                     outcome.results.push(error);
                     if request.transaction {
-                        return Ok(Some((outcome, true)));
+                        return Ok(StringsEnd::Ran { outcome, has_failed: true });
                     }
                 }
                 End::NeedsAlone => {
                     assert!(!self.scope.is_alone, "an entry that is alone needs nothing more");
-                    return Ok(None);
+                    return Ok(StringsEnd::NeedsAlone);
                 }
             }
             self.correct_results(&mut outcome);
@@ -61,7 +68,7 @@ impl RequestRun<'_> {
         if self.scope.policy.is_script() {
             self.explain_script(&mut outcome)?;
         }
-        Ok(Some((outcome, is_unfinished)))
+        Ok(StringsEnd::Ran { outcome, has_failed: is_unfinished })
     }
 
     /// Runs every statement of one string. The result is the rows of the last statement that has

@@ -157,6 +157,7 @@ impl Job {
         matches!(self.need, Need::WriteLock | Need::StatementLock { .. })
     }
 
+    /// Runs until the call is done or must wait. `event` is `None` at the start of the call.
     pub fn advance(mut self: Box<Self>, mut event: Option<Event>) -> Progress {
         loop {
             let mailbox = Mailbox::default();
@@ -166,23 +167,12 @@ impl Job {
                     self.pause(&mailbox);
                 }
                 event => {
-                    match event {
-                        Some(Event::Responded(response)) => self.on_response(response),
-                        Some(Event::Permitted(permit)) => {
-                            self.election.end();
-                            self.permit = Some(Ok(permit));
-                        }
-                        Some(Event::Passed(key, pass)) => self.end_wait(Some((key, pass))),
-                        Some(_) => self.on_response(Err(self.stopped())),
-                        None => {}
+                    if let Some(event) = event {
+                        self.note_event(event);
                     }
                     match self.work() {
                         Ok(response) => {
-                            self.claims_of_request().for_each(Claim::end_request);
-                            if let Stage::Open(transaction) = &mut self.session.stage {
-                                transaction.activity.idles();
-                                transaction.pause(None);
-                            }
+                            self.end_call();
                             return Progress::Done(self.session, response);
                         }
                         Err(need) => self.need = need,
@@ -190,10 +180,33 @@ impl Job {
                     self.ask(&mailbox);
                 }
             }
+            // A response that is there already needs no wait.
             event = mailbox.take();
             if event.is_none() {
                 return Progress::Waits(Waiting { job: self, mailbox });
             }
+        }
+    }
+
+    /// Records how the wait for the current need has ended. `advance` handles retries itself.
+    fn note_event(&mut self, event: Event) {
+        match event {
+            Event::Responded(response) => self.on_response(response),
+            Event::Permitted(permit) => {
+                self.election.end();
+                self.permit = Some(Ok(permit));
+            }
+            Event::Passed(key, pass) => self.end_wait(Some((key, pass))),
+            Event::Stopped | Event::RetryDue => self.on_response(Err(self.stopped())),
+        }
+    }
+
+    /// Leaves an open transaction and its locks idle until the session's next call.
+    fn end_call(&mut self) {
+        self.claims_of_request().for_each(Claim::end_request);
+        if let Stage::Open(transaction) = &mut self.session.stage {
+            transaction.activity.idles();
+            transaction.pause(None);
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Job, Need, done, stopping};
 use crate::activity::Kind as ActivityKind;
 use crate::coordinator::read::delegated_read::Delegation;
 use crate::coordinator::session::hot::WantedLock;
-use crate::coordinator::session::transaction::{self, Transaction};
+use crate::coordinator::session::transaction::{self, StepRun, Transaction};
 use crate::coordinator::session::{Answer, Session, Stage};
 use crate::coordinator::{Error, access};
 use ferrolite_base::auth::Operation;
@@ -342,8 +342,8 @@ impl Job {
             self.ignores_rows,
             left,
         ) {
-            Ok(Some(ran)) => ran,
-            Ok(None) => return Err(Stop::Needs(Need::Rowids)),
+            Ok(StepRun::Ran(result, overlay)) => (result, overlay),
+            Ok(StepRun::NeedsRowids) => return Err(Stop::Needs(Need::Rowids)),
             Err(error) => {
                 // Running the step again gives it the result for an aborted transaction.
                 let error = transaction.ended().unwrap_or(error);
