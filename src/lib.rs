@@ -11,7 +11,7 @@
 //! | directory | modules | what it does |
 //! |---|---|---|
 //! | `src` | [`cli`], [`server`] | the commands of the program; builds every part of a node, starts and stops its threads |
-//! | `src/api` | `handlers`, `streams`, `engine` and others | the HTTP API, Hrana and the console |
+//! | `src/api` | `handlers`, `streams`, `engine` and others | the HTTP API, libSQL's protocol Hrana and the console |
 //! | `src/services` | `edge`, `changes`, `backup` | edge replicas, the change stream, backups and restores |
 //! | `src/import` | `read`, `plan`, `load` and others | reads CSV, JSON, workbooks and foreign dumps |
 //! | `src/replica` | `cluster`, `coordinator`, `node`, `activity` | membership, the routing of requests, one replica; the simulator |

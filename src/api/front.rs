@@ -297,7 +297,7 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
     } else if let Some(outbox) = services.outbox.as_ref().filter(|_| route.is_outbox()) {
         outbox::device::serve(outbox, route.path, call, reply);
     } else {
-        // These need more of the coordinator than `Backend` offers.
+        // These routes need more of the coordinator than `Backend` offers.
         match route.path {
             router::READYZ => readyz::check(call, reply, Some(coordinator)),
             router::METRICS => metrics::report(call, reply, coordinator.restart.is_draining()),

@@ -66,7 +66,7 @@ struct StreamRequest {
     query: String,
     params: Params,
     caller: Credentials,
-    /// The idempotency key, followed by the mark of its lifetime if it has one.
+    /// The idempotency key, and an optional suffix that says how long the key is remembered.
     key: Option<Box<[u8]>>,
     body: Vec<u8>,
 }
@@ -169,7 +169,8 @@ impl Streams {
 }
 
 /// Whether a request has the ticket of a stream that may hold the write lock. `start` is the start
-/// of its body, where drivers put the baton.
+/// of its body, where drivers put the baton. Others may be waiting for such a request, so it gets
+/// priority and a memory budget of its own.
 pub(crate) fn continues(path: &str, caller: &Credentials, start: &[u8]) -> bool {
     let text = match path.strip_prefix(router::TRANSACTIONS) {
         Some(rest) => rest.split('/').nth(1),

@@ -3,7 +3,8 @@
 //!
 //! Only the functions here begin and end transactions and savepoints, so that they can notify the
 //! observers: the state in memory that must match the database (`observer`). Each commit also
-//! writes the [`Record`] of the applied entry to the reserved table, which clients cannot see.
+//! writes the [`Record`] of the applied entry to the reserved table, which clients cannot see. A
+//! *group* of entries shares one transaction. An entry that cannot share one is applied *alone*.
 //!
 //! A `try_` function returns `Ok(Some(message))` if it fails because of a client's data. [`Fatal`]
 //! is a failure of the machine, such as an I/O error. `doing` names the operation in its message.
@@ -78,7 +79,7 @@ pub struct Applier {
     /// Entries up to this index get one transaction each, because the disk has little room.
     pub(crate) singly_to: Index,
     pub(crate) large: LargeTransaction,
-    /// Foreign keys of a client's table point to our own table; see
+    /// Foreign keys of a client's table point to the reserved table; see
     /// [`Applier::with_foreign_keys_off`].
     own_table_is_parent: bool,
     /// A transaction has begun, and we have not ended it. SQLite may have.
@@ -258,7 +259,8 @@ impl Applier {
         }
         let agreed = own_table::settings::read(&connection)?;
         let foreign_keys = agreed.map_or(foreign_keys, |agreed| agreed.foreign_keys);
-        // These are prepared before foreign keys are enforced, or SQLite might refuse them.
+        // Our statements are prepared before foreign keys are enforced, or SQLite might refuse
+        // them.
         let statements = TransactionStatements::prepare(&connection)?;
         let request_ids = match applies_entries {
             true => RequestIds::open(&connection)?,
@@ -451,7 +453,8 @@ impl Applier {
         // Cached statements were compiled for the old setting. Drop them now and at a rollback.
         self.observers.schema.note_change();
         if self.rules.is_reproducible {
-            // This also renews the overlays, which must have the same hook.
+            // This also renews the overlays, which need a row hook whenever the applier has one:
+            // SQLite compiles statements differently then.
             self.observers.schema.note_new_statistics();
         }
         self.observers.schema.follow_changes(&self.connection)
@@ -482,7 +485,7 @@ impl Applier {
         self.pragmas.foreign_keys =
             settings.foreign_keys.unwrap_or(self.pragmas.foreign_keys_usually);
         // A client's statement is only used under the flags with which it was compiled, and ours
-        // write only our own table. An extension may keep any statement.
+        // write only the reserved table. An extension may keep any statement.
         let keeps_statements = self.rules.is_reproducible
             && !self.own_table_is_parent
             && self.extensions.in_force.extensions.is_empty();
@@ -541,7 +544,8 @@ impl Applier {
         self.try_commit_when(doing, &|| ())
     }
 
-    /// Like [`Applier::try_commit`], but calls `wait` before the commit becomes visible.
+    /// Like [`Applier::try_commit`], but calls `wait` before the commit becomes visible. A sole
+    /// voter waits there until the Raft log has synced the entries.
     pub fn try_commit_when(
         &mut self,
         doing: &str,
@@ -570,7 +574,8 @@ impl Applier {
         self.record.write(&self.connection)?;
         wait();
         large::before_commit(self)?;
-        // At level 5, a virtual table can still fail the commit, and so change the digest.
+        // Digests are compared before the commit only from feature level 6 on. At level 5, a
+        // virtual table can still fail the commit, and so change the digest.
         if self.rules.digests_values
             && let Some(readers) = self.observers.checkpoints.readers()
         {

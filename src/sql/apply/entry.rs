@@ -136,7 +136,7 @@ impl Entry<'_> {
         Ok(applied)
     }
 
-    /// Applies an action that changes only our own table.
+    /// Applies an action that changes only the reserved table.
     fn apply_bookkeeping(&mut self, action: &Action) -> Result<Outcome, Fatal> {
         let db = &mut *self.db;
         let index = self.id.index;
@@ -450,6 +450,6 @@ fn has_local_results(command: &Command) -> bool {
 enum Disposition {
     /// The entry has run. The value says which of its results were lost in a crash.
     Applied(Lost),
-    /// It was not applied: the nodes have agreed on that, or the operator wants it.
+    /// The entry was not applied: the nodes have agreed on that, or the operator wants it.
     Skipped,
 }

@@ -5,7 +5,7 @@
 //! (`super::transfer`). Memory use does not grow with the database. Only the vacuumed format needs
 //! a file, whose name is removed as soon as it is made.
 //!
-//! No format contains our own table, in which a node records its cluster, the last applied log
+//! No format contains the reserved table, in which a node records its cluster, the last applied log
 //! entry and the requests that it has seen. These would be wrong wherever the backup is loaded. The
 //! text format skips the table. For the binary formats, SQLite drops it in an overlay, a private
 //! copy-on-write view of the snapshot, so the result is a database that only SQLite has written.
@@ -83,7 +83,7 @@ impl Backup {
     }
 
     /// Reads the whole backup and returns the logical hash that a restored copy will have. The hash
-    /// omits our own table, so it is not the one by which nodes compare their databases.
+    /// omits the reserved table, so it is not the one by which nodes compare their databases.
     ///
     /// # Errors
     /// The database cannot be read, `may_go_on` has ended the backup, or it is text.

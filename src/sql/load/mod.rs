@@ -5,11 +5,11 @@
 //!    It may be damaged, or an attack. Only what can become the database of every node gets into
 //!    the log.
 //! 2. The file goes through the log in parts ([`ferrolite_base::command::LoadChunk`]). The applier
-//!    of each node keeps them in the database's internal table (`apply::load_parts`). So a crash, a
+//!    of each node keeps them in the reserved table (`apply::load_parts`). So a crash, a
 //!    restart, a snapshot for another node and the divergence check need no special code for them.
 //! 3. [`ferrolite_base::command::LoadCommit`] makes a file of the parts beside the database and
-//!    adds our own table to it (`assemble`). Then the file replaces the database as a snapshot does
-//!    (`transfer::swap`). Until the rename, the old database is in place, with all parts and
+//!    adds the reserved table to it (`assemble`). Then the file replaces the database as a snapshot
+//!    does (`transfer::swap`). Until the rename, the old database is in place, with all parts and
 //!    without the entry. After the rename, the new one is in place, with the entry applied.
 //!
 //! The results of 2 and 3 depend only on the log. What depends on the machine (above all space on

@@ -1,4 +1,4 @@
-//! Hides the node's internal table from reads of the catalogue (`sqlite_schema` and the like).
+//! Hides the reserved table from reads of the catalogue (`sqlite_schema` and the like).
 //!
 //! `reader` runs such a statement on an overlay: a private copy-on-write view of its snapshot, in
 //! which SQLite has deleted that table's catalogue row. All other statements run on the reader's

@@ -50,7 +50,7 @@ pub struct StatementFacts {
     pub is_control: bool,
     /// `PRAGMA integrity_check` or `quick_check`, also as a table in a query.
     pub checks_content: bool,
-    /// The statement reads a table or pragma that would reveal the node's internal table.
+    /// The statement reads a table or pragma that would reveal the reserved table.
     pub reads_catalogue: bool,
 }
 

@@ -136,7 +136,7 @@ enum Failure {
     /// An integrity check must reload the schema first. Full-text tables cache where their index
     /// is, and refresh that for a search but not for a check. A reload clears their cache.
     SchemaInUse,
-    /// The statement must run where our own table is not listed.
+    /// The statement must run where the reserved table is not listed.
     ReadsCatalogue,
 }
 
@@ -523,7 +523,7 @@ impl Reader {
         outcome
     }
 
-    /// Runs a string that reads the catalogue, on the same snapshot without our own table.
+    /// Runs a string that reads the catalogue, on the same snapshot without the reserved table.
     fn execute_on_overlay(
         &mut self,
         sql: &command::Statement,

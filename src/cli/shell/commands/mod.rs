@@ -120,8 +120,8 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
         None => format!("unknown command: {name}. \".help\" lists all commands"),
     })?;
     let caught_up = match command.name {
-        // These need not catch up: held statements remember their settings, and the file of `.read`
-        // may contain the COMMIT.
+        // These commands need not catch up: held statements remember their settings, and the file
+        // of `.read` may contain the COMMIT.
         ".bail" | ".blobarray" | ".changes" | ".consistency" | ".exit" | ".forcewrites"
         | ".headers" | ".maxrows" | ".mode" | ".nullvalue" | ".quit" | ".read" | ".timer" => {
             return (command.run)(session, arguments);

@@ -3,7 +3,8 @@
 //! `step`, which defines that. `driver` performs effects on a thread, and `tasks` in virtual time.
 //!
 //! Machines reach their node through `control`, and peers through `ask`. `state` has what all of
-//! them share, and `jobs` owns the rest. `admin_threads` serves the requests that must wait.
+//! them share, and `jobs` the state of each duty, such as admitting or removing members.
+//! `admin_threads` serves the requests that must wait.
 
 pub(super) mod admin_threads;
 pub(super) mod ask;

@@ -20,8 +20,9 @@ use std::time::{Duration, Instant};
 /// How long a read waits by default until this node has applied the leader's index.
 pub const READ_WAIT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// Asks what `Call::ReadIndex` asks for a weak read, without a client's permission to read. No
-/// entry has this index, so earlier releases respond with a `Fate` that means nothing.
+/// Asks what `Call::ReadIndex` asks for a weak read, without a client's permission to read. `Fate`
+/// normally asks whether an entry is applied. No entry has this index, so earlier releases respond
+/// with a `Fate` that means nothing.
 pub(in crate::coordinator) const PROBE: Call = Call::Fate { entry: Index(0) };
 
 /// A new leader serves after a moment. A read would wait for that, and so does a probe.
@@ -56,6 +57,7 @@ impl Coordinator {
     /// Whether this node is ready, as far as it can tell without asking the leader.
     pub(in crate::coordinator) fn can_serve(&self) -> bool {
         let Some(node) = self.replica.opened() else { return false };
+        // An edge replica follows the log over HTTP, and never has a leader.
         (self.leader().is_some() || self.replica.is_edge())
             && !node.is_quarantined()
             && check_ready(node.shared()).is_ok()
@@ -90,6 +92,7 @@ impl LeaderProbe {
         let began = self.began;
         let timeout = self.timeout;
         let (node, leader) = match coordinator.route() {
+            // From `leads_from` on, a leader has all that earlier leaders have acknowledged.
             Ok(Route::Here(node)) => return done(Ok(node.applied().max(node.leads_from()))),
             Ok(Route::Leader(leader)) => (coordinator.replica.reading_node().clone(), leader),
             Err(error) => return done(Err(error)),

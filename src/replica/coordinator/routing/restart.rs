@@ -74,7 +74,9 @@ impl Restart {
         self.refuses_transactions.load(Ordering::Acquire)
     }
 
-    /// Whether a request that finds no leader should wait, because a new one is likely soon.
+    /// Whether a request that finds no leader should wait, because a new one is likely soon: this
+    /// node drains, or has heard a leader recently. An edge replica is no member, and has no
+    /// leader.
     pub(in crate::coordinator) fn expects_leader(&self) -> bool {
         let has_delay = self.has_delay.load(Ordering::Acquire);
         let silence_max = if has_delay { self.election_wait } else { TRANSFER_TIME_MAX };

@@ -39,6 +39,7 @@ struct Standstill {
     commit: Index,
     checks: u32,
     /// Each voter's acknowledged index and count of receipts, and the check of its last progress.
+    /// The count rises while a large message is reaching the voter.
     progress: BTreeMap<NodeId, ((Index, u64), u32)>,
     reconnected_at: Option<u32>,
 }

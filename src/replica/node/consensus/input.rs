@@ -73,8 +73,8 @@ pub enum RaftInput {
         trailing: Option<u64>,
         done: SnapshotDone,
     },
-    /// From the WAL thread: append `seq`, whose last entry is `last`, and all before it are on
-    /// disk.
+    /// From the Raft log's WAL thread: append `seq`, whose last entry is `last`, and all before it
+    /// are on disk.
     Durable {
         seq: u64,
         last: LogId,

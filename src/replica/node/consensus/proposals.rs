@@ -12,8 +12,8 @@
 //! A small write cannot be refused for lack of disk space once it is in the log. So only as many
 //! are proposed as would fit at their largest, and the others wait until the disk is measured
 //! again. If none would fit, they go one by one with a *mark*, which makes replicas await the
-//! leader's decision. A *crowd*, a queue too long for two measurements, gets marks instead of
-//! waiting.
+//! leader's decision whether the write fits. A *crowd*, a queue too long for two measurements, gets
+//! marks instead of waiting.
 
 use super::{Consensus, Effects};
 use crate::activity::{TEXT_WITHDRAWN, WriteRef};
@@ -61,7 +61,7 @@ pub(super) struct Proposals {
     /// Proposals for the next batch, in order of arrival.
     held: VecDeque<Held>,
     behind_lock: BehindLock,
-    /// Writes that wait while transactions are validated (`commits`).
+    /// Writes that wait during a *window*: the time in which `commits` validates transactions.
     behind_window: VecDeque<Held>,
     batch: Option<Batch>,
     /// Until when the last round has decided to gather proposals. `None`: it did not wait.
@@ -187,6 +187,7 @@ impl Consensus {
         }
         let leaving = self.write_lock.given_up_by(&payload);
         let Some((payload, done)) = self.reserve_from_cache(payload, done) else { return };
+        // A skip unblocks the applier, and a founding (new) cluster awaits its first settings.
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: self.now.at };
@@ -216,6 +217,7 @@ impl Consensus {
                 let is_meant = match &request {
                     Some(id) => WriteRef::Request(id.clone()).name() == name,
                     None => {
+                        // The empty name means all cancelled writes that have no request id.
                         name.is_empty()
                             && self.state.activity.is_unwanted(codec::label(&held.payload))
                     }
@@ -347,6 +349,7 @@ impl Consensus {
     pub(super) fn try_propose(&mut self, held: Held) -> Result<Index, Unproposed> {
         let Held { mut payload, done, since } = held;
         let now = self.now.at;
+        // The label identifies the write in the list of activities. `stamp` overwrites it.
         let label = codec::label(&payload);
         if self.replica.is_leader() {
             self.stamp(&mut payload);
@@ -368,6 +371,7 @@ impl Consensus {
                     self.state.activity.logged(label, id);
                 }
                 self.commits.note_proposal(id, &entry);
+                // The entry may write rowids that the leader has cached (`rowid_cache`).
                 self.end_runs_for(&entry);
                 let batch = self.proposals.batch.take().filter(|batch| batch.sent == now);
                 // The client of a concurrent transaction does not write again at once.

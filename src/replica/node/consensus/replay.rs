@@ -49,7 +49,8 @@ impl Replay {
         self.queue.push_back(Step::InLog(range));
     }
 
-    /// Passes on the entries that the WAL thread has read from the start of the first range.
+    /// Passes on the entries that the Raft log's WAL thread has read from the start of the first
+    /// range.
     pub fn took(&mut self, entries: Vec<Entry>, since: Instant, effects: &mut Effects) {
         assert!(self.reading, "entries come only when asked for");
         self.reading = false;

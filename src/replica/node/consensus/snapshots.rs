@@ -242,7 +242,7 @@ impl Consensus {
         self.log.database_durable = durable;
         // A replica may return before the next review of the peers.
         self.weigh_log_against_snapshot();
-        // The replica must know what is applied before the WAL thread drops it.
+        // The replica must know what is applied before the Raft log's WAL thread drops it.
         self.report_applied();
         // While this node is alone, no other node needs the tail of the log. A node that joins
         // later gets the database.

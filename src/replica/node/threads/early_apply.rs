@@ -2,8 +2,8 @@
 //!
 //! There an entry is committed the moment it is durable, and no other leader can replace it. So the
 //! raft thread hands it to the applier together with the append. The applier executes it, and waits
-//! before SQLite's COMMIT until the WAL thread itself tells it of the sync. Until then nobody sees
-//! the entry or gets a response, and a crash leaves nothing of it in the database.
+//! before SQLite's COMMIT until the Raft log's WAL thread itself tells it of the sync. Until then
+//! nobody sees the entry or gets a response, and a crash leaves nothing of it in the database.
 
 use ferrolite_base::sys::busy_poll::Polling;
 use ferrolite_base::sys::clock;

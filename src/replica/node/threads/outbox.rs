@@ -1,5 +1,6 @@
-//! Sends the raft thread's messages to the WAL thread and the applier. If an inbox is full, they
-//! queue here in order. The raft thread must not block, because both threads may wait for it.
+//! Sends the raft thread's messages to the Raft log's WAL thread and the applier. If an inbox is
+//! full, they queue here in order. The raft thread must not block, because both threads may wait
+//! for it.
 
 use super::applier_thread::ApplierInput;
 use super::inbox::InboxSender;

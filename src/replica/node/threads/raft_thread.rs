@@ -2,8 +2,8 @@
 //! and the inbox, and carries out the effects. The server calls `run`, and the simulator `step`.
 //!
 //! It never reads or writes a disk, and never blocks. Messages for peers go into the queues of
-//! `net`, whose threads own the sockets. What a full inbox of the WAL thread or the applier does
-//! not take waits in an outbox here. So every other thread may wait for this one.
+//! `net`, whose threads own the sockets. What a full inbox of the Raft log's WAL thread or the
+//! applier does not take waits in an outbox here. So every other thread may wait for this one.
 
 pub use crate::node::consensus::{LogBounds, RaftInput};
 

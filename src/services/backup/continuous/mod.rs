@@ -4,7 +4,7 @@
 //! entries of the log after it give exactly the database that every node had at any later moment.
 //!
 //! - [`Archive`] starts the thread that sends both to a destination (`backup::storage`).
-//! - `list`, `verify`, `restore`, `log_listing` and `undo` serve the commands of those names.
+//! - `list`, `verify`, `restore` and `undo` serve those commands, and `log_listing` serves `log`.
 //!
 //! Reading order: `name` (the layout of the destination), `segment` (a batch of entries) and
 //! `base`, `archiver` (uploads both), `audit` and `idle_watch` (detect lost objects), `inventory`

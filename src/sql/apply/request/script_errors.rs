@@ -1,6 +1,7 @@
 //! Tracks the position in a script (the SQL of a load), so that its error can name the line and
 //! what stays committed. `strings` reports each statement, and calls `explain_script` at the end. A
-//! large script runs in *sections*, of which only one is in memory (`staged_script`).
+//! large script runs in *sections*, of which only one is in memory (`staged_script`). Every
+//! statement has an *effect*, except for PRAGMAs and transaction control.
 //!
 //! The error is stored for retries, so it must be the same on a node that has crashed in between.
 
@@ -66,7 +67,8 @@ impl RequestRun<'_> {
         }
     }
 
-    /// Whether a ROLLBACK before `rest` means that the script has failed.
+    /// Whether a ROLLBACK before `rest` means that the script has failed: `.dump` has flagged it as
+    /// due to errors, or no statement with an effect follows.
     pub fn gives_up(&self, rest: &str) -> bool {
         rest.trim_start().starts_with(DUE_TO_ERRORS)
             || !(self.script.has_later || tokens::has_effect(rest))

@@ -42,8 +42,8 @@ enum Replay {
     NeedsAlone,
 }
 
-/// Applies the entry and leaves its transaction open. `None`: it must be applied alone, and the
-/// caller must roll back.
+/// Applies the entry and leaves its transaction open. `None`: it needs a transaction of its own,
+/// and the caller must roll back.
 pub(crate) fn apply(
     db: &mut Applier,
     index: Index,

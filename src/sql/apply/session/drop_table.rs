@@ -65,9 +65,9 @@ impl DropTable {
 /// How a DROP TABLE runs.
 pub(super) enum DropPlan {
     AsInSqlite,
-    /// It runs with foreign keys off, because a tool has filled its copy.
+    /// The DROP runs with foreign keys off, because a tool has filled the table's copy.
     Rebuild,
-    /// It runs with foreign keys off, and the COMMIT must check the children of this table.
+    /// The DROP runs with foreign keys off, and the COMMIT must check the children of this table.
     Deferred(Dropped),
 }
 

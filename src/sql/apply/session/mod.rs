@@ -562,7 +562,8 @@ fn flush_ahead_of_reads(db: &mut Applier) -> Result<Option<Stepped>, Fatal> {
     Ok(refused.map(|text| failed(Code::ERROR, text)))
 }
 
-/// Prepares the connection for an entry with these steps. If it is alone, begins its transaction.
+/// Prepares the connection for an entry with these steps. Begins a transaction if the entry shares
+/// none with others.
 fn begin_entry<'a>(
     db: &mut Applier,
     mut texts: impl Iterator<Item = &'a str> + Clone,

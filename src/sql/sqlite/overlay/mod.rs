@@ -85,7 +85,7 @@ impl Overlay {
         self.content.lock().growth_bytes()
     }
 
-    /// Moves the overlay's blocks from memory to disk.
+    /// Moves the changed pages, journals and temporary files from memory to disk.
     pub(crate) fn spill(&self) -> Result<(), SpillError> {
         self.content.lock().spill()
     }

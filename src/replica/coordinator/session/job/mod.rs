@@ -79,7 +79,7 @@ pub enum Event {
     /// The response to a need. It is `Ok(Some)` only for a write.
     Responded(Result<Option<Written>, Error>),
     Permitted(ReadPermit),
-    /// The wait for the lock with this key is over.
+    /// The wait for the lock with this key is over, whether or not the lock was granted.
     Passed(u64, Pass),
     /// It is time to ask again.
     RetryDue,
@@ -269,6 +269,7 @@ impl Job {
         }
     }
 
+    /// Records the next step's result. Large results go to the session's spool, which is a file.
     fn push(&mut self, mut result: Option<StepResult>) {
         if let (Some(spool), Some(result)) = (&mut self.session.spool, &mut result) {
             spool.end_step(self.results.len(), result);

@@ -28,7 +28,8 @@ use std::thread::Thread;
 
 /// Finding the table of a page may read the whole file, so only the first pages are named.
 const NAMED_PAGES_MAX: usize = 4;
-/// The database remembers at least this many skipped entries. Continuous backups must see each.
+/// The database remembers at least this many skipped entries. Continuous backups must see each. A
+/// node that is the only member skips (fails) an unacknowledged entry that meets damage.
 pub(in crate::node) const UNARCHIVED_SKIPS_MAX: usize = 64;
 
 const ADVICE_MEMBER: &str = "This node repairs itself as soon as a healthy node leads";
@@ -50,7 +51,7 @@ pub struct Damage {
     is_proven: AtomicBool,
     /// The applier has met the damage, and applies nothing until the database is replaced.
     is_halted: AtomicBool,
-    /// Counts the replacements of the database.
+    /// Counts the replacements of the database, so that a scrub of the old file stops.
     generation: AtomicU64,
     wants_scrub: AtomicBool,
     wants_integrity_check: AtomicBool,
