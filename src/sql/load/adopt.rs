@@ -57,7 +57,7 @@ impl Writer {
     }
 }
 
-/// Checks the file, and writes back the few pages that a load would send differently.
+/// Checks the file, and writes back the pages that a load would send differently.
 fn check_in_place(path: &Path) -> Result<(), LoadError> {
     let file = File::options().read(true).write(true).open(path)?;
     let source = LoadSource::File { file: file.try_clone()?, bytes: file.metadata()?.len() };

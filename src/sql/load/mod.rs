@@ -3,7 +3,8 @@
 //!
 //! 1. The node that receives the file unpacks it if it is compressed, and checks it ([`Upload`]).
 //!    It may be damaged, or an attack. Only what can become the database of every node gets into
-//!    the log.
+//!    the log. Indexes that another version of SQLite has computed differently are rebuilt here
+//!    (`reindex`).
 //! 2. The file goes through the log in parts ([`ferrolite_base::command::LoadChunk`]). The applier
 //!    of each node keeps them in the reserved table (`apply::load_parts`). So a crash, a
 //!    restart, a snapshot for another node and the divergence check need no special code for them.
@@ -27,6 +28,7 @@ mod curl_damage;
 mod dump_file;
 mod error;
 pub mod outbox_streams;
+mod reindex;
 mod schema;
 mod sections;
 mod staging;

@@ -1,22 +1,23 @@
 //! Checks a database that a client has sent, before any of it reaches the log.
 //!
 //! Runs on the thread that serves the client, which may block. The bytes are in memory or in a
-//! temporary file and are never changed. SQLite sees them through an overlay in memory
+//! temporary file and are never changed. SQLite sees them through a copy-on-write overlay
 //! (`sqlite::overlay`), only on connections of this module. The bytes may be an attack: whatever is
 //! wrong with them must end in an error text for the client.
 
 use super::curl_damage::{ADVICE, is_joined_database};
 use super::error::{LoadError, invalid};
-use super::schema;
+use super::{reindex, schema};
 use crate::builtins::vector_index;
 use crate::integrity::hash::{self, LogicalHash};
 use crate::own_table::record::Record;
 use crate::policy::functions;
 use crate::space::disk;
 use crate::space::disk::SpaceError;
+use crate::space::spill::Spill;
 use crate::sqlite::memory::Budget;
 use crate::sqlite::overlay::{JOURNAL_BYTES, Overlay};
-use crate::sqlite::{Connection, SqliteError, code};
+use crate::sqlite::{Connection, SqliteError, code, temporary_dir};
 use crate::{backup, extensions, limits};
 use byteorder::{BE, ByteOrder};
 use ferrolite_base::command::{Extensions, LOAD_CHUNK_BYTES};
@@ -47,6 +48,8 @@ const CHECKED_BYTES_PER_S_MIN: u64 = 100_000;
 const STEPS_PER_CHECK: i32 = 10_000;
 /// The page cache during the check, in KiB.
 const CACHE_KIB: u32 = 8192;
+/// The memory budget for changed pages. Those of a large rebuilt index spill to a temporary file.
+const CHANGED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The disk space that a node needs to load a database, as a multiple of its size: for the parts in
 /// the log, in the database and in its WAL, and for the file that is made of them.
 pub(super) const SPACE_FACTOR: u64 = 4;
@@ -108,7 +111,7 @@ impl LoadSource {
     }
 }
 
-/// Checks what the header says about the whole file. `bytes`: the size of the file.
+/// The size and the number of a file's pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Geometry {
     page_bytes: u32,
@@ -116,7 +119,7 @@ struct Geometry {
 }
 
 impl Geometry {
-    /// `bytes`: the size of the file.
+    /// Checks the header against `bytes`, the size of the file.
     fn of(header: &[u8; HEADER_BYTES], bytes: u64) -> Result<Geometry, LoadError> {
         if !has_magic(header) {
             return invalid("file is not a database");
@@ -162,7 +165,7 @@ impl Geometry {
 
 /// A checked database that may become the database of all nodes.
 pub struct Upload {
-    overlay: Overlay,
+    overlay: Arc<Overlay>,
     page_bytes: usize,
     /// Pages that were returned so far.
     given: u32,
@@ -190,33 +193,68 @@ impl Upload {
             .map_err(|_| "file is not a database: it is too short".to_owned())?;
         let Geometry { page_bytes, pages } = Geometry::of(&header, bytes).map_err(shown)?;
         let page_bytes = page_bytes as usize;
-        let source = Arc::new(source);
-        let new_overlay = || {
-            let source = Arc::clone(&source);
-            let read = move |page: u32, out: &mut [u8]| {
-                let offset = u64::from(page - 1) * page_bytes as u64;
-                let read = source.read_at(offset, out);
-                read.map_err(|error| SqliteError {
-                    code: code::SQLITE_IOERR,
-                    text: format!("reading the file: {error}"),
-                })
-            };
-            Overlay::new(page_bytes, pages, Box::new(read))
+        let read = move |page: u32, out: &mut [u8]| {
+            let offset = u64::from(page - 1) * page_bytes as u64;
+            source.read_at(offset, out).map_err(|error| SqliteError {
+                code: code::SQLITE_IOERR,
+                text: format!("reading the file: {error}"),
+            })
         };
-        let overlay = new_overlay();
-        let rehearsed = new_overlay();
+        let dir = temporary_dir().map_or_else(std::env::temp_dir, Path::to_owned);
+        let spill = Spill::new(CHANGED_BYTES_MAX, &dir, disk::FREE_BYTES_MIN);
+        let overlay = Arc::new(Overlay::spilling(&spill, page_bytes, pages, Box::new(read)));
+        let upload = Upload { overlay, page_bytes, given: 0, extensions };
         let _budget = Budget::begin();
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));
-        let checked = check_schema(&overlay, &extensions).and_then(|has_own_table| {
-            check_pages_and_first_use(&rehearsed, &extensions, has_own_table)
-        });
+        let checked = upload.check_content();
         CHECK_ENDS.set(None);
-        match (checked, overlay.failure().or(rehearsed.failure())) {
-            (Ok(()), _) => Ok(Upload { overlay, page_bytes, given: 0, extensions }),
+        match (checked, upload.overlay.failure()) {
+            (Ok(()), _) => Ok(upload),
             (Err(_), Some(failure)) => Err(failure.text),
             (Err(error), None) => Err(shown(error)),
         }
+    }
+
+    /// Checks the schema and every page, and rebuilds stale indexes in the overlay.
+    fn check_content(&self) -> Result<(), LoadError> {
+        check_schema(&self.overlay, &self.extensions)?;
+        let finding = match self.rehearse(check_pages_and_first_use) {
+            Err(LoadError::Invalid(finding)) => finding,
+            other => return other,
+        };
+        let indexes = self.rehearse(reindex::candidates)?;
+        if indexes.is_empty() {
+            return invalid(finding);
+        }
+        reindex::rebuild(&connect(&self.overlay, &self.extensions)?, &indexes)?;
+        self.rehearse(check_pages_and_first_use)?;
+        log::warn!(
+            target: "store",
+            "an index in the file does not match what this version of SQLite computes; rebuilt: {}",
+            indexes.join(", ")
+        );
+        Ok(())
+    }
+
+    /// Runs `check` on the ordinary tables, in a second overlay whose changes are discarded.
+    ///
+    /// Views and triggers are dropped: if SQLite's check meets a view first, it leaves out what
+    /// belongs to no table, such as the list of free pages. Of a virtual table only the shadow
+    /// tables stay. Its own check would report what is no damage of the file: for example, a
+    /// full-text index that a client has not updated.
+    fn rehearse<T>(&self, check: fn(&Connection) -> Result<T, LoadError>) -> Result<T, LoadError> {
+        let source = Arc::clone(&self.overlay);
+        let read = move |page: u32, out: &mut [u8]| source.read_page(page, out);
+        let copy = Overlay::new(self.page_bytes, self.overlay.pages(), Box::new(read));
+        let connection = connect(&copy, &self.extensions)?;
+        connection.execute(
+            "PRAGMA writable_schema = ON;
+             DELETE FROM sqlite_schema
+             WHERE type IN ('view', 'trigger') OR type = 'table' AND rootpage = 0;
+             PRAGMA writable_schema = RESET",
+        )?;
+        check(&connection)
     }
 
     /// The total size of the parts that [`Upload::next_chunk`] returns.
@@ -275,47 +313,26 @@ fn connect(overlay: &Overlay, extensions: &Extensions) -> Result<Connection, Sql
     Ok(connection)
 }
 
-/// Removes our own table from the overlay, and tells whether it was there. A copy of a node's
-/// database file has that table, but its content concerns only that node.
-fn check_schema(overlay: &Overlay, extensions: &Extensions) -> Result<bool, LoadError> {
+/// Checks the schema, and removes our own table from the overlay. A copy of a node's database file
+/// has that table, but its content concerns only that node.
+fn check_schema(overlay: &Overlay, extensions: &Extensions) -> Result<(), LoadError> {
     let connection = connect(overlay, extensions)?;
     connection.harden(false)?;
-    let has_own_table = schema::has_own_table(&connection)?;
-    if !has_own_table {
-        schema::check(&connection, extensions)?;
-        return Ok(false);
+    if !schema::has_own_table(&connection)? {
+        return schema::check(&connection, extensions);
     }
     drop(connection);
     backup::drop_own_table(overlay)?;
-    schema::check(&connect(overlay, extensions)?, extensions)?;
-    Ok(true)
+    schema::check(&connect(overlay, extensions)?, extensions)
 }
 
-/// Checks every page. Then does in a private overlay what each node will do first with the
-/// database.
-///
-/// Views and triggers are dropped first: if SQLite's check meets a view first, it leaves out what
-/// belongs to no table (for example the list of free pages). Virtual tables are not asked to check
-/// themselves. Their shadow tables are checked like all other tables. What the virtual table makes
-/// of them is not damage of the file: clients can cause it with SQL, and an index of texts in
-/// another table does not match them if it was not updated.
-fn check_pages_and_first_use(
-    overlay: &Overlay,
-    extensions: &Extensions,
-    has_own_table: bool,
-) -> Result<(), LoadError> {
-    if has_own_table {
-        backup::drop_own_table(overlay)?;
-    }
-    let connection = connect(overlay, extensions)?;
-    let leave_out = "PRAGMA writable_schema = ON; \
-                     DELETE FROM sqlite_schema WHERE type IN ('view', 'trigger') OR type = 'table' AND rootpage = 0; \
-                     PRAGMA writable_schema = RESET";
-    connection.execute(leave_out)?;
-    check_integrity(&connection)?;
+/// Checks every page. Then makes the first writes that each node will make to the database.
+fn check_pages_and_first_use(connection: &Connection) -> Result<(), LoadError> {
+    check_integrity(connection)?;
+    reindex::check_partial_indexes(connection)?;
     let record = Record::new(ClusterId(0));
     record
-        .create(&connection)
+        .create(connection)
         .or_else(|fatal| invalid(format!("the database cannot be written: {fatal}")))?;
     let use_it = "CREATE TABLE rehearsed(x UNIQUE); DROP TABLE rehearsed";
     // The database may already have a table of that name, which is just as good.

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 /// The space that must stay free.
-const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
+pub(crate) const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SpaceError {

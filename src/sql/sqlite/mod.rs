@@ -60,6 +60,7 @@ pub(crate) use row_watch::RowWatch;
 pub use statement::{PreparedStatement, Step};
 pub(crate) use table_function::TableFunction;
 pub use temp_dir::keep_temporary_files_in;
+pub(crate) use temp_dir::temporary_dir;
 #[cfg(any(test, feature = "testing"))]
 pub use vfs::HAS_SYNCED;
 pub use vfs::{

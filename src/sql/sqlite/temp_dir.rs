@@ -29,7 +29,7 @@ pub fn keep_temporary_files_in(dir: &Path) {
 }
 
 /// `None`: SQLite chooses it.
-pub(super) fn temporary_dir() -> Option<&'static Path> {
+pub(crate) fn temporary_dir() -> Option<&'static Path> {
     CHOSEN.get().map(PathBuf::as_path)
 }
 

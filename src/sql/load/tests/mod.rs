@@ -2,6 +2,7 @@
 //! refused, and what a crash leaves.
 
 mod scripts;
+mod stale_indexes;
 
 use super::*;
 use crate::apply::load_parts::{LOAD_KEPT_US, ROW_PART_FIRST, TEXT_DAMAGED, TEXT_GIVEN_UP};
