@@ -4,6 +4,7 @@
     previous.py --release COMMIT --old BIN --server BIN [--reviewed FILE] [--only PAGE]
 
 Each difference in stdout, stderr or exit status must stand in the reviewed list, and each entry of the list must still occur.
+An entry either only adds output, or quotes the wrong result of the old program (see differences.txt).
 It needs root: a page runs in namespaces of its own, where the default ports are free and no other host can be reached.
 
 This shows what 0.4.0 broke in the shell of 0.3.0, once `.ci/full upgrade` has built both:
@@ -36,6 +37,7 @@ from pyscript import (
     program,
     run,
 )
+from reviewed import Entry, parse
 
 PAGE_MAX_S = 300
 # Counters and lags depend on timing, so a page with an unexpected result is played again.
@@ -46,6 +48,7 @@ YEAR, EPOCH = time.gmtime().tm_year, int(time.time()) // 10**7
 # What differs between two runs or two builds of one program. Times of other years, and whole durations, are data or settings.
 VARYING = {
     r'(ferrolite\.|version="|  )\d\.\d+\.\d\b': r"\1VERSION",
+    r"(?<=Feature level: )\d+": "LEVEL",
     r'(commit[ =]"?)([0-9a-f]{7,}(-dirty)?|unknown)': r"\1ID",
     rf"\b{YEAR}(-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?|\d{{10}})|\b{EPOCH}\d{{7}}(\d{{3}})*\b": "TIME",
     r"(?<=\d  TIMEZ) {3,}": "  ",
@@ -56,8 +59,8 @@ VARYING = {
     r"(?<=: the base backup )(from|of) .* of the log \(.*\)": "and the log",
 }
 # These commands print measurements, or the progress of work in the background. Only names, units and their order count.
-MEASURES = re.compile(r"/metrics$|^ferrolite (bench -duration|backups \S+$)")
-MEASUREMENT = re.compile(r" +(TIME\S*|-(?= )|(yes|no)$|\d[\d.,e+-]*( k?B)?(?!\S))", re.MULTILINE)
+MEASURES = re.compile(r"/metrics$|^ferrolite (bench -duration|backups \S+$|verify file:\S+$)")
+MEASUREMENT = re.compile(r" +(TIME\S*|-(?= )|(yes|no)$|\d[\d.,e+-]*( k?B:?)?(?!\S))", re.MULTILINE)
 
 # The stdout, stderr and exit status of each example.
 Transcript = dict[str, str]
@@ -106,11 +109,20 @@ def changes(old: str, new: str) -> list[str]:
 
 
 def digest(old: str, new: str) -> str:
-    """Names a difference, so that an entry of the list excuses no other one in its example. Empty if there is none."""
-    return "" if old == new else hashlib.sha256("\n".join(changes(old, new)).encode()).hexdigest()[:8]
+    """Names a difference, so that an entry of the list excuses no other one in its example."""
+    return hashlib.sha256("\n".join(changes(old, new)).encode()).hexdigest()[:8]
 
 
-def compare(old: str, new: str, release: Path, examples: list[Example], reviewed: dict[str, str]) -> list[str]:
+def objection(entry: Entry | None, old: str, new: str) -> str | None:
+    """Why these outputs of an example fail the comparison, or None if they pass."""
+    if old == new:
+        return "is listed, but no longer differs" if entry else None
+    if not entry or entry.digest != digest(old, new):
+        return "is not listed"
+    return entry.objection(old, new)
+
+
+def compare(old: str, new: str, release: Path, examples: list[Example], reviewed: dict[str, Entry]) -> list[str]:
     """Returns the complaints about a page."""
     olds, news, unsettled = [], [], examples
     for _ in range(ROUNDS):
@@ -120,27 +132,16 @@ def compare(old: str, new: str, release: Path, examples: list[Example], reviewed
         except Failed as failure:
             return [str(failure)]
         unsettled = [it for it in unsettled
-                     if all(digest(a[it.name], b[it.name]) != reviewed.get(it.name, "") for a, b in itertools.product(olds, news))]
+                     if all(objection(reviewed.get(it.name), a[it.name], b[it.name]) for a, b in itertools.product(olds, news))]
         if not unsettled:
             break
-    return [complaint(it, [run[it.name] for run in olds], news[-1][it.name]) for it in unsettled]
+    return [complaint(it, reviewed.get(it.name), [run[it.name] for run in olds], news[-1][it.name]) for it in unsettled]
 
 
-def complaint(example: Example, olds: list[str], new: str) -> str:
-    if new == olds[-1]:
-        return f"{example.name}: is listed, but no longer differs"
+def complaint(example: Example, entry: Entry | None, olds: list[str], new: str) -> str:
     hint = " (varies with the old program too: see VARYING)" if len(set(olds)) > 1 else ""
     command = [f"$ {line}" for line in example.command.splitlines()]
-    return "\n    ".join([f"{digest(olds[-1], new)} {example.name}{hint}", *command, *changes(olds[-1], new)])
-
-
-def read_reviewed(path: Path) -> dict[str, str]:
-    """A paragraph is a reason, and below it the differences that it explains, as `  DIGEST EXAMPLE`."""
-    reviewed: dict[str, str] = {}
-    for paragraph in path.read_text().split("\n\n"):
-        expect(not paragraph.lstrip("\n").startswith(" "), f"{path}: no reason for\n{paragraph}")
-        reviewed |= {name: found for found, name in re.findall(r"^ +(\w{8}) (.+)$", paragraph, re.MULTILINE)}
-    return reviewed
+    return "\n    ".join([f"{digest(olds[-1], new)} {example.name}", f"{objection(entry, olds[-1], new)}{hint}", *command, *changes(olds[-1], new)])
 
 
 def main() -> int:
@@ -150,7 +151,7 @@ def main() -> int:
     parser.add_argument("--reviewed", default=HERE / "differences.txt", type=Path, metavar="FILE")
     parser.add_argument("--only", metavar="PAGE", help="such as shell, flags or docs/using.md")
     options = parser.parse_args()
-    reviewed = read_reviewed(options.reviewed)
+    reviewed = parse(options.reviewed.read_text())
     with folder_in_memory() as folder, ThreadPoolExecutor(4) as pool:
         release = Path(folder)
         output("git", "archive", "-o", f"{release}/files.tar", options.release, "README.md", "docs", "packaging", "tests/inputs", cwd=ROOT)
