@@ -64,7 +64,7 @@ pub fn normalize_cr_lines(sql: &mut [u8]) {
             _ => (end, 1),
         };
         end = next;
-        at = at + step;
+        at += step;
     }
 }
 

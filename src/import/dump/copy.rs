@@ -129,8 +129,8 @@ impl CopyFormat {
                 row.bytes.truncate(start);
             }
             row.end_field(literal)?;
-            at = at + 1;
-            field = field + 1;
+            at += 1;
+            field += 1;
         }
         Ok(())
     }

@@ -73,7 +73,7 @@ pub fn scan(
                 found.schema.refuse(&head, fault);
             }
             let table = &mut found.schema.tables[route.table];
-            table.rows = table.rows + 1;
+            table.rows += 1;
             table.is_copied = is_copied;
             for (field, at) in row.fields().zip(&route.columns) {
                 let column = &mut table.columns[*at];

@@ -180,7 +180,7 @@ fn stores_later(sql: &str) -> bool {
     let mut is_line_start = false;
     let mut later = pieces(sql).take(2000).filter_map(|(token, text)| {
         let start = (token.is_some() && is_line_start).then_some(at);
-        at = at + text.len();
+        at += text.len();
         is_line_start = token.is_none() && text.contains('\n');
         start
     });

@@ -216,7 +216,7 @@ impl Dialect {
             if bytes[at] == quote && (escape != quote || bytes.get(at + 1) != Some(&quote)) {
                 return Some((at, has_escapes));
             }
-            at = at + 2;
+            at += 2;
             has_escapes = true;
         }
     }

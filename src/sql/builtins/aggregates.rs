@@ -89,7 +89,7 @@ impl Aggregate for AnyValue {
 
     fn remove(&mut self, value: ValueRef<'_>) -> Result<(), SqliteError> {
         if !matches!(value, ValueRef::Null) {
-            self.count = self.count - 1;
+            self.count -= 1;
             self.first = None;
         }
         Ok(())

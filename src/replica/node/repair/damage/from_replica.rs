@@ -48,7 +48,7 @@ impl FromReplica {
         state.damage.is_fetching.store(true, Ordering::Release);
         fetch(node, net, own_id, replica);
         state.damage.is_fetching.store(false, Ordering::Release);
-        self.attempts = self.attempts + 1;
+        self.attempts += 1;
         self.ended_at = Instant::now();
     }
 }

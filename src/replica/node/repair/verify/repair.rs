@@ -130,7 +130,7 @@ impl Repair {
             responses().filter(|(_, response)| may_have_won(response, own)).collect();
         if let Some((winner, _)) = winners.get(self.transfers % winners.len().max(1)) {
             cx.node.transfer(Some((*winner).clone()), Box::new(|_| {}));
-            self.transfers = self.transfers + 1;
+            self.transfers += 1;
             self.failed_searches = 0;
             self.attempt_at = now + ATTEMPT_INTERVAL;
             self.helped_at = now;
