@@ -336,7 +336,10 @@ impl Applying {
     }
 
     pub(crate) fn statement_is_long(&self, is_cancellable: bool) {
-        self.advance(|it| (it.phase, it.is_cancellable) = (Phase::Long, is_cancellable));
+        self.advance(|it| {
+            it.phase = Phase::Long;
+            it.is_cancellable = is_cancellable;
+        });
     }
 
     fn advance(&self, change: impl FnMut(&mut Statement)) {

@@ -222,7 +222,10 @@ fn temporary(state: &Authorizer, request: &AuthRequest<'_>) -> AuthResponse {
         code::SQLITE_READ => return table(state, request),
         code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE => {}
         code::SQLITE_CREATE_TABLE | code::SQLITE_CREATE_TEMP_TABLE => {
-            note_fact(state, |n| (n.creates_table, n.temporary) = (true, true));
+            note_fact(state, |n| {
+                n.creates_table = true;
+                n.temporary = true;
+            });
         }
         // An ordinary table that is dropped takes its temporary triggers along.
         _ => note_fact(state, |n| n.temporary |= !n.drops),
@@ -319,7 +322,10 @@ fn client(state: &Authorizer, request: &AuthRequest<'_>) -> AuthResponse {
             AuthResponse::Allow
         }
         code::SQLITE_DROP_VTABLE => {
-            note_fact(state, |n| (n.writes_virtual, n.drops) = (true, true));
+            note_fact(state, |n| {
+                n.writes_virtual = true;
+                n.drops = true;
+            });
             AuthResponse::Allow
         }
         code::SQLITE_DROP_INDEX
