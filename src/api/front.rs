@@ -201,7 +201,8 @@ impl Front {
             AccessDecision::Refused => return Err(Refused::by(route, 401)),
             AccessDecision::Later(wait) => return Err(Refused::until(route, wait)),
         }
-        // Many monitors call themselves browsers, and a page can do no harm at `/readyz`.
+        // The `Host` check stops DNS rebinding. It spares `/readyz`, where a page can do no harm,
+        // because many monitors call themselves browsers.
         let is_for_monitors = route.permissions == [Permission::Ready];
         if !is_for_monitors
             && let Some(reason) = sites::host_refusal(http, head.headers)
@@ -229,7 +230,7 @@ impl Front {
             return streams::admission(access, caller, origin);
         }
         match access.authorize(caller, Some(origin), route.permissions) {
-            // Whoever may load must be able to ask which cluster this is, as `undo` does.
+            // Whoever may load must be able to ask which cluster this is, as `cli::undo` does.
             AccessDecision::Refused if (head.path, head.query) == ("/status", "key=lineage") => {
                 access.authorize(caller, Some(origin), &[Permission::Load])
             }
@@ -277,6 +278,7 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
     }
     let needs_leader = call.params.level != Consistency::None;
     let waited = call.started.elapsed();
+    // Requests of streams count as those of database drivers, which do not retry.
     let is_driver = Streams::takes(route, &call);
     if coordinator.should_hold(needs_leader, is_driver, waited)
         && !route.is_for_monitoring()
@@ -373,6 +375,7 @@ impl Handler for Front {
             && let Ok(Admitted { route, params, caller }) = &admitted
             && let Some(needs) = Needs::of(route, params)
         {
+            // The request is ended if its user loses the permission while it runs.
             responder.guard(Admission::new(
                 access,
                 version,

@@ -26,7 +26,8 @@
 //! # Invariants
 //!
 //! - The front checks the permissions of a route before its handler runs.
-//! - No worker waits for a commit or for another node. A handler passes a callback that responds.
+//! - No worker waits for an ordinary write: its handler passes a callback that responds. Long work,
+//!   such as an import, a backup or a read that the leader runs, does occupy its worker.
 //! - `docs/openapi.json` describes exactly the routes of the router.
 //!
 //! # Why the engine is our own

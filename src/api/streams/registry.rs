@@ -138,6 +138,7 @@ impl Registry {
         }
         let is_current = entry.sequence == ticket.sequence;
         let stream = entry.stream.take_if(|_| is_current).ok_or(Refusal::Used)?;
+        // Only batons are spent. The ticket of `/db/transactions` serves all its requests.
         if ticket.kind == Kind::Held {
             state.spend(ticket);
         }
@@ -145,7 +146,7 @@ impl Registry {
     }
 
     /// Ends the stream if `ticket` is its most recently used one, and returns whether that is so. A
-    /// request that still runs is not interrupted.
+    /// request that still runs is not interrupted. It serves a ROLLBACK or a retried COMMIT.
     pub fn abandon(&self, ticket: &Ticket, user: &Credentials) -> bool {
         let mut state = self.state.lock();
         let last_used = match state.held.get(&ticket.id) {

@@ -11,7 +11,7 @@
 //!   `hash_queue` (turns for slow hashes) and `recheck` (fast checks after a reload)
 //! - `names`: audit lines, and decisions by a name alone
 //!
-//! Access is checked in two places: `api::front` checks a client's request, and
+//! Requests are admitted in two places: `api::front` checks a client's request, and
 //! `coordinator::routing::inbound` checks what another node forwards. No password may reach the
 //! log, so every type that holds one hides it in `Debug`.
 

@@ -38,7 +38,7 @@ pub enum Mode {
     Deferred,
     /// At its first statement.
     Immediate,
-    /// Never.
+    /// Only as a last resort, as after repeated conflicts.
     Concurrent,
 }
 

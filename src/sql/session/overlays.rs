@@ -80,7 +80,7 @@ struct Pool {
 }
 
 impl Pool {
-    /// How many overlays fit into their account, at the average size of those that exist.
+    /// How many overlays fit into their share of memory, at the average size of those that exist.
     fn open_max(&self, account: &Account) -> usize {
         let each = account.used() / (self.lent.len() + self.spare.len()).max(1);
         (account.max() / each.max(1)).clamp(*OPEN_LIMITS.start(), *OPEN_LIMITS.end())
@@ -183,7 +183,7 @@ impl Overlays {
             interrupter.interrupt();
         }
         let Some(mut held) = slot.held.try_lock_for(wait) else { return false };
-        // The connection closes under the lock: `close` takes an empty slot for a closed one.
+        // The connection closes under the lock: `close` assumes that an empty slot has none open.
         *held = None;
         true
     }
@@ -286,7 +286,7 @@ impl Overlays {
     fn close_spare(&self, now: Instant) -> bool {
         let Some(spill) = self.spill.get() else { return false };
         let mut pool = self.pool.lock();
-        // Overlays take memory on top of the budget's shares, so a quiet node keeps only a quarter.
+        // Overlays take memory on top of the budget, so spares may fill a quarter of their limit.
         let is_kept = pool.spare.len() == 1 || spill.overlays.used() <= spill.overlays.max() / 4;
         let time = if is_kept { LONG_SPARE_TIME } else { SPARE_TIME };
         pool.spare.pop_front_if(|(_, since)| now - *since >= time).is_some()
@@ -370,6 +370,7 @@ pub struct OpenOverlay {
     pub has_changed_schema: bool,
     /// DDL has run, even without effect: a migration may find that its table exists already.
     pub is_migration: bool,
+    /// The hash of the rows written so far. `None` below feature level 6.
     pub row_hash: Option<u64>,
 }
 
@@ -480,6 +481,7 @@ impl OpenOverlay {
         self.has_unlogged_taint |= described.is_some_and(|sql| sql != statement.sql);
         self.has_unlogged_taint |= taints && result.as_ref().is_err_and(is_refusal);
         let is_read = !self.has_just_written && !taints && only_reads(&statement.sql);
+        // Only reads may overflow into the spool, a cursor's file of rows: the applier has none.
         if !is_read && result.is_ok() && spool::hash().is_some() {
             return Err(rolled_back(
                 Code::TOO_LARGE,
@@ -579,7 +581,7 @@ impl OpenOverlay {
         self.with(|held| held.overlay.describe(sql))
     }
 
-    /// Postpones the idle timeout by `time`, during which the transaction waits for the cluster.
+    /// Restarts the idle timeout after `time`, during which the transaction waits for the cluster.
     pub fn wait_for(&mut self, time: Duration) {
         if let Some(held) = self.slot.held.lock().as_mut() {
             held.used_at = clock::now() + time.min(IDLE_TOTAL_MAX);

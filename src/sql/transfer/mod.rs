@@ -2,7 +2,8 @@
 //!
 //! `reader` produces the pages, and `delta` skips those that the receiver has. There, `writer`
 //! stores them, `progress` lets an interrupted transfer resume, and `swap` installs the file.
-//! `placeholder` is an empty stand-in for the old database. The sockets are in `transport`.
+//! Without room for two databases, the old file is patched in place, and an empty `placeholder`
+//! stands in for it meanwhile. The sockets are in `transport`.
 
 pub mod delta;
 mod placeholder;

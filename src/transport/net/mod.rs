@@ -4,12 +4,12 @@
 //!
 //! Reading order: [`call`] and `session_call` (the calls between nodes), `service` (the interface
 //! to the rest of the node), `handle` (start, peers, stop). Then the bytes: `codec` (calls),
-//! `frame`, `handshake`, `stream` (creates all connections), `secure` (encrypts them). Then the
-//! threads: `peer` (outgoing Raft messages), `links` and `link` (outgoing calls), `incoming`
-//! (everything incoming), `names` (which process speaks for a node), `responses`, `snapshot_out`,
-//! `snapshot_in`, `fetch_out`, `fetch_in`, `renewal` (after a change of the key). These use
-//! `transfer`, `batch_queue`, `clock`, `outgoing`, `liveness`, `hosts`, `shared`, `error` and
-//! `limits`.
+//! `frame`, `handshake`, `builds` (each node's version and flags), `stream` (creates all
+//! connections), `secure` (encrypts them). Then the threads: `peer` (outgoing Raft messages),
+//! `links` and `link` (outgoing calls), `incoming` (everything incoming), `names` (which process
+//! speaks for a node), `responses`, `snapshot_out`, `snapshot_in`, `fetch_out`, `fetch_in`,
+//! `renewal` (after a change of the cluster key). These use `transfer`, `batch_queue`, `clock`,
+//! `outgoing`, `liveness`, `hosts`, `shared`, `error` and `limits`.
 //!
 //! For slow links: `features` (what two nodes agree on), `window` and `pacer` (flow control),
 //! `chunks`, `bulk_out`, `bulk_in` and `packed_call` (frames of bulk data), `traffic` (statistics).
@@ -20,7 +20,7 @@
 //! | bulk | Appends in one direction, receipts in the other | the sender |
 //! | calls | calls in one direction, responses in the other; large calls have a separate connection | the caller |
 //! | snapshot | one snapshot | the sender |
-//! | probe | nothing; only shows which node responds | a node that must check this |
+//! | probe | nothing; only shows which node responds | a node that checks a peer |
 //! | fetch | a large stream, while it is produced | the requester |
 //!
 //! | thread | of | waits for |

@@ -92,6 +92,7 @@ impl Opener {
         let survey = survey(cx, &peers.members, epochs, held.log_end, held.is_blank());
         survey.then(cx, move |cx, survey| {
             let survey = check!(survey.map_err(StartError::Cluster));
+            // Another node's history prevails, so this one sets its files aside and joins empty.
             if let Some(other) = survey.yields_to {
                 drop(store);
                 let has_more = held.has_more_than(other.epoch.as_ref(), old);
@@ -135,7 +136,8 @@ fn shared_id(old: ClusterId, members: &[Member]) -> Option<ClusterId> {
     (ids.len() > 1).then_some(ClusterId(LE::read_u128(hash.as_bytes())))
 }
 
-/// Continues with the members that the operator has named.
+/// Continues with the members that the operator has named. The longest log counts as committed
+/// (`recover_by_hand` with `true`), and a node with a shorter one awaits a snapshot.
 fn keep_log(
     cx: &Context,
     store: &mut Store,
@@ -160,6 +162,8 @@ fn keep_log(
     // A majority of the voters has every acknowledged write. A single node may be an old copy.
     let lost = voters(former).filter(|voter| !survey.survivors.contains(&voter.id)).count();
     let may_lose_writes = 2 * lost >= voters(former).count() || survey.survivors.len() == 1;
+    // A fork skips indexes that lost writes may have used. Of the nodes with equal logs, only the
+    // first (the senior) forks, and the others await its snapshot.
     let forks = store.must_skip(may_lose_writes, lost > 0)?;
     match survey.senior {
         Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),

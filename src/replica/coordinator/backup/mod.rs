@@ -2,7 +2,7 @@
 //!
 //! The leader makes it, after a majority has confirmed that it leads. Another node fetches the
 //! backup from the leader and passes it on as it arrives. With `noleader`, the node that is asked
-//! makes it from its own replica, however old that is.
+//! makes it from its own replica, however old that is. An edge replica always does so.
 //!
 //! The way in is [`ServeBackups`]. `load` is the opposite direction, `backup_now` triggers an
 //! automatic backup, and `log_fetch` gets log entries that the leader's continuous backup lacks.
@@ -75,8 +75,8 @@ pub trait ServeBackups {
     /// When a client of this node last received a whole backup.
     fn last_backup(&self) -> Option<SystemTime>;
 
-    /// `POST /backups`: gives the index of the last write when that is at the destination of
-    /// `-auto-backup`.
+    /// `POST /backups`: waits until the destination of `-auto-backup` has the last write, and gives
+    /// that write's index.
     #[doc(hidden)]
     fn back_up_now(&self, _caller: Credentials, _timeout: Duration, done: Done<u64>) {
         done(Err(Error::Request("there is no -auto-backup".to_owned())));
@@ -127,7 +127,7 @@ impl ServeBackups for Coordinator {
 }
 
 impl Coordinator {
-    /// Makes a backup for this node's own service. Blocks.
+    /// Makes a backup for `-auto-backup`. Blocks.
     pub fn backup_as_leader(
         &self,
         options: &BackupOptions,
@@ -190,7 +190,7 @@ fn snapshot_here(
     let permit = permit()?;
     let node = replica.readable_node()?;
     let state = node.shared();
-    // A node that has set its old data aside must not back up its still empty database.
+    // A node that has moved its files aside to rejoin must not back up its still empty database.
     if state.is_set_back.load(Ordering::Relaxed)
         && state.applier.changed_index.load(Ordering::Relaxed) == 0
     {

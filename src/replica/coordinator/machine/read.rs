@@ -6,7 +6,7 @@
 //!
 //! - it is `weak`, and this node's applier is too busy to reach the index soon;
 //! - this replica does not match the stamp (the leader's digest) on the response; or
-//! - this replica is quarantined, because it is damaged or differs from the others.
+//! - this replica is quarantined, because it is damaged (*held*) or differs from others (*marked*).
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
@@ -164,7 +164,7 @@ impl Read {
             Err(Error::LeaderNotFound) if self.redirect => {
                 Step::Finish(Err(Error::RedirectUnknown))
             }
-            // An election is under way. The first attempt usually does not wait for it.
+            // No leader is known. A first attempt waits only if one is expected, as in a hand-over.
             Err(error) if self.attempts == 0 && !self.election.waits_from_start => {
                 Step::Finish(Err(error))
             }
@@ -253,7 +253,7 @@ impl Read {
                 }
                 self.permit = Some(permit);
                 self.awaited = Some((index, now + self.apply_timeout));
-                // The wait counts from the start of the write, so later reads do not wait.
+                // The wait counts from when the applier began its entry, so later reads skip it.
                 let since = node.applying.current().map_or(now, |running| running.entry_since);
                 let wait = (since + BUSY_WAIT_MAX).saturating_duration_since(now);
                 Step::Await { index, term: Some(term), timeout: wait.min(self.apply_timeout) }

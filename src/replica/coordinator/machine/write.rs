@@ -120,7 +120,7 @@ impl Write {
             }
             Ok(Destination::Leader) => self.forward(now),
             Err(Error::Quarantined) => self.retry_or_fail(now, Error::Quarantined),
-            // An election is under way. The first attempt usually does not wait for it.
+            // No leader is known. A first attempt waits only if one is expected, as in a hand-over.
             Err(Error::LeaderNotFound)
                 if (!is_first || self.election.waits_from_start) && self.election.goes_on(now) =>
             {

@@ -63,7 +63,7 @@ pub trait QueueWrites: Send + Sync + 'static {
 /// How requests are collected into batches (`-write-queue-*`).
 #[derive(Clone, Debug)]
 pub struct QueueOptions {
-    /// Requests that may wait in the queue. When it is full, callers block.
+    /// Requests that may wait in the queue. When it is full, further ones wait in `admission`.
     pub capacity: usize,
     /// Requests in one batch, at most.
     pub batch_size: usize,

@@ -63,6 +63,7 @@ impl Inbound {
             Ok(Some(operation)) if !peer_users::permits(&self.access, &call.callers, operation) => {
                 Some(CallAnswer::Failed(CallFailure::unauthorized()))
             }
+            // A call that is authorized later must still pass the rate limit on wrong passwords.
             Ok(None) if !peer_users::may_guess(&self.access, call) => {
                 Some(CallAnswer::Failed(CallFailure::unauthorized()))
             }
@@ -157,6 +158,7 @@ impl Service for Inbound {
                 None => reply.send(not_ready("store not open")),
             },
             Call::Verify { timeout } => self.verify(timeout, reply),
+            // The leader sends snapshots, but a damaged leader may get one from a read replica.
             Call::SendCopy { id } => {
                 let sender =
                     match self.coordinator.replica.member().filter(|it| it.serves_repair_of(&id)) {
@@ -198,6 +200,7 @@ impl Service for Inbound {
                 let text = "the node is restoring a backup, and takes members afterwards".into();
                 reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::Unknown, text }));
             }
+            // `Fate` asks whether an entry is applied. With index 0 it is a probe for `/readyz`.
             probe @ Call::Fate { .. } if probe == readiness::PROBE => {
                 self.read_index(ReadLevel::Weak, false, reply)
             }
@@ -239,6 +242,7 @@ impl Service for Inbound {
             return log_fetch::serve(&self.coordinator, &from, request, feed);
         }
         let text = |error: std::io::Error| error.to_string();
+        // A stopping node asks whether this member keeps running, which needs no permission.
         if wanted == backup_now::GOES_ON {
             return backup_now::serve_goes_on(&self.coordinator, feed).map_err(text);
         }
@@ -276,6 +280,7 @@ impl Inbound {
 
     fn write(&self, mut write: WriteCall, callers: &Callers, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
+        // The grants in this node's credentials file restrict the write too.
         match self.coordinator.permissions.amend(write.payload, callers) {
             Ok(payload) => write.payload = payload,
             Err(Error::Unauthorized(_)) => {

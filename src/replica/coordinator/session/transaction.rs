@@ -82,7 +82,7 @@ pub struct Transaction {
     has_tried_write: bool,
     /// The snapshot on which the steps have given their results.
     base: Base,
-    /// The key of the next step's random numbers.
+    /// The number of the next step, which selects its random numbers.
     number: u32,
     /// Hash of the rows that the steps have written on `base`.
     row_hash: Option<u64>,

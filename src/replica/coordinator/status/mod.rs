@@ -59,7 +59,9 @@ pub struct StoreStatus {
     pub fsm_update_time_us: i64,
     /// Index of the last applied entry that could change data.
     pub db_applied_index: u64,
+    /// The term of the last strong read that completed.
     pub strong_read_term: u64,
+    /// The time that the leader gave to the last applied entry.
     pub leader_appended_at_us: i64,
     pub last_vacuum_us: i64,
     /// Time of the first write. The interval before the first VACUUM starts here.
@@ -157,6 +159,7 @@ impl ReportStatus for Coordinator {
             false => Some(state.leader_heard()),
         };
         raft.fsm_pending = raft.commit_index.saturating_sub(raft.applied_index);
+        // These were read at startup, and the cluster's `-fk` may have changed since.
         let mut pragmas_rw = state.facts.pragmas_rw.clone();
         if let Some((_, value)) = pragmas_rw.iter_mut().find(|(name, _)| name == "foreign_keys") {
             *value = u8::from(node.settings().foreign_keys).to_string();

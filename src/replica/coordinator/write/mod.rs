@@ -115,7 +115,7 @@ impl Coordinator {
         };
         let done: WriteDone = Box::new(move |written| done(written.and_then(to_request_results)));
         if self.replica.has_level(FeatureLevel::FIFTH) {
-            // This level needs no batch, but a retry may get the stored result of an earlier one.
+            // This feature level needs no batch, but a retry may get an old batch's stored result.
             return self.write_action(action, options, options.once, done);
         }
         let Some(key) = &options.idempotency_key else {

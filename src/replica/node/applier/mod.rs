@@ -488,11 +488,11 @@ impl Applier {
         if !self.schedule.is_durable_to(self.writer.applied().id.index) {
             self.commit_full();
         }
-        // The note must stay, as after a crash: acknowledged entries may not be applied.
+        // The crash note must stay: acknowledged entries may not be applied.
         if self.leaves_broken_wal() || self.state.damage.is_halted() {
             return;
         }
-        // So that the database file of a stopped node is complete without its WAL.
+        // The checkpoint makes the database file of a stopped node complete without its WAL.
         match self.writer.checkpoint_for_stop() {
             Ok(()) => self.note.close(),
             Err(fatal) if fatal.is_of_full_disk() => {

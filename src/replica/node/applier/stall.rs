@@ -193,7 +193,7 @@ impl Applier {
             Some(SpaceTask::Vacate) if may_vacate => match self.writer.begin_vacating() {
                 Ok(placeholder) => {
                     self.exchange(placeholder);
-                    // Nobody may get a snapshot of the placeholder.
+                    // Nobody may get a snapshot of the empty stand-in database.
                     self.state.copy.pins.cancel();
                 }
                 Err(fatal) => log::error!(target: "store", "{fatal}"),

@@ -353,7 +353,7 @@ impl Consensus {
         }
     }
 
-    /// Turns what the replica asks for into effects.
+    /// Turns what the Raft core asks for into effects.
     fn follow_replica(&mut self) {
         self.settle_skips();
         let mut asked = self.replica.take_effects();

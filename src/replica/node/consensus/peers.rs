@@ -115,7 +115,7 @@ impl Consensus {
         }
     }
 
-    /// Passes on what the replica wants from other nodes.
+    /// Passes on what the Raft core wants from other nodes.
     pub(super) fn serve_peers(&mut self, asked: &mut raft::Effects) {
         if let Some(contacts) = asked.contacts.take() {
             self.effects.push(Effect::Connect(contacts));

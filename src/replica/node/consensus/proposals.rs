@@ -77,7 +77,7 @@ pub(super) struct Held {
 
 /// Why a proposal did not get into the log.
 pub(super) enum Unproposed {
-    /// The replica has no capacity now.
+    /// The Raft core has no capacity now.
     NoCapacity(Held),
     /// The proposal has failed, and its client has been told.
     Refused,

@@ -48,8 +48,10 @@ impl Consensus {
     }
 
     pub(super) fn complete_reads(&mut self, asked: &raft::Effects) {
+        // With this index, a sole voter's reads need not ask the raft thread.
         *self.state.freshness.sole_voter_commit.lock() = self.sole_voter_commit();
         for (token, index) in &asked.readable {
+            // The quorum also proves that a leader whose process was suspended still leads.
             self.pauses.read_confirmed(*token);
             let index = self.readable(*index);
             self.effects.respond(self.reads.take(*token), Ok(index));

@@ -16,7 +16,7 @@ const TRANSFERS_USUAL: usize = 2;
 /// do not hold up the other peers.
 const EXTRA_TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
 const TRANSFERS_MAX: usize = 16;
-/// Between two attempts to send a snapshot to the same peer.
+/// The pause between two attempts to send a snapshot to the same peer.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// After so many failures in a row the interval grows, as for a peer whose disk is too small.
 const FAILURES_AT_ONCE: u32 = 4;
@@ -170,7 +170,7 @@ impl Consensus {
                 *failures = failures.saturating_add(1);
                 let pause =
                     TRANSFER_RETRY_INTERVAL * failures.saturating_sub(FAILURES_AT_ONCE).max(1);
-                // The replica asks again when it hears from the peer.
+                // The Raft core asks again when it hears from the peer.
                 let from = self.now.at + pause.min(TRANSFER_RETRY_INTERVAL_MAX);
                 self.snapshots.backoff_until.insert(peer, from);
             }
@@ -242,7 +242,7 @@ impl Consensus {
         self.log.database_durable = durable;
         // A replica may return before the next review of the peers.
         self.weigh_log_against_snapshot();
-        // The replica must know what is applied before the Raft log's WAL thread drops it.
+        // The Raft core must know what is applied before the Raft log's WAL thread drops it.
         self.report_applied();
         // While this node is alone, no other node needs the tail of the log. A node that joins
         // later gets the database.

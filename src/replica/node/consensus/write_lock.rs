@@ -149,7 +149,7 @@ impl Consensus {
         }
         self.proposals.release_blocked_writes();
         while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
-            // Below level 4, a node may have a build that renews nothing while it waits.
+            // Below feature level 4, a waiter may run a release that does not renew its lease.
             if self.now.at >= lease_ends && self.state.upgrade.level() >= FeatureLevel::FOURTH {
                 self.begin_without_lock(done);
                 continue;

@@ -43,8 +43,8 @@ impl RequestRun<'_> {
             && self.in_transaction()
             && (self.has_begun() || self.client.has_acted)
         {
-            // As in SQLite, it has no effect there. If no later statement relies on it, that is
-            // harmless.
+            // As in SQLite, this PRAGMA has no effect in a transaction. If no later statement
+            // relies on it, that is harmless.
             if !self.is_followed(tokens::has_effect) {
                 return Ok(StatementEnd::Done(None));
             }

@@ -31,7 +31,7 @@ impl ExistingViolations {
     pub fn before_drop(core: &mut Core<'_>, table: &str) -> Result<Self, SqliteError> {
         let mut existing = ExistingViolations::default();
         if core.db.violates_foreign_keys() {
-            // The transaction has caused some itself, and nothing tells which. So none may remain.
+            // The transaction has caused violations, and nothing tells which. So none may remain.
             let tables = children(&core.db.connection)?.into_iter();
             existing.of_tables = tables.map(|(rowid, _)| (rowid, Vec::new())).collect();
         }

@@ -1,6 +1,7 @@
 //! Runs a statement once, with its clock, random numbers, counters and limits, and reports what it
 //! has done. The caller, `Core::run`, decides from that report what to undo. Limits are counted in
-//! steps of SQLite's VM and not in time, so that every replica stops a statement alike.
+//! steps of SQLite's VM and not in time, so that every replica stops a statement alike. `rules` has
+//! the switches that depend on the feature level, so that old entries replay exactly.
 
 use super::guard::{StatementGuard, StatementInputs};
 use super::{Compiled, Core, Scope, added_column, new_trigger};
@@ -53,15 +54,17 @@ pub(super) enum Stepped {
 }
 
 impl Core<'_> {
-    /// Runs the bound statement that was admitted last.
+    /// Runs the bound statement that has just passed [`Core::admit`].
     pub(super) fn execute(&mut self, compiled: &mut Compiled) -> Result<Executed, Fatal> {
         let meta = compiled.meta;
         let rules = self.db.rules;
         let is_ddl = meta.ddl && !meta.is_no_op;
+        // Tables with reserved rowids have high-water marks, which must follow a RENAME or DROP.
         let marked = match meta.readonly || !rules.reserves_rowids {
             true => MarkedTables::new(),
             false => self.db.observers.sequences.prepare(&self.db.connection, is_ddl)?,
         };
+        // The statement must not find the node's internal table in `sqlite_schema`.
         let own_table = catalogue::hide(&self.db.connection, &meta.facts, meta.ddl)?;
         let limit = self.limit_steps(compiled);
         let may_be_long = limit.is_some() && rules.cancels_statements;
@@ -75,6 +78,7 @@ impl Core<'_> {
         }
         let total_before = self.db.connection.total_changes();
         let began = self.db.observers.changes.statement_begins(&self.db.connection, meta)?;
+        // Earlier writes of virtual tables go into the digest now, not as this statement's.
         self.db.digest_flushes();
 
         let mut executed = self.step(compiled);
@@ -237,8 +241,8 @@ impl Core<'_> {
 
     /// Charges the statement's steps to the budget. Returns true if a limit has ended it.
     pub(super) fn count_steps(&mut self, metered: Metered) -> bool {
-        // Each statement counts as at least one portion, so that a long list of trivial statements
-        // uses up the budget as well.
+        // Steps are counted in portions. Each statement costs at least one, so that a long list of
+        // trivial statements uses up the budget as well.
         let steps = STEPS_PER_PORTION + metered.steps;
         self.scope.used.steps = self.scope.used.steps.saturating_add(steps);
         metered.is_exceeded

@@ -98,8 +98,8 @@ enum Undo {
 }
 
 impl Core<'_> {
-    /// Runs the statement that was admitted last. A transaction of ours must be open, unless it
-    /// [vacuums](Core::vacuums). After a failure, that transaction may be gone.
+    /// Runs the statement that has just passed [`Core::admit`]. A transaction of ours must be open,
+    /// unless it [vacuums](Core::vacuums). After a failure, that transaction may be gone.
     pub fn run(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         if !self.db.rules.knows_effects {
             return legacy::run(self, compiled);

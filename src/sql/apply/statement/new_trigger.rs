@@ -31,7 +31,7 @@ pub fn check(connection: &Connection, rules: Rules) -> Result<(), SqliteError> {
         "SELECT tbl_name FROM sqlite_schema WHERE type = 'trigger' ORDER BY rowid DESC LIMIT 1";
     let Some(table) = connection.query_texts(last)?.pop() else { return Ok(()) };
     let columns = match table_info::columns(connection, &table) {
-        // It is a view on a table that does not exist yet.
+        // The trigger is on a view whose table does not exist yet.
         Err(error)
             if rules.accepts_early_triggers && error_cause(&error) == ErrorCause::Statement =>
         {

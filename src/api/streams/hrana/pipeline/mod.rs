@@ -258,7 +258,8 @@ impl Pipeline {
             };
             let bytes_max = self.streams.result_bytes_max;
             match action {
-                // The results of a batch that writes are never cut, so none starts above the limit.
+                // The results of a batch that writes are never cut, so none starts past the size
+                // limit.
                 Action::Task(Task::Run(Shape::Batch, _)) if self.results.len() > bytes_max => {
                     let text = format!(
                         "the batch has not run: the answer is already larger than {bytes_max} bytes \

@@ -218,7 +218,7 @@ impl SharedState {
         refuses.then(|| format!("no write can be stored: {report}"))
     }
 
-    /// Whether this is a damaged only voter that has applied all acknowledged writes.
+    /// Whether this is a damaged sole voter that has applied all acknowledged writes.
     pub(in crate::node) fn is_current_despite_damage(&self) -> bool {
         self.damage.is_proven()
             && !self.damage.is_halted()
