@@ -27,7 +27,7 @@ struct State {
     window: usize,
     in_progress: usize,
     waiting: usize,
-    /// Of the large results that are not encoded yet.
+    /// The size of the large results that are not encoded yet.
     bytes: usize,
     /// When a slot was last freed while writes were waiting.
     freed_at: Option<Instant>,

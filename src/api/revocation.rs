@@ -100,7 +100,7 @@ pub(crate) struct Admission {
     needs: Needs,
     /// What it could read at first, if its response streams rows.
     tables: Option<Arc<Grants>>,
-    /// Of the users that last permitted it.
+    /// The `AccessControl::version` at which the client was last found to be permitted.
     version: AtomicU64,
     is_revoked: AtomicBool,
 }

@@ -50,7 +50,7 @@ fn main(args: &ParsedArgs) -> i32 {
     }
 }
 
-/// The same with rqlite's texts, which scripts may match.
+/// Runs a node with rqlite's texts, which scripts may match.
 pub(super) fn as_rqlited(arguments: &[String]) -> i32 {
     match parse::parse(arguments) {
         Ok(raw) => run("rqlited", raw),

@@ -62,7 +62,7 @@ impl Insert {
 pub struct Outcome {
     pub has_created: bool,
     pub stored: u64,
-    /// The same for each table of a dump.
+    /// The rows stored in each table of a dump.
     pub stored_in: HashMap<usize, u64>,
     /// Rows that a conflict clause or a trigger has taken without an error and without a new row.
     pub ignored: u64,

@@ -11,7 +11,7 @@ use crate::record::{Cell, Kind, RECORD_BYTES_MAX, Record, too_large};
 use crate::sample::{is_comment, is_typed};
 use std::collections::VecDeque;
 
-/// Of lines with the same fault, so many are named.
+/// The most lines with the same fault that a message names.
 pub const NAMED_LINES_MAX: usize = 10;
 const PROGRESS_RECORDS: u64 = 4096;
 /// A longer record is no footer, unless the user says so.

@@ -94,8 +94,8 @@ pub fn fingerprint_for_peers() -> String {
     format!("{FIRST_PROGRAM} {}", first_engine())
 }
 
-/// The same for the whole program: at one feature level, two nodes compute the same results if this
-/// is equal. It does not change with the version, so release 0.1.0 can restore backups of level 1.
+/// The program's fingerprint: at one feature level, two nodes compute the same results if this is
+/// equal. It does not change with the version, so release 0.1.0 can restore backups of level 1.
 pub fn fingerprint_of_program() -> Result<String, String> {
     Ok(format!("{FIRST_PROGRAM} {}", engine().map_err(|error| error.to_string())?))
 }

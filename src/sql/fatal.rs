@@ -104,8 +104,8 @@ impl Fatal {
         Fatal { own_advice: Some(advice), ..self }
     }
 
-    /// For a database that cannot be opened. SQLite takes an unknown write version or schema format
-    /// in the header for a later SQLite's, but none exists.
+    /// Checks for a damaged header after a failed open. SQLite takes an unknown write version or
+    /// schema format in the header for a later SQLite's, but none exists.
     #[doc(hidden)]
     pub fn or_bad_header(self, path: &Path) -> Fatal {
         let mut header = [0; 48];

@@ -28,7 +28,7 @@ pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
     check(&pin(path)?.0, path)
 }
 
-/// The same without the checks that virtual tables make of themselves. Clients can make those fail
+/// Like `check_integrity`, without the self-checks of virtual tables. Clients can make those fail
 /// with SQL, on every replica alike. It also verifies the checksum of every page.
 pub fn check_pages(path: &Path) -> Result<(), Fatal> {
     let (connection, _) = pin(path)?;

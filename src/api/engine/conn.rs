@@ -58,7 +58,7 @@ pub struct Conn {
     pub(super) early_bytes: usize,
     /// Signals that the spare worker has left to the others.
     pub(super) deferred: u32,
-    /// For the socket.
+    /// The socket's share of the budget of file descriptors.
     pub(super) descriptor: Option<Descriptors>,
     /// The memory and the scratch file of the body, until the response is made.
     pub(super) body_holds: (Option<Admitted>, Option<Descriptors>),

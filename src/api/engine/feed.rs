@@ -52,7 +52,7 @@ pub struct Bell(Target);
 #[derive(Clone)]
 enum Target {
     Connection(Arc<EngineShared>, ConnToken),
-    /// For an engine in which a thread waits.
+    /// The thread that waits for the feed, in the engine on `tiny_http`.
     #[cfg(feature = "tiny-http")]
     Thread(std::thread::Thread),
 }

@@ -230,8 +230,8 @@ impl Semaphore {
         is_free
     }
 
-    /// The same. If the limit does not allow it, the connection gets the signal `RESUME` when it
-    /// can try again.
+    /// Like `try_acquire`. If the limit does not allow it, the connection gets the signal `RESUME`
+    /// when it can try again.
     pub fn acquire_or_wait(&self, token: ConnToken) -> bool {
         let mut state = self.state.lock();
         let is_free = state.inside < self.max;

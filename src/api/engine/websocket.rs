@@ -118,7 +118,7 @@ pub(super) struct OpenWebSocket {
     subprotocol: Box<dyn Subprotocol>,
     handle: WebSocketHandle,
     reader: MessageReader,
-    /// For a message that has arrived in part.
+    /// The memory charged for a message that has arrived in part.
     charge: Charge,
     /// While that message waits for memory: when it gives up.
     memory_wait_ends_ms: Option<u64>,

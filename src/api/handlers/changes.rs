@@ -307,11 +307,11 @@ struct LiveQuery {
     request: Request,
     options: RequestOptions,
     interval: Duration,
-    /// Of the last result.
+    /// The tables that the last result depends on, and when they were read.
     basis: Option<Basis>,
     last_run_at: Instant,
     heard: Instant,
-    /// Of the last result that the client got.
+    /// The hash of the last result that the client got.
     hash: Option<blake3::Hash>,
 }
 

@@ -89,7 +89,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// Keep it, but ask before each use. So an upgrade is seen at once.
 const REVALIDATE: &str = "no-cache";
-/// For a path whose content never changes. Each question would cost a browser a millisecond.
+/// Caches a path whose content never changes. Each revalidation would cost a millisecond.
 const IMMUTABLE: &str = "private, max-age=31536000, immutable";
 
 /// A file as it is sent.

@@ -23,7 +23,7 @@ impl Credentials {
         Credentials::split(&format!("{username}:{password}"), username.len())
     }
 
-    /// The same for `name:password`.
+    /// Like `new`, from the text `name:password`.
     #[doc(hidden)]
     pub fn of_pair(text: &str) -> Option<Credentials> {
         Credentials::split(text, text.find(':')?)

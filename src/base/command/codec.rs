@@ -230,7 +230,7 @@ impl Command {
         out
     }
 
-    /// The same without a time and a seed, which the leader sets with [`stamp`].
+    /// A payload without a time and a seed, which the leader sets with [`stamp`].
     pub fn encode_unstamped(action: &Action, request: Option<&RequestId>) -> Vec<u8> {
         const HEAD: usize = 64;
         let id_bytes = request.map_or(0, |id| id.key().len() + 18);

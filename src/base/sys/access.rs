@@ -26,7 +26,7 @@ pub fn denial_to_read(path: &Path, tree: &Path) -> Option<String> {
     explain(path, Access::READ_OK, tree)
 }
 
-/// The same for the directory `dir`, which is created if it is missing.
+/// Like `denial`, for the directory `dir`, which is created if it is missing.
 pub fn denial_to_create(dir: &Path) -> Option<String> {
     let nearest = dir.ancestors().find(|path| path.symlink_metadata().is_ok())?;
     if !nearest.is_dir() {

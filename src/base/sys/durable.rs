@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 const CHECKSUM_BYTES: usize = 33;
-/// Of a damaged file that was set aside when the node repaired it.
+/// The suffix of a damaged file that was set aside when the node repaired it.
 const DAMAGED_SUFFIX: &str = ".damaged";
 
 /// Replaces the file `name` in `dir`, or creates it. The change is on disk when this returns.

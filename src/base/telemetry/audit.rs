@@ -87,7 +87,7 @@ pub fn report_omitted() {
     }
 }
 
-/// Those of one period.
+/// The refusals of one period.
 struct Refusals {
     began: Option<Instant>,
     logged: Vec<(Option<IpAddr>, String)>,

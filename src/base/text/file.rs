@@ -31,7 +31,7 @@ pub fn marked_utf16(begin: &[u8]) -> Option<&'static Encoding> {
     Encoding::for_bom(begin).map(|(encoding, _)| encoding).filter(|encoding| *encoding != UTF_8)
 }
 
-/// The same, but also without a mark: then every other byte of the first letters is zero.
+/// Detects UTF-16 by its byte order mark, or else by the zero bytes in its first letters.
 pub fn utf16(begin: &[u8]) -> Option<&'static Encoding> {
     match begin {
         _ if is_utf32(begin) => None,

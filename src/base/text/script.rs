@@ -43,7 +43,7 @@ pub fn normalize_line_ends(sql: &mut [u8]) {
     }
 }
 
-/// The same, if the file is known to have such lines. `sql` must begin with a statement.
+/// Like `normalize_line_ends`, for known CR line ends. `sql` must begin with a statement.
 pub fn normalize_cr_lines(sql: &mut [u8]) {
     // What ends the current string, name or comment.
     let mut end: &[u8] = b"";

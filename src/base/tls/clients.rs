@@ -15,7 +15,7 @@ pub(super) struct Clients(Mutex<State>);
 struct State {
     trust: Arc<Trust>,
     open: Vec<(Weak<TcpStream>, PeerIdentity)>,
-    /// Of all verified chains. A resumed session has only the client's own certificate.
+    /// The intermediates of all verified chains. A resumed session has only the leaf certificate.
     intermediates: Vec<X509>,
 }
 

@@ -42,9 +42,9 @@ pub(super) struct ProtocolError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// It does not speak TLS.
+    /// The peer does not speak TLS.
     Plaintext,
-    /// It has sent the alert `handshake_failure`.
+    /// The peer has sent the alert `handshake_failure`.
     HandshakeFailure,
     /// It has sent another alert.
     Alert,

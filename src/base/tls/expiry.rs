@@ -16,7 +16,7 @@ const DAY_SECONDS: i64 = 24 * 60 * 60;
 pub struct Expiry(i64);
 
 impl Expiry {
-    /// Of the certificate in the chain that ends first.
+    /// The expiry of the certificate in the chain that ends first.
     ///
     /// # Errors
     /// There is no memory.

@@ -51,7 +51,7 @@ pub struct NodeTls {
     credentials: Credentials,
     current: RwLock<Contexts>,
     reminder: Reminder,
-    /// Of the content of the files.
+    /// The hash of the key or certificate files, to notice a change.
     digest: Mutex<blake3::Hash>,
     watchers: Mutex<Vec<Box<dyn Fn() + Send>>>,
 }

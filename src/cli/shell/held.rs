@@ -49,7 +49,7 @@ pub enum Need {
     Dump,
     /// Later results go elsewhere.
     Redirect,
-    /// Of a file with so many bytes.
+    /// A file of this many bytes is to be imported.
     Import(u64),
     /// The results before an error are shown.
     Error,
@@ -61,7 +61,7 @@ pub struct Held {
     pub statements: Vec<Statement>,
     /// So many of them have run and shown their results.
     shown: usize,
-    /// Those that are not committed, each after so many statements, and the tables that they fill.
+    /// The uncommitted loads, each with the number of statements before it, and their tables.
     loads: Vec<(usize, Load)>,
     loaded_tables: Vec<String>,
     /// A table that a statement changes before a load fills it.

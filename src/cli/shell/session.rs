@@ -100,7 +100,7 @@ pub struct Session {
     has_failed_begin: bool,
     nesting: Nesting,
     pub pragmas: Pragmas,
-    /// Those that the current transaction has set.
+    /// The PRAGMAs that the current transaction has set.
     later_pragmas: Vec<(PragmaSetting, i64)>,
     lost: LostState,
     /// How many files `.read` has open.
@@ -709,7 +709,7 @@ impl Session {
         self.ask(&statement, &self.with_level(Vec::new()))
     }
 
-    /// The same with a query string in place of the user's consistency.
+    /// Like `query`, with a query string in place of the user's consistency.
     pub fn ask(&mut self, statement: &[&str], options: &str) -> Result<Vec<Vec<Value>>> {
         let options = format!("exact&blob_array&{options}");
         let body = json(&[statement]);

@@ -57,7 +57,7 @@ impl Transaction {
         accepted(response).map_err(|error| anyhow!("{error:#}. Leave it with ROLLBACK"))
     }
 
-    /// The same, but takes any status.
+    /// Like `send`, but returns the response whatever its HTTP status is.
     pub fn ask(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer> {
         let _in_use = self.in_use.lock();
         nodes.ask(&Call::once(format!("{}?{options}", self.path), json))

@@ -52,7 +52,7 @@ pub struct ColumnStats {
     pub gaps: Option<(u64, u64)>,
     /// A value has a cast that may change it.
     pub has_cast: bool,
-    /// Of the values, those that are spelled like each type.
+    /// How many of the values are spelled like each type.
     integers: u64,
     quoted: u64,
     binaries: u64,

@@ -211,7 +211,7 @@ pub fn refusal(content: impl Read) -> Option<String> {
     script_refusal(content, |_| false)
 }
 
-/// The same for a client that runs some lines itself, which therefore show no dialect.
+/// Like `refusal`, for a client that runs some lines itself, which therefore show no dialect.
 pub fn script_refusal(content: impl Read, is_command: IsCommand) -> Option<String> {
     let mut content = BufReader::new(content);
     if is_encrypted(content.fill_buf().ok()?) {

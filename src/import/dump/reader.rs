@@ -648,7 +648,7 @@ impl<'a> Reader<'a> {
         Ok((literal, self.next()?))
     }
 
-    /// The same for the value that begins with this word or parenthesis.
+    /// Like `literal`, for the value that begins with this word or parenthesis.
     fn literal_behind(&mut self, first: Token) -> Result<(Literal, Kind), Message> {
         let literal = match &first.bytes[..] {
             b"default" => return Ok((Literal::Default, self.next()?)),

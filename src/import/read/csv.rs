@@ -14,7 +14,7 @@ pub struct Dialect {
     pub quote: Quote,
     /// A backslash starts an escape, and only `\N` is NULL.
     pub escapes: bool,
-    /// Of the escapes there is only `\N`, so quotes are doubled as in any CSV.
+    /// The only escape is `\N`, so quotes are doubled as in any CSV.
     pub only_nulls: bool,
     /// A CR without an LF is part of a field, since MySQL does not escape it.
     pub keeps_cr: bool,

@@ -52,7 +52,7 @@ impl Database {
         self.replace(incoming, None)
     }
 
-    /// The same. A database with this `damage` is set aside too.
+    /// Like `replace_with`. A database with this `damage` is set aside too.
     pub(super) fn replace(
         &mut self,
         incoming: Incoming,

@@ -180,7 +180,7 @@ fn propose(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> bool {
     try_action(node, action, stop_rx) == Ok(true)
 }
 
-/// The same, but a lack of disk space is an error.
+/// Like `propose`, but a lack of disk space is an error.
 fn try_action(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> Result<bool, String> {
     let applied = node.submit(action);
     select! {

@@ -73,7 +73,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// For a node that makes backups. Nothing is opened before the first call.
+    /// The destination of a node that makes backups. Nothing is opened before the first call.
     pub(crate) fn deferred(
         directory: Location,
         keys: Keys,

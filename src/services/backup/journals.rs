@@ -70,7 +70,7 @@ pub fn merge_file(path: &Path, dir: &Path, keys: &Keys) -> Result<Option<Merged>
     Err(Failed("a program is writing to it: stop that program, or take a backup from it".into()))
 }
 
-/// The same for the files of a database that were copied into a bucket.
+/// Like `merge_file`, for the files of a database that were copied into a bucket.
 pub(crate) fn merge_object(
     storage: &dyn Storage,
     name: &str,

@@ -21,9 +21,9 @@ pub struct ChangeCache {
     bytes: usize,
     /// Rises when a snapshot replaces the database that the changes were read from.
     generation: u64,
-    /// Those who wait for the next change, by their numbers.
+    /// The subscribers that wait for the next change, by their numbers.
     pub followers: HashMap<u64, Wake>,
-    /// Those who wait until a result is outdated.
+    /// The subscribers that wait until a result is outdated.
     pub watchers: HashMap<u64, (Basis, Wake)>,
 }
 

@@ -85,7 +85,7 @@ impl<'a> Download<'a> {
         Ok(end)
     }
 
-    /// Of the first pages, at most `pages_max`.
+    /// The hashes of the first pages, at most `pages_max`.
     pub fn hashes(&self, key: u128, pages_max: u64) -> io::Result<Vec<u8>> {
         let mut hashes = Vec::new();
         let mut page = vec![0; self.page_bytes as usize];

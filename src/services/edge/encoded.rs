@@ -18,7 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Of the entries of a segment, before they are compressed. One entry may be larger.
+/// The size limit of a segment's entries before compression. One entry may be larger.
 const SEGMENT_BYTES: usize = 256 * 1024;
 /// A smaller segment is not worth a file descriptor.
 const SPILLED_BYTES_MIN: usize = 16 * 1024;

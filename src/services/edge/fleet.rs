@@ -15,7 +15,7 @@ const LISTED_MAX: usize = 10_000;
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Between two requests of a connected replica, there is a moment without any.
 const GRACE: Duration = Duration::from_secs(2);
-/// Of all relays together, so many followers are listed. For a moment it may be twice as many.
+/// The most followers listed for all relays together. For a moment it may be twice as many.
 const BELOW_LISTED_MAX: usize = 10_000;
 
 struct Listed {

@@ -115,7 +115,7 @@ pub(super) struct Description {
     /// `None`: this build cannot read them.
     pub extensions: Option<Extensions>,
     pub index: Index,
-    /// Of the entry at that index, if the source knows it.
+    /// The hash of the entry at that index, if the source knows it.
     pub hash: Option<EntryHash>,
     pub page_bytes: u32,
     pub pages: u64,

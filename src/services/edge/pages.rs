@@ -23,10 +23,10 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Of the pages in one frame, before they are compressed. One page may come on top.
+/// The size of the pages in one frame, before they are compressed. One page may come on top.
 const FRAME_BYTES: usize = 64 * 1024;
 pub(super) const FRAME_BYTES_MAX: usize = 3 * FRAME_BYTES;
-/// Of zstd. Compression is half of a pass over the database, for which all other followers wait.
+/// The zstd level. Compression is half of a pass over the database, for which other followers wait.
 const LEVEL: i32 = 3;
 const SCAN_LEVEL: i32 = 1;
 /// All waiting pages may take a quarter of the size of the database, or this much.

@@ -19,7 +19,7 @@ pub(crate) type Start = Box<dyn FnOnce(Option<ScanPermit>) + Send>;
 
 pub struct Scans {
     state: Mutex<State>,
-    /// Of the waiting requests. Those of clients need the same memory.
+    /// The memory limit of the waiting requests. Clients' requests need the same memory.
     bytes_max: u64,
 }
 

@@ -35,7 +35,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// For a response that has found the source busy. The random part spreads those that wait.
+    /// Postpones a response that has found the source busy. Jitter spreads the retries.
     pub(super) fn later() -> Step {
         Step::Wait(Duration::from_millis(
             50 + ferrolite_base::sys::random::u64().unwrap_or(0) % 200,
@@ -66,7 +66,7 @@ pub struct Source {
     /// Held for work that serves only one follower, so that all of them take one processor.
     pub(super) turn: Mutex<()>,
     pub scans: Arc<Scans>,
-    /// Of the pages that wait on disk for their followers.
+    /// The size of the pages that wait on disk for their followers.
     pub(super) staged_bytes: AtomicU64,
 }
 

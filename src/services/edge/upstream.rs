@@ -26,11 +26,11 @@ const METERED_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Why a source is not followed now, or the outbox is not delivered.
 #[derive(Debug)]
 pub(super) enum FollowError {
-    /// It passes by itself.
+    /// A failure that passes by itself.
     Offline(String),
     /// The same, but a source has responded. Another one behind the same URL may do better.
     Declined(String),
-    /// It needs a person.
+    /// A failure that needs an operator.
     Stopped(String),
 }
 
@@ -77,7 +77,7 @@ impl Upstream {
         upstream.credentials().and_then(|_| upstream.connect(SILENCE_MAX)).map(|_| upstream)
     }
 
-    /// The same for the members that take the writes of the outbox.
+    /// A copy that calls the members that take the writes of the outbox.
     pub(super) fn of_members(&self) -> Upstream {
         let mut members = self.clone();
         if !self.settings.outbox_to.is_empty() {

@@ -28,7 +28,7 @@ pub(super) struct StrippedSnapshot {
     overlay: Overlay,
     page_bytes: usize,
     may_go_on: MayGoOn,
-    /// Those that the database may need.
+    /// The extensions that the database may need.
     extensions: Extensions,
 }
 

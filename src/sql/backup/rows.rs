@@ -95,7 +95,7 @@ impl<'a, 'o> Rows<'a, 'o> {
         Ok(())
     }
 
-    /// The same for a query that returns the rowid first and is ordered by it.
+    /// Writes the rows of a query that returns the rowid first and is ordered by it.
     fn by_rowid(&mut self, sql: &str, alias: &str, heads: &Heads) -> Result<(), Fault> {
         let mut last = None;
         let written = self.write_rows_until(sql, heads, &mut last, None);

@@ -27,7 +27,7 @@ pub struct Loaded {
 pub struct LoadedSet {
     /// In the order of the set, except that a library comes after those whose symbols it needs.
     pub libraries: Vec<(Extension, Library)>,
-    /// Those that cannot be loaded, with the reason.
+    /// The extensions that cannot be loaded, with the reason.
     pub failed: Vec<(Extension, String)>,
 }
 

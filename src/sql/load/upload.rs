@@ -180,7 +180,7 @@ impl Upload {
         Upload::check_with(source, extensions::offered())
     }
 
-    /// The same for other extensions.
+    /// Like `check`, with these extensions instead of those of the flags.
     pub fn check_with(source: LoadSource, extensions: Arc<Extensions>) -> Result<Upload, String> {
         let bytes = source.bytes();
         let mut start = [0; START_BYTES];

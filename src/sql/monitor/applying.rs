@@ -650,8 +650,8 @@ impl Applying {
         }
     }
 
-    /// The same, and waits for the result: up to `wait_max` while one statement stays short, and
-    /// up to `timeout` in all. After [`Cancellation::Undecided`] the request stands.
+    /// Asks to cancel, and waits for the result: up to `wait_max` while one statement stays short,
+    /// and up to `timeout` in all. After [`Cancellation::Undecided`] the request stands.
     pub fn cancel(&self, id: StatementId, wait_max: Duration, timeout: Duration) -> Cancellation {
         self.ask_to_cancel(id);
         let began = Instant::now();

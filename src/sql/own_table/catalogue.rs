@@ -43,7 +43,7 @@ pub fn move_to_front(connection: &Connection) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// The same for a database from before this rule, or one that was rebuilt by a process that then
+/// Moves the row to the front in an older database, or one that was rebuilt by a process that then
 /// died. The connection is not DEFENSIVE yet.
 pub fn settle(connection: &Connection) -> Result<(), Fatal> {
     let failed = |error| Fatal::sqlite("moving the internal table to the front", &error);

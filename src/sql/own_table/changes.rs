@@ -45,7 +45,7 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// For a list that begins after this entry.
+    /// The setting of a change list that begins after this entry.
     pub fn new(after: Index) -> Setting {
         Setting { bytes_max: 0, age_us_max: 0, bytes: 0, after, sent: Index(u64::MAX) }
     }

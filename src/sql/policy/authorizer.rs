@@ -113,7 +113,7 @@ impl AuthorityGuard {
         AuthorityGuard(AUTHORIZER.with_borrow(|state| state.authority.replace(authority)))
     }
 
-    /// For a client's statement that is about to be compiled.
+    /// Sets the authority for a client's statement that is about to be compiled.
     pub(crate) fn compiling(
         authority: Authority,
         hides_rootpage: bool,
@@ -132,8 +132,8 @@ impl AuthorityGuard {
         })
     }
 
-    /// For a client's statement that is about to run. Others may have been compiled since, and
-    /// SQLite may compile this one again.
+    /// Sets the authority for a client's statement that is about to run. Others may have been
+    /// compiled since, and SQLite may compile this one again.
     pub(crate) fn running(
         authority: Authority,
         hides_rootpage: bool,
@@ -186,7 +186,7 @@ fn is_one_of(name: &str, names: &[&str]) -> bool {
     names.iter().any(|other| name.eq_ignore_ascii_case(other))
 }
 
-/// For the connection that applies entries.
+/// The authorizer of the connection that applies entries.
 pub fn authorize_write(request: &AuthRequest<'_>) -> AuthResponse {
     AUTHORIZER.with_borrow(|state| match state.authority.get() {
         Authority::Internal => AuthResponse::Allow,

@@ -43,7 +43,7 @@ pub fn statements_may_grow(statements: &[Statement]) -> bool {
     statements.iter().any(any_grows)
 }
 
-/// The same for the steps of a commit.
+/// Like `may_grow`, for the steps of a commit.
 pub fn steps_may_grow(steps: StepsView<'_>) -> bool {
     steps.texts().any(|step| split::each(step.sql).any(grows))
 }

@@ -120,7 +120,7 @@ impl Writer {
         self.applier.observers.checkpoints.truncate(&self.applier.connection)
     }
 
-    /// The same, but only if the file is long and the disk has little room.
+    /// Empties the `-wal` file, but only if it is long and the disk has little room.
     #[doc(hidden)]
     pub fn trim_wal(&mut self) -> Result<(), Fatal> {
         self.applier.observers.checkpoints.trim(&self.applier.connection)

@@ -154,8 +154,8 @@ impl DiskSpace {
         self.spare().saturating_sub(self.min_bytes / 2)
     }
 
-    /// The same for the leader, which decides by an earlier measurement. Under copy-on-write, that
-    /// misses cached writes and the pages that are overwritten meanwhile.
+    /// The room reported to the leader, which decides by an earlier measurement. Under
+    /// copy-on-write, that misses cached writes and the pages that are overwritten meanwhile.
     pub fn promised_bytes(&self) -> u64 {
         let copies = File::open(&self.dir).is_ok_and(|dir| copies_on_write(dir.as_fd()));
         self.bytes().saturating_sub(if copies { self.min_bytes / 4 + self.wal_bytes() } else { 0 })
@@ -232,7 +232,7 @@ struct Usage {
     wal_peak: u64,
     /// Temporary files without journals of savepoints, whose size differs between replicas.
     temporary: Peak,
-    /// Those journals, from feature level 7 on.
+    /// The journals of savepoints, from feature level 7 on.
     journal: Peak,
     /// All temporary files.
     scratch: Peak,
@@ -240,7 +240,7 @@ struct Usage {
     growth: u64,
     /// What the database gains. A transaction that was rolled back may have allocated it here.
     gain: u64,
-    /// Of a VACUUM that has not begun.
+    /// The space announced for a VACUUM that has not begun.
     announced: u64,
     /// In place of [`REFUSABLE_BYTES`].
     refusable_above: Option<u64>,

@@ -220,7 +220,7 @@ impl Connection {
         };
     }
 
-    /// The same with the name as bytes, because most calls do not need it.
+    /// Like `set_write_hook`, with the table's name as bytes, because most calls do not need it.
     pub(crate) fn set_write_hook_for_bytes(&self, hook: fn(table: &[u8], rowid: i64)) {
         // SAFETY: as above.
         unsafe {

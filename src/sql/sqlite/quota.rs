@@ -19,7 +19,7 @@ pub(super) struct Quota(Mutex<Option<Limit>>);
 
 #[derive(Clone, Copy, Default)]
 struct Limit {
-    /// Of the database and the free space together.
+    /// The size of the database and the free space together.
     bytes: u64,
     probed: Option<Instant>,
 }

@@ -13,7 +13,7 @@ const HASH_FACTOR: usize = 383;
 /// The first block begins with two copies of the header, and then these words.
 const HEADER_WORDS: usize = 12;
 const BACKFILLED: usize = 24;
-/// Of the readers 1 to 4: the last frame that each needs.
+/// The read marks of the readers 1 to 4: the last frame that each needs.
 const READ_MARKS: std::ops::Range<usize> = 26..30;
 const BACKFILL_ATTEMPTED: usize = 32;
 const FIXED_WORDS: u32 = 34;
@@ -81,7 +81,7 @@ impl Header {
         self.after(&self)
     }
 
-    /// The same, counted as the next change after `other`.
+    /// This header, counted as the next change after `other`.
     pub fn after(mut self, other: &Header) -> Header {
         self.0[2] = other.0[2].wrapping_add(1);
         [self.0[10], self.0[11]] = self.own_checksum();

@@ -41,9 +41,9 @@ impl Writer {
         self.replace_after(incoming, options, || ())
     }
 
-    /// The same. `closed` is called when this process has closed the old database. That is one
-    /// complete file, unless its WAL is not empty. Names that `closed` makes in the directory are
-    /// durable before the files lose their own.
+    /// Like `replace_with`. `closed` is called when this process has closed the old database. That
+    /// is one complete file, unless its WAL is not empty. Names that `closed` makes in the
+    /// directory are durable before the files lose their own.
     #[doc(hidden)]
     pub fn replace_after(
         self,

@@ -217,7 +217,7 @@ impl SnapshotWriter {
         self.finish_with_cause(checksum).map_err(|fatal| fatal.text)
     }
 
-    /// The same. [`Fatal::is_damage`] tells a bad snapshot from a failure of this machine.
+    /// Like `finish`. [`Fatal::is_damage`] tells a bad snapshot from a failure of this machine.
     #[doc(hidden)]
     pub fn finish_with_cause(self, checksum: [u8; 32]) -> Result<Incoming, Fatal> {
         let SnapshotWriter { dir, meta, file, hash, received, .. } = self;

@@ -89,7 +89,7 @@ impl<'a> History<'a> {
         writes.any(|(_, index)| self.entries.contains(*index) == is_listed)
     }
 
-    /// The same for a change of the schema that begins with all of these words, in any order.
+    /// Like `has_written`, for DDL that begins with all of these words, in any order.
     pub fn has_defined(&self, is_listed: bool, words: &[&str]) -> bool {
         self.definitions.iter().any(|(index, all)| {
             self.entries.contains(*index) == is_listed

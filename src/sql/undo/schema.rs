@@ -191,7 +191,7 @@ impl Unique {
 pub(super) struct Table {
     pub name: String,
     pub storage: Storage,
-    /// Those that an INSERT can give. The first is the rowid if `has_rowid`.
+    /// The columns that an INSERT can give. The first is the rowid if `has_rowid`.
     pub columns: Vec<Column>,
     /// It has rowids that are none of its declared columns.
     pub has_rowid: bool,

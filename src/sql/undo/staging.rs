@@ -51,7 +51,7 @@ pub(super) struct Staged<'a> {
     pub key: Vec<usize>,
     /// The columns that the temporary table has.
     pub columns: Vec<usize>,
-    /// Those of the newest state.
+    /// The table's unique indexes in the newest state.
     pub uniques: Vec<Unique>,
     /// Updated rows are deleted and inserted, as their rowids or unique values have changed.
     pub reinserts: bool,

@@ -15,7 +15,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const LEVEL_SHIFT: u32 = 24;
-/// For the features of each hello and welcome.
+/// This build's newest feature level, as it is sent in the feature bits of a handshake.
 pub(super) const LEVEL_BITS: u32 = (FeatureLevel::NEWEST.0 as u32) << LEVEL_SHIFT;
 
 /// The build of one process, and those of its flags that concern the cluster.

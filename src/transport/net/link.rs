@@ -41,7 +41,7 @@ pub struct Link {
     is_large: bool,
     state: Mutex<State>,
     wakeup: Condvar,
-    /// Of the current connection. Only the writer uses it.
+    /// The liveness check of the current connection. Only the writer uses it.
     liveness: Mutex<Option<Liveness>>,
 }
 
@@ -62,7 +62,7 @@ struct State {
     last_error: Option<String>,
     /// The newest receipt of the current connection, until the writer takes it.
     receipt: Option<u64>,
-    /// Of the last handshake, or of a response if that was faster.
+    /// The round-trip time of the last handshake, or of a response if that was faster.
     round_trip: Duration,
     /// A call has timed out since the last ping.
     has_timed_out: bool,

@@ -46,8 +46,8 @@ pub enum Unsecured {
 }
 
 impl Secure {
-    /// For a connection to the node that was called as `host`. `attempt` chooses the key; see
-    /// [`NodeTls::connect`].
+    /// Begins TLS on a connection to the node that was called as `host`. `attempt` chooses the key;
+    /// see [`NodeTls::connect`].
     ///
     /// # Errors
     /// There is no memory, or the host name is not valid.
@@ -62,7 +62,7 @@ impl Secure {
         Ok(Secure { socket, session, tls: Arc::clone(tls), has_called: true })
     }
 
-    /// For a connection that was accepted.
+    /// Begins TLS on a connection that was accepted.
     ///
     /// # Errors
     /// There is no memory.

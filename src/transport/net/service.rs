@@ -157,7 +157,7 @@ enum ReplyTo {
 }
 
 impl AnswerSender {
-    /// For a call that was registered with `responses`.
+    /// Makes the sender for a call that was registered with `responses`.
     pub(super) fn new(responses: Arc<ResponseQueue>, tag: u64) -> AnswerSender {
         AnswerSender { to: Some(ReplyTo::Connection { responses, tag }) }
     }

@@ -49,7 +49,7 @@ pub struct Stream {
     agreed: OnceLock<(u32, Arc<PeerTraffic>)>,
     /// Held during `write_all`: the reading thread writes receipts between the frames of another.
     writing: Mutex<()>,
-    /// Of an incoming connection, after the handshake.
+    /// The lane (kind of traffic) of an incoming connection, after the handshake.
     served_lane: OnceLock<Lane>,
     /// See `renewal`.
     is_outdated: AtomicBool,

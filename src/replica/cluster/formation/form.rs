@@ -131,7 +131,7 @@ impl Bootstrapper {
         self.join_as(cx, address, false)
     }
 
-    /// The same. `is_replica`: as a read replica, also without the flag.
+    /// Like `join_at`. With `is_replica` it joins as a read replica, even without the flag.
     pub(in crate::cluster) fn join_as(
         &self,
         cx: &Context,
@@ -141,7 +141,7 @@ impl Bootstrapper {
         self.join_any(cx, Some(address), is_replica)
     }
 
-    /// The same. Without an address, it joins a cluster that the flags lead to, and founds none.
+    /// Like `join_as`. Without an address, it finds a cluster by the flags, and founds none.
     pub(in crate::cluster) fn join_any(
         &self,
         cx: &Context,

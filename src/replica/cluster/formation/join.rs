@@ -43,7 +43,7 @@ pub struct Joiner {
 type Joined = Result<ClusterId, JoinError>;
 
 impl Joiner {
-    /// For a node without a log, with the attempts that its flags allow.
+    /// Prepares the join of a node without a log, with the attempts that its flags allow.
     pub fn new(
         settings: &ClusterSettings,
         incarnation: Incarnation,

@@ -107,7 +107,7 @@ pub(crate) enum RequestError {
     Unexpected,
 }
 
-/// For a response that is not the expected one.
+/// The error for a response that is not the expected one.
 impl From<Result<CallAnswer, CallError>> for RequestError {
     fn from(response: Result<CallAnswer, CallError>) -> RequestError {
         match response {

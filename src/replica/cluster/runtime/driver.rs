@@ -42,7 +42,7 @@ pub struct Cluster {
     admin_threads: AdminThreads,
     threads: Mutex<Vec<JoinHandle<()>>>,
     pub(in crate::cluster) cancel: Cancel,
-    /// For the threads of this module, which may outlive the call that starts them.
+    /// A handle for the threads of this module, which may outlive the call that starts them.
     me: Weak<Cluster>,
 }
 

@@ -85,7 +85,7 @@ impl ClusterState {
         self.watched().is_some_and(|watched| changed(watched) > 0)
     }
 
-    /// For the driver of `Effect::ReadEntry`.
+    /// Carries out `Effect::ReadEntry` for a driver.
     pub(in crate::cluster) fn read_entry(
         &self,
         index: Index,

@@ -32,8 +32,8 @@ pub(in crate::coordinator) fn permits(
     }
 }
 
-/// For the calls whose permissions are checked later, where the calling node is not known: whether
-/// their password may be checked.
+/// Whether a call passes the rate limit on wrong passwords. Some calls are authorized only later,
+/// where the calling node is not known, so the limit is applied here.
 pub(in crate::coordinator) fn may_guess(
     access: &AccessControl,
     call: &CallWithCredentials,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Of one node. Further ones are only counted.
+/// The most activities that one node lists. Further ones are only counted.
 const ROWS_MAX: usize = 1000;
 const VALIDATING: &str = "validating";
 

@@ -17,7 +17,7 @@ use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 // These begin a request. The options of a backup never do, so earlier releases refuse them.
-/// For a client. The timeout follows, in milliseconds.
+/// Requests a backup for a client. The timeout follows, in milliseconds.
 pub(in crate::coordinator) const FOR_CLIENT: &[u8] = b"backup-now\n";
 /// The same for a voter that stops. It needs no credentials, because it gets no data.
 pub(in crate::coordinator) const FOR_STOP: &[u8] = b"backup-last\n";
@@ -39,7 +39,7 @@ pub struct Demand {
 
 pub struct Demands {
     tx: Sender<Demand>,
-    /// For the thread that makes backups.
+    /// The thread that makes backups receives the demands here.
     pub rx: Receiver<Demand>,
     is_served: AtomicBool,
     is_stopping: AtomicBool,
@@ -69,7 +69,7 @@ fn too_late() -> Error {
 }
 
 impl Coordinator {
-    /// For a client. Gives the index of the last write at the destination.
+    /// Demands a backup for a client. Gives the index of the last write at the destination.
     pub(super) fn demand_backup(&self, caller: Credentials, timeout: Duration, done: Done<u64>) {
         let Some(permit) = BACKUP_DEMANDS.enter_within(Duration::ZERO) else {
             return done(Err(failed("too many requests wait for a backup")));
@@ -88,14 +88,14 @@ impl Coordinator {
         }
     }
 
-    /// For a node that stops. Blocks.
+    /// Demands a last backup before this node stops. Blocks.
     #[doc(hidden)]
     pub fn demand_last_backup(&self, timeout: Duration) -> Result<u64, Error> {
         self.ask_leader(FOR_STOP, &Callers::default(), timeout)
     }
 
-    /// For a leader with continuous backups that stops. It needs no quorum to send what it has
-    /// applied. Blocks.
+    /// Completes the continuous backup of a leader that stops. It needs no quorum to send what it
+    /// has applied. Blocks.
     #[doc(hidden)]
     pub fn demand_last_entries(&self, timeout: Duration) -> Result<(), Error> {
         self.await_demand(clock::now() + timeout, || Ok(()))
@@ -234,7 +234,7 @@ pub(in crate::coordinator) fn serve(
     feed.write_all(&serde_json::to_vec(&done.map_err(|error| error.to_string()))?)
 }
 
-/// Responds to [`GOES_ON`].
+/// Responds to [`GOES_ON`]: whether this node is a member that keeps running.
 pub(in crate::coordinator) fn serve_goes_on(
     coordinator: &Coordinator,
     feed: &mut dyn Feed,

@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// For a call whose response no client awaits.
+/// The timeout of a call whose response no client awaits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shorter than the retry interval of writes that wait for a new leader, so that the holder's
 /// reservation reaches that leader first.

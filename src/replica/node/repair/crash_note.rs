@@ -67,7 +67,7 @@ enum State {
     MachineFailed = 2,
     /// The process ended because SQLite found the file damaged when it applied the entry.
     Damaged = 3,
-    /// The same was the last end. Now no entry is being applied.
+    /// The last process ended as in `Damaged`. Now no entry is being applied.
     RunningDamaged = 4,
     /// The entry was applied, and the end of the process may have set the database back from it.
     Squashed = 5,
@@ -196,7 +196,7 @@ impl CrashNote {
         let _ = self.write();
     }
 
-    /// The same on a node with other voters, where only reads of level none could miss them.
+    /// Like `acknowledge`, with other voters: only reads of level none could miss those commits.
     pub(crate) fn shown(&mut self, applied: LogId) {
         if self.note.entry.index <= applied.index {
             self.note = Note { state: State::Running, entry: applied, ends: 0, ..self.note };

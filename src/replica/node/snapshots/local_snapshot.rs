@@ -82,7 +82,7 @@ impl LocalSnapshot {
         self.permit.as_ref().map_or(Ok(()), |permit| (permit.may_go_on)())
     }
 
-    /// Of a database that no node uses.
+    /// A snapshot of a database that no node uses.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn of_file(path: &std::path::Path) -> LocalSnapshot {

@@ -54,7 +54,7 @@ pub fn receive(
     receive_confirming(node, data_dir, from, header, source, &|_, _| false)
 }
 
-/// The same, but the database may be given up for the snapshot (`snapshot_space`).
+/// Like `receive`, but the database may be given up for the snapshot (`snapshot_space`).
 pub(crate) fn receive_confirming(
     node: &NodeHandle,
     data_dir: &Path,

@@ -25,7 +25,7 @@ const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
 pub struct SpaceReport {
     /// See [`DiskSpace::bytes`](ferrolite_sql::DiskSpace::bytes).
     pub bytes: u64,
-    /// The same for its log, which may have a disk of its own.
+    /// The room for the node's log, which may have a disk of its own.
     pub log_bytes: u64,
     /// The size of its database at that time.
     pub database_bytes: u64,
@@ -193,7 +193,7 @@ impl NodeHandle {
         }
     }
 
-    /// The same for a VACUUM. Blocks for a connection.
+    /// Like `check_space`, for a VACUUM. Blocks for a connection.
     pub(in crate::node) fn check_space_for_vacuum(&self) -> Result<(), String> {
         let Some(room) = self.state.space.room().filter(|_| self.is_leader()) else {
             return Ok(());

@@ -188,7 +188,7 @@ impl Store {
         Store::open_on(lock.disk, options, origin)
     }
 
-    /// The same with the log on any disk.
+    /// Like `open`, with the log on any disk.
     pub(crate) fn open_on(
         disk: Arc<dyn raft::disk::Disk>,
         options: NodeOptions,

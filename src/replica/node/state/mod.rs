@@ -1,7 +1,7 @@
 //! The state that a node's threads publish, so that nobody has to ask the raft thread for it. The
 //! way in is `shared::SharedState`, which wraps [`NodeState`]. `applied` lets callers wait for an
-//! index, `freshness` tracks staleness, `status` has plain reports, and `role` warns if the node's
-//! suffrage differs from its flags.
+//! index, `freshness` tracks staleness, `status` has plain reports, and `role` warns if
+//! `-raft-non-voter` contradicts the node's role.
 //!
 //! The fields are grouped by the thread that writes them. Where a field has other writers, its
 //! comment says so.

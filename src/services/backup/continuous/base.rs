@@ -51,14 +51,14 @@ pub const NEWER_FORMAT: &str = "its format is not known: a newer version has wri
 pub struct Description {
     pub fingerprint: Fingerprint,
     pub meta: SnapshotHeader,
-    /// Of all pages, see [`ferrolite_sql::SnapshotReader::checksum`].
+    /// The checksum of all pages, see [`ferrolite_sql::SnapshotReader::checksum`].
     pub checksum: [u8; 32],
-    /// Of the database at that entry, and not of the base backup. Nodes compare their databases by
-    /// it.
+    /// The hash of the database at its last entry, and not of the base backup. Nodes compare their
+    /// databases by it.
     pub content: LogicalHash,
     /// Size and hash (BLAKE3) of each part.
     pub parts: Vec<(u64, [u8; 32])>,
-    /// Of its last entry, and see `history::writer`. Releases before 0.3 record neither.
+    /// The hash of the last entry, and the `history::writer`. Releases before 0.3 record neither.
     pub entry: Option<EntryHash>,
     pub writer: Option<String>,
     /// A hash of its recipients. `None`: it is not encrypted.
@@ -151,7 +151,7 @@ pub struct BaseSnapshot {
     snapshot: LocalSnapshot,
     pub name: BaseName,
     fingerprint: Fingerprint,
-    /// For the description.
+    /// This field and the next are copied into the `Description`.
     pub entry: Option<EntryHash>,
     pub writer: Option<String>,
 }
@@ -307,7 +307,7 @@ struct Parts<'a> {
     destination: &'a Destination,
     name: &'a BaseName,
     parts: &'a [(u64, [u8; 32])],
-    /// Of the part that is being read.
+    /// The number of the part that is being read.
     number: usize,
     now: Option<io::Cursor<Vec<u8>>>,
 }

@@ -27,7 +27,7 @@ pub struct Backups {
 #[derive(Clone, Debug)]
 pub struct Base {
     pub name: BaseName,
-    /// Of all its parts that are there.
+    /// The total size of its parts at the destination.
     pub bytes: u64,
 }
 

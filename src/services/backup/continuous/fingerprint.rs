@@ -15,7 +15,7 @@ use std::path::Path;
 
 /// The file, in the data directory.
 const FILE: &str = "archive-rules";
-/// Of each line. A line without a format has format 1.
+/// The format version of each line. A line without a format has format 1.
 const FORMAT: u64 = 1;
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Older ones are forgotten. The log does not reach back that far.
@@ -35,7 +35,7 @@ pub struct Fingerprint {
 pub struct FingerprintDigest(pub u32);
 
 impl Fingerprint {
-    /// Of this process.
+    /// The fingerprint of this process.
     ///
     /// # Errors
     /// SQLite cannot tell its options.

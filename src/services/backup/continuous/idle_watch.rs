@@ -12,9 +12,9 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// For each request, so that there are four in a minute at most.
+/// The pause per listing request, so that there are four in a minute at most.
 const LIST_PAUSE: Duration = Duration::from_secs(15);
-/// The same between whole audits, and its limit.
+/// The pause between whole audits, per listing request, and the limit of that pause.
 const AUDIT_LIST_PAUSE: Duration = Duration::from_secs(10);
 const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(900);
 const OBJECTS_PER_REQUEST: usize = 1000;

@@ -57,7 +57,7 @@ pub struct Inventory {
     /// `None`: there are none.
     pub periodic: Option<PeriodicBackups>,
     timelines: Vec<Timeline>,
-    /// Of each cluster in the catalog. Empty: it has one history.
+    /// The forks of each cluster in the catalog. Empty: it has one history.
     forks: BTreeMap<ClusterId, Vec<Fork>>,
     /// See [`Part::passed`]. Empty until [`Inventory::read_restore_tests`].
     passed: BTreeSet<String>,

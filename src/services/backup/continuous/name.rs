@@ -126,7 +126,7 @@ pub struct SegmentName {
     pub to_us: i64,
     /// The fingerprint with which the entries were applied.
     pub rules: FingerprintDigest,
-    /// Of the last entry.
+    /// The hash of the last entry.
     pub hash: EntryHash,
 }
 

@@ -69,7 +69,7 @@ impl PeriodicBackups {
         Ok(Some(Fetched { bytes: file.metadata()?.len(), file }))
     }
 
-    /// The same as a file with a name.
+    /// Like `merged`, but the file has a name.
     pub(super) fn merge(
         &self,
         backup: &PeriodicBackup,

@@ -44,7 +44,7 @@ const SET_BACK_US: i64 = 60 * 1_000_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
     pub name: SegmentName,
-    /// Of the entry before the first one, if it was known.
+    /// The hash of the entry before the first one, if it was known.
     pub before_hash: Option<EntryHash>,
     pub fingerprint: Fingerprint,
     /// Entries that were not applied but failed, as the cluster or its operator has decided.

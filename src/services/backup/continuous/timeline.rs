@@ -48,7 +48,7 @@ pub fn record(
 #[derive(Default)]
 struct Found {
     bases: Vec<(BaseName, i64)>,
-    /// Those around the last two base backups.
+    /// The segments around the last two base backups.
     segments: Vec<(SegmentName, i64)>,
     record: Value,
 }

@@ -106,7 +106,7 @@ pub struct BackupListing {
     /// From the oldest to the newest.
     pub backups: Vec<PeriodicBackup>,
     pub timelines: Vec<Timeline>,
-    /// Of each cluster. Empty: it has one history.
+    /// The forks of each cluster. Empty: it has one history.
     pub forks: BTreeMap<String, Vec<Fork>>,
     /// Why backups with a time in their names are not known.
     pub unlisted: Option<String>,

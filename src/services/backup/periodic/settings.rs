@@ -50,7 +50,7 @@ pub struct BackupSettings {
 pub enum Keep {
     /// So many, at least one.
     Newest(usize),
-    /// Those that are younger, and the newest one in any case.
+    /// The backups younger than this, and the newest one in any case.
     Younger(Duration),
 }
 

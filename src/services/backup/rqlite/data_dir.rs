@@ -32,7 +32,7 @@ const LOG: &str = "raft.db";
 /// The newest format first.
 const STORES: [&str; 3] = ["wsnapshots", "rsnapshots", "snapshots"];
 const COPY_BYTES: usize = 1024 * 1024;
-/// Of `state.bin`, before the compressed database.
+/// The size of the header of `state.bin`, before the compressed database.
 const PACKED_HEADER_BYTES: u64 = 16;
 const SIDECAR_BYTES_MAX: u64 = 4096;
 

@@ -62,7 +62,7 @@ impl Location {
         }
     }
 
-    /// The same for a single object, which must have a name.
+    /// Like `from_keys`, for a single object, which must have a name.
     pub(crate) fn object_from_keys(keys: &Object) -> Result<Location, SettingsError> {
         let location = Location::from_keys(keys)?;
         let key = if location.kind() == Kind::S3 { "path" } else { "name" };

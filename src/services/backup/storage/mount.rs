@@ -102,7 +102,7 @@ impl MountGuard {
         Ok(())
     }
 
-    /// The same, but it only reads.
+    /// Like `admit`, but records nothing.
     pub fn check(&self) -> Result<(), Error> {
         self.look().map(drop)
     }

@@ -21,7 +21,7 @@ pub struct Group {
     /// Events with commas between them.
     events: Vec<u8>,
     pub count: u64,
-    /// Those of the events. `None`: any table.
+    /// The tables of the events. `None`: any table.
     tables: BTreeSet<Option<String>>,
     /// When its first change was read.
     pub began: Instant,

@@ -13,7 +13,7 @@ use std::ffi::c_int;
 /// takes at once.
 pub(in crate::sqlite) const GATHERED_BYTES: usize = 60 * 1024;
 
-/// Of one transaction.
+/// The appends of one transaction to the WAL, gathered into larger writes.
 #[derive(Default)]
 pub(super) struct Appends {
     offset: u64,

@@ -170,7 +170,7 @@ struct Chunk {
 struct Chunks {
     mapped: BTreeMap<usize, Chunk>,
     withdrawn: Vec<Chunk>,
-    /// Of both.
+    /// The resident slots of all chunks, mapped or withdrawn.
     filled: usize,
 }
 

@@ -66,8 +66,8 @@ pub(in crate::sqlite) struct Handle {
     last_frame: Cell<u64>,
     /// SQLite reads frames to find out which are valid.
     is_recovering: Cell<bool>,
-    /// Of a read since the write transaction began. It must not commit, even if SQLite has passed
-    /// over the error, as it does for statistics and in `integrity_check`.
+    /// The error of a read in the write transaction, which then must not commit, even if SQLite has
+    /// passed over the error, as it does for statistics and in `integrity_check`.
     failure: Cell<Option<c_int>>,
     pub cache_use: CacheUse,
     appends: RefCell<appends::Appends>,

@@ -24,7 +24,7 @@ pub(super) struct SmallSegments {
     from: Option<Position>,
     /// Names and last entries.
     objects: Vec<(String, Index)>,
-    /// Of all objects, and of their entries before they were compressed.
+    /// The size of all objects, and of their entries before they were compressed.
     bytes: u64,
     entry_bytes: u64,
 }

@@ -40,9 +40,9 @@ pub(super) struct UnsentSegment {
 pub(super) struct Sent {
     pub name: String,
     pub bytes: u64,
-    /// Of the entries before they were compressed.
+    /// The size of the entries before they were compressed.
     pub entry_bytes: u64,
-    /// After them.
+    /// The end of the uploaded log after this segment.
     pub position: Position,
 }
 

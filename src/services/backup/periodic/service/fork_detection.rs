@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 pub(super) struct ForkDetector {
     /// Whether the backup with this identity is of this node's history. `None`: it cannot tell.
     verdicts: HashMap<Mark, Option<bool>>,
-    /// Those of this leader, even if they seemed to fail, back to the oldest that is listed. Its
+    /// This leader's uploads, even if they seemed to fail, back to the oldest that is listed. Its
     /// log may have dropped their entries when they are listed.
     uploads: HashSet<Mark>,
     /// The backups that must be neither continued, overwritten nor deleted.
