@@ -25,7 +25,7 @@ const LOG_TIME_MIN: Duration = Duration::from_secs(1);
 const RETRIED_BYTES_PER_S: usize = 32 << 20;
 
 /// How long a request that may take `timeout` waits for the write lock. The rest of its time is for
-/// the log. A `timeout` of zero is no limit.
+/// the log. With a `timeout` of zero, this wait may take an hour.
 pub fn lock_wait_max(timeout: Duration) -> Duration {
     let for_log = (timeout / 6).max(LOG_TIME_MIN).min(timeout / 2);
     if timeout.is_zero() { Duration::from_secs(3600) } else { timeout - for_log }

@@ -98,7 +98,7 @@ impl Job {
                 }
                 let level = self.session.level();
                 let timeout = self.options.timeout.saturating_add(self.transaction().commit_time());
-                // A timeout of zero means no limit, and must stay zero.
+                // A timeout of zero stays zero: it allows a long wait for the write lock.
                 own_options = (!self.options.timeout.is_zero())
                     .then(|| RequestOptions { timeout, ..self.options.clone() });
                 match self.transaction().commit(level) {
