@@ -228,6 +228,35 @@ fn assert_edge_replicas_resume(release: &str) {
     assert_eq!(markers(), recorded);
 }
 
+/// The writes have the values 1 to 9, and 2, 5 and 8 are negated to violate a constraint. The
+/// device knows the outcomes of the first three, and the hub has run the first six.
+#[test]
+fn an_outbox_of_level_7_delivers_each_write_once() {
+    let frozen = Frozen::unpack("level-7");
+    let expected = &frozen.expected["device"];
+    let hub = frozen.launch("device-hub", &[]);
+    let follow = format!("-follow=http://127.0.0.1:{}", hub.http_port);
+    let device = frozen.launch("device", &[follow.as_str(), "-outbox=1MiB"]).start();
+    for request in list(&expected["keyed"]) {
+        let key = [("Idempotency-Key", text(&request["key"]))];
+        let body = text(&request["body"]).as_bytes();
+        let reply = device.client().call("POST", "/db/outbox", &key, body).unwrap();
+        assert_eq!(reply.json(), request["answer"], "{key:?}");
+    }
+    let outbox = || device.client().get("/db/outbox").unwrap().json();
+    assert_eq!(outbox(), expected["outbox"]);
+
+    let hub = hub.start();
+    let drained = poll("the delivery", LIMIT, || Some(outbox()).filter(|it| it["waiting"] == 0));
+    let rejected = list(&drained["writes"]);
+    let ids: Vec<u64> = rejected.iter().map(|write| write["id"].as_u64().unwrap()).collect();
+    assert_eq!(ids, [2, 5, 8]);
+    assert!(rejected.iter().all(|write| text(&write["error"]).contains("CHECK")), "{drained}");
+    // Each write inserts a zero first, which a rejection rolls back.
+    let values = hub.rows("SELECT group_concat(value ORDER BY rowid) FROM sensed");
+    assert_eq!(values[0][0], "0,1,0,3,0,4,0,6,0,7,0,9");
+}
+
 #[test]
 fn page_checksums_of_level_5_still_find_damage() {
     SINCE_LEVEL_5.into_iter().for_each(assert_checksums_find_damage);
