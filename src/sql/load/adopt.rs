@@ -22,20 +22,20 @@ pub fn adopted_file(dir: &Path) -> PathBuf {
 
 impl Writer {
     /// Prepares the [`adopted_file`], a database or a dump, for [`Writer::replace_with`]. It
-    /// becomes a snapshot at the index after the applied one.
+    /// becomes a snapshot at the index after the applied one. `warn` is told of rebuilt indexes.
     ///
     /// # Errors
     /// The file is no sound database, or the machine failed. It is removed then.
     #[doc(hidden)]
-    pub fn adopt(&mut self) -> Result<Incoming, LoadError> {
+    pub fn adopt(&mut self, warn: &dyn Fn(&str)) -> Result<Incoming, LoadError> {
         let dir = dir_of(self.path()).to_owned();
-        self.prepare_adoption(&dir).inspect_err(|_| drop(remove(&dir, FILE)))
+        self.prepare_adoption(&dir, warn).inspect_err(|_| drop(remove(&dir, FILE)))
     }
 
-    fn prepare_adoption(&mut self, dir: &Path) -> Result<Incoming, LoadError> {
+    fn prepare_adoption(&mut self, dir: &Path, warn: &dyn Fn(&str)) -> Result<Incoming, LoadError> {
         let path = adopted_file(dir);
         dump_file::convert(&path, &extensions::offered())?;
-        check_in_place(&path)?;
+        check_in_place(&path, warn)?;
         let last = self.applied().id;
         let id = LogId { term: last.term.max(Term(1)), index: last.index.next() };
         let unix_time_us = clock::wall_us();
@@ -58,10 +58,13 @@ impl Writer {
 }
 
 /// Checks the file, and writes back the pages that a load would send differently.
-fn check_in_place(path: &Path) -> Result<(), LoadError> {
+fn check_in_place(path: &Path, warn: &dyn Fn(&str)) -> Result<(), LoadError> {
     let file = File::options().read(true).write(true).open(path)?;
     let source = LoadSource::File { file: file.try_clone()?, bytes: file.metadata()?.len() };
     let mut upload = Upload::check(source).map_err(LoadError::Invalid)?;
+    if let Some(warning) = &upload.warning {
+        warn(&format!("Warning: {warning}"));
+    }
     let mut offset = 0;
     let mut found = Vec::new();
     while let Some(chunk) = upload.next_chunk().map_err(LoadError::Invalid)? {

@@ -1,24 +1,78 @@
 //! Finds and rebuilds the stale indexes of a file that `upload` checks.
 //!
 //! An index is *computed* if SQL decides its entries: it is on an expression or a virtual generated
-//! column, or it is partial. Another version of SQLite may get other results from that SQL. Then
-//! the file is sound, but the index is *stale* and would give wrong rows here.
+//! column, or its condition does more than compare values. Another version of SQLite may get other
+//! results from that SQL. Then the file is sound, but the index is *stale* and gives wrong rows.
 //!
 //! The rebuild runs once, before the file enters the log, so all replicas get the same bytes.
 
 use super::error::{LoadError, invalid};
 use crate::builtins::vector_index;
 use crate::language::quote::identifier;
-use crate::language::tokens;
-use crate::sqlite::{Connection, Step, code};
+use crate::language::tokens::{self, Token, Tokens};
+use crate::sqlite::{Connection, SqliteError, code};
 
-/// The column number -2 stands for an expression, and `hidden = 2` for a virtual generated column.
-const COMPUTED_INDEXES: &str = "
-    SELECT DISTINCT i.name
-    FROM sqlite_schema t, pragma_index_list(t.name) i, pragma_index_info(i.name) c
-    WHERE t.type = 'table' AND (i.partial OR c.cid = -2
-        OR c.cid IN (SELECT cid FROM pragma_table_xinfo(t.name) WHERE hidden = 2))
-    ORDER BY 1";
+/// The column number of an expression in `PRAGMA index_info`.
+const EXPRESSION: i64 = -2;
+/// The value of `hidden` for a virtual generated column in `PRAGMA table_xinfo`.
+const VIRTUAL: i64 = 2;
+/// How many conditions one table scan evaluates. It must be below SQLite's limit on columns.
+const CONDITIONS_PER_SCAN: usize = 500;
+
+struct Index {
+    name: String,
+    table: String,
+    /// `None` unless the index is partial.
+    condition: Option<String>,
+}
+
+/// The computed indexes, ordered by table.
+fn computed_indexes(connection: &Connection) -> Result<Vec<Index>, SqliteError> {
+    // A user's table can shadow a function such as `pragma_index_info`, but not the statement.
+    let pragma = |pragma: &str, name: &str, column: usize| {
+        let sql = format!("PRAGMA {pragma}({})", identifier(name));
+        connection.query_rows(&sql, |row| row.column_integer(column).unwrap_or_default())
+    };
+    let sql = "SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index' ORDER BY 2, 1";
+    let indexes = connection.query_rows(sql, |row| Index {
+        name: row.column_text(0),
+        table: row.column_text(1),
+        condition: condition_of(&row.column_text(2)),
+    })?;
+    let mut computed = Vec::new();
+    for index in indexes {
+        let keys = pragma("index_info", &index.name, 1)?;
+        let hidden = pragma("table_xinfo", &index.table, 6)?;
+        let is_virtual =
+            |key: i64| usize::try_from(key).is_ok_and(|at| hidden.get(at) == Some(&VIRTUAL));
+        let computes = |condition: &str| hidden.contains(&VIRTUAL) || !only_compares(condition);
+        if keys.iter().any(|&key| key == EXPRESSION || is_virtual(key))
+            || index.condition.as_deref().is_some_and(computes)
+        {
+            computed.push(index);
+        }
+    }
+    Ok(computed)
+}
+
+/// Whether a condition is free of function calls, patterns, arithmetic and decimal fractions.
+fn only_compares(condition: &str) -> bool {
+    let is_one_of = |token: Token<'_>, words: &[&str]| words.iter().any(|word| token.is(word));
+    let mut follows_name = false;
+    for token in Tokens::new(condition) {
+        let computes = match token {
+            Token::Symbol('(') => follows_name,
+            Token::Symbol(symbol) => !"=<>!,)".contains(symbol),
+            _ => is_one_of(token, &["like", "glob", "regexp", "match"]),
+        };
+        if computes {
+            return false;
+        }
+        follows_name =
+            !matches!(token, Token::Symbol(_)) && !is_one_of(token, &["and", "or", "not", "in"]);
+    }
+    true
+}
 
 /// The indexes to rebuild in a database that has failed its check. There are none if stale indexes
 /// cannot be the cause, because a rebuild must not hide damaged pages.
@@ -28,7 +82,7 @@ pub(super) fn candidates(connection: &Connection) -> Result<Vec<String>, LoadErr
     if !is_sound || vector_index::is_of_libsql(connection)? {
         return Ok(Vec::new());
     }
-    Ok(connection.query_texts(COMPUTED_INDEXES)?)
+    Ok(computed_indexes(connection)?.into_iter().map(|index| index.name).collect())
 }
 
 /// Rebuilds `indexes`. There is no rollback, so the database must be discarded after an error.
@@ -46,30 +100,39 @@ pub(super) fn rebuild(connection: &Connection, indexes: &[String]) -> Result<(),
     Ok(())
 }
 
-/// Fails if a partial index has entries for rows that do not meet its condition. SQLite's own check
-/// finds only missing entries.
+/// Fails if a computed partial index has entries for rows that do not meet its condition. SQLite's
+/// own check finds only missing entries.
 pub(super) fn check_partial_indexes(connection: &Connection) -> Result<(), LoadError> {
-    let sql = "SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index'";
-    let mut rows = connection.prepare_internal(sql)?;
-    while rows.step()? == Step::Row {
-        let text = |column| String::from_utf8_lossy(rows.column_bytes(column)).into_owned();
-        let Some(condition) = condition_of(&text(2)) else { continue };
-        let index = identifier(&text(0));
-        let table = identifier(&text(1));
-        // The first count trusts the index, and the second evaluates the condition for each row.
-        let surplus = connection.query_integer(&format!(
-            "SELECT (SELECT count(*) FROM {table} INDEXED BY {index} WHERE {condition})
-                  - (SELECT count(*) FILTER (WHERE {condition}) FROM {table})"
-        ));
-        match surplus {
-            Ok(Some(0)) => {}
-            Ok(_) => return invalid(format!("its index {index} does not match its condition")),
-            // The query planner cannot use every partial index, even for its own condition.
-            Err(error) if error.primary() == code::SQLITE_ERROR => {}
-            Err(error) => return Err(error.into()),
+    for of_table in computed_indexes(connection)?.chunk_by(|a, b| a.table == b.table) {
+        let table = identifier(&of_table[0].table);
+        let mut mismatches = Vec::new();
+        for (position, index) in of_table.iter().enumerate() {
+            let Some(condition) = &index.condition else { continue };
+            let name = identifier(&index.name);
+            let sql = format!("SELECT count(*) FROM {table} INDEXED BY {name} WHERE {condition}");
+            let Some(entries) = integer_if_supported(connection, &sql)? else { continue };
+            mismatches.push(format!(
+                "WHEN count(*) FILTER (WHERE {condition}) <> {entries} THEN {position}"
+            ));
+        }
+        for cases in mismatches.chunks(CONDITIONS_PER_SCAN) {
+            let sql = format!("SELECT CASE {} END FROM {table}", cases.join(" "));
+            let position = integer_if_supported(connection, &sql)?;
+            if let Some(index) = position.and_then(|at| of_table.get(usize::try_from(at).ok()?)) {
+                return invalid(format!("its index {} does not match its condition", index.name));
+            }
         }
     }
     Ok(())
+}
+
+/// Returns `None` for NULL, or if SQLite rejects the query. The query planner cannot use every
+/// partial index, even for its own condition.
+fn integer_if_supported(connection: &Connection, sql: &str) -> Result<Option<i64>, SqliteError> {
+    match connection.query_integer(sql) {
+        Err(error) if error.primary() == code::SQLITE_ERROR => Ok(None),
+        other => other,
+    }
 }
 
 /// The text after `WHERE` in the definition of an index, without comments.

@@ -17,6 +17,7 @@ use crate::space::disk::SpaceError;
 use crate::space::spill::Spill;
 use crate::sqlite::memory::Budget;
 use crate::sqlite::overlay::{JOURNAL_BYTES, Overlay};
+use crate::sqlite::version::sqlite_version_number;
 use crate::sqlite::{Connection, SqliteError, code, temporary_dir};
 use crate::{backup, extensions, limits};
 use byteorder::{BE, ByteOrder};
@@ -171,6 +172,8 @@ pub struct Upload {
     given: u32,
     /// The extensions of SQLite that the database may need.
     extensions: Arc<Extensions>,
+    /// Tells the operator which indexes were rebuilt, if any.
+    pub(super) warning: Option<String>,
 }
 
 impl Upload {
@@ -203,11 +206,12 @@ impl Upload {
         let dir = temporary_dir().map_or_else(std::env::temp_dir, Path::to_owned);
         let spill = Spill::new(CHANGED_BYTES_MAX, &dir, disk::FREE_BYTES_MIN);
         let overlay = Arc::new(Overlay::spilling(&spill, page_bytes, pages, Box::new(read)));
-        let upload = Upload { overlay, page_bytes, given: 0, extensions };
+        let mut upload = Upload { overlay, page_bytes, given: 0, extensions, warning: None };
         let _budget = Budget::begin();
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));
-        let checked = upload.check_content();
+        let writer_version = BE::read_i32(&header[96..]);
+        let checked = upload.check_content(writer_version);
         CHECK_ENDS.set(None);
         match (checked, upload.overlay.failure()) {
             (Ok(()), _) => Ok(upload),
@@ -217,23 +221,31 @@ impl Upload {
     }
 
     /// Checks the schema and every page, and rebuilds stale indexes in the overlay.
-    fn check_content(&self) -> Result<(), LoadError> {
+    /// `writer_version` is the version of SQLite that last wrote the file.
+    fn check_content(&mut self, writer_version: i32) -> Result<(), LoadError> {
         check_schema(&self.overlay, &self.extensions)?;
         let finding = match self.rehearse(check_pages_and_first_use) {
             Err(LoadError::Invalid(finding)) => finding,
             other => return other,
         };
+        // Our own version computes the same entries, so a missing one means a damaged row or index.
+        // Surplus entries are still repaired, because a load of an older release has let them in.
+        if writer_version == sqlite_version_number() {
+            self.rehearse(check_integrity)?;
+        }
         let indexes = self.rehearse(reindex::candidates)?;
         if indexes.is_empty() {
             return invalid(finding);
         }
         reindex::rebuild(&connect(&self.overlay, &self.extensions)?, &indexes)?;
         self.rehearse(check_pages_and_first_use)?;
-        log::warn!(
-            target: "store",
-            "an index in the file does not match what this version of SQLite computes; rebuilt: {}",
+        let warning = format!(
+            "an index in the file does not match its table, because another SQLite built it or a \
+             value is damaged; rebuilt: {}",
             indexes.join(", ")
         );
+        log::warn!(target: "store", "{warning}");
+        self.warning = Some(warning);
         Ok(())
     }
 

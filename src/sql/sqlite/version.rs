@@ -4,3 +4,8 @@
 pub fn sqlite_version() -> &'static str {
     rusqlite::version()
 }
+
+/// The version number that SQLite stores in the header of each file that it writes.
+pub(crate) fn sqlite_version_number() -> i32 {
+    rusqlite::version_number()
+}

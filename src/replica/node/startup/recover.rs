@@ -382,7 +382,9 @@ impl Store {
     /// after a crash the replica sees to that. Only if [`Store::is_new_and_alone`].
     #[doc(hidden)]
     pub fn adopt(&mut self) -> Result<(), OpenError> {
-        let incoming = self.writer.adopt().map_err(|error| OpenError::Setup(error.to_string()))?;
+        // The check has already written any warning to the node's log.
+        let incoming =
+            self.writer.adopt(&|_| {}).map_err(|error| OpenError::Setup(error.to_string()))?;
         let id = incoming.applied();
         self.writer.replace_with(incoming)?;
         self.wal.reset_to(id)?;

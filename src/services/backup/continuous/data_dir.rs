@@ -136,11 +136,11 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Back
 ///
 /// # Errors
 /// The file is no sound database, or the machine failed.
-pub fn adopt(dir: &Path) -> Result<Database, BackupError> {
+pub fn adopt(dir: &Path, warn: &dyn Fn(&str)) -> Result<Database, BackupError> {
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(fatal)?;
     let mut database = Database::new(writer, options);
-    let incoming = database.adopt().map_err(BackupError::other)?;
+    let incoming = database.adopt(warn).map_err(BackupError::other)?;
     database.replace_with(incoming).map_err(fatal)?;
     Ok(database)
 }

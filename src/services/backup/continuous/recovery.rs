@@ -45,7 +45,7 @@ pub fn of_choice(
             let name = &backup.entry.name;
             report(&format!("Restoring the backup {name} ({})", friendly(backup.entry.bytes)));
             unpack(periodic, backup, dir, report)?;
-            let database = adopt(dir)?;
+            let database = adopt(dir, report)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
         }
         Choice::Continuous(cluster, history) => {

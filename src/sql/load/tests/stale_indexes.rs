@@ -6,6 +6,13 @@ const ROWS: &str = "INSERT INTO t(x) VALUES(1), (2), (3), (4)";
 
 /// The file of a SQLite that evaluates `ours` in `sql` as our version evaluates `theirs`.
 fn foreign_file(sql: &str, ours: &str, theirs: &str) -> Vec<u8> {
+    let mut file = mismatched_file(sql, ours, theirs);
+    file[96..100].copy_from_slice(&3_040_001_u32.to_be_bytes());
+    file
+}
+
+/// Like `foreign_file`, but the header names our version of SQLite.
+fn mismatched_file(sql: &str, ours: &str, theirs: &str) -> Vec<u8> {
     file(&format!(
         "{}; PRAGMA writable_schema = ON;
          UPDATE sqlite_schema SET sql = replace(sql, '{theirs}', '{ours}')",
@@ -77,7 +84,9 @@ fn a_restore_in_place_gets_the_rebuilt_index() {
         let mut node = Node::new();
         let file = foreign_file(&sql, "555", theirs);
         std::fs::write(adopted_file(node.scratch.dir()), file).unwrap();
-        let incoming = node.writer().adopt().unwrap();
+        let warnings = std::cell::RefCell::new(String::new());
+        let incoming = node.writer().adopt(&|text| warnings.borrow_mut().push_str(text)).unwrap();
+        assert!(warnings.take().ends_with("rebuilt: i"));
         let adopted = Connection::open(&incoming.path, Access::ReadWrite, None).unwrap();
         assert_eq!(adopted.query_texts("PRAGMA integrity_check").unwrap(), ["ok"]);
         assert_eq!(adopted.query_integer("SELECT count(*) FROM v, large").unwrap(), Some(3000));
@@ -106,4 +115,27 @@ fn a_rebuild_hides_no_damage() {
     torn[2 * 512 + 4] -= 1;
     let text = refusal(torn);
     assert!(text.starts_with("the database is damaged"), "{text}");
+}
+
+#[test]
+fn a_mismatch_that_no_other_version_explains_is_damage() {
+    let sql = |index| format!("CREATE TABLE t(x, y); {ROWS}; CREATE INDEX i ON t{index}");
+    for file in [
+        mismatched_file(&sql("(abs(y))"), "(y)", "(x)"),
+        foreign_file(&sql("(y) WHERE y IS NULL AND (x > 0 OR x IN ('a', 2))"), "(y)", "(x)"),
+    ] {
+        assert_eq!(refusal(file), "the database is damaged: row 1 missing from index i");
+    }
+}
+
+#[test]
+fn surplus_entries_are_found_among_many_indexes_in_our_own_backup() {
+    let sound = (0..510).map(|n| format!("CREATE INDEX i{n} ON t(x) WHERE abs(x) = {n}"));
+    let sql = format!(
+        "BEGIN; CREATE TABLE pragma_index_info(x); CREATE TABLE t(x); {ROWS}; {};
+         CREATE INDEX stale ON t(x) WHERE abs(x) > 3; COMMIT",
+        Vec::from_iter(sound).join(";")
+    );
+    let query = "SELECT x || '' FROM t INDEXED BY stale WHERE abs(x) > 3";
+    assert_eq!(loaded(&mismatched_file(&sql, "> 3", "> 1")).texts(query), ["4"]);
 }
