@@ -307,7 +307,7 @@ impl Transaction {
             && self.base.level >= FeatureLevel::FOURTH
     }
 
-    /// Runs a step, the first of `steps_left` in its request. `Err`: the transaction is rolled back.
+    /// Runs a step, the first of `steps_left` in its request. An error ends the transaction.
     pub fn run(
         &mut self,
         coordinator: &Coordinator,
