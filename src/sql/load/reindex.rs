@@ -11,11 +11,8 @@ use crate::builtins::vector_index;
 use crate::language::quote::identifier;
 use crate::language::tokens::{self, Token, Tokens};
 use crate::sqlite::{Connection, SqliteError, code};
+use crate::table_info::{self, EXPRESSION};
 
-/// The column number of an expression in `PRAGMA index_info`.
-const EXPRESSION: i64 = -2;
-/// The value of `hidden` for a virtual generated column in `PRAGMA table_xinfo`.
-const VIRTUAL: i64 = 2;
 /// How many conditions one table scan evaluates. It must be below SQLite's limit on columns.
 const CONDITIONS_PER_SCAN: usize = 500;
 
@@ -28,11 +25,6 @@ struct Index {
 
 /// The computed indexes, ordered by table.
 fn computed_indexes(connection: &Connection) -> Result<Vec<Index>, SqliteError> {
-    // A user's table can shadow a function such as `pragma_index_info`, but not the statement.
-    let pragma = |pragma: &str, name: &str, column: usize| {
-        let sql = format!("PRAGMA {pragma}({})", identifier(name));
-        connection.query_rows(&sql, |row| row.column_integer(column).unwrap_or_default())
-    };
     let sql = "SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index' ORDER BY 2, 1";
     let indexes = connection.query_rows(sql, |row| Index {
         name: row.column_text(0),
@@ -41,12 +33,12 @@ fn computed_indexes(connection: &Connection) -> Result<Vec<Index>, SqliteError> 
     })?;
     let mut computed = Vec::new();
     for index in indexes {
-        let keys = pragma("index_info", &index.name, 1)?;
-        let hidden = pragma("table_xinfo", &index.table, 6)?;
-        let is_virtual =
-            |key: i64| usize::try_from(key).is_ok_and(|at| hidden.get(at) == Some(&VIRTUAL));
-        let computes = |condition: &str| hidden.contains(&VIRTUAL) || !only_compares(condition);
-        if keys.iter().any(|&key| key == EXPRESSION || is_virtual(key))
+        let keys = table_info::index_keys(connection, &index.name)?;
+        let columns = table_info::columns(connection, &index.table)?;
+        let is_virtual = |at: usize| columns.get(at).is_some_and(|column| column.is_computed);
+        let has_virtual = columns.iter().any(|column| column.is_computed);
+        let computes = |condition: &str| has_virtual || !only_compares(condition);
+        if keys.iter().any(|&key| key == EXPRESSION || usize::try_from(key).is_ok_and(is_virtual))
             || index.condition.as_deref().is_some_and(computes)
         {
             computed.push(index);
