@@ -45,8 +45,8 @@ pub(crate) struct Route {
     pub kind: Match,
     /// Empty means every method.
     pub methods: &'static [&'static str],
-    /// The client needs all of these. Empty means public, except for sessions, activities and edge
-    /// replicas, which `front` checks separately.
+    /// The client needs all of these. Empty means public, except for sessions, which `front`
+    /// checks separately.
     pub permissions: &'static [Permission],
     /// The content type of the response if permission or method are refused.
     pub content_type: Option<&'static str>,
