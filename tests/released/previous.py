@@ -58,9 +58,11 @@ VARYING = {
     r'(\bid: |"index":)\d{12,}|("transaction":")[\w-]+|(\$argon2id\$[^$]+\$[^$]+\$)\S+': r"\1\2\3ID",
     r"(?<=: the base backup )(from|of) .* of the log \(.*\)": "and the log",
 }
-# These commands print measurements, or the progress of work in the background. Only names, units and their order count.
-MEASURES = re.compile(r"/metrics$|^ferrolite (bench -duration|backups \S+$|verify file:\S+$)")
-MEASUREMENT = re.compile(r" +(TIME\S*|-(?= )|(yes|no)$|\d[\d.,e+-]*( k?B:?)?(?!\S))", re.MULTILINE)
+# These commands print measurements. Only names, units and their order count.
+MEASURES = re.compile(r"/metrics$|^ferrolite (bench -duration|backups \S+$)")
+MEASUREMENT = re.compile(r" +(TIME\S*|-(?= )|(yes|no)$|\d[\d.,e+-]*( k?B)?(?!\S))", re.MULTILINE)
+# `verify` races the archiver, so an archive's last index, its number of objects and its size vary.
+ARCHIVE_PROGRESS = re.compile(r"\d+(?= \d+ [\d.]+ k?B )|(?<=Objects read: )\d+|[\d.]+ k?B\b")
 
 # The stdout, stderr and exit status of each example.
 Transcript = dict[str, str]
@@ -100,6 +102,8 @@ def play(server: str, release: Path, examples: list[Example]) -> Transcript:
             if MEASURES.search(example.command):
                 measured, status = text.rsplit("status:", 1)
                 text = re.sub(" +", " ", MEASUREMENT.sub(" VALUE", measured)) + "status:" + status
+            if example.command.startswith("ferrolite verify file:"):
+                text = ARCHIVE_PROGRESS.sub("VALUE", re.sub(" +", " ", text))
             transcript[example.name] = text
         return transcript
 
