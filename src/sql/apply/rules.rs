@@ -74,7 +74,7 @@ pub(crate) struct Rules {
     /// `INSERT ... SELECT` does not take the name of a column for a string to fill it with.
     pub refuses_copied_names: bool,
 
-    /// It does, as in SQLite, and the node raises an alarm.
+    /// `INSERT ... SELECT` may fill a column with its own name, as in SQLite, but raises an alarm.
     pub reports_copied_names: bool,
     /// Bound values can choose a partial index, or an index for the prefix of a pattern.
     pub plans_with_values: bool,
