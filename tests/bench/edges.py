@@ -297,10 +297,14 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     rig.table(["what", "measured", "aim"], [])
     with contextlib.ExitStack() as stack:
-        idling = stack.enter_context(multiprocessing.get_context("fork").Pool(1)).apply_async(idle, (options.server, options.idle_seconds))
+        pool = stack.enter_context(multiprocessing.get_context("fork").Pool(1))
+        idling = pool.apply_async(idle, (options.server, options.idle_seconds))
         for row in () if options.idle_only else Lab(stack, options).measure():
             print("|", " | ".join(row), "|", flush=True)
         print("|", " | ".join(idling.get()), "|")
+        # An idle worker can miss the SIGTERM with which the block would end it.
+        pool.close()
+        pool.join()
 
 
 if __name__ == "__main__":

@@ -74,6 +74,9 @@ def main() -> int:
     chosen = [tell for tell, is_long in STORIES if (any(text in tell.__name__ for text in only) if only else options.all or not is_long)]
     with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:
         passed = pool.map(functools.partial(passes, options.server), chosen, chunksize=1)
+        # Leaving the block sends SIGTERM. An idle worker can miss it, and the pool then waits forever.
+        pool.close()
+        pool.join()
     print(f"{passed.count(False)} of {len(passed)} stories failed")
     return 0 if passed and all(passed) else 1
 
