@@ -128,6 +128,8 @@ const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
 /// How long a stop may take after the requests have ended: for queued writes, the last entries and
 /// the files. The next start does what is left.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
+/// A stop waits for a leader during this part of [`CLOSE_TIME_MAX`].
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(9);
 
 // Limits that belong together and are set in different parts. A small machine must have memory
 // for the largest results that are made at the same time, and a response must hold whatever an
@@ -449,6 +451,8 @@ impl Server {
         let is_hurried = grace::is_hurried(config) && backup_time.is_zero() && !leaves;
         let coordinator = Arc::clone(&self.core.coordinator);
         let queue = self.core.api.queue.clone();
+        // The queue and the last backup share one deadline, so that their waits do not add up.
+        let deadline = queue.set_stop_deadline(config.http.shutdown_timeout + LEADER_WAIT_MAX);
         let _leaderless_watch = grace_began.filter(|_| is_hurried).map(|began| {
             self.watch_stop(began, grace::LEADERLESS_TIME_MAX, move || {
                 coordinator.leader().is_none() && queue.is_empty()
@@ -460,7 +464,7 @@ impl Server {
         let following = self.core.api.stop(config);
         grace::wait_for_peers(&self.core.coordinator, config);
         if let Some(last_backup) = self.background.last_backup {
-            last_backup.make(&self.core.coordinator, self.core.node.handle());
+            last_backup.make(&self.core.coordinator, self.core.node.handle(), deadline);
         }
         // The archiver can upload the last entries only while this node still leads.
         if let Some(archiving) = self.background.archiving {

@@ -33,11 +33,13 @@ pub struct LastBackup {
 }
 
 impl LastBackup {
-    /// Call it when this node takes no more writes, and still takes part in Raft.
-    pub fn make(self, coordinator: &Arc<Coordinator>, node: NodeHandle) {
+    /// Call it when this node takes no more writes, and still takes part in Raft. A failed attempt
+    /// is not repeated after `retry_until`.
+    pub fn make(self, coordinator: &Arc<Coordinator>, node: NodeHandle, retry_until: Instant) {
         let coordinator = Arc::clone(coordinator);
         let cancel = self.cancel.clone();
-        let started = task::spawn("backup-last", move || self.run(&coordinator, &node));
+        let started =
+            task::spawn("backup-last", move || self.run(&coordinator, &node, retry_until));
         let made = started.map_err(|error| error.to_string()).and_then(|ended| {
             select! {
                 recv(ended) -> made => made.map_err(|error| error.to_string())?,
@@ -55,7 +57,12 @@ impl LastBackup {
         }
     }
 
-    fn run(&self, coordinator: &Coordinator, node: &NodeHandle) -> Result<(), String> {
+    fn run(
+        &self,
+        coordinator: &Coordinator,
+        node: &NodeHandle,
+        retry_until: Instant,
+    ) -> Result<(), String> {
         let began = Instant::now();
         let Some(mut quorum) = LastQuorum::find(coordinator) else { return Ok(()) };
         log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
@@ -76,7 +83,8 @@ impl LastBackup {
             }
             let gives_up = node.members().len() == 1
                 || elected.elapsed() >= RETRY_TIME
-                || began.elapsed() >= ELECTION_TIME_MAX;
+                || began.elapsed() >= ELECTION_TIME_MAX
+                || Instant::now() >= retry_until;
             // This replica may lack the newest writes, and the leader needs it for its quorum. So
             // its own state counts only when no leader can answer any more.
             if (gives_up || !is_reachable) && self.has_all_writes_of(node) {

@@ -148,6 +148,23 @@ fn nodes_that_stop_without_a_leader_elect_one_for_the_last_backup() {
     }
 }
 
+#[test]
+fn a_stop_gives_up_a_stuck_queue_and_goes_on_to_the_last_backup() {
+    let site = Site::new(&both_kinds()[0]);
+    let flags = [&site.flag("-auto-backup"), "-write-queue-timeout=1h"];
+    let mut group = Group::for_failover("stuck-queue", 2, &flags);
+    let leader = group.leader();
+    let follower = 1 - leader;
+    let reply =
+        group.node(follower).client().post("/db/execute?queue", r#"["CREATE TABLE q (a)"]"#);
+    assert_eq!(reply.expect("a response").status, 200);
+    group.kill(leader);
+    let log = group.nodes[follower].as_mut().expect("it runs").terminate().log;
+    for line in ["1 queued requests could not be written", "making a last backup", "store closed"] {
+        assert!(log.contains(line), "{line}: {log}");
+    }
+}
+
 /// The leader's first attempt fails, and the destination has all that the follower has applied.
 #[test]
 fn a_lagging_follower_keeps_the_quorum_until_the_last_backup_is_made() {

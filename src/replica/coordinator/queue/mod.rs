@@ -25,11 +25,11 @@ use ferrolite_base::sys::admission::{Capacity, Reserved};
 use ferrolite_base::sys::budget;
 use ferrolite_base::telemetry::vars;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use thread::{QueueInput, QueueThread};
+use thread::{QueueInput, QueueThread, STOP_TIMEOUT};
 use waiter::Waiter;
 
 /// How long [`QueueHandle::stop_collecting`] waits for capacity in the queue.
@@ -107,6 +107,7 @@ pub struct QueueHandle {
     admission: Arc<Admission>,
     written: Arc<AtomicU64>,
     capacity: Arc<Capacity>,
+    stop_by: Arc<OnceLock<Instant>>,
 }
 
 impl QueueWrites for QueueHandle {
@@ -166,9 +167,10 @@ impl QueueHandle {
         let mut thread =
             QueueThread::new(Arc::clone(&coordinator), options, inbox, Arc::clone(&written));
         thread.admission = Arc::downgrade(&admission);
+        let stop_by = Arc::clone(&thread.stop_by);
         let join = spawn_critical("queue", move || thread.run())?;
-        let handle =
-            QueueHandle { coordinator, queue_tx, admission, written, capacity: Arc::default() };
+        let capacity = Arc::default();
+        let handle = QueueHandle { coordinator, queue_tx, admission, written, capacity, stop_by };
         Ok((handle, join))
     }
 
@@ -186,8 +188,16 @@ impl QueueHandle {
         self.capacity.take(0, 0, Instant::now()).is_some()
     }
 
+    /// Sets and returns the time at which a stop gives up a batch that is stuck. That is not
+    /// before `timeout` is over. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_stop_deadline(&self, timeout: Duration) -> Instant {
+        *self.stop_by.get_or_init(|| Instant::now() + timeout.max(STOP_TIMEOUT))
+    }
+
     /// Writes what is in the queue, then ends the thread. Later requests are refused.
     pub fn stop(&self) {
+        self.set_stop_deadline(STOP_TIMEOUT);
         let _ = self.queue_tx.send(QueueInput::Stop);
     }
 }

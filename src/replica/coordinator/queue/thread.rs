@@ -11,7 +11,7 @@ use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::TEXT_NO_SPACE;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 /// Between two attempts to write a batch.
@@ -26,9 +26,9 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(3600);
 const TEXT_STATEMENT_REFUSED: &str = "the disk has no room for a statement of the queued write: \
                                       only what was committed before that statement stays";
 
-/// How long a node that stops tries to write what is in the queue. It outlasts the wait for the
-/// write lock, and ends just before the default limit of the whole stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(19);
+/// How long a node that stops tries to write a batch. It outlasts the wait for the write lock, and
+/// ends just before the default limit of the whole stop.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(19);
 
 /// From this time after the signal to stop, a batch takes the write lock from its holder. An idle
 /// holder has yielded by then, and Docker has not killed the process yet.
@@ -71,7 +71,11 @@ pub struct QueueThread {
     requests_max: usize,
     stage: Stage,
     collects: bool,
-    stop_by: Option<Instant>,
+    /// Whether the batch holds the last requests.
+    is_last_batch: bool,
+    /// A stop sets this deadline. It bypasses the inbox, which is not read while a batch is stuck.
+    pub(super) stop_by: Arc<OnceLock<Instant>>,
+    last_written_at: Instant,
 }
 
 impl QueueThread {
@@ -96,18 +100,20 @@ impl QueueThread {
             requests_max: usize::MAX,
             stage: Stage::Collect { deadline: None },
             collects: true,
-            stop_by: None,
+            is_last_batch: false,
+            stop_by: Arc::default(),
+            last_written_at: Instant::now(),
         }
     }
 
     pub fn run(mut self) {
         let shut = never();
         loop {
-            if self.stop_by.is_some_and(|by| self.batch.is_empty() || Instant::now() >= by) {
+            if self.is_last_batch && self.batch.is_empty() || self.is_overdue() {
                 return self.close();
             }
             // While a batch is written, the inbox fills up; then callers wait.
-            let collecting = matches!(self.stage, Stage::Collect { .. }) && self.stop_by.is_none();
+            let collecting = matches!(self.stage, Stage::Collect { .. }) && !self.is_last_batch;
             let inbox = if collecting { self.inbox.clone() } else { shut.clone() };
             let wait = self.next_wake().map(|at| at.saturating_duration_since(Instant::now()));
             select! {
@@ -121,7 +127,7 @@ impl QueueThread {
                 }
                 default(wait.unwrap_or(Duration::from_secs(3600))) => {}
             }
-            if self.stop_by.is_none()
+            if !self.is_last_batch
                 && let Some(admission) = self.admission.upgrade()
             {
                 admission.admit();
@@ -129,6 +135,13 @@ impl QueueThread {
             self.flush_if_due();
             self.hurry_at_stop();
         }
+    }
+
+    /// Whether a stop gives up the batch. A queue that still makes progress gets more time.
+    fn is_overdue(&self) -> bool {
+        !matches!(self.stage, Stage::Collect { .. })
+            && self.stop_by.get().is_some_and(|by| Instant::now() >= *by)
+            && self.last_written_at.elapsed() >= STOP_TIMEOUT
     }
 
     fn hurry_at_stop(&self) {
@@ -155,7 +168,8 @@ impl QueueThread {
 
     /// The requests in the inbox go into the last batch.
     fn begin_stop(&mut self) {
-        self.stop_by = Some(Instant::now() + STOP_TIMEOUT);
+        self.is_last_batch = true;
+        self.stop_by.get_or_init(|| Instant::now() + STOP_TIMEOUT);
         while let Ok(input) = self.inbox.try_recv() {
             if let QueueInput::Push(queued) = input {
                 self.batch.push(queued);
@@ -164,13 +178,12 @@ impl QueueThread {
     }
 
     fn next_wake(&self) -> Option<Instant> {
-        let stage = match self.stage {
+        match self.stage {
             Stage::Collect { deadline } if !self.batch.is_empty() => deadline,
-            Stage::Retry { at } => Some(at),
+            Stage::Retry { at } => Some(at.min(Instant::now() + STOP_CHECK_INTERVAL)),
             Stage::Writing => Some(Instant::now() + STOP_CHECK_INTERVAL),
             Stage::Collect { .. } => None,
-        };
-        [stage, self.stop_by].into_iter().flatten().min()
+        }
     }
 
     fn flush_if_due(&mut self) {
@@ -182,7 +195,7 @@ impl QueueThread {
             Stage::Collect { deadline } => {
                 let full = self.batch.len() >= self.options.batch_size.max(1);
                 full || !self.collects && self.inbox.is_empty()
-                    || self.stop_by.is_some()
+                    || self.is_last_batch
                     || deadline.is_some_and(|at| now >= at)
             }
             Stage::Writing => false,
@@ -310,6 +323,7 @@ impl QueueThread {
     }
 
     fn finish(&mut self) {
+        self.last_written_at = Instant::now();
         vars::queue::OBJECTS_TX.add(self.under_way as u64);
         if let Some(last) = self.batch[..self.under_way].last() {
             let before = self.written.swap(last.sequence, Ordering::Release);
@@ -355,6 +369,8 @@ impl QueueThread {
     }
 
     fn close(mut self) {
+        // The requests behind a stuck batch are given up with it.
+        self.begin_stop();
         if !self.batch.is_empty() {
             let error = Error::QueueClosed;
             log::error!(target: "http", "{} queued requests could not be written before shutdown", self.batch.len());
