@@ -3,7 +3,8 @@
 
 use super::space::{DISK_BYTES, FLAG, accepts};
 use super::space_writes::{
-    ROWS, SCHEMA, SMALL, cluster, fill, full_cluster, insert, leave, post, scattered_delete, write,
+    ROWS, SCHEMA, SMALL, cluster, fill, full_cluster, insert, leave, number, post,
+    scattered_delete, write,
 };
 use crate::support::fault::{Fault, SmallDisk};
 use crate::support::group::{Group, LIMIT, applied, local_rows, status};
@@ -50,7 +51,7 @@ fn nested_savepoints_that_fill_the_disks_are_refused() {
     write(node, &insert(2));
     let nested = ["SAVEPOINT a", "UPDATE t SET kind = kind + 1"].repeat(100);
     assert_eq!(post(node, "/db/execute?transaction", &nested).status, 507);
-    assert_eq!(node.number("SELECT max(kind) FROM t"), 1);
+    assert_eq!(number(node, "SELECT max(kind) FROM t"), 1);
     assert_goes_on(&group);
 }
 
@@ -65,7 +66,7 @@ fn deletes_that_grow_are_refused_and_the_remedy_gets_through_with_a_member_down(
     let node = group.node(leader);
     let is_refused = |part: &u64| post(node, PATIENT, &[&scattered_delete(*part)]).status == 507;
     let refused = (0..77).find(is_refused).expect("a refusal");
-    assert_eq!(node.number("SELECT min(id) / 400 FROM t WHERE kind = 0") as u64, refused);
+    assert_eq!(number(node, "SELECT min(id) / 400 FROM t WHERE kind = 0") as u64, refused);
     write(node, "DROP TRIGGER keep");
     write(node, &scattered_delete(refused));
     write(node, "DROP TABLE audit");
@@ -84,7 +85,7 @@ fn a_request_of_many_tiny_transactions_ends_when_the_disks_are_full() {
     let results = reply["results"].as_array().expect("results");
     let done = results.iter().position(|it| it["error"].is_string()).expect("a refusal");
     assert!(done > 300 && results[done].to_string().contains("no room"), "{}", results[done]);
-    assert_eq!(node.number("SELECT count(*) FROM t") as usize, done);
+    assert_eq!(number(node, "SELECT count(*) FROM t") as usize, done);
     assert_goes_on(&group);
 }
 
@@ -100,7 +101,7 @@ fn concurrent_small_writes_cannot_overrun_disks_that_looked_roomy() {
         let statuses = clients.into_iter().map(|client| client.join().expect("an answer"));
         statuses.filter(|status| *status != 507).count()
     });
-    assert_eq!(node.number("SELECT count(*) FROM t") as usize, written * 3 * 512);
+    assert_eq!(number(node, "SELECT count(*) FROM t") as usize, written * 3 * 512);
     assert_goes_on(&group);
 }
 
@@ -234,7 +235,7 @@ fn a_crowd_enters_the_log_at_once_and_is_refused_where_the_room_ends() {
         poll("many writes in the log", LIMIT, || pending().filter(|count| *count > 12));
         clients.into_iter().map(|client| client.join().expect("answers")).sum()
     });
-    assert_eq!(node.number("SELECT count(*) FROM t") as usize, written);
+    assert_eq!(number(node, "SELECT count(*) FROM t") as usize, written);
     group.assert_equal_copies(&[ROWS]);
     assert_goes_on(&group);
 }

@@ -30,6 +30,15 @@ pub(super) fn post(node: &Node, path: &str, sql: &[&str]) -> Reply {
     client.post(path, &json!(sql).to_string()).expect("the node answers")
 }
 
+/// As `Node::number`. A leader whose disk has run low hands over, and refuses the read meanwhile.
+pub(super) fn number(node: &Node, sql: &str) -> i64 {
+    let errors = ["not leader", "leader not found", "leadership lost"];
+    let has_leader = |reply: &Reply| !errors.iter().any(|error| reply.text().contains(error));
+    let read = || Some(post(node, "/db/query?level=strong", &[sql])).filter(has_leader);
+    let body = poll("a leader", LIMIT, read).json();
+    body["results"][0]["values"][0][0].as_i64().unwrap_or_else(|| panic!("{sql}: {body}"))
+}
+
 /// While a large write runs and just after it, the disk may count as low. No write begins then.
 fn admitted(mut send: impl FnMut() -> Reply) -> Reply {
     let is_admitted = |reply: &Reply| !reply.text().contains("only reads and deletes");
@@ -513,7 +522,7 @@ fn a_script_of_medium_transactions_leaves_room_for_a_delete() {
     assert!(done > 10, "{}", reply.text());
     let delete = r#"["DELETE FROM t WHERE id = 1"]"#;
     poll("a delete", LIMIT, || accepts(node, delete).then_some(()));
-    assert_eq!((node.number("SELECT count(*) FROM t") + 1) % 512, 0, "whole transactions");
+    assert_eq!((number(node, "SELECT count(*) FROM t") + 1) % 512, 0, "whole transactions");
     group.assert_equal_copies(&[ROWS]);
 }
 
@@ -554,7 +563,7 @@ fn deletes_do_not_fill_the_disks_with_the_change_stream() {
         let delete = json!([scattered_delete(part)]).to_string();
         poll("a delete", LIMIT, || accepts(group.node(0), &delete).then_some(()));
     }
-    assert_eq!(group.node(0).number("SELECT count(*) FROM t WHERE kind = 0"), 0);
+    assert_eq!(number(group.node(0), "SELECT count(*) FROM t WHERE kind = 0"), 0);
     group.assert_equal_copies(&[ROWS]);
 }
 
