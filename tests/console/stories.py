@@ -869,6 +869,9 @@ def first_load(page, address):
     page.goto(address)
     wait_for(page, "performance.getEntriesByName('ready').length > 0")
     page.remove_listener("requestfinished", listen)
+    # Each status poll counts once. How often it has repeated depends on the speed of the machine.
+    polls = {request.url: request for request in requests if "/status?" in request.url or request.url.endswith("/debug/vars")}
+    requests = [request for request in requests if request.url not in polls] + list(polls.values())
     return sum(size[part] for size in [request.sizes() for request in requests] for part in ("responseHeadersSize", "responseBodySize"))
 
 
