@@ -9,7 +9,7 @@ use super::shared::EngineShared;
 use super::slots::{BROKEN, CUT, ConnToken, HANGUP};
 use ferrolite_base::sys::{admission, cancel};
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// The end of the request may need so long behind its begin.
@@ -24,13 +24,15 @@ struct Client {
 }
 
 thread_local! {
-    static SHARED: RefCell<Option<Arc<EngineShared>>> = const { RefCell::new(None) };
+    /// The reference is weak, because the last owner drops the handler and its open transactions.
+    /// Their rollback needs other thread-local variables, which may be destroyed before this one.
+    static SHARED: RefCell<Weak<EngineShared>> = const { RefCell::new(Weak::new()) };
     static CLIENT: Cell<Option<Client>> = const { Cell::new(None) };
 }
 
 /// To be called once by each worker.
 pub(super) fn begin(shared: &Arc<EngineShared>) {
-    SHARED.set(Some(Arc::clone(shared)));
+    SHARED.set(Arc::downgrade(shared));
     cancel::let_work_end(has_client_gone);
 }
 
@@ -53,18 +55,67 @@ pub(super) fn working_for<T>(token: ConnToken, work: impl FnOnce() -> T) -> T {
 
 fn has_client_gone() -> bool {
     let Some(mut client) = CLIENT.get() else { return false };
-    SHARED.with_borrow(|shared| {
-        let Some(shared) = shared else { return false };
-        let slot = shared.slots.at(client.token.index());
-        if slot.generation() != client.token.generation() {
-            return true;
+    let Some(shared) = SHARED.with_borrow(Weak::upgrade) else { return false };
+    let slot = shared.slots.at(client.token.index());
+    if slot.generation() != client.token.generation() {
+        return true;
+    }
+    let has_hung_up = slot.has(HANGUP);
+    let since = *client.since.get_or_insert_with(Instant::now);
+    if has_hung_up && !client.sends_nothing_more {
+        client.sends_nothing_more = since.elapsed() < BEGIN;
+    }
+    CLIENT.set(Some(client));
+    slot.has(BROKEN | CUT) || has_hung_up && !client.sends_nothing_more
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::server::Engine;
+    use super::super::{EngineConfig, Handler, HttpRequest, Responder};
+    use super::*;
+    use crossbeam_channel::{Sender, bounded};
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+
+    thread_local! {
+        static STATE: String = const { String::new() };
+    }
+
+    /// Reports whether it can use `STATE`, and blocks until each report is received.
+    struct Probe(Sender<bool>);
+
+    impl Probe {
+        fn report(&self) {
+            let _ = self.0.send(STATE.try_with(|_| ()).is_ok());
         }
-        let has_hung_up = slot.has(HANGUP);
-        let since = *client.since.get_or_insert_with(Instant::now);
-        if has_hung_up && !client.sends_nothing_more {
-            client.sends_nothing_more = since.elapsed() < BEGIN;
+    }
+
+    impl Handler for Probe {
+        fn handle(&self, _: HttpRequest, _: Responder) {
+            self.report();
+            self.report();
         }
-        CLIENT.set(Some(client));
-        slot.has(BROKEN | CUT) || has_hung_up && !client.sends_nothing_more
-    })
+    }
+
+    impl Drop for Probe {
+        fn drop(&mut self) {
+            self.report();
+        }
+    }
+
+    #[test]
+    fn a_worker_that_outlives_the_engine_drops_the_handler_before_its_thread_locals() {
+        let (sender, reports) = bounded(0);
+        let next_report = || reports.recv_timeout(Duration::from_secs(60));
+        let config = EngineConfig { workers_base: 1, workers_max: 1, ..EngineConfig::default() };
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let engine = Engine::start(vec![listener], config, Arc::new(Probe(sender))).unwrap();
+        let mut client = TcpStream::connect(engine.addresses()[0]).unwrap();
+        client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+        assert_eq!(next_report(), Ok(true), "the handler has begun");
+        engine.stop(Duration::ZERO);
+        assert_eq!(next_report(), Ok(true), "the handler returns");
+        assert_eq!(next_report(), Ok(true), "the handler is dropped");
+    }
 }

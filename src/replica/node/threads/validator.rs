@@ -15,9 +15,9 @@ use ferrolite_sql::Readers;
 use ferrolite_sql::Restriction;
 use ferrolite_sql::session::overlays::{cancelled, timed_out};
 use ferrolite_sql::session::validation::Validation;
-use std::cell::OnceCell;
-use std::sync::Arc;
+use std::cell::RefCell;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// After this time, the remaining transactions of a group are left for the next group.
@@ -29,15 +29,15 @@ const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) type Group = Vec<(Arc<Commit>, Option<RequestId>)>;
 
 thread_local! {
-    static NODE: OnceCell<Arc<SharedState>> = const { OnceCell::new() };
+    /// The reference is weak, so that the state is never dropped while the thread's other
+    /// variables are being destroyed.
+    static NODE: RefCell<Weak<SharedState>> = const { RefCell::new(Weak::new()) };
 }
 
 /// Whether nobody would use the verdicts.
 fn is_unwanted() -> bool {
-    let is_over = |node: &Arc<SharedState>| {
-        node.is_stopping() || !node.raft.is_leader.load(Ordering::Acquire)
-    };
-    NODE.with(|node| node.get().is_some_and(is_over))
+    let Some(node) = NODE.with_borrow(Weak::upgrade) else { return false };
+    node.is_stopping() || !node.raft.is_leader.load(Ordering::Acquire)
 }
 
 /// Validates groups until the raft thread ends.
@@ -47,7 +47,7 @@ pub(in crate::node) fn run(
     readers: &Arc<Readers>,
     state: Arc<SharedState>,
 ) {
-    NODE.with(|node| drop(node.set(Arc::clone(&state))));
+    NODE.set(Arc::downgrade(&state));
     cancel::let_work_end(is_unwanted);
     while let Ok(group) = groups.recv() {
         let _ = raft_tx.send(RaftInput::Validated(validate(&state, readers, group)));
