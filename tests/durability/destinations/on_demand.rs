@@ -149,6 +149,28 @@ fn nodes_that_stop_without_a_leader_elect_one_for_the_last_backup() {
 }
 
 #[test]
+fn a_stop_keeps_the_queued_writes_behind_a_slow_one() {
+    let site = Site::new(&both_kinds()[0]);
+    let hold = site.path("hold");
+    let launch = site.launch("node").flag("-write-queue-batch-size=1");
+    let (launch, held) = hold_writes(launch, "/db.sqlite-wal", &hold);
+    let mut node = launch.start();
+    write(&node, 1);
+    std::fs::write(&hold, "").expect("a file");
+    for _ in 0..3 {
+        let reply = node.client().post("/db/execute?queue", r#"["INSERT INTO t DEFAULT VALUES"]"#);
+        assert_eq!(reply.expect("a response").status, 200);
+    }
+    poll("the first write", LIMIT, || held.fired());
+    node.signal(libc::SIGTERM);
+    // Longer than a stop waits for a leader.
+    std::thread::sleep(Duration::from_secs(22));
+    std::fs::remove_file(&hold).expect("it is there");
+    let log = node.wait_exit().log;
+    assert_eq!(site.restore(&[]), Ok(4), "{log}");
+}
+
+#[test]
 fn a_stop_gives_up_a_stuck_queue_and_goes_on_to_the_last_backup() {
     let site = Site::new(&both_kinds()[0]);
     let flags = [&site.flag("-auto-backup"), "-write-queue-timeout=1h"];

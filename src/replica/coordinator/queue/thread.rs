@@ -2,7 +2,7 @@
 
 use super::admission::Admission;
 use super::{QueueOptions, Queued, Waiter};
-use crate::coordinator::{Coordinator, Error, RequestOptions, ServeWrites, Written};
+use crate::coordinator::{Coordinator, Error, ReportStatus, RequestOptions, ServeWrites, Written};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
 use ferrolite_base::auth::{Callers, Operation};
 use ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
@@ -142,6 +142,14 @@ impl QueueThread {
         !matches!(self.stage, Stage::Collect { .. })
             && self.stop_by.get().is_some_and(|by| Instant::now() >= *by)
             && self.last_written_at.elapsed() >= STOP_TIMEOUT
+            && !self.is_worth_waiting()
+    }
+
+    /// A batch that a leader has may only be slow. Giving it up would lose the requests behind it.
+    fn is_worth_waiting(&self) -> bool {
+        matches!(self.stage, Stage::Writing)
+            && !self.is_last_batch
+            && self.coordinator.leader().is_some()
     }
 
     fn hurry_at_stop(&self) {
@@ -374,6 +382,9 @@ impl QueueThread {
         if !self.batch.is_empty() {
             let error = Error::QueueClosed;
             log::error!(target: "http", "{} queued requests could not be written before shutdown", self.batch.len());
+            if matches!(self.stage, Stage::Writing) {
+                log::error!(target: "http", "the first {} of them may still take effect", self.under_way);
+            }
             self.under_way = self.batch.len();
             self.drop_batch(&error);
         }
