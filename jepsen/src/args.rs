@@ -33,6 +33,11 @@ impl Args {
         }
     }
 
+    /// `--seed`, if it is given. The mode still has to take it.
+    pub(crate) fn seed(&self) -> Option<u64> {
+        self.pairs.get("seed")?.parse().ok()
+    }
+
     /// Fails if a name is unknown. Call it before a cluster is started, so that a wrong name is not
     /// found only after an hour.
     pub fn finish(&self) -> Result<(), String> {
@@ -64,17 +69,12 @@ impl Args {
     pub fn flags_or(&mut self, timings: &str) -> Result<Vec<String>, String> {
         let timings: String = self.take("timings", timings.to_owned())?;
         let more: String = self.take("flags", String::new())?;
-        let key: String = self.take("key", String::new())?;
         let mut flags: Vec<String> = match timings.as_str() {
             "default" => Vec::new(),
             "fast" => FAST_TIMINGS.iter().map(|flag| (*flag).to_owned()).collect(),
             other => return Err(format!("--timings {other:?}: fast or default")),
         };
         flags.extend(more.split_whitespace().map(str::to_owned));
-        if !key.is_empty() {
-            let key = std::path::absolute(&key).map_err(|error| format!("--key {key}: {error}"))?;
-            flags.push(format!("-cluster-key={}", key.display()));
-        }
         Ok(flags)
     }
 }

@@ -30,7 +30,8 @@ pub mod report;
 pub mod shim;
 pub mod workload;
 
-// The HTTP client and the random numbers are those of the product's own tests. Like the files
-// in `c/`, they are symbolic links, because a package holds only its own folder.
+// The HTTP client, the random numbers and the settings are those of the product's own tests. Like
+// the files in `c/`, they are symbolic links, because a package holds only its own folder.
 pub mod http;
 pub mod rng;
+pub mod settings;

@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
+/// An edge replica refuses the drawn flags that begin like this.
+const OF_MEMBERS: [&str; 4] = ["-auto-backup", "-bootstrap-expect", "-cluster-key", "-join"];
 
 /// The address of each member and whether it votes, by ID.
 pub(crate) type Members = BTreeMap<String, (String, bool)>;
@@ -82,13 +84,15 @@ impl Machine {
         assert!(!self.runs(), "{} runs already", self.name);
         let mut args = vec!["serve".into(), format!("-http-addr={}:{}", self.host, self.http_port)];
         // An edge replica takes no part in Raft.
-        if !flags.iter().any(|flag| flag.starts_with("-follow=")) {
+        let is_member = !flags.iter().any(|flag| flag.starts_with("-follow="));
+        if is_member {
             args.push(format!("-raft-addr={}:{}", self.host, self.raft_port));
             args.extend(
                 self.proxy.as_ref().map(|_| format!("-raft-adv-addr={}", self.raft_address())),
             );
         }
-        args.extend_from_slice(flags);
+        let fits = |flag: &&String| is_member || !OF_MEMBERS.iter().any(|it| flag.starts_with(it));
+        args.extend(flags.iter().filter(fits).cloned());
         let relative = command.get_current_dir().and_then(|cwd| self.dir.strip_prefix(cwd).ok());
         let dir = relative.unwrap_or(&self.dir).display().to_string();
 

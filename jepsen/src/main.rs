@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     let name = words.next().unwrap_or_default();
     let Some((_, mode, _)) = MODES.iter().find(|(mode, _, _)| *mode == name) else {
         eprintln!(
-            "ferrolite-jepsen MODE [--server PATH] [--dir PATH] [--keep] [--nodes 3] [--timings default|fast] [--flags 'FLAG ..'] [--key FILE] ..."
+            "ferrolite-jepsen MODE [--server PATH] [--dir PATH] [--keep] [--nodes 3] [--timings default|fast] [--flags 'FLAG ..'] ..."
         );
         MODES.iter().for_each(|(name, _, options)| eprintln!("  {name} {options}"));
         return ExitCode::from(2);

@@ -1,6 +1,6 @@
 //! A short run against real processes for every change: a killed, a stopped and an isolated leader,
-//! and a rolling restart, under 64 clients, with every check at the end. The nodes encrypt their
-//! traffic. `FERROLITE_BIN` names another binary than the one of this workspace.
+//! and a rolling restart, under 64 clients, with every check at the end. The nodes have the settings
+//! of production. `FERROLITE_BIN` names another binary than the one of this workspace.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,16 +22,11 @@ const OPTIONS: [&str; 10] = [
 #[test]
 fn acknowledged_writes_outlive_kills_stops_cuts_and_restarts() {
     let server = server();
-    let made = Command::new(&server).arg("key").output().expect("the server runs");
-    assert!(made.status.success(), "{made:?}");
-    let key = Path::new(env!("CARGO_TARGET_TMPDIR")).join("jepsen-smoke.key");
-    std::fs::write(&key, made.stdout).expect("the directory is writable");
     let output = Command::new(env!("CARGO_BIN_EXE_ferrolite-jepsen"))
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| !is_setting(&name.to_string_lossy())))
+        .env("FERROLITE_TEST_SETUP", "production")
         .args(OPTIONS)
-        .arg("--key")
-        .arg(&key)
         .arg("--server")
         .arg(server)
         .arg("--dir")

@@ -7,6 +7,7 @@ use crate::operate::shrink::{contains, shrink};
 use crate::operate::text::{line, parse};
 use crate::operate::{Failure, Step, histories, life, members, space};
 use crate::report::{Report, spread_ms};
+use crate::settings::Settings;
 use serde_json::json;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -22,15 +23,23 @@ struct Finding<S> {
     steps: Vec<S>,
     failure: Failure,
     seed: u64,
+    drawn: Settings,
     times: u64,
     script: String,
 }
 
 impl<S: Step> Finding<S> {
     /// `None` if the sequence has passed.
-    fn of(played: Played, steps: &[S], seed: u64) -> Option<Finding<S>> {
+    fn of(played: Played, steps: &[S], seed: u64, drawn: Settings) -> Option<Finding<S>> {
         let steps = steps[..played.done].to_vec();
-        Some(Finding { steps, failure: played.failure?, seed, times: 1, script: played.script })
+        Some(Finding {
+            steps,
+            failure: played.failure?,
+            seed,
+            drawn,
+            times: 1,
+            script: played.script,
+        })
     }
 }
 
@@ -139,8 +148,8 @@ fn tell<S: Step>(run: Run<S>, report: &mut Report) {
             "seed": finding.seed, "times": finding.times, "script": finding.script}),
         );
         report.failures.push(format!(
-            "{} ({}x, seed {}): --steps '{steps}'",
-            finding.failure.kind, finding.times, finding.seed
+            "{} ({}x, seed {}, {}): --steps '{steps}'",
+            finding.failure.kind, finding.times, finding.seed, finding.drawn
         ));
     }
 }
@@ -150,8 +159,8 @@ impl<S: Step> Run<S> {
         self.progress.lock().expect("nobody panics with the lock")
     }
 
-    fn play(&self, steps: &[S], dir: &Path) -> Played {
-        let played = play(steps, &self.setting, dir);
+    fn play(&self, steps: &[S], drawn: &Settings, dir: &Path) -> Played {
+        let played = play(steps, &self.setting, drawn, dir);
         let figures = &mut self.progress().figures;
         figures.steps += played.done as u64;
         figures.rows += played.writes as u64;
@@ -165,9 +174,10 @@ impl<S: Step> Run<S> {
         if S::legal_part(steps) != steps {
             return Err("these steps are not all legitimate in this order".to_owned());
         }
-        let played = self.play(steps, &self.dir.join("steps"));
+        let drawn = Settings::choose(None);
+        let played = self.play(steps, &drawn, &self.dir.join("steps"));
         println!("{}", played.script);
-        if let Some(finding) = Finding::of(played, steps, 0) {
+        if let Some(finding) = Finding::of(played, steps, 0, drawn) {
             println!("{}", finding.failure);
             self.progress().findings.push(finding);
         }
@@ -186,14 +196,15 @@ impl<S: Step> Run<S> {
     fn explore(&self, lane: usize) {
         while let Some(seed) = self.next_seed() {
             let (steps, began) = (S::sequence(seed), Instant::now());
-            let played = self.play(&steps, &self.dir.join(format!("seed-{seed}")));
+            let drawn = Settings::choose(Some(seed));
+            let played = self.play(&steps, &drawn, &self.dir.join(format!("seed-{seed}")));
             self.progress().figures.sequences += 1;
             let took = began.elapsed().as_secs_f64();
-            let Some(mut finding) = Finding::of(played, &steps, seed) else {
+            let Some(mut finding) = Finding::of(played, &steps, seed, drawn.clone()) else {
                 println!("seed {seed}: {} steps, {took:.1} s", steps.len());
                 continue;
             };
-            println!("seed {seed}: FAILED after {took:.1} s, {}", finding.failure);
+            println!("seed {seed}: FAILED after {took:.1} s with {drawn}, {}", finding.failure);
             if self.is_known(&finding) {
                 continue;
             }
@@ -209,7 +220,7 @@ impl<S: Step> Run<S> {
     fn shrink(&self, finding: &mut Finding<S>, dir: &Path) {
         let kind = finding.failure.kind;
         let mut fails = |fewer: &[S]| {
-            let played = self.play(fewer, dir);
+            let played = self.play(fewer, &finding.drawn, dir);
             let Some(same) = played.failure.filter(|it| it.kind == kind) else { return false };
             (finding.failure, finding.script) = (same, played.script);
             true

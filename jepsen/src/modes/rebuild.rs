@@ -33,6 +33,8 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     if !["copy", "log"].contains(&by.as_str()) {
         return Err(format!("--by {by:?}: copy or log"));
     }
+    // Backups would keep the log that this mode removes.
+    setup.own_flags = &["auto-backup", "raft-snap"];
     let mut cluster = setup.form(args)?;
     let report = &mut setup.report;
     let leader = cluster.leader(HEALTHY_LIMIT)?;

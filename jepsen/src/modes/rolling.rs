@@ -30,12 +30,19 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let (mut restarts, mut stops_us, mut starts_us) = (0, Vec::new(), Vec::new());
     while Instant::now() < end || restarts < nodes {
         let batch: Vec<usize> = (restarts..restarts + down).map(|count| count % nodes).collect();
+        let began = Instant::now();
         batch.iter().for_each(|at| cluster.members[*at].signal(libc::SIGTERM));
         for at in &batch {
-            match cluster.terminate(*at, TERMINATE_LIMIT) {
-                Ok(took) => stops_us.push(took.as_micros() as u64),
-                Err(text) => report.fail(text),
+            // A second signal would skip the delay.
+            match cluster.members[*at].wait_exit(TERMINATE_LIMIT) {
+                Some(status) if status.success() => {
+                    stops_us.push(began.elapsed().as_micros() as u64)
+                }
+                status => {
+                    report.fail(format!("the status of n{} after SIGTERM: {status:?}", at + 1))
+                }
             }
+            cluster.members[*at].kill();
         }
         batch.iter().for_each(|at| cluster.start(*at, &Vec::new()));
         for at in &batch {

@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, Plan};
 use crate::context::Context;
 use crate::report::Report;
 use crate::rng::Rng;
+use crate::settings::Settings;
 use crate::shim::Env;
 use crate::workload::History;
 use std::path::PathBuf;
@@ -17,6 +18,9 @@ use std::sync::atomic::Ordering::SeqCst;
 pub struct Setup {
     pub plan: Plan,
     pub report: Report,
+    settings: Settings,
+    /// The beginnings of the names of flags that the mode controls itself.
+    pub(super) own_flags: &'static [&'static str],
     /// Whether to keep the directory if all checks passed.
     keep: bool,
     /// Whether the run makes replicas differ on purpose.
@@ -52,8 +56,19 @@ impl Setup {
         let mut report = Report::new(mode);
         report.set("nodes", plan.nodes as u64);
         report.set("flags", plan.flags.clone());
+        let settings = Settings::choose(args.seed());
+        report.set("settings", settings.to_string());
         let keep = args.take("keep", false)?;
-        Ok(Setup { plan, report, keep, repairs_expected: false, env: Env::new(), edges: 0 })
+        Ok(Setup {
+            plan,
+            report,
+            settings,
+            own_flags: &[],
+            keep,
+            repairs_expected: false,
+            env: Env::new(),
+            edges: 0,
+        })
     }
 
     /// Reads an option of one mode and adds it to the report.
@@ -79,7 +94,10 @@ impl Setup {
     pub fn form(&mut self, args: &Args) -> Result<Cluster, String> {
         args.finish()?;
         self.report.figure("load average at the start", load_average());
-        Cluster::form(self.plan.clone(), &self.env)
+        let mut plan = self.plan.clone();
+        let drawn = self.settings.flags(&plan.server, &plan.dir, self.own_flags)?;
+        plan.flags = [drawn, plan.flags].concat();
+        Cluster::form(plan, &self.env).map_err(|text| format!("{text} ({})", self.settings))
     }
 
     pub fn stage(&mut self, args: &Args, load: Load) -> Result<Stage, String> {

@@ -68,6 +68,9 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         .load(args, Load { clients: 8, think_ms: 200, seed: u64::from(std::process::id()) })?;
     let new = std::mem::replace(&mut setup.plan.server, old.clone());
     setup.plan.proxied = true;
+    if with.split(',').any(|name| name == "tls") {
+        setup.own_flags = &["cluster-key"];
+    }
     let mut services = Services::prepare(&with, &mut setup.plan)?;
     let Stage { mut cluster, context, mut rng } = setup.stage(args, load)?;
     execute(cluster.members[0].http_port, &SCHEMA.map(String::from))?;

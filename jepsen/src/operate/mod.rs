@@ -26,6 +26,9 @@ pub(crate) trait Step:
 {
     type World: World<Self>;
 
+    /// The beginnings of the names of flags that the steps control, and the drawn settings do not.
+    const OWN_FLAGS: &[&str];
+
     /// The steps for a seed. CI and the README name seeds, so they must keep their sequences.
     fn sequence(seed: u64) -> Vec<Self>;
 

@@ -1,8 +1,9 @@
 //! Runs one sequence in a directory of its own, and records it as a script.
 
-use super::{Failure, Step, World};
+use super::{Failure, Step, World, because};
 use crate::machine::{Machine, remove};
 use crate::operator;
+use crate::settings::Settings;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -12,7 +13,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The settings for all sequences of a run.
+/// The program, and the flags of all its nodes. In a [`Site`], these begin with the drawn ones.
 #[derive(Clone)]
 pub(crate) struct Setting {
     pub(crate) server: PathBuf,
@@ -34,12 +35,23 @@ pub(crate) struct Played {
 }
 
 /// Runs the steps in `dir`, which is removed if nothing failed.
-pub(crate) fn play<S: Step>(steps: &[S], setting: &Setting, dir: &Path) -> Played {
+pub(crate) fn play<S: Step>(
+    steps: &[S],
+    setting: &Setting,
+    drawn: &Settings,
+    dir: &Path,
+) -> Played {
     // Files of another run with the same name would be taken for data.
     remove(dir);
     fs::create_dir_all(dir).expect("the directory of the run can be made");
-    let site =
-        Rc::new(Site { setting: setting.clone(), dir: dir.into(), script: RefCell::default() });
+    let flags =
+        match drawn.flags(&setting.server, dir, S::OWN_FLAGS).map_err(because("no settings")) {
+            Ok(flags) => [flags, setting.flags.clone()].concat(),
+            Err(failure) => return Played { failure: Some(failure), ..Played::default() },
+        };
+    let setting = Setting { server: setting.server.clone(), flags };
+    let site = Rc::new(Site { setting, dir: dir.into(), script: RefCell::default() });
+    site.note(format!("# {drawn}"));
     let mut played = Played::default();
     let result = S::World::new(Rc::clone(&site), steps).and_then(|mut world| {
         for (at, step) in steps.iter().enumerate() {

@@ -32,7 +32,8 @@ pub const WRITE: &str = "/db/execute?raft_index&timeout=5s";
 pub const SCHEMA: [&str; 8] = [
     "CREATE TABLE rows (client INT, seq INT, how TEXT, filler TEXT)",
     "CREATE TABLE bank (id INTEGER PRIMARY KEY, balance INT)",
-    "CREATE TABLE transfers (client INT, seq INT, source INT, target INT, amount INT)",
+    "CREATE TABLE transfers (client INT, seq INT, source INT REFERENCES bank, \
+     target INT REFERENCES bank DEFERRABLE INITIALLY DEFERRED, amount INT)",
     "CREATE TABLE register (id INTEGER PRIMARY KEY, v INT)",
     "CREATE TABLE appends (k INT, client INT, seq INT)",
     "CREATE INDEX appends_k ON appends(k)",

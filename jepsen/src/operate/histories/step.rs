@@ -128,6 +128,7 @@ impl FromStr for Step {
 
 impl operate::Step for Step {
     type World = super::world::World;
+    const OWN_FLAGS: &[&str] = &["auto-backup"];
 
     fn sequence(seed: u64) -> Vec<Step> {
         super::plan::sequence(seed)

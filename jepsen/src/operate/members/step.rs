@@ -222,6 +222,7 @@ impl Step {
 
 impl operate::Step for Step {
     type World = super::world::World;
+    const OWN_FLAGS: &[&str] = &["raft-snap", "raft-wal"];
 
     fn sequence(seed: u64) -> Vec<Step> {
         super::plan::sequence(seed)

@@ -180,6 +180,8 @@ fn any_sql(dice: &mut Dice) -> Vec<Step> {
 
 impl operate::Step for Step {
     type World = super::world::World;
+    const OWN_FLAGS: &[&str] =
+        &["auto-backup", "changes-size", "memory-budget", "raft-snap", "raft-wal"];
 
     fn sequence(seed: u64) -> Vec<Step> {
         let mut dice = Dice::new(seed);
