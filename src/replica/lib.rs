@@ -45,6 +45,7 @@
 //!
 //! These calls between nodes have their own formats. A call with a feature level (the version of
 //! behaviour that all members support) is made only from that level on.
+//! `coordinator::messages` tells apart those that share a kind of call.
 //!
 //! - `cluster::histories::neighbours` and `coordinator::activity`: JSON. Release 0.2.0 refuses
 //!   them.

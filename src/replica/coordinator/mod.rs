@@ -8,6 +8,7 @@
 //! | `machine` | state machines that decide where a write or read goes, and when it is retried |
 //! | [`mod@write`], [`read`], [`queue`] | carry those decisions out; batch queued writes |
 //! | `session`, `contention` | transactions, and their conflicts and locks |
+//! | `messages` | the requests and responses between nodes, and their bytes |
 //! | `access` | permissions and grants |
 //! | [`space`] | whether the disks of the cluster have room for a write |
 //! | [`backup`] | backups and loads |
@@ -28,6 +29,7 @@ pub mod backup;
 mod contention;
 pub mod error;
 mod machine;
+pub(crate) mod messages;
 mod parts;
 pub mod queue;
 pub mod read;

@@ -1,26 +1,18 @@
 //! Asks other nodes which history they have, and responds to that question. `histories` judges the
 //! responses.
 //!
-//! ```text
-//! question = {"entry": index or null, "conflict": the caller's address or null,
-//!             "clone": the caller's id and address, or null}
-//! response = {"address", "epoch", "leader", "voters", "replicas", "seeks", "blank", "outlived_by",
-//!             "damaged", "entry", "silent_ms": how long a leader has not heard each voter,
-//!             "blocked": the voters to which a follower cannot connect}
-//!            only the first two while the store is closed
-//! ```
-//!
 //! Earlier releases refuse the call. Of them, only `Call::Meta` is known.
 
 use super::watch::{Suspects, own_history};
 use crate::cluster::runtime::step::{Context, Step, ask_all, read_entry};
+use crate::coordinator::messages::response::HistoryReport;
+use crate::coordinator::messages::{HistoryQuestion, PeerRequest};
 use crate::node::history::epoch::{Epoch, Mark, parse_cluster};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::integrity::checksums;
 use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, NodeInfo};
 use ferrolite_transport::net::handshake::{clone_text, printable};
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -55,29 +47,23 @@ pub(in crate::cluster) struct Neighbour {
 
 impl Neighbour {
     fn new(address: String, info: NodeInfo, history: Option<&CallAnswer>) -> Neighbour {
-        let response: Value = match history {
-            Some(CallAnswer::History(text)) => serde_json::from_str(text).unwrap_or_default(),
-            _ => Value::Null,
-        };
-        let text = |key: &str| response[key].as_str().map(printable);
-        let ids = |key: &str| serde_json::from_value(response[key].clone()).unwrap_or_default();
-        let epoch = Epoch::from_json(&response["epoch"]);
-        let outlived_by = response["outlived_by"].as_array().into_iter().flatten();
+        let report = HistoryReport::decode(history);
+        let epoch = Epoch::from_json(&report.epoch);
         Neighbour {
-            advertised: text("address"),
-            leader: text("leader"),
+            advertised: report.address.as_deref().map(printable),
+            leader: report.leader.as_deref().map(printable),
             epoch: epoch.filter(|epoch| info.cluster.is_none_or(|it| it == epoch.cluster)),
-            voters: ids("voters"),
-            replicas: ids("replicas"),
+            voters: report.voters,
+            replicas: report.replicas,
             is_early_release: matches!(
                 history,
                 Some(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, .. }))
             ),
-            seeks: response["seeks"] == true,
-            is_blank: response["blank"] == true,
-            is_damaged: response["damaged"] == true,
-            outlived_by: outlived_by.filter_map(parse_cluster).collect(),
-            entry: response["entry"].as_str().and_then(Mark::parse),
+            seeks: report.seeks,
+            is_blank: report.blank,
+            is_damaged: report.damaged,
+            outlived_by: report.outlived_by.iter().filter_map(parse_cluster).collect(),
+            entry: report.entry.as_deref().and_then(Mark::parse),
             address,
             info,
         }
@@ -127,13 +113,16 @@ pub(in crate::cluster) fn inquire(
     if addresses.is_empty() {
         return Step::Done(Vec::new());
     }
-    let conflict = request.is_conflict.then_some(&cx.settings.address);
-    let clone = request.is_clone.then_some([&*cx.settings.node.0, &cx.settings.address]);
-    let entry = request.entry.map(|index| index.0);
-    let text = json!({"entry": entry, "conflict": conflict, "clone": clone});
-    let calls = addresses.iter().flat_map(|address| {
-        [Call::Meta, Call::History(text.to_string())].map(|call| (address.clone(), call))
-    });
+    let own_address = || cx.settings.address.clone();
+    let question = HistoryQuestion {
+        entry: request.entry.map(|index| index.0),
+        conflict: request.is_conflict.then(own_address),
+        clone: request.is_clone.then(|| (cx.settings.node.0.to_string(), own_address())),
+    };
+    let history = PeerRequest::History(question).encode();
+    let calls = addresses
+        .iter()
+        .flat_map(|address| [Call::Meta, history.clone()].map(|call| (address.clone(), call)));
     ask_all(calls.collect(), timeout).map(cx, |_, responses| {
         let neighbour = |(address, responses): (String, &[_])| {
             let Ok(CallAnswer::Meta(info)) = &responses[0] else { return None };
@@ -168,20 +157,17 @@ pub(in crate::cluster) fn inquire_with_leaders(
 pub(in crate::cluster) fn on_history(
     cx: &Context,
     suspects: &Suspects,
-    request: &str,
+    question: &HistoryQuestion,
 ) -> Step<CallAnswer> {
-    let request: Value = serde_json::from_str(request).unwrap_or_default();
-    if let Some(address) = request["conflict"].as_str() {
+    if let Some(address) = &question.conflict {
         suspects.insert(printable(address));
     }
-    let epoch = Epoch::read_any(&cx.settings.data_dir).map(|epoch| epoch.to_json());
-    let mut response = json!({"address": cx.settings.address, "epoch": epoch});
+    let epoch = Epoch::read_any(&cx.settings.data_dir).map(|it| it.to_json()).unwrap_or_default();
     let Some(own) = own_history(cx) else {
-        return Step::Done(CallAnswer::History(response.to_string()));
+        return Step::Done(HistoryReport::encode_closed(&cx.settings.address, &epoch));
     };
-    let original = own.members.iter().find(|it| request["clone"][0] == *it.id.0);
-    if let Some(original) = original
-        && let Some(address) = request["clone"][1].as_str()
+    if let Some((id, address)) = &question.clone
+        && let Some(original) = own.members.iter().find(|it| *it.id.0 == **id)
     {
         let text = clone_text(&original.id, address, &original.address);
         let node = &cx.watched().expect("the node runs").node;
@@ -191,29 +177,29 @@ pub(in crate::cluster) fn on_history(
     }
     let (replicas, voters): (Vec<_>, Vec<_>) =
         own.members.iter().partition(|member| member.suffrage == Suffrage::NonVoter);
-    for (key, members) in [("voters", voters), ("replicas", replicas)] {
-        response[key] = members.iter().map(|member| &*member.id.0).collect();
-    }
-    response["leader"] = json!(own.leader);
     // A new leader counts silence from its election, also for voters that it has never heard.
-    for contact in cx.node().contacts().iter().filter(|it| it.voter && it.matched.index.0 > 0) {
-        response["silent_ms"][&contact.id] = json!(contact.last_contact_ms);
-    }
-    response["seeks"] = json!(own.seeks(&cx.settings));
-    response["blank"] = json!(!cx.holds_writes());
+    let heard = cx.node().contacts().into_iter().filter(|it| it.voter && it.matched.index.0 > 0);
+    let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
+    let mut report = HistoryReport {
+        address: Some(cx.settings.address.clone()),
+        epoch,
+        leader: own.leader.clone(),
+        voters: voters.iter().map(|member| member.id.0.to_string()).collect(),
+        replicas: replicas.iter().map(|member| member.id.0.to_string()).collect(),
+        seeks: own.seeks(&cx.settings),
+        blank: !cx.holds_writes(),
+        outlived_by: ancestors.map(|cluster| cluster.to_string().into()).collect(),
+        silent_ms: heard.map(|contact| (contact.id, contact.last_contact_ms)).collect(),
+        ..HistoryReport::default()
+    };
     if let Some(node) = cx.watched().map(|watched| &watched.node) {
         let has_bad_pages = !checksums::damaged_pages(node.readers().path()).is_empty();
-        response["damaged"] = json!(has_bad_pages || node.shared().damage.is_proven());
-        response["blocked"] = json!(node.shared().alarms.subjects(Alarm::LinkBlocked));
+        report.damaged = has_bad_pages || node.shared().damage.is_proven();
+        report.blocked = node.shared().alarms.subjects(Alarm::LinkBlocked);
     }
-    let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
-    response["outlived_by"] = ancestors.map(ToString::to_string).collect();
-    let entry = match request["entry"].as_u64() {
-        Some(index) => read_entry(Index(index)),
-        None => Step::Done(None),
-    };
+    let entry = question.entry.map_or(Step::Done(None), |index| read_entry(Index(index)));
     entry.map(cx, move |_, entry| {
-        response["entry"] = json!(entry.map(|entry| entry.to_string()));
-        CallAnswer::History(response.to_string())
+        report.entry = entry.map(|entry| entry.to_string());
+        report.encode()
     })
 }

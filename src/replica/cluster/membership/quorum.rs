@@ -5,11 +5,12 @@
 
 use super::changes::Changed;
 use crate::cluster::runtime::step::{CallResult, Context, Step, ask_all, pause};
+use crate::coordinator::messages::PeerRequest;
+use crate::coordinator::messages::response::HistoryReport;
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::{Member, NodeId, Suffrage};
-use serde_json::Value;
 use std::time::{Duration, Instant};
 
 /// How long the voters have to respond. A node that leaves waits only a little longer for the
@@ -112,10 +113,11 @@ impl QuorumCheck {
     fn check_election(self, cx: &Context) -> Step<Changed> {
         let QuorumCheck { removed, mut voters, missing, missing_max, deadline, .. } = self;
         voters.retain(|voter| !missing.contains(voter));
-        let question = |it: &Member| (it.address.to_string(), Call::History("{}".to_owned()));
+        let question = |it: &Member| (it.address.to_string(), PeerRequest::Links.encode());
         let responses = ask_all(voters.iter().map(question).collect(), cx.time_until(deadline));
         responses.map(cx, move |_, responses| {
-            let blocked: Vec<_> = responses.into_iter().map(blocked_peers).collect();
+            let blocked_peers = |it: &CallResult| HistoryReport::decode(it.as_ref().ok()).blocked;
+            let blocked: Vec<_> = responses.iter().map(blocked_peers).collect();
             let is_blocked =
                 |from: usize, to: usize| blocked[from].iter().any(|id| *id == *voters[to].id.0);
             let can_win = |at| {
@@ -132,13 +134,6 @@ impl QuorumCheck {
             )))
         })
     }
-}
-
-/// Releases up to 0.5.0 name none.
-fn blocked_peers(response: CallResult) -> Vec<Value> {
-    let Ok(CallAnswer::History(text)) = response else { return Vec::new() };
-    let response: Value = serde_json::from_str(&text).unwrap_or_default();
-    response["blocked"].as_array().cloned().unwrap_or_default()
 }
 
 /// A leader that was just elected has no contacts yet.

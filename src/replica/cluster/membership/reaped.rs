@@ -8,7 +8,7 @@
 //! list = {"cluster", "reaped": [{"id", "incarnation", "address", "voter", "index", "revoked"}]}
 //! ```
 //!
-//! Lists travel as responses to `Call::History`. Anybody may make that call, so a voter takes no
+//! Lists travel as responses to `PeerRequest::Reaped`. Anybody may send that, so a voter takes no
 //! list from a caller: it is told that there is news, and asks its leader.
 
 use super::readmit::Removals;
@@ -17,9 +17,10 @@ use crate::cluster::formation::announce::saved_incarnation;
 use crate::cluster::formation::join::{join_failure_text, join_through};
 use crate::cluster::histories::neighbours::inquire_with_leaders;
 use crate::cluster::runtime::step::{Context, Step, ask_all};
+use crate::coordinator::messages::{PeerRequest, ReapedQuestion};
 use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::durable;
-use ferrolite_transport::net::call::{Call, CallAnswer, JoinRequest};
+use ferrolite_transport::net::call::{CallAnswer, JoinRequest};
 use parking_lot::Mutex;
 use raft::{Incarnation, Member, NodeId, Suffrage};
 use serde_json::{Value, json};
@@ -85,11 +86,6 @@ fn latest(mut records: Vec<Record>) -> Vec<Record> {
     records
 }
 
-/// A question about the list: `{"reaped": {"id": only this node, "news": ask your leader}}`.
-pub(super) fn request_in(text: &str) -> Option<Value> {
-    serde_json::from_str::<Value>(text).ok()?.get_mut("reaped").map(Value::take)
-}
-
 /// This node's copy of the list.
 #[derive(Default)]
 pub(in crate::cluster) struct ReapedList {
@@ -122,19 +118,23 @@ impl ReapedList {
 
     fn share_record(&self, cx: &Context, record: Record) -> Step<()> {
         let voters = voters_but(cx, &record.id);
-        let news = json!({"id": record.id, "news": true});
+        let news = ReapedQuestion { id: Some(record.id.clone()), news: true };
         self.save_records(cx, vec![record]);
-        ask_for_records(cx, voters, &news, SHARE_TIMEOUT).map(cx, |_, _| ())
+        ask_for_records(cx, voters, news, SHARE_TIMEOUT).map(cx, |_, _| ())
     }
 
-    pub(super) fn on_reaped(self: &Arc<Self>, cx: &Context, question: &Value) -> Step<CallAnswer> {
+    pub(super) fn on_reaped(
+        self: &Arc<Self>,
+        cx: &Context,
+        question: &ReapedQuestion,
+    ) -> Step<CallAnswer> {
         let Some(node) = cx.control() else { return Step::Done(cx.not_leader()) };
-        if question["news"] == true {
+        if question.news {
             let leader = Vec::from_iter(node.leader().map(|leader| leader.address));
             return self.copy_records(cx, leader).map(cx, |_, ()| CallAnswer::Done);
         }
         let mut records = saved_records(cx);
-        if let Some(id) = question["id"].as_str() {
+        if let Some(id) = question.id.as_deref() {
             records.retain(|record| record.id == id);
         }
         Step::Done(CallAnswer::History(list_of(cx, &records)))
@@ -142,7 +142,7 @@ impl ReapedList {
 
     fn copy_records(self: &Arc<Self>, cx: &Context, from: Vec<String>) -> Step<()> {
         let this = Arc::clone(self);
-        ask_for_records(cx, from, &json!({}), ASK_TIMEOUT)
+        ask_for_records(cx, from, ReapedQuestion::default(), ASK_TIMEOUT)
             .map(cx, move |cx, it| this.save_records(cx, it))
     }
 
@@ -171,13 +171,13 @@ fn voters_but(cx: &Context, id: &str) -> Vec<String> {
 fn ask_for_records(
     cx: &Context,
     addresses: Vec<String>,
-    question: &Value,
+    question: ReapedQuestion,
     timeout: Duration,
 ) -> Step<Vec<Record>> {
     if addresses.is_empty() {
         return Step::Done(Vec::new());
     }
-    let call = Call::History(json!({"reaped": question}).to_string());
+    let call = PeerRequest::Reaped(question).encode();
     let calls = addresses.into_iter().map(|address| (address, call.clone())).collect();
     ask_all(calls, timeout).map(cx, |cx, responses| {
         let lists = responses.iter().filter_map(|response| match response {
@@ -293,7 +293,8 @@ impl MembershipWatch {
     fn join_if_reaped(self, cx: &Context, leader: String, members: Vec<String>) -> Step<()> {
         let Some(incarnation) = saved_incarnation(cx) else { return Step::Done(()) };
         let request = cx.settings.join_request(incarnation);
-        let records = ask_for_records(cx, members, &json!({"id": request.id}), ASK_TIMEOUT);
+        let question = ReapedQuestion { id: Some(request.id.clone()), news: false };
+        let records = ask_for_records(cx, members, question, ASK_TIMEOUT);
         records.then(cx, move |cx, records| {
             // At another address, this may be a clone of the node that was removed.
             let own = records.iter().find(|it| {

@@ -2,11 +2,11 @@
 
 use super::changes::step_down;
 use super::quorum::Removal;
-use super::reaped;
 use crate::cluster::histories::neighbours::on_history;
 use crate::cluster::identity::ClusterPlan;
 use crate::cluster::runtime::jobs::Jobs;
 use crate::cluster::runtime::step::{Context, Step};
+use crate::coordinator::messages::{HistoryQuestion, PeerRequest};
 use ferrolite_transport::net::call::{Call, CallAnswer, refused};
 use raft::NodeId;
 use std::time::Duration;
@@ -18,11 +18,17 @@ const REMOVE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Responds to a call from another node, or from this node's own API if it leads.
 pub(in crate::cluster) fn handle_call(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> {
+    match PeerRequest::decode(call) {
+        Some(PeerRequest::Plain(call)) => handle_plain_call(cx, jobs, call),
+        Some(PeerRequest::History(question)) => on_history(cx, &jobs.suspects, &question),
+        Some(PeerRequest::Links) => on_history(cx, &jobs.suspects, &HistoryQuestion::default()),
+        Some(PeerRequest::Reaped(question)) => jobs.reaped.on_reaped(cx, &question),
+        _ => Step::Done(refused("not a membership request")),
+    }
+}
+
+fn handle_plain_call(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> {
     match call {
-        Call::History(request) => match reaped::request_in(&request) {
-            Some(request) => jobs.reaped.on_reaped(cx, &request),
-            None => on_history(cx, &jobs.suspects, &request),
-        },
         Call::Notify(candidate) => {
             jobs.bootstrapper.on_notify(cx, candidate, cx.now + JOIN_TIME_MAX)
         }

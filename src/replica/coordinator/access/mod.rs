@@ -9,22 +9,63 @@ pub(super) mod grants;
 pub(super) mod peer_users;
 
 use super::Error;
+use super::activity::CancelTarget;
+use super::messages::{ActivityRequest, FetchRequest, PeerRequest};
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::{Action, Command, DecodeError, Step};
 use ferrolite_sql::session::kind;
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
 
-/// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
-/// each other with it (snapshots and hashes of the database), or because everybody may know the
-/// response (who leads). `is_voter` says whether the member of this name votes.
-pub(super) fn operation(
-    call: &Call,
+/// What the users in whose name a call is made must be permitted to do.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Needs {
+    /// Nodes trust each other with it, or everybody may know the response.
+    Nothing,
+    Operation(Operation),
+    /// The session checks each statement.
+    PerStatement,
+    /// The permission `activity`. A user for whom the other node vouches needs no password.
+    Activity {
+        is_vouched: bool,
+    },
+    ActivityOrExecute,
+    /// The request only affects what was sent with the same credentials.
+    SameCredentials,
+}
+
+/// The permission of each request. `is_voter` says whether the member of this name votes.
+pub(super) fn needs(
+    request: &PeerRequest,
     is_voter: impl Fn(&str) -> bool,
-) -> Result<Option<Operation>, BadWrite> {
-    Ok(match call {
+) -> Result<Needs, BadCall> {
+    Ok(match request {
+        PeerRequest::Plain(call) => plain_needs(call, is_voter)?,
+        PeerRequest::Activity { request, is_vouched } => match request {
+            ActivityRequest::List | ActivityRequest::Cancel(CancelTarget::Id(_)) => {
+                Needs::Activity { is_vouched: *is_vouched }
+            }
+            ActivityRequest::Cancel(CancelTarget::OwnKey(_) | CancelTarget::KeyOnThisNode(_)) => {
+                Needs::SameCredentials
+            }
+            // The asking node has found the write among those of the caller.
+            ActivityRequest::CancelWrite(_) => Needs::ActivityOrExecute,
+        },
+        // The transport takes these only from nodes of this cluster.
+        PeerRequest::Fleet
+        | PeerRequest::InGrace
+        | PeerRequest::Space(_)
+        | PeerRequest::SpaceForLoad { .. }
+        | PeerRequest::HasApplied { .. }
+        | PeerRequest::Readiness => Needs::Nothing,
+        // Nodes of other clusters may ask these too.
+        PeerRequest::History(_) | PeerRequest::Links | PeerRequest::Reaped(_) => Needs::Nothing,
+    })
+}
+
+fn plain_needs(call: &Call, is_voter: impl Fn(&str) -> bool) -> Result<Needs, BadCall> {
+    Ok(Needs::Operation(match call {
         Call::Meta
-        | Call::History(_)
         | Call::Extensions
         | Call::Readmit(_)
         | Call::Hash { .. }
@@ -33,31 +74,52 @@ pub(super) fn operation(
         | Call::Fate { .. }
         | Call::Remind { .. }
         | Call::SendCopy { .. }
-        | Call::ShortOfSpace => None,
-        // The session checks each statement.
-        Call::Stream(_) => None,
-        // The permission depends on the request inside, so `activity` checks it.
-        Call::Activity(_) => None,
-        Call::Read(_) => Some(Operation::Query),
+        | Call::ShortOfSpace => return Ok(Needs::Nothing),
+        Call::Stream(_) => return Ok(Needs::PerStatement),
+        // These only carry other requests, and have no permission to pass on.
+        Call::Activity(_) | Call::History(_) => return Err(BadCall::Unknown),
+        Call::Read(_) => Operation::Query,
         // A member that joins again keeps its vote. So a client that may only add read replicas
         // must not use the name of a voter.
-        Call::Join(request) if request.voter || is_voter(&request.id) => Some(Operation::Join),
-        Call::Join(_) => Some(Operation::JoinReadOnly),
-        Call::Notify(_) | Call::Promise { .. } | Call::Formed { .. } => Some(Operation::Join),
-        Call::Remove { .. } | Call::ForceRemove { .. } => Some(Operation::RemoveNode),
-        Call::StepDown { .. } => Some(Operation::StepDown),
-        Call::Write(write) => Some(write_operation(write)?),
-        Call::ReadIndex { purpose, .. } => Some((*purpose).into()),
+        Call::Join(request) if request.voter || is_voter(&request.id) => Operation::Join,
+        Call::Join(_) => Operation::JoinReadOnly,
+        Call::Notify(_) | Call::Promise { .. } | Call::Formed { .. } => Operation::Join,
+        Call::Remove { .. } | Call::ForceRemove { .. } => Operation::RemoveNode,
+        Call::StepDown { .. } => Operation::StepDown,
+        Call::Write(write) => write_operation(write)?,
+        Call::ReadIndex { purpose, .. } => (*purpose).into(),
         Call::Turn { .. } | Call::HoldWriteLock { .. } | Call::StatementLock { .. } => {
-            Some(Operation::Execute)
+            Operation::Execute
         }
-        Call::Verify { .. } => Some(Operation::Verify),
-    })
+        Call::Verify { .. } => Operation::Verify,
+    }))
 }
 
-/// Why a forwarded write must not go into the log.
+/// Who may make a fetch.
+#[derive(Debug, PartialEq)]
+pub(super) enum Fetcher {
+    AnyNode,
+    Voter,
+    Leader,
+    User(Operation),
+}
+
+pub(super) fn fetcher(request: FetchRequest<'_>) -> Fetcher {
+    match request {
+        FetchRequest::Backup(_) | FetchRequest::BackupNow(_) => Fetcher::User(Operation::Backup),
+        // The leader has all data anyway.
+        FetchRequest::Log(_) => Fetcher::Leader,
+        // A stop has no user, and gets no data.
+        FetchRequest::LastBackup(_) => Fetcher::Voter,
+        FetchRequest::GoesOn => Fetcher::AnyNode,
+    }
+}
+
+/// Why a call is refused, whoever makes it.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BadWrite {
+pub(super) enum BadCall {
+    #[error("unknown question")]
+    Unknown,
     #[error("a forwarded write cannot be read: {0}")]
     Unreadable(DecodeError),
     #[error("a forwarded write is not a client request")]
@@ -67,12 +129,12 @@ pub(super) enum BadWrite {
 }
 
 /// Bytes from another node go into the log only if every node can read them.
-fn write_operation(write: &WriteCall) -> Result<Operation, BadWrite> {
-    let (command, steps) = Command::decode_apart(&write.payload).map_err(BadWrite::Unreadable)?;
+fn write_operation(write: &WriteCall) -> Result<Operation, BadCall> {
+    let (command, steps) = Command::decode_apart(&write.payload).map_err(BadCall::Unreadable)?;
     // Other actions, such as the verdict of a divergence check, come only from the leader itself.
-    let operation = of_action(&command.action).ok_or(BadWrite::NotOfClient)?;
+    let operation = of_action(&command.action).ok_or(BadCall::NotOfClient)?;
     let operation = if steps.has_reads() { Operation::Request } else { operation };
-    command.request.map(|_| operation).ok_or(BadWrite::NoRequestId)
+    command.request.map(|_| operation).ok_or(BadCall::NoRequestId)
 }
 
 /// The operation of a client's write; `None`: the action is never a client's.
@@ -149,7 +211,35 @@ mod tests {
     use raft::{ClusterId, Incarnation, Index, Member, Membership, NodeId, Suffrage};
 
     fn needed(call: &Call) -> Option<Operation> {
-        operation(call, |id| id == "voter").expect("nothing is wrong with it")
+        match plain_needs(call, |id| id == "voter").expect("nothing is wrong with it") {
+            Needs::Nothing => None,
+            Needs::Operation(operation) => Some(operation),
+            other => panic!("{call:?} needs {other:?}"),
+        }
+    }
+
+    #[test]
+    fn requests_that_share_a_kind_of_call_have_their_own_permissions() {
+        for (text, expected) in [
+            (r#"["list",""]"#, Needs::Activity { is_vouched: false }),
+            (r#"["cancel","a",true]"#, Needs::Activity { is_vouched: true }),
+            (r#"["cancel key","00"]"#, Needs::SameCredentials),
+            (r#"["cancel write","a",true]"#, Needs::ActivityOrExecute),
+            (r#"["edges",""]"#, Needs::Nothing),
+        ] {
+            let call = Call::Activity(text.to_owned());
+            assert!(plain_needs(&call, |_| true).is_err());
+            assert_eq!(needs(&PeerRequest::decode(call).unwrap(), |_| true).unwrap(), expected);
+        }
+        for (text, expected) in [
+            ("", Fetcher::User(Operation::Backup)),
+            ("backup-now\n1", Fetcher::User(Operation::Backup)),
+            ("backup-last\n1", Fetcher::Voter),
+            ("log-segment\n", Fetcher::Leader),
+            ("goes-on\n", Fetcher::AnyNode),
+        ] {
+            assert_eq!(fetcher(FetchRequest::decode(text.as_bytes())), expected);
+        }
     }
 
     fn join(id: &str, voter: bool) -> Call {
@@ -222,7 +312,8 @@ mod tests {
 
     #[test]
     fn only_a_clients_write_with_an_id_goes_into_the_log() {
-        let error = |call: &Call| operation(call, |_| false).expect_err("it must not").to_string();
+        let error =
+            |call: &Call| plain_needs(call, |_| false).expect_err("it must not").to_string();
         assert_eq!(
             error(&write(Action::Vacuum, true)),
             "a forwarded write is not a client request"

@@ -1,12 +1,11 @@
 //! The users in whose name another node calls: their rate limit, and their audit lines. Runs on the
 //! thread of the connection.
 
+use super::Needs;
 use ferrolite_base::auth::{
     AccessControl, AccessDecision, Callers, Credentials, Operation, Origin, Permission,
 };
-use ferrolite_transport::net::call::{
-    Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind,
-};
+use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind};
 use ferrolite_transport::net::{AnswerSender, calling_address};
 
 fn origin() -> Option<Origin> {
@@ -32,37 +31,50 @@ pub(in crate::coordinator) fn permits(
     }
 }
 
-/// Whether a call passes the rate limit on wrong passwords. Some calls are authorized only later,
-/// where the calling node is not known, so the limit is applied here.
-pub(in crate::coordinator) fn may_guess(
+/// Whether the callers have what a request needs.
+pub(in crate::coordinator) fn have(
     access: &AccessControl,
-    call: &CallWithCredentials,
+    callers: &Callers,
+    needs: Needs,
 ) -> bool {
-    let Some(caller) = call.callers.as_slice().first() else { return true };
-    let check = |operation: Operation| access.authorize(caller, origin(), operation.needs());
-    let verdict = match call.call {
-        // Only the name is sent, which is no guess.
-        _ if caller.password().is_empty() => return true,
-        Call::Stream(_) => check(Operation::Request),
-        Call::Activity(_) => access.authorize(caller, origin(), &[Permission::Activity]),
-        _ => return true,
+    let first = callers.as_slice().first();
+    // Checks that do not know the calling node must first pass its rate limit on wrong passwords.
+    // A name without a password is no guess.
+    let may_guess = |needed: &'static [Permission]| {
+        first.filter(|caller| !caller.password().is_empty()).is_none_or(|caller| {
+            !matches!(access.authorize(caller, origin(), needed), AccessDecision::Later(_))
+        })
     };
-    !matches!(verdict, AccessDecision::Later(_))
+    match needs {
+        Needs::Nothing => true,
+        Needs::Operation(operation) => permits(access, callers, operation),
+        Needs::PerStatement => may_guess(Operation::Request.needs()),
+        _ if !may_guess(&[Permission::Activity]) => false,
+        Needs::Activity { is_vouched: true } => {
+            access.permits_activity_by_name(first.map_or("", Credentials::username))
+        }
+        Needs::Activity { is_vouched: false } => access.permits_activity(callers),
+        Needs::ActivityOrExecute => {
+            access.permits_activity(callers) || access.permits_all(callers, Operation::Execute)
+        }
+        Needs::SameCredentials => true,
+    }
 }
 
 /// Logs a change of membership with its response, if this node decides about it.
 pub(in crate::coordinator) fn audited(
     access: &AccessControl,
-    call: &CallWithCredentials,
+    call: &Call,
+    callers: &Callers,
     reply: AnswerSender,
 ) -> AnswerSender {
-    let (event, node) = match &call.call {
+    let (event, node) = match call {
         Call::Join(request) => ("join", &request.id),
         Call::Remove { id } | Call::ForceRemove { id } => ("remove", id),
         _ => return reply,
     };
     let Some(origin) = origin() else { return reply };
-    let caller = call.callers.as_slice().first().cloned().unwrap_or_default();
+    let caller = callers.as_slice().first().cloned().unwrap_or_default();
     let line = access.audit(event, &caller, origin).text("node", node);
     AnswerSender::to_function(move |response| {
         match &response {

@@ -10,18 +10,17 @@ mod revoke;
 pub(super) use cancel::Cancellers;
 pub use cancel::{CancelOutcome, CancelTarget};
 
+use super::messages::{ActivityRequest, PeerRequest, response};
 use super::routing::relay;
 use super::{Coordinator, RequestOptions};
 use crate::activity::{Activity, Client, Kind, WriteRef};
 use crate::node::NodeHandle;
-use ferrolite_base::auth::{AccessControl, Callers, Credentials, Operation};
+use ferrolite_base::auth::Callers;
 use ferrolite_base::command::Action;
 use ferrolite_sql::monitor::applying::Running;
-use ferrolite_transport::net::call::{
-    Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
-};
+use ferrolite_transport::net::call::{CallAnswer, CallFailure, FailureKind, not_ready};
 use ferrolite_transport::net::{AnswerSender, CallError};
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// How long another node may take to say what it runs.
@@ -29,70 +28,6 @@ pub const RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 /// Begins the id of a statement that is being applied. No other id begins with it.
 const APPLYING: char = 'w';
-
-/// A request to another node. It travels as JSON, with a third element if it is vouched: the
-/// asking node has checked the password, and sends only the name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum ActivityRequest {
-    List,
-    Cancel(CancelTarget),
-    /// For the leader: cancel the write that has this name.
-    CancelWrite(String),
-}
-
-impl ActivityRequest {
-    fn encode(&self, is_vouched: bool) -> String {
-        let mut request = match self {
-            ActivityRequest::List => json!(["list", ""]),
-            ActivityRequest::Cancel(CancelTarget::Id(id)) => json!(["cancel", id]),
-            ActivityRequest::Cancel(
-                CancelTarget::OwnKey(key) | CancelTarget::KeyOnThisNode(key),
-            ) => {
-                json!(["cancel key", hex::encode(key)])
-            }
-            ActivityRequest::CancelWrite(name) => json!(["cancel write", name]),
-        };
-        if let Some(parts) = request.as_array_mut().filter(|_| is_vouched) {
-            parts.push(true.into());
-        }
-        request.to_string()
-    }
-
-    /// Returns the request, and whether it is vouched.
-    fn decode(text: &str) -> Option<(ActivityRequest, bool)> {
-        let request: Value = serde_json::from_str(text).ok()?;
-        let argument = request[1].as_str()?.to_owned();
-        let is_vouched = request[2] == true;
-        let request = match request[0].as_str()? {
-            "list" => ActivityRequest::List,
-            "cancel" => ActivityRequest::Cancel(CancelTarget::Id(argument)),
-            "cancel key" => {
-                ActivityRequest::Cancel(CancelTarget::OwnKey(hex::decode(argument).ok()?.into()))
-            }
-            "cancel write" => ActivityRequest::CancelWrite(argument),
-            _ => return None,
-        };
-        Some((request, is_vouched))
-    }
-
-    fn is_permitted(&self, access: &AccessControl, callers: &Callers, is_vouched: bool) -> bool {
-        let name = callers.as_slice().first().map_or("", Credentials::username);
-        match self {
-            ActivityRequest::List | ActivityRequest::Cancel(CancelTarget::Id(_)) if is_vouched => {
-                access.permits_activity_by_name(name)
-            }
-            ActivityRequest::List | ActivityRequest::Cancel(CancelTarget::Id(_)) => {
-                access.permits_activity(callers)
-            }
-            // A key only matches requests that were sent with the same credentials.
-            ActivityRequest::Cancel(_) => true,
-            // The asking node has found the write among those of the caller.
-            ActivityRequest::CancelWrite(_) => {
-                access.permits_activity(callers) || access.permits_all(callers, Operation::Execute)
-            }
-        }
-    }
-}
 
 impl RequestOptions {
     pub(super) fn client(&self) -> Client<'_> {
@@ -162,12 +97,12 @@ fn id_prefix(coordinator: &Coordinator, node: &NodeHandle) -> String {
 }
 
 /// Asks the node at `address`. `done` gets its response, or the reason why there is none.
-fn ask_node(
+fn ask_node<T: DeserializeOwned>(
     coordinator: &Coordinator,
     address: &str,
     (request, callers): (&ActivityRequest, &Callers),
     timeout: Duration,
-    done: impl FnOnce(Result<Value, NoReport>) + Send + 'static,
+    done: impl FnOnce(Result<T, NoReport>) + Send + 'static,
 ) {
     let Some(calls) = coordinator.parts.calls.get() else {
         return done(Err(NoReport::NetworkClosed));
@@ -189,38 +124,31 @@ fn ask_node(
         Some(caller) if is_vouched => caller.without_password().into(),
         _ => callers.clone(),
     };
-    let call = Call::Activity(request.encode(is_vouched)).in_name_of(callers);
-    calls.call(address, call, timeout, on_response);
+    let call = PeerRequest::Activity { request: request.clone(), is_vouched }.encode();
+    calls.call(address, call.in_name_of(callers), timeout, on_response);
 }
 
 /// Handles an [`ActivityRequest`] of another node.
 pub(super) fn serve(
     coordinator: &Coordinator,
-    access: &AccessControl,
     callers: &Callers,
-    request: &str,
+    request: ActivityRequest,
+    is_vouched: bool,
     reply: AnswerSender,
 ) {
-    let response = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
-    let Some((request, is_vouched)) = ActivityRequest::decode(request) else {
-        return reply.send(refused("unknown question"));
-    };
-    if !request.is_permitted(access, callers, is_vouched) {
-        return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
-    }
     let node = match coordinator.replica.node() {
         Ok(node) => node,
         Err(error) => return reply.send(not_ready(&error.to_string())),
     };
     match request {
-        ActivityRequest::List => reply.send(response(list::own(coordinator, node))),
+        ActivityRequest::List => reply.send(response::json(&list::own(coordinator, node))),
         ActivityRequest::Cancel(wanted) => {
             let attempt = cancel::Attempt { coordinator, node, wanted: &wanted, callers };
-            reply.send(response(attempt.here(is_vouched).encode()));
+            reply.send(response::json(&attempt.here(is_vouched).encode()));
         }
         ActivityRequest::CancelWrite(name) => coordinator.cancellers.run(
             move |node| cancel::cancel_write(node, &name),
-            move |verdict| reply.send(response(verdict.encode())),
+            move |verdict| reply.send(response::json(&verdict.encode())),
         ),
     }
 }

@@ -2,6 +2,7 @@
 //! leader's thread for backups makes it. Other nodes ask with a fetch, which may take any time.
 
 use super::confirm_leader;
+use crate::coordinator::messages::FetchRequest;
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::timer::pending::Pending;
 use crate::coordinator::{Coordinator, Done, Error};
@@ -15,13 +16,6 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Builder;
 use std::time::{Duration, Instant};
-
-// These begin a request. The options of a backup never do, so earlier releases refuse them.
-/// Requests a backup for a client. The timeout follows, in milliseconds.
-pub(in crate::coordinator) const FOR_CLIENT: &[u8] = b"backup-now\n";
-/// The same for a voter that stops. It needs no credentials, because it gets no data.
-pub(in crate::coordinator) const FOR_STOP: &[u8] = b"backup-last\n";
-pub(in crate::coordinator) const GOES_ON: &[u8] = b"goes-on\n";
 
 const WAITING_MAX: usize = 64;
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -80,7 +74,8 @@ impl Coordinator {
         let coordinator = self.shared_self();
         let waiting = pending.clone();
         let started = Builder::new().name("backup-now".into()).spawn(move || {
-            waiting.finish(coordinator.ask_leader(FOR_CLIENT, &caller.into(), timeout));
+            let request = FetchRequest::BackupNow(timeout);
+            waiting.finish(coordinator.ask_leader(request, &caller.into(), timeout));
             drop(permit);
         });
         if let Err(error) = started {
@@ -91,7 +86,7 @@ impl Coordinator {
     /// Demands a last backup before this node stops. Blocks.
     #[doc(hidden)]
     pub fn demand_last_backup(&self, timeout: Duration) -> Result<u64, Error> {
-        self.ask_leader(FOR_STOP, &Callers::default(), timeout)
+        self.ask_leader(FetchRequest::LastBackup(timeout), &Callers::default(), timeout)
     }
 
     /// Completes the continuous backup of a leader that stops. It needs no quorum to send what it
@@ -101,13 +96,17 @@ impl Coordinator {
         self.await_demand(clock::now() + timeout, || Ok(()))
     }
 
-    fn ask_leader(&self, kind: &[u8], callers: &Callers, timeout: Duration) -> Result<u64, Error> {
+    fn ask_leader(
+        &self,
+        request: FetchRequest<'_>,
+        callers: &Callers,
+        timeout: Duration,
+    ) -> Result<u64, Error> {
         let Route::Leader(leader) = self.route()? else {
             return self.back_up_here(timeout, || Ok(()));
         };
-        let request = [kind, timeout.as_millis().to_string().as_bytes()].concat();
         let response =
-            self.ask_node(&leader.address, callers, &request).map_err(|error| match error {
+            self.ask_node(&leader.address, callers, request).map_err(|error| match error {
                 NetError::Unauthorized => Error::Unauthorized(Operation::Backup),
                 error => failed(format_args!("the leader cannot be asked: {error}")),
             })?;
@@ -118,11 +117,11 @@ impl Coordinator {
         &self,
         address: &str,
         callers: &Callers,
-        request: &[u8],
+        request: FetchRequest<'_>,
     ) -> Result<Vec<u8>, NetError> {
         let net = self.parts.net.get().ok_or(NetError::Silent)?;
         let mut response = Vec::new();
-        let fetched = net.fetch(address, callers, request, CONNECT_TIME_MAX)?;
+        let fetched = net.fetch(address, callers, &request.encode(), CONNECT_TIME_MAX)?;
         fetched.write_to(&mut response).map_err(|error| NetError::Lost(error.to_string()))?;
         Ok(response)
     }
@@ -161,7 +160,7 @@ impl Coordinator {
 
     /// Asks a voter whether it keeps running. `None` means that it is unreachable.
     fn goes_on(&self, voter: &Member) -> Option<bool> {
-        match self.ask_node(&voter.address, &Callers::default(), GOES_ON) {
+        match self.ask_node(&voter.address, &Callers::default(), FetchRequest::GoesOn) {
             Ok(response) => Some(response == b"true"),
             // An earlier release refuses the question.
             Err(NetError::Unauthorized | NetError::Failed(_)) => Some(true),
@@ -221,20 +220,19 @@ impl LastQuorum<'_> {
     }
 }
 
-/// Responds to [`FOR_CLIENT`] and [`FOR_STOP`].
+/// Responds to [`FetchRequest::BackupNow`] and [`FetchRequest::LastBackup`].
 pub(in crate::coordinator) fn serve(
     coordinator: &Coordinator,
-    timeout: &[u8],
+    timeout: Duration,
     feed: &mut dyn Feed,
 ) -> io::Result<()> {
-    let timeout = Duration::from_millis(serde_json::from_slice(timeout)?);
     feed.begin()?;
     let done =
         coordinator.back_up_here(timeout, || feed.write_all(b" ").and_then(|()| feed.flush()));
     feed.write_all(&serde_json::to_vec(&done.map_err(|error| error.to_string()))?)
 }
 
-/// Responds to [`GOES_ON`]: whether this node is a member that keeps running.
+/// Responds to [`FetchRequest::GoesOn`]: whether this node is a member that keeps running.
 pub(in crate::coordinator) fn serve_goes_on(
     coordinator: &Coordinator,
     feed: &mut dyn Feed,

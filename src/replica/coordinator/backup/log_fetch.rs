@@ -1,16 +1,14 @@
 //! Carries log segments from a member to a leader that lacks their entries. `backup::continuous`
 //! makes and reads them. Both ends block.
 
+use crate::coordinator::messages::FetchRequest;
 use crate::coordinator::{Coordinator, Error};
 use crate::node::NodeHandle;
 use ferrolite_base::auth::Callers;
 use ferrolite_transport::net::Feed;
-use raft::NodeId;
 use std::io;
 use std::time::Duration;
 
-/// Begins the request. The options of a backup never do, so earlier releases refuse it.
-pub(in crate::coordinator) const PREFIX: &[u8] = b"log-segment\n";
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Responds to a request from the log of this node.
@@ -30,7 +28,7 @@ impl Coordinator {
     #[doc(hidden)]
     pub fn fetch_log(&self, address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
         let net = self.parts.net.get().ok_or(io::ErrorKind::NotConnected)?;
-        let request = [PREFIX, request].concat();
+        let request = FetchRequest::Log(request).encode();
         let mut response = Vec::new();
         let fetched = net.fetch(address, &Callers::default(), &request, CONNECT_TIME_MAX);
         fetched.map_err(io::Error::other)?.write_to(&mut response)?;
@@ -38,10 +36,8 @@ impl Coordinator {
     }
 }
 
-/// Only the leader gets a response. It needs no credentials, because it has all data anyway.
 pub(in crate::coordinator) fn serve(
     coordinator: &Coordinator,
-    from: &NodeId,
     request: &[u8],
     feed: &mut dyn Feed,
 ) -> Result<(), String> {
@@ -50,9 +46,6 @@ pub(in crate::coordinator) fn serve(
     else {
         return Err(Error::StoreNotOpen.to_string());
     };
-    if node.known_leader().is_none_or(|(id, _)| *id != *from.0) {
-        return Err("only the leader may fetch the log".to_owned());
-    }
     // From here on, the leader waits only briefly for a node whose disk hangs.
     feed.begin().map_err(|error| error.to_string())?;
     feed.write_all(&server(node, request)?).map_err(|error| error.to_string())

@@ -12,6 +12,7 @@ pub mod load;
 pub(super) mod log_fetch;
 
 use super::machine::read::check_ready;
+use super::messages::FetchRequest;
 use super::replica::LocalReplica;
 use super::routing::leader::Route;
 use super::{Consistency, Coordinator, Done, Error, ReadPurpose, RequestOptions};
@@ -220,7 +221,8 @@ fn fetch(
     // A fetched backup counts against the limit too: it takes a worker and a connection here.
     let permit = permit()?;
     vars::proxy::REMOTE_BACKUPS.add(1);
-    let fetched = net.fetch(address, &caller.into(), &options.encode(), timeout);
+    let request = FetchRequest::Backup(&options.encode()).encode();
+    let fetched = net.fetch(address, &caller.into(), &request, timeout);
     let fetched = fetched.map_err(|error| match error {
         NetError::Unauthorized => Error::Unauthorized(Operation::Backup),
         NetError::Failed(text) => Error::Request(text),

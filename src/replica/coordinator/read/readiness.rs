@@ -5,6 +5,7 @@
 //! stays ready while the leader can run its reads, or else for as long as a read would wait.
 
 use crate::coordinator::machine::read::check_ready;
+use crate::coordinator::messages::PeerRequest;
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::{Coordinator, Done, Error, ReportStatus};
 use crate::node::NodeHandle;
@@ -19,11 +20,6 @@ use std::time::{Duration, Instant};
 
 /// How long a read waits by default until this node has applied the leader's index.
 pub const READ_WAIT_DEFAULT: Duration = Duration::from_secs(10);
-
-/// Asks what `Call::ReadIndex` asks for a weak read, without a client's permission to read. `Fate`
-/// normally asks whether an entry is applied. No entry has this index, so earlier releases respond
-/// with a `Fate` that means nothing.
-pub(in crate::coordinator) const PROBE: Call = Call::Fate { entry: Index(0) };
 
 /// A new leader serves after a moment. A read would wait for that, and so does a probe.
 const RETRIES: u32 = 20;
@@ -124,11 +120,11 @@ impl LeaderProbe {
                 LeaderProbe { retries: self.retries - 1, ..self }.ask(done)
             });
         });
-        leader.call_while_it_leads(PROBE.into(), time_left, on_response);
+        leader.call_while_it_leads(PeerRequest::Readiness.into(), time_left, on_response);
     }
 }
 
-/// Asks a leader that does not know [`PROBE`] for its commit index, which it may not have applied.
+/// Asks a leader that does not know the probe for its commit index, which it may not have applied.
 fn ask_earlier_release(coordinator: &Coordinator, timeout: Duration, done: Done<Index>) {
     let Ok(Route::Leader(leader)) = coordinator.route() else { return done(Err(Error::NotLeader)) };
     let on_response = Box::new(move |response| {

@@ -6,11 +6,13 @@
 //! is made may do it.
 
 use crate::activity::{Client, Kind};
-use crate::coordinator::access::peer_users;
+use crate::coordinator::access::{BadCall, Fetcher, Needs, peer_users};
 use crate::coordinator::backup::{backup_now, log_fetch};
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::machine::read::check_ready;
-use crate::coordinator::read::{delegated_read, readiness};
+use crate::coordinator::messages::response::{self, LockDecision};
+use crate::coordinator::messages::{FetchRequest, PeerRequest};
+use crate::coordinator::read::delegated_read;
 use crate::coordinator::space::free_space;
 use crate::coordinator::status::fleet;
 use crate::coordinator::write::decision_requests;
@@ -57,27 +59,19 @@ impl Inbound {
         Arc::new(Inbound { coordinator, access })
     }
 
-    /// The response to a call that is not permitted; `None`: it is permitted.
-    fn refusal(&self, call: &CallWithCredentials) -> Option<CallAnswer> {
-        match access::operation(&call.call, |id| self.is_voter(id)) {
-            Ok(Some(operation)) if !peer_users::permits(&self.access, &call.callers, operation) => {
-                Some(CallAnswer::Failed(CallFailure::unauthorized()))
+    /// The response to a request that is not permitted; `None`: it is permitted.
+    fn refusal(&self, request: &PeerRequest, callers: &Callers) -> Option<CallAnswer> {
+        match access::needs(request, |id| self.is_voter(id)) {
+            Err(why) => return Some(refused(&why.to_string())),
+            Ok(needs) if !peer_users::have(&self.access, callers, needs) => {
+                return Some(CallAnswer::Failed(CallFailure::unauthorized()));
             }
-            // A call that is authorized later must still pass the rate limit on wrong passwords.
-            Ok(None) if !peer_users::may_guess(&self.access, call) => {
-                Some(CallAnswer::Failed(CallFailure::unauthorized()))
-            }
-            Ok(operation) => {
-                match operation {
-                    Some(Operation::Execute) => vars::cluster::NUM_EXECUTE_REQ.add(1),
-                    Some(Operation::Query) => vars::cluster::NUM_QUERY_REQ.add(1),
-                    Some(Operation::Request) => vars::cluster::NUM_REQUEST_REQ.add(1),
-                    _ => {}
-                }
-                None
-            }
-            Err(why) => Some(refused(&why.to_string())),
+            Ok(Needs::Operation(Operation::Execute)) => vars::cluster::NUM_EXECUTE_REQ.add(1),
+            Ok(Needs::Operation(Operation::Query)) => vars::cluster::NUM_QUERY_REQ.add(1),
+            Ok(Needs::Operation(Operation::Request)) => vars::cluster::NUM_REQUEST_REQ.add(1),
+            Ok(_) => {}
         }
+        None
     }
 }
 
@@ -107,33 +101,101 @@ impl Service for Inbound {
     }
 
     fn call(&self, from: Option<NodeId>, call: CallWithCredentials, reply: AnswerSender) {
-        if let Some(refusal) = self.refusal(&call) {
+        let CallWithCredentials { call, callers } = call;
+        let Some(request) = PeerRequest::decode(call) else {
+            return reply.send(refused(&BadCall::Unknown.to_string()));
+        };
+        if let Some(refusal) = self.refusal(&request, &callers) {
             return reply.send(refusal);
         }
-        let reply = peer_users::audited(&self.access, &call, reply);
-        match call.call {
+        let coordinator = &self.coordinator;
+        match request {
+            PeerRequest::Plain(call) => self.plain_call(from, call, callers, reply),
+            PeerRequest::Activity { request, is_vouched } => {
+                activity::serve(coordinator, &callers, request, is_vouched, reply)
+            }
+            PeerRequest::Fleet => reply.send(response::json(&fleet::own(coordinator))),
+            PeerRequest::InGrace => {
+                let is_in_grace = coordinator.restart.grace_began.lock().is_some();
+                reply.send(response::yes_or_no(is_in_grace));
+            }
+            PeerRequest::Space(report) => {
+                reply.send(self.as_member(|node| free_space::on_report(node, from, report)))
+            }
+            PeerRequest::SpaceForLoad { bytes } => {
+                reply.send(self.as_member(|node| free_space::on_load(node, bytes)))
+            }
+            PeerRequest::HasApplied { node: id, index } => {
+                let is_meant = id == coordinator.settings.node_id;
+                reply.send(self.as_member(|node| free_space::on_applied(node, is_meant, index)));
+            }
+            PeerRequest::History(_) | PeerRequest::Links | PeerRequest::Reaped(_) => {
+                self.pass_to_membership(request.encode(), reply)
+            }
+            PeerRequest::Readiness => self.read_index(ReadLevel::Weak, false, reply),
+        }
+    }
+
+    fn snapshot(
+        &self,
+        from: NodeId,
+        header: Vec<u8>,
+        source: &mut dyn SnapshotSource,
+    ) -> Result<Vec<u8>, String> {
+        let node =
+            self.coordinator.replica.member().ok_or_else(|| Error::StoreNotOpen.to_string())?;
+        let dir = &self.coordinator.settings.data_dir;
+        snapshot_in::receive_confirming(node, dir, &from, &header, source, &|snapshot, source| {
+            free_space::others_have(&self.coordinator, snapshot, source)
+        })
+    }
+
+    fn fetch(
+        &self,
+        from: NodeId,
+        callers: &Callers,
+        wanted: &[u8],
+        feed: &mut dyn Feed,
+    ) -> Result<(), String> {
+        let coordinator = &self.coordinator;
+        let request = FetchRequest::decode(wanted);
+        match access::fetcher(request) {
+            Fetcher::AnyNode => {}
+            Fetcher::Voter if self.is_voter(&from.0) => {}
+            Fetcher::User(operation) if peer_users::permits(&self.access, callers, operation) => {}
+            Fetcher::Voter | Fetcher::User(_) => return Err(UNAUTHORIZED.to_owned()),
+            Fetcher::Leader => {
+                let node = coordinator.replica.member();
+                let leader = node.ok_or_else(|| Error::StoreNotOpen.to_string())?.known_leader();
+                if leader.is_none_or(|(id, _)| *id != *from.0) {
+                    return Err("only the leader may fetch the log".to_owned());
+                }
+            }
+        }
+        let text = |error: std::io::Error| error.to_string();
+        match request {
+            FetchRequest::Backup(options) => {
+                backup::serve(coordinator, options, feed).map_err(|error| error.to_string())
+            }
+            FetchRequest::Log(request) => log_fetch::serve(coordinator, request, feed),
+            FetchRequest::BackupNow(timeout) | FetchRequest::LastBackup(timeout) => {
+                backup_now::serve(coordinator, timeout, feed).map_err(text)
+            }
+            FetchRequest::GoesOn => backup_now::serve_goes_on(coordinator, feed).map_err(text),
+        }
+    }
+}
+
+impl Inbound {
+    fn plain_call(&self, from: Option<NodeId>, call: Call, callers: Callers, reply: AnswerSender) {
+        let reply = peer_users::audited(&self.access, &call, &callers, reply);
+        match call {
             Call::Meta => reply.send(CallAnswer::Meta(self.coordinator.meta())),
             Call::Extensions => {
                 reply.send(CallAnswer::Extensions((*extensions::offered()).clone()))
             }
-            Call::Write(write) => self.write(write, &call.callers, reply),
-            Call::Read(read) => delegated_read::serve(&self.coordinator, read, call.callers, reply),
-            // `Call::Activity` also carries three unrelated requests, told apart by their text.
-            Call::Activity(request) if request == fleet::FLEET_REQUEST => {
-                let fleet = serde_json::Value::from(fleet::own(&self.coordinator));
-                reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
-            }
-            Call::Activity(request) if request == super::restart::GRACE_REQUEST => {
-                let is_in_grace = self.coordinator.restart.grace_began.lock().is_some();
-                reply.send(if is_in_grace { CallAnswer::Done } else { CallAnswer::Stream(vec![]) });
-            }
-            Call::Activity(request) if request.starts_with(free_space::PREFIX) => {
-                let request = &request[free_space::PREFIX.len()..];
-                reply.send(free_space::respond(&self.coordinator, from, request));
-            }
-            Call::Activity(request) => {
-                activity::serve(&self.coordinator, &self.access, &call.callers, &request, reply)
-            }
+            Call::Write(write) => self.write(write, &callers, reply),
+            Call::Read(read) => delegated_read::serve(&self.coordinator, read, callers, reply),
             Call::ReadIndex { level, purpose: _ } => self.read_index(level, true, reply),
             Call::Turn { id, step } => self.write_lock(id, step, reply),
             Call::HoldWriteLock { id } => {
@@ -152,7 +214,7 @@ impl Service for Inbound {
             }
             Call::Stream(request) => match self.coordinator.parts.relay.get() {
                 Some(receiver) => {
-                    let caller = call.callers.as_slice().first().cloned().unwrap_or_default();
+                    let caller = callers.as_slice().first().cloned().unwrap_or_default();
                     receiver(caller, request, reply);
                 }
                 None => reply.send(not_ready("store not open")),
@@ -187,7 +249,7 @@ impl Service for Inbound {
             }
             Call::Hash { .. } | Call::Digests { .. } | Call::Outvoted { .. } => {
                 reply.send(match self.coordinator.replica.opened() {
-                    Some(node) => verify::respond(node, &call.call),
+                    Some(node) => verify::respond(node, &call),
                     None => not_ready("store not open"),
                 });
             }
@@ -200,65 +262,24 @@ impl Service for Inbound {
                 let text = "the node is restoring a backup, and takes members afterwards".into();
                 reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::Unknown, text }));
             }
-            // `Fate` asks whether an entry is applied. With index 0 it is a probe for `/readyz`.
-            probe @ Call::Fate { .. } if probe == readiness::PROBE => {
-                self.read_index(ReadLevel::Weak, false, reply)
+            Call::Fate { entry } => {
+                reply.send(self.as_member(|node| CallAnswer::Fate(suspect::fate(node, entry))))
             }
-            Call::Fate { entry } => reply.send(match self.coordinator.replica.member() {
-                Some(node) => CallAnswer::Fate(suspect::fate(node, entry)),
-                None => not_ready("store not open"),
-            }),
-            other => match self.coordinator.parts.membership.get() {
-                Some(membership) => {
-                    membership.answer(other, Box::new(|response| reply.send(response)))
-                }
-                None => reply.send(not_ready("store not open")),
-            },
+            other => self.pass_to_membership(other, reply),
         }
     }
 
-    fn snapshot(
-        &self,
-        from: NodeId,
-        header: Vec<u8>,
-        source: &mut dyn SnapshotSource,
-    ) -> Result<Vec<u8>, String> {
-        let node =
-            self.coordinator.replica.member().ok_or_else(|| Error::StoreNotOpen.to_string())?;
-        let dir = &self.coordinator.settings.data_dir;
-        snapshot_in::receive_confirming(node, dir, &from, &header, source, &|snapshot, source| {
-            free_space::others_have(&self.coordinator, snapshot, source)
-        })
+    fn pass_to_membership(&self, call: Call, reply: AnswerSender) {
+        match self.coordinator.parts.membership.get() {
+            Some(membership) => membership.answer(call, Box::new(|response| reply.send(response))),
+            None => reply.send(not_ready("store not open")),
+        }
     }
 
-    fn fetch(
-        &self,
-        from: NodeId,
-        callers: &Callers,
-        wanted: &[u8],
-        feed: &mut dyn Feed,
-    ) -> Result<(), String> {
-        if let Some(request) = wanted.strip_prefix(log_fetch::PREFIX) {
-            return log_fetch::serve(&self.coordinator, &from, request, feed);
-        }
-        let text = |error: std::io::Error| error.to_string();
-        // A stopping node asks whether this member keeps running, which needs no permission.
-        if wanted == backup_now::GOES_ON {
-            return backup_now::serve_goes_on(&self.coordinator, feed).map_err(text);
-        }
-        // A voter that is stopping may demand a last backup without a user's permission.
-        let for_stop = wanted.strip_prefix(backup_now::FOR_STOP).filter(|_| self.is_voter(&from.0));
-        if for_stop.is_none() && !peer_users::permits(&self.access, callers, Operation::Backup) {
-            return Err(UNAUTHORIZED.to_owned());
-        }
-        if let Some(timeout) = for_stop.or(wanted.strip_prefix(backup_now::FOR_CLIENT)) {
-            return backup_now::serve(&self.coordinator, timeout, feed).map_err(text);
-        }
-        backup::serve(&self.coordinator, wanted, feed).map_err(|error| error.to_string())
+    fn as_member(&self, respond: impl FnOnce(&NodeHandle) -> CallAnswer) -> CallAnswer {
+        self.coordinator.replica.member().map_or_else(|| not_ready("store not open"), respond)
     }
-}
 
-impl Inbound {
     /// This node, if it leads and can serve. `None`: the call is answered with the reason why not.
     fn leading(&self, reply: AnswerSender) -> Option<(&NodeHandle, AnswerSender)> {
         let refusal = match self.coordinator.replica.node() {
@@ -367,11 +388,9 @@ impl Inbound {
         let leader = node.clone();
         let taken = Box::new(move |index| {
             reply.send(match index {
-                Ok(index) => Stamp::attach(&leader, || CallAnswer::Readable {
-                    term: leader.term(),
-                    index,
-                    // Here `logged` is a flag: `Some` says that the lock was not granted.
-                    logged: (!leader.is_write_lock_of(id)).then_some(index),
+                Ok(index) => Stamp::attach(&leader, || {
+                    let term = leader.term();
+                    LockDecision { term, index, is_granted: leader.is_write_lock_of(id) }.encode()
                 }),
                 Err(error) => failure(&coordinator, &error),
             });

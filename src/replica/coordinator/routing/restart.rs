@@ -6,9 +6,10 @@
 //! which a node that stops without that delay finishes the work of its clients.
 
 use crate::coordinator::machine::ElectionWait;
+use crate::coordinator::messages::PeerRequest;
 use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::{Coordinator, ReportStatus};
-use ferrolite_transport::net::call::{Call, CallAnswer};
+use ferrolite_transport::net::call::CallAnswer;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,8 +19,6 @@ use std::time::{Duration, Instant};
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(1);
 /// Without `-http-shutdown-delay`, a driver's request waits this long for a store that opens.
 const OPEN_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Asks a member whether it is in its grace period. It responds with `Done` if so.
-pub(super) const GRACE_REQUEST: &str = "in-grace";
 
 pub struct Restart {
     replica: Arc<LocalReplica>,
@@ -117,7 +116,7 @@ impl Coordinator {
         let (response_tx, response_rx) = crossbeam_channel::bounded(members.len());
         for peer in members.iter().filter(|it| *it.id.0 != *self.settings.node_id) {
             let response_tx = response_tx.clone();
-            let call = Call::Activity(GRACE_REQUEST.to_owned());
+            let call = PeerRequest::InGrace;
             let on_response = Box::new(move |response| _ = response_tx.send(response));
             net.call(&peer.address, call, timeout, on_response);
         }

@@ -12,6 +12,7 @@ use crate::coordinator::access::error_of;
 use crate::coordinator::contention::statement_locks::Passed;
 use crate::coordinator::machine::lease::{Lease, RENEW_INTERVAL};
 use crate::coordinator::machine::lock_table::Pass;
+use crate::coordinator::messages::response::LockDecision;
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::write::submit::Submission;
@@ -183,15 +184,17 @@ impl Claim {
             Ok(Route::Leader(leader)) => {
                 let coordinator = Arc::clone(&self.0.coordinator);
                 let on_response = Box::new(move |response| match Stamp::detach(response) {
-                    (Ok(CallAnswer::Readable { term, index, logged }), stamp) => {
+                    (Ok(response), stamp) => {
+                        let Some(decision) = LockDecision::decode(&response) else {
+                            return granted(Err(error_of(Ok(response), Operation::Execute)));
+                        };
+                        let LockDecision { term, index, is_granted } = decision;
                         let index = stamp.map_or(index, |stamp| index.max(stamp.index()));
                         coordinator.replica.reading_node().hear_commit(term, index);
-                        // The leader sets `logged` to say that it has not granted the lock.
-                        let granted_in = logged.is_none().then_some(term);
+                        let granted_in = is_granted.then_some(term);
                         granted(Ok(LockResponse { index, stamp, granted_in }));
                     }
                     (Err(_), _) => granted(Err(Error::NotLeader)),
-                    (response, _) => granted(Err(error_of(response, Operation::Execute))),
                 });
                 let call = Call::Turn { id: self.0.id, step: WriteLockStep::Take };
                 let call = call.in_name_of(self.0.callers.clone());

@@ -1,8 +1,8 @@
 //! What nodes tell and ask each other about the space on their disks (`node::space::free_space`).
 //!
-//! The messages travel as `Call::Activity`: a prefix, and JSON with new keys only. They go only to
-//! builds that know feature level 6, which the handshake tells. Nodes trust each other with them.
+//! The requests go only to builds that know feature level 6, which the handshake tells.
 
+use crate::coordinator::messages::PeerRequest;
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::{Coordinator, Error, ReportStatus};
 use crate::node::NodeHandle;
@@ -10,15 +10,10 @@ use crate::node::snapshots::snapshot_in;
 use crate::node::space::free_space::SpaceReport;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::SnapshotHeader;
-use ferrolite_transport::net::call::{
-    Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
-};
+use ferrolite_transport::net::call::{CallAnswer, CallFailure, FailureKind, not_ready, refused};
 use ferrolite_transport::net::{NetHandle, SnapshotSource};
 use raft::{Membership, NodeId, Suffrage};
-use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-
-pub(in crate::coordinator) const PREFIX: &str = "room ";
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two reports of free space that has hardly changed.
@@ -26,10 +21,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// A voter may apply the snapshot's last entry a moment after the leader.
 const CONFIRM_ATTEMPTS: u32 = 3;
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(200);
-
-fn call(message: &Value) -> Call {
-    Call::Activity(format!("{PREFIX}{message}"))
-}
 
 fn understands(net: &NetHandle, id: &str) -> bool {
     let profile = net.builds().of(&NodeId(id.into()));
@@ -59,42 +50,34 @@ impl Reporter {
         });
         if !is_known && state.raft.status.lock().voter && understands(net, &id) {
             self.last = Some((term, now, Instant::now()));
-            let report = json!({
-                "has": now.bytes,
-                "log": now.log_bytes,
-                "size": now.database_bytes,
-                "stalled": now.is_stalled,
-            });
             // A lost report is followed by the next one.
-            net.call(&address, call(&report), CALL_TIMEOUT, Box::new(drop));
+            net.call(&address, PeerRequest::Space(now), CALL_TIMEOUT, Box::new(drop));
         }
     }
 }
 
-/// Responds to another node. `message` follows the prefix.
-pub(in crate::coordinator) fn respond(
-    coordinator: &Coordinator,
+pub(in crate::coordinator) fn on_report(
+    node: &NodeHandle,
     from: Option<NodeId>,
-    message: &str,
+    report: SpaceReport,
 ) -> CallAnswer {
-    let Some(node) = coordinator.replica.member() else { return not_ready("store not open") };
-    let message: Value = serde_json::from_str(message).unwrap_or_default();
-    if let Some((bytes, from)) = message["has"].as_u64().zip(from) {
-        let is_stalled = message["stalled"] == true;
-        let log_bytes = message["log"].as_u64().unwrap_or(bytes);
-        let database_bytes = message["size"].as_u64().unwrap_or(u64::MAX);
-        let report = SpaceReport { bytes, log_bytes, database_bytes, is_stalled };
-        node.shared().hear_space(&from.0, report);
-        return CallAnswer::Done;
-    }
-    if let Some(bytes) = message["load"].as_u64() {
-        let refusal = |text| CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text });
-        return node.check_space("the load", bytes).map_or_else(refusal, |()| CallAnswer::Done);
-    }
-    let Some(index) = message["applied"].as_u64() else { return refused("unknown question") };
-    let is_sound = message["node"] == coordinator.settings.node_id.as_str()
-        && !node.is_quarantined()
-        && !node.shared().damage.is_proven();
+    let Some(from) = from else { return refused("unknown question") };
+    node.shared().hear_space(&from.0, report);
+    CallAnswer::Done
+}
+
+pub(in crate::coordinator) fn on_load(node: &NodeHandle, bytes: u64) -> CallAnswer {
+    let refusal = |text| CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text });
+    node.check_space("the load", bytes).map_or_else(refusal, |()| CallAnswer::Done)
+}
+
+/// `is_meant`: this node has the id that the caller expects at its address.
+pub(in crate::coordinator) fn on_applied(
+    node: &NodeHandle,
+    is_meant: bool,
+    index: u64,
+) -> CallAnswer {
+    let is_sound = is_meant && !node.is_quarantined() && !node.shared().damage.is_proven();
     // A node that waits for disk space loses nothing, and may wait until the caller is back.
     // But two of them must not give up their databases, each relying on the other.
     let is_in_log = node.shared().space.stall().is_some()
@@ -113,7 +96,7 @@ pub(in crate::coordinator) fn check_load(
 ) -> Result<(), Error> {
     let checked = match coordinator.route() {
         Ok(Route::Here(node)) => node.check_space("the load", bytes),
-        _ => match ask_leader(coordinator, &json!({"load": bytes})) {
+        _ => match ask_leader(coordinator, PeerRequest::SpaceForLoad { bytes }) {
             Some(CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text })) => Err(text),
             // The parts find out whether there is a leader.
             _ => Ok(()),
@@ -122,10 +105,10 @@ pub(in crate::coordinator) fn check_load(
     checked.map_err(Error::NoSpace)
 }
 
-fn ask_leader(coordinator: &Coordinator, message: &Value) -> Option<CallAnswer> {
+fn ask_leader(coordinator: &Coordinator, request: PeerRequest) -> Option<CallAnswer> {
     let net = coordinator.parts.net.get()?;
     let (_, address) = coordinator.leader().filter(|(id, _)| understands(net, id))?;
-    net.call_wait(&address, call(message), CALL_TIMEOUT).ok()
+    net.call_wait(&address, request, CALL_TIMEOUT).ok()
 }
 
 /// Whether a quorum of other voters is healthy and has all that the snapshot holds. Blocks.
@@ -143,12 +126,13 @@ pub(in crate::coordinator) fn others_have(
     let voters = || membership.members().iter().filter(|it| it.suffrage == Suffrage::Voter);
     let others = voters().filter(|it| *it.id.0 != *coordinator.settings.node_id);
     let confirming = others.filter(|voter| {
-        let question = json!({"applied": snapshot.applied.index.0, "node": &*voter.id.0});
+        let index = snapshot.applied.index.0;
+        let question = PeerRequest::HasApplied { node: voter.id.0.to_string(), index };
         (0..CONFIRM_ATTEMPTS).any(|attempt| {
             std::thread::sleep(CONFIRM_INTERVAL * attempt);
             source.keep_alive();
             matches!(
-                net.call_wait(&voter.address, call(&question), CALL_TIMEOUT),
+                net.call_wait(&voter.address, question.clone(), CALL_TIMEOUT),
                 Ok(CallAnswer::Done)
             )
         })

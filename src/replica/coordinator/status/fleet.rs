@@ -2,14 +2,12 @@
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::activity::RESPONSE_TIME;
-use ferrolite_transport::net::call::{Call, CallAnswer};
+use crate::coordinator::messages::PeerRequest;
+use ferrolite_transport::net::call::CallAnswer;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Travels as `Call::Activity`. Nodes trust each other with it, and an earlier release refuses it.
-pub(in crate::coordinator) const FLEET_REQUEST: &str = r#"["edges",""]"#;
 
 /// Lists the edge replicas that follow this node.
 pub(crate) type ListFleet = Box<dyn Fn() -> Vec<Value> + Send + Sync>;
@@ -43,8 +41,7 @@ impl Coordinator {
                     None => collector.lock().unreachable.push(id),
                 }
             });
-            let request = Call::Activity(FLEET_REQUEST.to_owned());
-            calls.call(&member.address, request.into(), RESPONSE_TIME, on_response);
+            calls.call(&member.address, PeerRequest::Fleet.into(), RESPONSE_TIME, on_response);
         }
     }
 }

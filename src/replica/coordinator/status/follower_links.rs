@@ -4,11 +4,12 @@
 //! leader is lost. Each probe is a new connection, because a firewall may still pass old ones.
 //! Every follower checks its own direction.
 
+use crate::coordinator::messages::PeerRequest;
+use crate::coordinator::messages::response::HistoryReport;
 use crate::node::NodeHandle;
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_transport::net::{Call, CallAnswer, NetHandle};
+use ferrolite_transport::net::NetHandle;
 use raft::{Member, Suffrage};
-use serde_json::Value;
 use std::io;
 use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
@@ -95,9 +96,8 @@ impl Watch {
     /// How long the leader has not heard the peer. Releases up to 0.5.0 do not tell that.
     fn silence_at_leader(&self, peer: &Member) -> Option<Duration> {
         let (_, leader) = self.node.known_leader()?;
-        let response = self.net.call_wait(&leader, Call::History("{}".to_owned()), ASK_TIMEOUT);
-        let Ok(CallAnswer::History(text)) = response else { return None };
-        let response: Value = serde_json::from_str(&text).ok()?;
-        response["silent_ms"][&*peer.id.0].as_u64().map(Duration::from_millis)
+        let response = self.net.call_wait(&leader, PeerRequest::Links, ASK_TIMEOUT);
+        let report = HistoryReport::decode(response.as_ref().ok());
+        report.silent_ms.get(&*peer.id.0).copied().map(Duration::from_millis)
     }
 }
