@@ -16,6 +16,8 @@ use crate::params::{Flag, Params};
 use crate::router::Route;
 use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Operation, Permission};
 use ferrolite_base::command::Grants;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::audit;
 use ferrolite_replica::coordinator::Coordinator;
 use std::io;
@@ -39,20 +41,21 @@ pub fn start(
     }
     let coordinator = Arc::downgrade(coordinator);
     let mut seen = 0;
-    let run = move || {
-        while let Some(coordinator) = coordinator.upgrade().filter(|_| !engine.has_stopped()) {
-            audit::report_omitted();
-            let version = access.version();
-            // Not only after a change: what was let in just before it may begin later.
-            if version > 0 {
-                coordinator.cancel_revoked();
-                engine.check_authorizations(std::mem::replace(&mut seen, version) != version);
-            }
-            drop(coordinator);
-            std::thread::sleep(INTERVAL);
+    Periodic::start(Thread::new("revoke", OnPanic::Abort), Cancel::default(), move |cancel| {
+        let Some(coordinator) = coordinator.upgrade().filter(|_| !engine.has_stopped()) else {
+            cancel.cancel();
+            return Duration::ZERO;
+        };
+        audit::report_omitted();
+        let version = access.version();
+        // Not only after a change: what was let in just before it may begin later.
+        if version > 0 {
+            coordinator.cancel_revoked();
+            engine.check_authorizations(std::mem::replace(&mut seen, version) != version);
         }
-    };
-    std::thread::Builder::new().name("revoke".into()).spawn(run).map(drop)
+        INTERVAL
+    })?;
+    Ok(())
 }
 
 #[derive(Clone, Copy)]

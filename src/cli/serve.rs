@@ -10,9 +10,9 @@ use ferrolite_base::config::{
     warnings,
 };
 use ferrolite_base::sys::machine::prepare_process;
+use ferrolite_base::sys::thread::{self, OnPanic};
 use ferrolite_base::telemetry::logging::{self, complain};
 use ferrolite_sql::sqlite::version::sqlite_version;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(super) const COMMAND: Command = Command {
     summary: "run a node",
@@ -108,8 +108,7 @@ fn run(program: &str, mut raw: RawFlags) -> i32 {
         return MISUSED;
     }
     let serve = || server::serve(&ServerConfig::new(config, &raw), &launch);
-    // A panic ends the process as on any other thread that the node needs.
-    catch_unwind(AssertUnwindSafe(serve)).unwrap_or_else(|_| std::process::abort())
+    thread::run(OnPanic::Abort, serve)
 }
 
 /// A line for each value that the command line does not show.

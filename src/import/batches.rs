@@ -12,6 +12,7 @@ use crate::message::{Message, counted};
 use crate::target::{Sql, Target};
 use crossbeam_channel::{Sender, bounded};
 use ferrolite_base::command::Value;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::language::quote::identifier;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -263,7 +264,7 @@ pub fn write_rows<T: Target>(
         let joined = Arc::new(AtomicUsize::new(1));
         let wanted = Arc::clone(&joined);
         let reading =
-            thread::Builder::new().name("tabular".into()).spawn_scoped(scope, move || {
+            Thread::new("tabular", OnPanic::FailRequest).spawn_scoped(scope, move || {
                 let mut batcher = Batcher { batch_tx, batch: None, full: Vec::new(), wanted };
                 if let Err(error) = read(&mut batcher) {
                     batcher.send();

@@ -98,6 +98,7 @@ use ferrolite_base::sys::admission::LARGE_RESULTS_MAX;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::machine::systemd;
 use ferrolite_base::sys::reload::Reloader;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::sys::{budget, busy_poll};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::tls::{NodeCertificates, NodeTls};
@@ -118,7 +119,6 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 /// The pause between attempts to bind a port, which an earlier process may still hold.
@@ -260,7 +260,7 @@ impl Events {
             second_signal: second_signal.clone(),
         };
         let waiting = Arc::clone(&events.waiting);
-        Builder::new().name("signals".into()).stack_size(128 * 1024).spawn(move || {
+        Thread::new("signals", OnPanic::Abort).stack_size(128 * 1024).spawn(move || {
             let mut received = signals.forever();
             let mut next_stop = || loop {
                 match received.next() {
@@ -308,7 +308,7 @@ impl Events {
         }
         std::thread::scope(|scope| {
             let (starting, ended) = bounded::<()>(0);
-            let watching = scope.spawn(move || {
+            let watching = Thread::new("address", OnPanic::Abort).spawn_scoped(scope, move || {
                 let mut has_moved = false;
                 while ended
                     .recv_timeout(lan_address::POLL_INTERVAL)
@@ -324,7 +324,7 @@ impl Events {
             });
             let started = start();
             drop(starting);
-            (started, watching.join().expect("the watch does not panic"))
+            (started, watching.is_ok_and(|it| it.join().expect("a panic aborts")))
         })
     }
 
@@ -510,7 +510,7 @@ impl Server {
     ) -> Option<Sender<()>> {
         let node = self.core.node.handle();
         let (done_tx, done_rx) = bounded::<()>(1);
-        let watch = Builder::new().name("stop".into()).stack_size(128 * 1024).spawn(move || {
+        let watch = Thread::new("stop", OnPanic::Abort).stack_size(128 * 1024).spawn(move || {
             if done_rx.recv_deadline(began + limit) != Err(RecvTimeoutError::Timeout) || !is_stuck() {
                 return;
             }

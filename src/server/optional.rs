@@ -2,11 +2,12 @@
 //! cut, for example, and that must not keep a node with data from serving.
 
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::coordinator::Coordinator;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -52,7 +53,7 @@ impl<T: Send + 'static> Optional<T> {
                 *started.lock() = attempt;
             }
         };
-        let retrying = Builder::new().name(alarm.row().name.into()).spawn(retry);
+        let retrying = Thread::new(alarm.row().name, OnPanic::Alarm).spawn(retry);
         Ok(Optional { retrying: Some(retrying?), ..service })
     }
 

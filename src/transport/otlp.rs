@@ -7,11 +7,11 @@
 use crate::client::{Answer, Client, ClientSettings, TlsSettings};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::machine::process;
+use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::vars;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The limit for one report, also for the last one at a stop.
@@ -32,8 +32,13 @@ pub struct OtlpSettings {
 
 /// The running thread.
 pub struct Otlp {
-    stopped: Cancel,
-    join: JoinHandle<()>,
+    poller: Periodic,
+    exporter: Arc<Exporter>,
+}
+
+struct Exporter {
+    client: Client,
+    settings: OtlpSettings,
     error: Arc<Mutex<Option<String>>>,
 }
 
@@ -50,52 +55,49 @@ impl Otlp {
             target: "otlp",
             "reporting metrics to {} every {:?}", settings.endpoint, settings.interval
         );
-        let stopped = Cancel::default();
-        let error = Arc::default();
-        let ends = stopped.clone();
-        let shown = Arc::clone(&error);
-        let join = Builder::new()
-            .name("otlp".into())
-            .stack_size(512 * 1024)
-            .spawn(move || run(&client, &settings, &ends, &shown))
-            .map_err(|error| error.to_string())?;
-        Ok(Otlp { stopped, join, error })
+        let exporter = Arc::new(Exporter { client, settings, error: Arc::default() });
+        let polled = Arc::clone(&exporter);
+        let thread = Thread::new("otlp", OnPanic::Alarm).stack_size(512 * 1024);
+        let mut is_first = true;
+        let poller = Periodic::start(thread, Cancel::default(), move |_| {
+            if !std::mem::take(&mut is_first) {
+                export(&polled);
+            }
+            polled.settings.interval
+        });
+        Ok(Otlp { poller: poller.map_err(|error| error.to_string())?, exporter })
     }
 
     /// A function that tells why the last report has failed.
     #[doc(hidden)]
     pub fn last_error(&self) -> impl Fn() -> Option<String> + use<> {
-        let error = Arc::clone(&self.error);
+        let error = Arc::clone(&self.exporter.error);
         move || error.lock().clone()
     }
 
     /// Sends a last report.
-    pub fn stop(self) {
-        self.stopped.cancel();
-        let _ = self.join.join();
+    pub fn stop(mut self) {
+        if self.poller.stop() {
+            export(&self.exporter);
+        }
     }
 }
 
-fn run(client: &Client, settings: &OtlpSettings, stopped: &Cancel, shown: &Mutex<Option<String>>) {
+fn export(exporter: &Exporter) {
+    let Exporter { client, settings, error: shown } = exporter;
     let scheme = if settings.tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}/v1/metrics", settings.endpoint);
-    loop {
-        let is_last = stopped.sleep(settings.interval);
-        let body = report(settings, SystemTime::now()).to_string();
-        let request = client.post(&url).header("Content-Type", "application/json");
-        let sent = request.body(body.as_bytes()).timeout(REPORT_TIME_MAX).attempts(1).send();
-        let failed = sent.and_then(Answer::ok).err();
-        if let Some(error) = failed.as_ref().filter(|_| shown.lock().is_none()) {
-            log::warn!(
-                target: "otlp",
-                "error exporting metrics: {error}. The collector must take OTLP over HTTP there, usually at port 4318"
-            );
-        }
-        *shown.lock() = failed.map(|error| format!("metrics are not exported: {error}"));
-        if is_last {
-            return;
-        }
+    let body = report(settings, SystemTime::now()).to_string();
+    let request = client.post(&url).header("Content-Type", "application/json");
+    let sent = request.body(body.as_bytes()).timeout(REPORT_TIME_MAX).attempts(1).send();
+    let failed = sent.and_then(Answer::ok).err();
+    if let Some(error) = failed.as_ref().filter(|_| shown.lock().is_none()) {
+        log::warn!(
+            target: "otlp",
+            "error exporting metrics: {error}. The collector must take OTLP over HTTP there, usually at port 4318"
+        );
     }
+    *shown.lock() = failed.map(|error| format!("metrics are not exported: {error}"));
 }
 
 /// The message `ExportMetricsServiceRequest` as JSON.

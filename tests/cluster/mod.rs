@@ -26,6 +26,7 @@ mod loads;
 mod maintenance;
 mod monitoring;
 mod old_objects;
+mod panics;
 mod probes;
 mod rebuilt;
 mod recovery;

@@ -133,6 +133,7 @@ const PARTS: &[(&str, &[&str])] = &[
             "mutant",
             "random",
             "cancel",
+            "thread",
             "reload",
             "access",
             "durable",
@@ -310,6 +311,35 @@ fn banned_words_do_not_occur() {
                     breaches.push(format!("{}:{number}: `{word}`: {instead}", source.path));
                 }
             }
+        }
+    }
+    report(&breaches);
+}
+
+/// Whether a line starts a thread, or imports the means for it, without `sys::thread`.
+fn starts_a_thread(line: &str) -> bool {
+    let imports = |item| line.contains("thread::{") && names(line, item);
+    ["thread::Builder", "thread::spawn", "scope.spawn"].iter().any(|word| names(line, word))
+        || imports("Builder")
+        || imports("spawn")
+}
+
+#[test]
+fn the_server_starts_its_threads_in_one_place() {
+    assert!(starts_a_thread("use std::thread::{self, Builder};"));
+    assert!(starts_a_thread("std::thread::spawn(work);"));
+    assert!(!starts_a_thread("thread.spawn(work)"));
+    let mut breaches = Vec::new();
+    for source in sources(&["src"]) {
+        let is_client = lives_in(&source.path, "src/cli") && source.path != "src/cli/serve.rs";
+        if is_client || source.path == "src/base/sys/thread.rs" {
+            continue;
+        }
+        for (number, _) in source.code().into_iter().filter(|(_, line)| starts_a_thread(line)) {
+            breaches.push(format!(
+                "{}:{number}: use sys::thread::Thread, and choose what a panic does",
+                source.path
+            ));
         }
     }
     report(&breaches);

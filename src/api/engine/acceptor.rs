@@ -14,6 +14,7 @@ use super::slots::{LATE, NEVER, Phase};
 use super::socket::Socket;
 use super::worker::Worker;
 use ferrolite_base::sys::descriptors;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with};
@@ -251,8 +252,8 @@ impl Acceptor {
         let is_running = &self.shared.spare.is_running;
         if self.shared.pool.is_exhausted() && !is_running.swap(true, Ordering::AcqRel) {
             let worker = Worker::new(Arc::clone(&self.shared), Arc::default());
-            let thread = std::thread::Builder::new().stack_size(WORKER_STACK_BYTES);
-            let started = thread.name("http-spare".to_owned()).spawn(move || worker.run_spare());
+            let thread = Thread::new("http-spare", OnPanic::Abort).stack_size(WORKER_STACK_BYTES);
+            let started = thread.spawn(move || worker.run_spare());
             if started.is_err() {
                 is_running.store(false, Ordering::Release);
             }
@@ -280,8 +281,7 @@ impl Acceptor {
         let stat = shared.pool.started();
         let worker = Worker::new(shared, Arc::clone(&stat));
         self.workers_named += 1;
-        let started = std::thread::Builder::new()
-            .name(format!("http-{}", self.workers_named))
+        let started = Thread::new(&format!("http-{}", self.workers_named), OnPanic::Abort)
             .stack_size(WORKER_STACK_BYTES)
             .spawn(move || worker.run());
         match started {

@@ -3,6 +3,7 @@
 
 use super::config::WORKER_STACK_BYTES;
 use super::shared::{EngineShared, WorkerJob};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::sync::{Arc, Weak};
 
 pub(crate) type Work = Box<dyn FnOnce() + Send>;
@@ -40,8 +41,9 @@ impl Executor {
             Some(Some(shared)) => shared.post(WorkerJob::Run(work)),
             Some(None) => {}
             None => {
-                let thread = std::thread::Builder::new().stack_size(WORKER_STACK_BYTES);
-                if let Err(error) = thread.name("http-work".to_owned()).spawn(work) {
+                let thread =
+                    Thread::new("http-work", OnPanic::FailRequest).stack_size(WORKER_STACK_BYTES);
+                if let Err(error) = thread.spawn(work) {
                     log::warn!("a request was dropped, because no thread can be started: {error}");
                 }
             }

@@ -7,6 +7,7 @@ use super::executor::Executor;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{CUT, Phase, STOP, WRITABLE};
 use ferrolite_base::sys::descriptors;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use rustix::net::sockopt;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -60,9 +61,7 @@ impl Engine {
         let mut acceptor = Acceptor::new(Arc::clone(&shared), listeners)?;
         let mut engine = Engine { shared, acceptor: None, addresses };
         acceptor.start_workers()?;
-        let thread = std::thread::Builder::new()
-            .name("http-accept".to_owned())
-            .spawn(move || acceptor.run())?;
+        let thread = Thread::new("http-accept", OnPanic::Abort).spawn(move || acceptor.run())?;
         engine.acceptor = Some(thread);
         Ok(engine)
     }

@@ -25,6 +25,7 @@ use super::responder::{Completion, run_handler};
 use super::slots::ConnToken;
 use super::{Handler, Headers, HttpRequest, Responder, Response, ResponseBody};
 use crossbeam_channel::{Receiver, Sender, bounded, select};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -213,7 +214,7 @@ impl Drop for Engine {
 }
 
 fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(name).stack_size(WORKER_STACK_BYTES).spawn(run)
+    Thread::new(&name, OnPanic::Alarm).stack_size(WORKER_STACK_BYTES).spawn(run)
 }
 
 /// Takes requests from the crate and sends them to the workers until the engine stops.

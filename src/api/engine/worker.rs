@@ -116,7 +116,9 @@ impl Worker {
             let yielded = matches!(job, WorkerJob::Signal(_, RESUME));
             match job {
                 WorkerJob::Completion(token, completion) => {
-                    if self.shared.slots.deliver(token, completion) {
+                    // If the client has gone, this drops what its request owns.
+                    let deliver = AssertUnwindSafe(|| self.shared.slots.deliver(token, completion));
+                    if catch_unwind(deliver).unwrap_or(false) {
                         self.signal(token, COMPLETED);
                     }
                 }
@@ -175,7 +177,8 @@ impl Worker {
                         if closed.as_ref().is_some_and(|conn| conn.waits_for_permit()) {
                             self.shared.handshake_queue.call_next(&self.shared);
                         }
-                        drop(closed);
+                        // It may own the state of a request, whose panic must not end the process.
+                        let _ = catch_unwind(AssertUnwindSafe(|| drop(closed)));
                     }
                 }
             }

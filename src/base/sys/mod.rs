@@ -12,6 +12,7 @@
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread polls for work for a moment before it sleeps
 //! - [`cancel`], [`random`]: cancellation, random numbers
+//! - `thread`: starts threads, and decides what their panics do
 //! - `oneshot`: a thread waits for a callback
 //! - `clock`, `mutant`: the time and deliberate faults, which the simulator controls
 
@@ -35,3 +36,4 @@ mod reservations;
 pub(crate) mod semaphore;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod thread;

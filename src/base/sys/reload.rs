@@ -4,6 +4,7 @@
 //! polls the files and calls the functions. If a new file is wrong, the part goes on with what
 //! it has, and the error is an alarm until a later attempt succeeds.
 
+use super::thread::{OnPanic, Thread};
 use parking_lot::{Condvar, Mutex};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -94,15 +95,13 @@ impl Reloader {
     pub fn start() -> io::Result<Reloader> {
         let reloader = Reloader::default();
         let shared = Arc::clone(&reloader.shared);
-        std::thread::Builder::new().name("reload".into()).stack_size(256 * 1024).spawn(
-            move || {
-                let mut pause = POLL_INTERVAL;
-                loop {
-                    let is_wanted = shared.wait(pause);
-                    pause = shared.poll(is_wanted);
-                }
-            },
-        )?;
+        Thread::new("reload", OnPanic::Alarm).stack_size(256 * 1024).spawn(move || {
+            let mut pause = POLL_INTERVAL;
+            loop {
+                let is_wanted = shared.wait(pause);
+                pause = shared.poll(is_wanted);
+            }
+        })?;
         Ok(reloader)
     }
 

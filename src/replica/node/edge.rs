@@ -344,6 +344,7 @@ impl EdgeReplica {
     pub fn close(self) {
         let state = &self.handle.state;
         state.signals.stopping.store(true, Ordering::Release);
+        state.stopped.cancel();
         state.copy.pins.cancel();
         self.scrub.thread().unpark();
         let _ = self.scrub.join();

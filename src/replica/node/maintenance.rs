@@ -6,8 +6,10 @@
 use super::history::change_list::{AGE_FOR_RECEIVER, for_receiver};
 use super::threads::applier_thread::now_us;
 use super::{NodeError, NodeHandle};
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
+use crossbeam_channel::select;
 use ferrolite_base::command::{Action, FeatureLevel, KeepChanges, time};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::changes::{self, Delivery};
@@ -15,7 +17,6 @@ use ferrolite_sql::{TEXT_NO_SPACE, has_expired_ids};
 use raft::Index;
 use std::io;
 use std::sync::atomic::Ordering;
-use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// The longest sleep between two checks of the clock and of idle read connections.
@@ -64,65 +65,71 @@ pub enum ReceiverOfChanges {
 
 /// The running thread.
 pub struct Maintenance {
-    /// Dropped to stop it.
-    stop_tx: Sender<()>,
-    join: JoinHandle<()>,
+    poller: Periodic,
 }
 
 impl Maintenance {
     pub fn start(node: NodeHandle, options: MaintenanceOptions) -> io::Result<Maintenance> {
-        let (stop_tx, stop_rx) = bounded(1);
-        let join = Builder::new()
-            .name("maintenance".into())
-            .stack_size(128 * 1024)
-            .spawn(move || run(&node, options, &stop_rx))?;
-        Ok(Maintenance { stop_tx, join })
+        let thread = Thread::new("maintenance", OnPanic::Alarm).stack_size(128 * 1024);
+        let started = Instant::now();
+        let mut jobs = [(Job::Vacuum, started), (Job::Optimize, started)];
+        let poller = Periodic::start(thread, Cancel::default(), move |stop| {
+            poll(&node, options, started, &mut jobs, stop)
+        })?;
+        Ok(Maintenance { poller })
     }
 
     /// Does not wait for a job that is under way.
-    pub fn stop(self) {
-        drop(self.stop_tx);
-        let _ = self.join.join();
+    pub fn stop(mut self) {
+        self.poller.stop();
     }
 }
 
-fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
-    let started = Instant::now();
-    let mut sleep = Duration::ZERO;
-    let mut jobs = [(Job::Vacuum, started), (Job::Optimize, started)];
-    while stop_rx.recv_timeout(sleep) == Err(RecvTimeoutError::Timeout) {
-        node.readers().close_surplus();
-        sleep = match keeps_changes(node, options, stop_rx) {
-            true => POLL_INTERVAL_MAX,
-            // At the start, clients may already wait for it.
-            false => started.elapsed().clamp(LEADER_INTERVAL_MIN, LEADER_INTERVAL),
-        };
-        if node.is_leader() && needs_trimming(node) && propose(node, Action::Barrier, stop_rx) {
-            sleep = TRIM_PAUSE;
-            continue;
-        }
-        let space = &node.shared().space;
-        if space.free_bytes() / 2 < space.disk().min_bytes() {
-            sleep = sleep.min(LEADER_INTERVAL);
-        }
-        for (job, ran) in &mut jobs {
-            let Some(interval) = job.interval(options) else { continue };
-            let wait = job.due_in(node, interval, *ran);
-            if matches!(job, Job::Vacuum) && !(wait.is_zero() && node.is_leader()) {
-                node.shared().alarms.clear(Alarm::VacuumSkipped, "");
-            }
-            sleep = sleep.min(if !wait.is_zero() {
-                wait
-            } else if !node.is_leader() {
-                LEADER_INTERVAL
-            } else if job.run(node, stop_rx) {
-                *ran = Instant::now();
-                interval
-            } else {
-                interval.min(RETRY_INTERVAL)
-            });
-        }
+impl Drop for Maintenance {
+    fn drop(&mut self) {
+        self.poller.cancel();
     }
+}
+
+/// Returns the pause until the next poll. `jobs` says when each has last run.
+fn poll(
+    node: &NodeHandle,
+    options: MaintenanceOptions,
+    started: Instant,
+    jobs: &mut [(Job, Instant)],
+    stop: &Cancel,
+) -> Duration {
+    node.readers().close_surplus();
+    let mut sleep = match keeps_changes(node, options, stop) {
+        true => POLL_INTERVAL_MAX,
+        // At the start, clients may already wait for it.
+        false => started.elapsed().clamp(LEADER_INTERVAL_MIN, LEADER_INTERVAL),
+    };
+    if node.is_leader() && needs_trimming(node) && propose(node, Action::Barrier, stop) {
+        return TRIM_PAUSE;
+    }
+    let space = &node.shared().space;
+    if space.free_bytes() / 2 < space.disk().min_bytes() {
+        sleep = sleep.min(LEADER_INTERVAL);
+    }
+    for (job, ran) in jobs {
+        let Some(interval) = job.interval(options) else { continue };
+        let wait = job.due_in(node, interval, *ran);
+        if matches!(job, Job::Vacuum) && !(wait.is_zero() && node.is_leader()) {
+            node.shared().alarms.clear(Alarm::VacuumSkipped, "");
+        }
+        sleep = sleep.min(if !wait.is_zero() {
+            wait
+        } else if !node.is_leader() {
+            LEADER_INTERVAL
+        } else if job.run(node, stop) {
+            *ran = Instant::now();
+            interval
+        } else {
+            interval.min(RETRY_INTERVAL)
+        });
+    }
+    sleep
 }
 
 /// Only entries remove what has expired, and a leader that refuses writes logs none by itself.
@@ -141,7 +148,7 @@ fn needs_trimming(node: &NodeHandle) -> bool {
 
 /// Whether the list of changes is as the flags want it. If not, and if this node leads, proposes
 /// what is missing.
-fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) -> bool {
+fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop: &Cancel) -> bool {
     let Ok(kept) = changes::kept(node.readers()) else { return false };
     let limits = kept.map_or(KeepChanges::default(), |kept| kept.limits);
     let wait = kept.is_some_and(|kept| kept.sent.is_some());
@@ -170,18 +177,18 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
         _ => return true,
     };
     if node.is_leader() {
-        propose(node, missing, stop_rx);
+        propose(node, missing, stop);
     }
     false
 }
 
 /// Whether the action was done. Does not wait for that if the node stops.
-fn propose(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> bool {
-    try_action(node, action, stop_rx) == Ok(true)
+fn propose(node: &NodeHandle, action: Action, stop: &Cancel) -> bool {
+    try_action(node, action, stop) == Ok(true)
 }
 
 /// Like `propose`, but a lack of disk space is an error.
-fn try_action(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> Result<bool, String> {
+fn try_action(node: &NodeHandle, action: Action, stop: &Cancel) -> Result<bool, String> {
     let applied = node.submit(action);
     select! {
         recv(applied) -> applied => match applied.map(|it| it.map(|entry| entry.outcome.request_error)) {
@@ -190,14 +197,13 @@ fn try_action(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> Resu
             applied => Ok(applied == Ok(Ok(None))),
         },
         // The next start checks whether it was done.
-        recv(stop_rx) -> _ => Ok(false),
+        recv(stop.closed()) -> _ => Ok(false),
     }
 }
 
-fn vacuum(node: &NodeHandle, stop_rx: &Receiver<()>) -> bool {
+fn vacuum(node: &NodeHandle, stop: &Cancel) -> bool {
     let alarms = &node.shared().alarms;
-    let tried =
-        node.check_space_for_vacuum().and_then(|()| try_action(node, Action::Vacuum, stop_rx));
+    let tried = node.check_space_for_vacuum().and_then(|()| try_action(node, Action::Vacuum, stop));
     match &tried {
         Ok(_) => alarms.clear(Alarm::VacuumSkipped, ""),
         Err(why) => {
@@ -243,17 +249,17 @@ impl Job {
             .saturating_sub(u64::try_from(since_us).map_or(ran.elapsed(), Duration::from_micros))
     }
 
-    fn run(self, node: &NodeHandle, stop_rx: &Receiver<()>) -> bool {
+    fn run(self, node: &NodeHandle, stop: &Cancel) -> bool {
         let started = Instant::now();
         let done = match self {
-            Job::Vacuum => vacuum(node, stop_rx),
+            Job::Vacuum => vacuum(node, stop),
             Job::Optimize => {
                 let first = node.shared().applier.last_optimize_us.load(Ordering::Relaxed) == 0;
                 let mask = if first { OPTIMIZE_MASK_FIRST } else { OPTIMIZE_MASK };
-                propose(node, Action::Optimize { mask }, stop_rx)
+                propose(node, Action::Optimize { mask }, stop)
             }
         };
-        if !done && matches!(stop_rx.try_recv(), Err(TryRecvError::Disconnected)) {
+        if !done && stop.is_cancelled() {
             return false;
         }
         let took_ms = started.elapsed().as_millis() as u64;

@@ -3,9 +3,10 @@
 
 use super::NodeHandle;
 use crossbeam_channel::Receiver;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::monitor::slow::{self, SlowSql};
 use std::io;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Lines in one period. More would hide the rest of the log.
@@ -22,8 +23,7 @@ pub struct SlowLog {
 impl SlowLog {
     pub fn start(node: NodeHandle, limit: Duration) -> io::Result<SlowLog> {
         let notes = slow::watch(limit);
-        let join = Builder::new()
-            .name("slow".into())
+        let join = Thread::new("slow", OnPanic::Alarm)
             .stack_size(1024 * 1024)
             .spawn(move || run(&node, &notes))?;
         Ok(SlowLog { join })

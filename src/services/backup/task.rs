@@ -4,16 +4,16 @@
 use crossbeam_channel::{Receiver, bounded, select_biased};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::machine::threads::work_in_background;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::io;
-use std::thread::Builder;
 
-/// If the work panics, the channel closes without a result.
+/// If the work panics, the channel closes without a result, and an alarm is raised.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<Receiver<T>> {
     let (result_tx, result_rx) = bounded(1);
-    Builder::new().name(name.into()).spawn(move || drop(result_tx.send(work())))?;
+    Thread::new(name, OnPanic::Alarm).spawn(move || drop(result_tx.send(work())))?;
     Ok(result_rx)
 }
 

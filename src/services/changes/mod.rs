@@ -18,6 +18,7 @@ pub use visible::is_visible;
 use cache::ChangeCache;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::Request;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::epoch;
 use ferrolite_sql::changes::tables::TableSet;
@@ -27,7 +28,7 @@ use raft::Index;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// Bytes that are read from the database together.
@@ -121,8 +122,7 @@ impl Following {
         let (notify_tx, notify_rx) = bounded(1);
         let hub = Arc::new(Hub::new(notify_tx));
         let followed = Arc::clone(&hub);
-        let join = Builder::new()
-            .name("changes".into())
+        let join = Thread::new("changes", OnPanic::Alarm)
             .stack_size(256 * 1024)
             .spawn(move || followed.run(&notify_rx))?;
         Ok(Following { hub, join })

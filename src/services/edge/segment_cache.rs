@@ -6,6 +6,7 @@
 use super::Source;
 use super::encoded::Encoded;
 use crate::changes::Wake;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::sys::{budget, oneshot};
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::epoch::Mark;
@@ -14,7 +15,7 @@ use raft::Index;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{Builder, sleep};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// The pause between two segments grows with the followers, because each costs a write to a socket.
@@ -138,7 +139,7 @@ impl Source {
         if self.has_log && !state.is_cutting {
             let source = Arc::clone(self);
             let node = node.clone();
-            let thread = Builder::new().name("edges".into()).stack_size(512 * 1024);
+            let thread = Thread::new("edges", OnPanic::Alarm).stack_size(512 * 1024);
             // If there is no thread now, the next request tries again.
             state.is_cutting = thread.spawn(move || source.cut_segments(&node)).is_ok();
         }

@@ -4,10 +4,11 @@
 use crate::fatal::Fatal;
 use crate::sqlite::checkpoint_throttle::Throttle;
 use crate::sqlite::{self, Access, Connection, SqliteError, code};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 /// At most one checkpoint runs. Dropping the value waits for it.
 #[derive(Default)]
@@ -33,7 +34,7 @@ impl Checkpointer {
             // Otherwise the applier's checkpoint of the last pages would wait for all of them.
             connection.sync_database()
         };
-        let thread = Builder::new().name("checkpoint".into()).spawn(work).ok();
+        let thread = Thread::new("checkpoint", OnPanic::Abort).spawn(work).ok();
         let is_started = thread.is_some();
         let previous = self.thread.replace(thread);
         assert!(previous.is_none(), "no failure may go unnoticed");

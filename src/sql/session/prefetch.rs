@@ -15,12 +15,13 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::{Action, Command, SessionState, Statement};
 use ferrolite_base::sys::clock;
 use ferrolite_base::sys::machine::threads::disk_read_bytes;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use parking_lot::Mutex;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 /// The most prefetch threads, and so the most disk reads in parallel.
 const THREADS: usize = 8;
@@ -119,7 +120,7 @@ impl Prefetch {
             let calls = calls.clone();
             let waiting = Arc::clone(&self.waiting);
             let read_bytes = Arc::clone(&self.read_bytes);
-            let thread = Builder::new().name("prefetch".into()).stack_size(STACK_BYTES);
+            let thread = Thread::new("prefetch", OnPanic::Alarm).stack_size(STACK_BYTES);
             let work = move || work(&readers, &calls, &waiting, &read_bytes);
             self.threads.extend(thread.spawn(work).ok());
         }

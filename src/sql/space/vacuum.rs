@@ -3,8 +3,9 @@
 //! A VACUUM cannot be refused once it has begun, so the result must not be larger than estimated.
 
 use crate::sqlite::{Access, Connection, checking_vfs};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::path::Path;
-use std::thread::{Builder, scope};
+use std::thread::scope;
 
 /// Overflow pages are copied as they are. Any other page is filled until the next cell does not
 /// fit, which wastes less than the largest cell of its tree, and at most half on average. 32 bytes
@@ -24,7 +25,8 @@ pub(crate) fn savings(database: &Path) -> u64 {
             .query_integer(SAVINGS)
             .ok()?
     };
-    let saved = scope(|scope| Builder::new().spawn_scoped(scope, ask).ok()?.join().ok()?);
+    let thread = Thread::new("savings", OnPanic::Alarm);
+    let saved = scope(|scope| thread.spawn_scoped(scope, ask).ok()?.join().ok()?);
     saved.map_or(0, |bytes| bytes as u64)
 }
 

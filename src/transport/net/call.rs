@@ -90,10 +90,9 @@ pub enum Call {
     HoldWriteLock { id: u64 },
     /// About the locks of a transaction's hot statements. For the leader, from feature level 5 on.
     StatementLock { id: u64, step: StatementLockStep },
-    /// Asks which history the node has. Both texts are JSON; see `cluster::histories::neighbours`.
+    /// Asks which history the node has. Both texts are JSON; see `coordinator::messages`.
     History(String),
-    /// Asks what the node runs, or cancels some of it. The text is JSON, as are the bytes of the
-    /// response, a `Stream`; see `coordinator::activity`.
+    /// Carries several requests, such as what the node runs; see `coordinator::messages`.
     Activity(String),
     /// Runs a read for a follower. For the leader, from feature level 4 on. The response is a
     /// `Stream` with an encoded `sql::Outcome`.

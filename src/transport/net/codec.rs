@@ -29,6 +29,8 @@
 //!             History 18:   text
 //!             Activity 19:  text
 //!             Read 20:      index u64, is step u8, timeout in milliseconds u64, key bytes, request bytes
+//!             Digests 21:   since u64, index u64
+//!             Outvoted 22:  index u64
 //!             HoldWriteLock 29:  id u64
 //!             StatementLock 30:  id u64, step u8 (1 take, 2 renew, 3 end), key or index u64
 //!             Stream 32:    bytes

@@ -6,6 +6,7 @@
 //! block for minutes.
 
 use super::limits::{HOSTS_MAX, STACK_BYTES};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use parking_lot::{Condvar, Mutex};
 use std::collections::HashMap;
 use std::io;
@@ -93,25 +94,23 @@ impl Hosts {
         let resolve = self.resolve;
         let state = Arc::clone(&self.state);
         let address = address.to_owned();
-        std::thread::Builder::new().name("resolve".into()).stack_size(STACK_BYTES).spawn(
-            move || {
-                let response = resolve(&address);
-                let mut hosts = state.hosts.lock();
-                let host = hosts.entry(address).or_default();
-                host.is_resolving = false;
-                host.lookups += 1;
-                host.error = None;
-                match response {
-                    Ok(found) if !found.is_empty() => host.found = found,
-                    Ok(_) => {
-                        host.error =
-                            Some(io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
-                    }
-                    Err(error) => host.error = Some(error),
+        Thread::new("resolve", OnPanic::Abort).stack_size(STACK_BYTES).spawn(move || {
+            let response = resolve(&address);
+            let mut hosts = state.hosts.lock();
+            let host = hosts.entry(address).or_default();
+            host.is_resolving = false;
+            host.lookups += 1;
+            host.error = None;
+            match response {
+                Ok(found) if !found.is_empty() => host.found = found,
+                Ok(_) => {
+                    host.error =
+                        Some(io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
                 }
-                state.resolved.notify_all();
-            },
-        )?;
+                Err(error) => host.error = Some(error),
+            }
+            state.resolved.notify_all();
+        })?;
         Ok(())
     }
 }

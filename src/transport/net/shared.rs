@@ -16,12 +16,12 @@ use super::service::{NetIdentity, NetOptions};
 use super::stream::Streams;
 use super::traffic::Traffic;
 use ferrolite_base::sys::random;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::telemetry::alarms::{Alarm, AlarmRegistry};
 use parking_lot::{Condvar, Mutex, RwLock};
 use raft::{ClusterId, Incarnation, NodeId};
 use std::collections::HashMap;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -145,14 +145,8 @@ impl Threads {
     pub fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
         *self.live.0.lock() += 1;
         let counted = Counted(Arc::clone(&self.live));
-        // Names from other nodes may contain a NUL, which a thread name must not.
-        let name = name.replace('\0', "?");
-        std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || {
-            let counted = counted;
-            // The panic hook has already printed the message and the location.
-            if catch_unwind(AssertUnwindSafe(body)).is_err() {
-                std::process::abort();
-            }
+        Thread::new(name, OnPanic::Abort).stack_size(STACK_BYTES).spawn(move || {
+            body();
             drop(counted);
         })?;
         Ok(())

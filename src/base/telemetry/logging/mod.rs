@@ -15,13 +15,13 @@ mod logger;
 mod queue;
 mod rate_limit;
 
+use crate::sys::thread::{OnPanic, Thread};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::borrow::Cow;
 use std::fmt;
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock};
-use std::thread::Builder;
 use std::time::Duration;
 
 use crossbeam_channel::bounded;
@@ -92,8 +92,7 @@ pub fn start(raft_level: LevelFilter) -> io::Result<()> {
     }
     log::set_max_level(level_max);
     let panics = Arc::clone(&queue);
-    Builder::new()
-        .name("log".into())
+    Thread::new("log", OnPanic::Abort)
         .stack_size(128 * 1024)
         .spawn(move || queue.run(&mut io::stderr()))?;
     std::panic::set_hook(Box::new(move |info| log_panic(info, &panics)));
@@ -154,7 +153,7 @@ pub fn greet(text: String) {
 fn run_with_timeout(limit: Duration, act: impl FnOnce() + Send + 'static) {
     let (done_tx, done_rx) = bounded(1);
     let spawned =
-        Builder::new().name("log-direct".into()).stack_size(128 * 1024).spawn(move || {
+        Thread::new("log-direct", OnPanic::Alarm).stack_size(128 * 1024).spawn(move || {
             act();
             let _ = done_tx.send(());
         });
@@ -189,7 +188,7 @@ mod tests {
         if std::env::var_os(IS_CHILD).is_some() {
             set_format("ferrolite", Format::Json);
             start(LevelFilter::Warn).expect("the log starts");
-            let thread = Builder::new().name("doomed".into()).spawn(|| panic!("one\ntwo"));
+            let thread = Thread::new("doomed", OnPanic::Alarm).spawn(|| panic!("one\ntwo"));
             assert!(thread.expect("a thread starts").join().is_err());
             // The parent closes stdin when it has read the line.
             return drop(io::stdin().read_line(&mut String::new()));

@@ -7,6 +7,7 @@
 
 use crate::cluster::runtime::ask::Ask;
 use ferrolite_base::config::address::split_host_port;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::call::Call;
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -29,10 +30,8 @@ pub fn first_that_serves_http(ask: &Arc<dyn Ask>, addresses: &[String]) -> Optio
         let ask = Arc::clone(ask);
         // Resolving a name can take longer than any socket timeout. The thread is left running
         // then.
-        let spawned = std::thread::Builder::new()
-            .name("http-probe".into())
-            .stack_size(128 * 1024)
-            .spawn(move || {
+        let spawned =
+            Thread::new("http-probe", OnPanic::Alarm).stack_size(128 * 1024).spawn(move || {
                 let is_node = ask.ask(&owned, Call::Meta, NODE_TIMEOUT).is_ok();
                 let _ = found_tx.send((position, !is_node && serves_http(&owned)));
             });

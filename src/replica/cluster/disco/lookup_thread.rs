@@ -4,6 +4,7 @@
 
 use crossbeam_channel::{Sender, bounded, select};
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::io;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ impl LookupThread {
     pub fn start() -> io::Result<LookupThread> {
         // Without a buffer, a question is either being answered or never asked.
         let (jobs, taken) = bounded::<Job>(0);
-        std::thread::Builder::new().name("disco".into()).spawn(move || {
+        Thread::new("disco", OnPanic::Alarm).spawn(move || {
             for job in taken {
                 job();
             }

@@ -2,6 +2,7 @@
 //! Each thread handles one request, and their number is limited. So neither the network threads nor
 //! the HTTP workers wait.
 
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::call::{CallAnswer, not_ready};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -49,10 +50,8 @@ impl AdminThreads {
             let on_response = at_thread.lock().take().expect("only this thread answers");
             on_response(response);
         };
-        let spawned = std::thread::Builder::new()
-            .name("cluster-admin".into())
-            .stack_size(STACK_BYTES)
-            .spawn(body);
+        let spawned =
+            Thread::new("cluster-admin", OnPanic::FailRequest).stack_size(STACK_BYTES).spawn(body);
         if let Err(error) = spawned
             && let Some(on_response) = on_response.lock().take()
         {

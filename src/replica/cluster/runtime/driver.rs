@@ -19,6 +19,7 @@ use crate::node::handle::AdminError;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::random;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use ferrolite_transport::net::{Claimant, Hosts};
 use parking_lot::{Mutex, MutexGuard};
@@ -191,10 +192,10 @@ impl Cluster {
     /// members if it leads.
     pub fn attach(&self, control: Arc<dyn NodeControl>, formation: &Formation) {
         for (name, step) in self.jobs.attach(&self.context(), control, formation) {
-            self.spawn(name, |me| me.run(|_| step));
+            self.spawn(name, OnPanic::Abort, |me| me.run(|_| step));
         }
         if self.state.has_registry {
-            self.spawn("report", Cluster::report_leader);
+            self.spawn("report", OnPanic::Alarm, Cluster::report_leader);
         }
     }
 
@@ -267,9 +268,9 @@ impl Cluster {
     }
 
     /// Starts a thread that ends when [`Cluster::stop`] is called.
-    fn spawn(&self, name: &str, work: impl FnOnce(&Cluster) + Send + 'static) {
+    fn spawn(&self, name: &str, on_panic: OnPanic, work: impl FnOnce(&Cluster) + Send + 'static) {
         let me = self.shared();
-        let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&me));
+        let spawned = Thread::new(name, on_panic).spawn(move || work(&me));
         match spawned {
             Ok(thread) => self.threads.lock().push(thread),
             Err(error) => {

@@ -18,12 +18,13 @@ use crate::node::threads::raft_thread::RaftInput;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{FeatureLevel, StatementId};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::sys::{clock, oneshot};
 use ferrolite_sql::monitor::applying::{Cancellation, Running, Scope};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const THREADS_MAX: usize = 32;
@@ -192,7 +193,8 @@ impl Coordinator {
 /// The threads that cancel something.
 pub(in crate::coordinator) struct Cancellers {
     replica: Arc<LocalReplica>,
-    running: Arc<AtomicUsize>,
+    /// Each thread holds a clone, which a panic releases too.
+    running: Arc<()>,
 }
 
 impl Cancellers {
@@ -208,12 +210,11 @@ impl Cancellers {
         let running = Arc::clone(&self.running);
         let done = Arc::new(Mutex::new(Some(done)));
         let finish = move |verdict| {
-            running.fetch_sub(1, Ordering::Relaxed);
             if let Some(done) = done.lock().take() {
                 done(verdict);
             }
         };
-        if self.running.fetch_add(1, Ordering::Relaxed) >= THREADS_MAX {
+        if Arc::strong_count(&running) > 1 + THREADS_MAX {
             return finish(CancelOutcome::Unavailable(
                 "too many cancellations are in progress".into(),
             ));
@@ -222,9 +223,11 @@ impl Cancellers {
         let at_end = finish.clone();
         let run = move || {
             let unavailable = |error: Error| CancelOutcome::Unavailable(error.to_string());
-            at_end(replica.node().map_or_else(unavailable, work));
+            let verdict = replica.node().map_or_else(unavailable, work);
+            drop(running);
+            at_end(verdict);
         };
-        if let Err(error) = std::thread::Builder::new().name("cancel".into()).spawn(run) {
+        if let Err(error) = Thread::new("cancel", OnPanic::FailRequest).spawn(run) {
             finish(CancelOutcome::Unavailable(format!(
                 "cannot start a thread for the cancellation: {error}"
             )));

@@ -10,11 +10,11 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use ferrolite_base::auth::{Callers, Credentials, Operation};
 use ferrolite_base::sys::admission::BACKUP_DEMANDS;
 use ferrolite_base::sys::clock;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::{Feed, NetError};
 use raft::{Member, Suffrage};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 const WAITING_MAX: usize = 64;
@@ -73,7 +73,7 @@ impl Coordinator {
         pending.after(timeout, |pending| pending.finish(Err(too_late())));
         let coordinator = self.shared_self();
         let waiting = pending.clone();
-        let started = Builder::new().name("backup-now".into()).spawn(move || {
+        let started = Thread::new("backup-now", OnPanic::FailRequest).spawn(move || {
             let request = FetchRequest::BackupNow(timeout);
             waiting.finish(coordinator.ask_leader(request, &caller.into(), timeout));
             drop(permit);

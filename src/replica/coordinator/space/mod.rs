@@ -20,8 +20,9 @@ use super::status::Service;
 use crate::node::NodeHandle;
 use crate::node::leadership::candidates::{Among, successor, survey};
 use crate::node::space::DiskState;
-use crossbeam_channel::{Receiver, Sender, bounded, select};
 use ferrolite_base::command::{Action, KeepChanges};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::text::size::friendly;
 use ferrolite_sql::changes;
@@ -33,7 +34,6 @@ use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// The pause between two polls of a disk with much space.
@@ -53,9 +53,7 @@ const TEXT_BACKLOG: &str = "the disk is nearly full of changes that wait for the
 
 /// The running thread.
 pub struct SpaceWatch {
-    /// Dropped to stop the thread.
-    stop_tx: Sender<()>,
-    join: JoinHandle<()>,
+    poller: Periodic,
 }
 
 impl SpaceWatch {
@@ -65,9 +63,14 @@ impl SpaceWatch {
         net: NetHandle,
     ) -> io::Result<SpaceWatch> {
         coordinator.services.show(Arc::new(DiskService(node.clone())), Alarm::DiskSpace);
-        let (stop_tx, stop_rx) = bounded(1);
         let own_id = NodeId(coordinator.settings.node_id.as_str().into());
-        let watcher = Watcher {
+        let until = Cancel::default();
+        if node.shared().space.disk().min_bytes() == 0 {
+            until.cancel();
+        }
+        // A follower's report ends the pause, which is long if this node has much space.
+        let heard_rx = node.shared().space.heard_short().clone();
+        let mut watcher = Watcher {
             node,
             net,
             own_id,
@@ -77,16 +80,19 @@ impl SpaceWatch {
             limiting: Arc::default(),
             before: DiskState::Ample,
         };
-        let join = Builder::new()
-            .name("disk".into())
-            .stack_size(256 * 1024)
-            .spawn(move || watcher.run(&stop_rx))?;
-        Ok(SpaceWatch { stop_tx, join })
+        let thread = Thread::new("disk", OnPanic::Abort).stack_size(256 * 1024);
+        let poller = Periodic::start_with_wakeup(thread, until, heard_rx, move |_| watcher.poll())?;
+        Ok(SpaceWatch { poller })
     }
 
-    pub fn stop(self) {
-        drop(self.stop_tx);
-        let _ = self.join.join();
+    pub fn stop(mut self) {
+        self.poller.stop();
+    }
+}
+
+impl Drop for SpaceWatch {
+    fn drop(&mut self) {
+        self.poller.cancel();
     }
 }
 
@@ -106,44 +112,32 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn run(mut self, stop_rx: &Receiver<()>) {
-        if self.node.shared().space.disk().min_bytes() == 0 {
-            return;
+    /// Returns the pause until the next poll.
+    fn poll(&mut self) -> Duration {
+        let space = &self.node.shared().space;
+        let applied = self.node.shared().applier.applied.get();
+        let level = space.poll(self.node.readers());
+        if let Err(error) = space.disk().keep_reserve(space.free_bytes(), level) {
+            log::debug!(target: "store", "the reserve on the disk cannot be changed: {error}");
         }
-        let mut pause = Duration::ZERO;
-        let heard_rx = self.node.shared().space.heard_short().clone();
-        loop {
-            select! {
-                recv(stop_rx) -> _ => return,
-                // A follower's report ends the pause, which is long if this node has much space.
-                recv(heard_rx) -> _ => {}
-                default(pause) => {}
+        self.log_change(level);
+        let is_short = level >= DiskState::Low || self.node.shared().space.stall().is_some();
+        match self.node.is_leader() {
+            true => self.lead(is_short),
+            false => {
+                self.node.shared().space.refuse(None);
+                self.report(is_short);
+                self.reporter.report(&self.node, &self.net);
             }
-            let space = &self.node.shared().space;
-            let applied = self.node.shared().applier.applied.get();
-            let level = space.poll(self.node.readers());
-            if let Err(error) = space.disk().keep_reserve(space.free_bytes(), level) {
-                log::debug!(target: "store", "the reserve on the disk cannot be changed: {error}");
-            }
-            self.log_change(level);
-            let is_short = level >= DiskState::Low || self.node.shared().space.stall().is_some();
-            match self.node.is_leader() {
-                true => self.lead(is_short),
-                false => {
-                    self.node.shared().space.refuse(None);
-                    self.report(is_short);
-                    self.reporter.report(&self.node, &self.net);
-                }
-            }
-            // Waiting writes are woken only now, so that the decision above applies to them.
-            let state = self.node.shared();
-            if state.space.note_free_space(applied, state.small_writes_after(0))
-                && let Some(wake) = state.applying.wake_raft.get()
-            {
-                wake(());
-            }
-            pause = if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
         }
+        // Waiting writes are woken only now, so that the decision above applies to them.
+        let state = self.node.shared();
+        if state.space.note_free_space(applied, state.small_writes_after(0))
+            && let Some(wake) = state.applying.wake_raft.get()
+        {
+            wake(());
+        }
+        if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT }
     }
 
     /// Logs when the disk gets short, and when it has space again.

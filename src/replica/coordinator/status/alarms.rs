@@ -6,7 +6,7 @@ use crate::node::NodeHandle;
 use crate::node::repair::crash_note::Suspect;
 use crate::node::repair::diverged_database;
 use crate::node::state::shared::SharedState;
-use ferrolite_base::sys::clock;
+use ferrolite_base::sys::{clock, thread};
 use ferrolite_base::telemetry::alarms::{ActiveAlarm, Alarm};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
@@ -31,6 +31,10 @@ impl Coordinator {
         repairs.extend(ferrolite_base::sys::durable::damage_alarms(&self.settings.data_dir));
         all.extend(repairs.into_iter().map(|detail| Alarm::Repaired.with(detail)));
         all.extend(self.services.raised());
+        let failure = |name| format!("the thread {name} has panicked: restart this node");
+        all.extend(
+            thread::failed().into_iter().map(|name| Alarm::ThreadFailed.with(failure(name))),
+        );
         all.sort_by_key(|raised| raised.alarm);
         all
     }

@@ -8,6 +8,7 @@ use crate::node::NodeHandle;
 use crate::node::threads::applier_thread::now_us;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::command::time::{PLAUSIBLE_FROM_US, SMOOTHED_US};
+use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::text::duration;
 use ferrolite_transport::net::NetHandle;
@@ -19,7 +20,6 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,14 +80,13 @@ pub fn watch(
     }
     let alarms = Arc::new(Alarms::default());
     coordinator.services.show(Arc::clone(&alarms) as _, Alarm::Clock);
-    let work = move || {
-        while !watch.node.shared().is_stopping() {
-            let found = [watch.check_own(), watch.check_peers()].concat();
-            *alarms.0.lock() = found;
-            thread::sleep(POLL_INTERVAL);
-        }
-    };
-    Builder::new().name("clock".into()).stack_size(256 * 1024).spawn(work).map(drop)
+    let thread = Thread::new("clock", OnPanic::Alarm).stack_size(256 * 1024);
+    Periodic::start(thread, watch.node.shared().stopped.clone(), move |_| {
+        let found = [watch.check_own(), watch.check_peers()].concat();
+        *alarms.0.lock() = found;
+        POLL_INTERVAL
+    })?;
+    Ok(())
 }
 
 /// `None`: nothing was written yet.

@@ -7,11 +7,11 @@
 use crate::coordinator::messages::PeerRequest;
 use crate::coordinator::messages::response::HistoryReport;
 use crate::node::NodeHandle;
+use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_transport::net::NetHandle;
 use raft::{Member, Suffrage};
 use std::io;
-use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,17 +39,16 @@ struct Watch {
 /// Starts the thread, which ends with the node.
 pub fn watch(node: NodeHandle, net: NetHandle, own_id: String) -> io::Result<()> {
     let watch = Watch { node, net, own_id };
-    let work = move || {
-        let mut links = Vec::new();
-        while !watch.node.shared().is_stopping() {
-            watch.follow_membership(&mut links);
-            for link in links.iter_mut().filter(|link| link.next_probe <= Instant::now()) {
-                watch.probe(link);
-            }
-            thread::sleep(POLL_INTERVAL);
+    let thread = Thread::new("links", OnPanic::Alarm).stack_size(256 * 1024);
+    let mut links = Vec::new();
+    Periodic::start(thread, watch.node.shared().stopped.clone(), move |_| {
+        watch.follow_membership(&mut links);
+        for link in links.iter_mut().filter(|link| link.next_probe <= Instant::now()) {
+            watch.probe(link);
         }
-    };
-    Builder::new().name("links".into()).stack_size(256 * 1024).spawn(work).map(drop)
+        POLL_INTERVAL
+    })?;
+    Ok(())
 }
 
 impl Watch {

@@ -8,11 +8,12 @@
 pub(super) mod pending;
 
 use ferrolite_base::sys::clock;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -67,8 +68,7 @@ impl Timer {
     pub fn start() -> io::Result<Timer> {
         let handle = TimerHandle { shared: Arc::default() };
         let shared = Arc::clone(&handle.shared);
-        let join = Builder::new()
-            .name("timer".into())
+        let join = Thread::new("timer", OnPanic::Abort)
             .stack_size(256 * 1024)
             .spawn(move || run(&shared))?;
         Ok(Timer { handle, join })

@@ -7,6 +7,7 @@ use crate::node::space::snapshot_space::TEXT_NO_SPACE;
 use crate::node::state::NodeState;
 use crate::node::threads::inbox::InboxSender;
 use crate::node::threads::raft_thread::RaftInput;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::delta::{self, HASH_BYTES, Needed};
 use ferrolite_sql::{Fatal, SnapshotHeader, SnapshotReader};
 use ferrolite_transport::net::{LinkFigures, NetError, NetHandle, SnapshotSender};
@@ -16,7 +17,6 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::Builder;
 use std::time::Duration;
 
 /// How many connections one snapshot may use. After a lost connection, the snapshot continues where
@@ -77,9 +77,8 @@ impl PeerNetwork for NetPeers {
             peer,
             address,
         };
-        // The name of a thread must not contain a zero byte.
-        let name = format!("snapshot-{}", transfer.peer).replace('\0', "?");
-        Builder::new().name(name).spawn(move || transfer.run()).map(drop)
+        let name = format!("snapshot-{}", transfer.peer);
+        Thread::new(&name, OnPanic::Alarm).spawn(move || transfer.run()).map(drop)
     }
 }
 

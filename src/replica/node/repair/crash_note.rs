@@ -17,6 +17,7 @@
 //! `level=none` from the data that they have.
 
 use byteorder::{ByteOrder, LE};
+use ferrolite_base::sys::thread::BEFORE_ABORT;
 use parking_lot::Mutex;
 use raft::{Index, LogId, Term};
 use std::fs::{File, OpenOptions};
@@ -24,6 +25,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::{self, ThreadId};
 
 pub const FILE: &str = "applying";
 const VERSION: u32 = 1;
@@ -42,6 +44,8 @@ const ENDS_MAX_ACKNOWLEDGED: u64 = 5;
 
 /// The file of this process, for [`blame_machine`].
 static OPEN: Mutex<Option<Arc<File>>> = Mutex::new(None);
+/// The thread that applies the noted entry.
+static APPLYING_ON: Mutex<Option<ThreadId>> = Mutex::new(None);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Note {
@@ -140,6 +144,12 @@ impl CrashNote {
         }
         let file = Arc::new(file);
         *OPEN.lock() = Some(Arc::clone(&file));
+        // Otherwise a bug in another thread could get a sound entry skipped.
+        let _ = BEFORE_ABORT.set(|| {
+            if *APPLYING_ON.lock() != Some(thread::current().id()) {
+                blame_machine();
+            }
+        });
         let careful_to = if ended { Index(applied.0 + CAREFUL_ENTRIES) } else { applied };
         let has_lost_commits = (before.state, before.ends, before.boot)
             == (State::Running, 0, boot)
@@ -171,6 +181,7 @@ impl CrashNote {
 
     /// This entry is about to be applied.
     pub fn begin(&mut self, entry: LogId) {
+        *APPLYING_ON.lock() = Some(thread::current().id());
         let before = self.ends_before.take().filter(|before| before.entry == entry);
         self.note =
             Note { state: State::Applying, entry, ends: before.map_or(0, |b| b.ends), ..self.note };
@@ -313,6 +324,7 @@ fn boot() -> u64 {
 mod tests {
     use super::*;
     use ferrolite_base::sys::testing::Scratch;
+    use ferrolite_base::sys::thread::{OnPanic, Thread};
 
     fn id(index: u64) -> LogId {
         LogId { term: Term(1), index: Index(index) }
@@ -322,6 +334,33 @@ mod tests {
     fn next(note: CrashNote, applied: u64) -> CrashNote {
         CrashNote::open_in(note.path.parent().unwrap(), Index(applied), Index(100), note.note.boot)
             .unwrap()
+    }
+
+    /// The panic ends the process, so the test runs itself as a child.
+    #[test]
+    fn only_a_panic_of_the_applying_thread_counts_against_the_entry() {
+        const CHILD: &str = "TEST_CRASH_NOTE_PANIC";
+        let open = |dir: &Path| CrashNote::open_in(dir, Index(10), Index(11), 1).unwrap();
+        if let Ok(name) = std::env::var(CHILD) {
+            let mut note = open(Path::new("."));
+            let applier = Thread::new("applier", OnPanic::Abort).spawn(move || {
+                note.begin(id(11));
+                assert_ne!(name, "applier");
+                let other = Thread::new(&name, OnPanic::Abort).spawn(|| panic!("on purpose"));
+                drop(other.unwrap().join());
+            });
+            return drop(applier.unwrap().join());
+        }
+        for (name, ends) in [("applier", 1), ("disk", 0)] {
+            let scratch = Scratch::new();
+            let child = std::process::Command::new(std::env::current_exe().unwrap())
+                .arg("only_a_panic_of_the_applying_thread")
+                .env(CHILD, name)
+                .current_dir(scratch.dir())
+                .output();
+            assert_eq!(child.unwrap().status.code(), None, "a signal ends it");
+            assert_eq!(open(scratch.dir()).note.ends, ends, "{name}");
+        }
     }
 
     #[test]

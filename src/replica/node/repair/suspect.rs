@@ -36,11 +36,11 @@ use super::crash_note::Suspect;
 use crate::node::handle::NodeHandle;
 use crate::node::threads::spawn::stop_process;
 use ferrolite_base::command::Action;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::NetHandle;
 use ferrolite_transport::net::call::{Call, CallAnswer, Fate};
 use raft::{Index, Suffrage};
 use std::io;
-use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 /// Between two questions to the others.
@@ -72,7 +72,7 @@ pub fn watch(node: NodeHandle, net: NetHandle, own_id: String, suspect: Suspect)
         suspect.entry, suspect.ends
     );
     let work = move || run(&node, &net, &own_id, suspect);
-    Builder::new().name("suspect".into()).stack_size(256 * 1024).spawn(work).map(drop)
+    Thread::new("suspect", OnPanic::Abort).stack_size(256 * 1024).spawn(work).map(drop)
 }
 
 fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {

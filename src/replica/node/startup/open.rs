@@ -181,6 +181,7 @@ impl Node {
     pub fn stop(self) {
         let state = &self.handle.state;
         state.signals.stopping.store(true, Ordering::Release);
+        state.stopped.cancel();
         // The thread `extensions` has the lock while it checks the flag and begins to wait.
         drop(state.applier.extensions.lock());
         state.applier.extensions_changed.notify_all();

@@ -21,6 +21,7 @@ use crate::node::space::snapshot_space::SpaceTask;
 use crate::node::threads::early_apply::Gate;
 use crate::node::upgrade::UpgradeState;
 use ferrolite_base::config::{TransactionMode, WriteLockTimes};
+use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::telemetry::alarms::AlarmRegistry;
 use ferrolite_sql::KeyRetention;
 use ferrolite_sql::monitor::applying::Applying;
@@ -37,6 +38,8 @@ use std::time::Instant;
 #[derive(Default)]
 pub struct SharedState {
     pub base: Arc<NodeState>,
+    /// Ends the threads that poll this node, and that nobody joins.
+    pub(crate) stopped: Cancel,
     pub upgrade: UpgradeState,
     pub change_list: ChangeList,
     /// Set at startup if the database may lack data that this node has served, so reads must wait

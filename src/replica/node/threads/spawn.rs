@@ -3,24 +3,19 @@
 
 use crate::node::repair::crash_note::blame_machine;
 use crate::node::space;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 /// The stack of each critical thread, sized for the applier's SQL.
 pub(crate) const STACK_BYTES: usize = ferrolite_sql::limits::APPLIER_STACK_BYTES;
 
-/// Starts a thread whose panic aborts the process. The panic hook has already printed where and
-/// why.
+/// Starts a thread whose panic aborts the process.
 pub fn spawn_critical(
     name: &str,
     body: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
-        if catch_unwind(AssertUnwindSafe(body)).is_err() {
-            std::process::abort();
-        }
-    })
+    Thread::new(name, OnPanic::Abort).stack_size(STACK_BYTES).spawn(body)
 }
 
 /// Ends the process over a failure of this machine (disk, memory, a broken invariant). Nothing

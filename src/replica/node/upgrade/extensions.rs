@@ -14,13 +14,14 @@
 
 use crate::node::NodeHandle;
 use ferrolite_base::command::{Action, Extensions};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::{InForce, extensions};
 use ferrolite_transport::net::NetHandle;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{self, Builder};
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// Between two questions to the others: at the beginning, and later.
@@ -66,7 +67,7 @@ pub fn agree(node: NodeHandle, net: NetHandle, own_id: String) -> io::Result<()>
     let is_pending = !agreement.is_in_force();
     agreement.node.shared().applier.extensions_pending.store(is_pending, Ordering::Release);
     let work = move || agreement.run();
-    Builder::new().name("extensions".into()).stack_size(256 * 1024).spawn(work).map(drop)
+    Thread::new("extensions", OnPanic::Abort).stack_size(256 * 1024).spawn(work).map(drop)
 }
 
 impl Agreement {

@@ -42,6 +42,7 @@ use super::{NodeHandle, Store};
 use ferrolite_base::command::{Action, FeatureLevel, Settings};
 use ferrolite_base::config::ServerConfig;
 use ferrolite_base::sys::budget;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::build_check;
 use ferrolite_transport::net::{NetHandle, Profile};
 use last_build::LastBuild;
@@ -52,7 +53,7 @@ use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, Builder};
+use std::thread;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -211,7 +212,7 @@ impl Upgrade {
             self.net.builds().own().is_some_and(|own| own.level_allowed > FeatureLevel::FIRST);
         node.state.upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
         let work = move || self.run(&node);
-        Builder::new().name("upgrade".into()).stack_size(256 * 1024).spawn(work).map(drop)
+        Thread::new("upgrade", OnPanic::Abort).stack_size(256 * 1024).spawn(work).map(drop)
     }
 
     fn roster(&self, node: &NodeHandle) -> Roster {

@@ -21,6 +21,7 @@ use ferrolite_base::auth::Callers;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::durable;
 use ferrolite_base::sys::oneshot;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::telemetry::vars;
 use ferrolite_base::text::duration;
 use ferrolite_replica::coordinator::{
@@ -33,7 +34,6 @@ use raft::ClusterId;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 /// The poll interval of a wait.
@@ -316,7 +316,7 @@ impl Restore {
             end.cancel();
         };
         std::thread::scope(|scope| {
-            Builder::new().name("restore".into()).spawn_scoped(scope, watch)?;
+            Thread::new("restore", OnPanic::Alarm).spawn_scoped(scope, watch)?;
             let mut fetched = ask(&self.settings.location, &end);
             if end.is_cancelled() {
                 let timeout = duration::format(timeout);

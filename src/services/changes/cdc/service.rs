@@ -14,6 +14,7 @@ use crate::changes::{Follower, Hub, Next};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::Action;
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars::cdc_service as vars;
 use ferrolite_replica::coordinator::{Coordinator, Service};
@@ -28,7 +29,7 @@ use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// How often a node checks whether it leads.
@@ -95,7 +96,7 @@ impl Cdc {
         let cancel = self.cancel.clone();
         let (wake_tx, wake_rx) = bounded(1);
         let sender = Transmitter { cdc: self, node, hub, state, wake_tx: wake_tx.clone(), wake_rx };
-        let join = Builder::new().name("cdc".into()).spawn(move || sender.run())?;
+        let join = Thread::new("cdc", OnPanic::Alarm).spawn(move || sender.run())?;
         Ok(Sending { cancel, wake_tx, join })
     }
 

@@ -18,6 +18,7 @@ use super::arena::{Arena, CHUNK_BYTES, Editor, Pins};
 use ferrolite_base::sys::admission::reserved_bytes;
 use ferrolite_base::sys::budget::{self, PAGE_CACHE_USED};
 use ferrolite_base::sys::machine::process::resident_bytes;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use parking_lot::Once;
 use std::ops::Range;
 use std::ptr::NonNull;
@@ -106,9 +107,8 @@ impl Cache {
         if arena.is_beyond(page) || used_bytes >= HUGE_BYTES_MIN {
             self.watcher.call_once(|| {
                 let cache = Arc::downgrade(self);
-                let thread = std::thread::Builder::new();
                 // Without the thread, the cache keeps to its own share.
-                let _ = thread.name("page-cache".to_owned()).spawn(move || watch(&cache));
+                let _ = Thread::new("page-cache", OnPanic::Alarm).spawn(move || watch(&cache));
             });
         }
     }

@@ -4,13 +4,13 @@
 use crate::node::repair::quarantine::Hash;
 use crate::node::snapshots::pins::Pin;
 use crate::node::state::shared::SharedState;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::{Fatal, HashSource};
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::thread::Builder;
 use std::time::Instant;
 
 /// The number of hashes that are kept for other nodes.
@@ -108,7 +108,7 @@ pub(crate) fn spawn_hash(source: HashSource, pin: Pin, state: Arc<SharedState>) 
         let hash = state.compute_hash(source, pin);
         state.finish_hash(index, hash);
     };
-    if let Err(error) = Builder::new().name("hash".into()).spawn(work) {
+    if let Err(error) = Thread::new("hash", OnPanic::Alarm).spawn(work) {
         owner.finish_hash(index, None);
         log::warn!(target: "store", "the database cannot be hashed at index {index}: {error}");
     }

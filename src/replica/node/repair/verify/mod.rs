@@ -45,12 +45,13 @@ use crate::node::upgrade::Roster;
 use crate::node::{NodeError, NodeHandle};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use ferrolite_base::command::Action;
+use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::sys::{clock, oneshot};
 use ferrolite_transport::net::call::{Call, CallAnswer, refused};
 use ferrolite_transport::net::{CallError, Calls, NetHandle};
 use raft::LogId;
 use std::io;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 #[doc(hidden)]
@@ -203,8 +204,7 @@ impl Verifier {
         let (tx, rx) = bounded(1);
         let handle = VerifierHandle { tx };
         let checker = Checker::new(node, Box::new(net), own_id, interval);
-        let join = Builder::new()
-            .name("verify".into())
+        let join = Thread::new("verify", OnPanic::Alarm)
             .stack_size(256 * 1024)
             .spawn(move || run(checker, &rx))?;
         Ok(Verifier { handle, join })
