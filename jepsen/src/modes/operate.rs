@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::operate::play::{Played, Setting, play};
 use crate::operate::shrink::{contains, shrink};
 use crate::operate::text::{line, parse};
-use crate::operate::{Failure, Step, histories, life, members, space};
+use crate::operate::{Failure, Step, histories, life, members, space, stops};
 use crate::report::{Report, spread_ms};
 use crate::settings::Settings;
 use serde_json::json;
@@ -80,7 +80,9 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         "histories" => operate::<histories::Step>(args, "fast", report),
         // Large writes keep the processors busy.
         "space" => operate::<space::Step>(args, "default", report),
-        other => Err(format!("--about {other:?}: members, life, histories or space")),
+        // An election that no stop has caused would fail requests.
+        "stops" => operate::<stops::Step>(args, "default", report),
+        other => Err(format!("--about {other:?}: members, life, histories, space or stops")),
     }
 }
 
@@ -91,7 +93,11 @@ fn operate<S: Step>(args: &mut Args, timings: &str, mut report: Report) -> Resul
     )?;
     // The nodes run in the directory of their sequence, so the path must be absolute.
     let server = std::path::absolute(args.server()?).map_err(|e| e.to_string())?;
-    let setting = Setting { server, flags: args.flags_or(timings)? };
+    let old = match S::MIXES_PROGRAMS {
+        true => std::path::absolute(args.take("old", PathBuf::new())?).ok(),
+        false => None,
+    };
+    let setting = Setting { server, old, flags: args.flags_or(timings)? };
     report.set("flags", setting.flags.clone());
     let seed: u64 = args.take("seed", 1)?;
     let steps: String = args.take("steps", String::new())?;

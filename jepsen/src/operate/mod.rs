@@ -2,8 +2,8 @@
 //!
 //! The framework makes a sequence from a seed with [`dice`], writes and reads it as [`text`], runs
 //! it ([`play`]), and finds the fewest steps that still fail ([`shrink`]). Each of [`members`],
-//! [`life`], [`histories`] and [`space`] gives it a kind of [`Step`], and a [`World`] that carries
-//! those out and judges the result.
+//! [`life`], [`histories`], [`space`] and [`stops`] gives it a kind of [`Step`], and a [`World`]
+//! that carries those out and judges the result.
 
 mod dice;
 pub(crate) mod histories;
@@ -12,6 +12,7 @@ pub(crate) mod members;
 pub(crate) mod play;
 pub(crate) mod shrink;
 pub(crate) mod space;
+pub(crate) mod stops;
 pub(crate) mod text;
 
 use play::Site;
@@ -28,6 +29,9 @@ pub(crate) trait Step:
 
     /// The beginnings of the names of flags that the steps control, and the drawn settings do not.
     const OWN_FLAGS: &[&str];
+
+    /// Whether the world gives some nodes the program of `--old`.
+    const MIXES_PROGRAMS: bool = false;
 
     /// The steps for a seed. CI and the README name seeds, so they must keep their sequences.
     fn sequence(seed: u64) -> Vec<Self>;

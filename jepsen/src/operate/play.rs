@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 #[derive(Clone)]
 pub(crate) struct Setting {
     pub(crate) server: PathBuf,
+    /// The program of every second node, for stops of a mixed cluster.
+    pub(crate) old: Option<PathBuf>,
     pub(crate) flags: Vec<String>,
 }
 
@@ -49,7 +51,7 @@ pub(crate) fn play<S: Step>(
             Ok(flags) => [flags, setting.flags.clone()].concat(),
             Err(failure) => return Played { failure: Some(failure), ..Played::default() },
         };
-    let setting = Setting { server: setting.server.clone(), flags };
+    let setting = Setting { flags, ..setting.clone() };
     let site = Rc::new(Site { setting, dir: dir.into(), script: RefCell::default() });
     site.note(format!("# {drawn}"));
     let mut played = Played::default();

@@ -36,7 +36,7 @@ pub(super) fn nodes(list: &str, count: usize) -> Result<Vec<usize>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{histories, life, members, space};
+    use super::super::{histories, life, members, space, stops};
     use super::*;
 
     /// Checks the sequences of many seeds, and returns a checksum of their text.
@@ -65,10 +65,11 @@ mod tests {
                 "form n1 soon",
             ]),
             repeat::<space::Step>(&["disk n1", "disk n6 8", "fill much", "fail n1 write"]),
+            repeat::<stops::Step>(&["voters 0", "stop", "stop n1", "roll wait", "delay long"]),
         ];
         assert_eq!(
             checksums,
-            [137183905440628, 249348961003258, 146126966419696, 67741328885578],
+            [137183905440628, 249348961003258, 146126966419696, 67741328885578, 116653945498954],
             "a plan has changed: so have the seeds that the README names"
         );
     }
