@@ -1,4 +1,4 @@
-//! Starts and stops what members and edge replicas have in common: the coordinator and the HTTP
+//! Starts what members and edge replicas have in common: the coordinator and the HTTP
 //! API with its threads. Runs on the main thread.
 
 use super::startup::READ_TIMEOUT_NONE;
@@ -65,7 +65,7 @@ pub(super) struct HttpApi {
     pub streams: Arc<Streams>,
     pub coordinator: Arc<Coordinator>,
     pub queue: QueueHandle,
-    queue_thread: JoinHandle<()>,
+    pub queue_thread: JoinHandle<()>,
     pub following: Following,
 }
 
@@ -106,21 +106,6 @@ impl HttpApi {
         log::info!(target: "http", "service listening on {}", config.http.addr);
         let coordinator = Arc::clone(coordinator);
         Ok(HttpApi { engine, streams, coordinator, queue, queue_thread, following })
-    }
-
-    /// Takes no new requests, finishes those under way, and writes the queued writes. Gives the
-    /// thread for changes, which the webhook may still need.
-    pub fn stop(self, config: &Config) -> Following {
-        self.queue.stop_collecting();
-        let cut = self.engine.stop(config.http.shutdown_timeout);
-        if cut > 0 {
-            log::warn!(target: "http", "{cut} requests were aborted at shutdown");
-        }
-        // This rolls back the transactions that are still open.
-        drop(self.streams);
-        self.queue.stop();
-        let _ = self.queue_thread.join();
-        self.following
     }
 }
 

@@ -2,10 +2,12 @@
 
 use super::api::{self, HttpApi};
 use super::startup::node_options;
+use super::stop::Stop;
 use super::{announce, directory, warnings};
 use anyhow::{Context, Error, Result, bail};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::{Follow, Launch, ServerConfig};
+use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::reload::Reloader;
 use ferrolite_replica::cluster::disco;
 use ferrolite_replica::coordinator::timer::Timer;
@@ -18,7 +20,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 pub(super) struct EdgeServer {
-    pub api: HttpApi,
+    api: HttpApi,
     follower: Follower,
     slow_log: Arc<Mutex<Option<SlowLog>>>,
     timer: Timer,
@@ -87,8 +89,9 @@ impl EdgeServer {
         Ok(EdgeServer { api, follower, slow_log, timer, _lock: lock })
     }
 
-    pub fn stop(self, config: &ServerConfig) {
-        let following = self.api.stop(config);
+    pub fn stop(self, config: &ServerConfig, second_signal: &Cancel) {
+        let mut stop = Stop::new(config, &self.api, second_signal);
+        let following = stop.finish_clients(self.api, |_| ());
         if let Some(slow_log) = self.slow_log.lock().take() {
             slow_log.stop();
         }

@@ -3,8 +3,8 @@
 //!
 //! A node is a *member* of a Raft cluster (`start`, `startup`), or an *edge replica*, which follows
 //! a cluster over HTTP (`edge`). Both start the `api`, and a member also `optional` services.
-//! `check`, `directory`, `lost_disk` and `warnings` find mistakes before a start. Before a stop,
-//! `drain` moves the clients away, or `grace` lets open transactions finish.
+//! `check`, `directory`, `lost_disk` and `warnings` find mistakes before a start. `stop` is the
+//! graceful stop of both kinds.
 //!
 //! # Threads
 //!
@@ -12,7 +12,9 @@
 //!
 //! | name | module |
 //! |---|---|
-//! | `main`, `signals`, `stop` | `server` |
+//! | `main`, `signals`, `address` | `server` |
+//! | `stop`, `backup-last` | `server::stop` |
+//! | `freeze` | `coordinator::stop::freeze` |
 //! | `http-N` | `api::engine` |
 //! | `http-accept` | `api::engine::acceptor` |
 //! | `http-spare` | `api::engine::spare` |
@@ -21,6 +23,7 @@
 //! | `applier` | `node::threads::applier_thread` |
 //! | `checkpoint` | `sql::apply::checkpointer` |
 //! | `prefetch` | `sql::session::prefetch` |
+//! | `savings` | `sql::space::vacuum` |
 //! | `validate` | `node::threads::validator` |
 //! | `disk` | `coordinator::space` |
 //! | `tabular` | `import::batches` |
@@ -50,7 +53,7 @@
 //! | `suspect` | `node::repair::suspect` |
 //! | `import` | `backup::rqlite::first_start` |
 //! | `backup`, `backup-read` | `backup::periodic::service` |
-//! | `backup-now`, `backup-last` | `coordinator::backup::backup_now`, `backup::last` |
+//! | `backup-now` | `coordinator::backup::backup_now` |
 //! | `restore` | `backup::periodic::restore` |
 //! | `timer` | `coordinator::timer` |
 //! | `cancel` | `coordinator::activity` |
@@ -70,13 +73,12 @@
 mod api;
 pub(crate) mod check;
 mod directory;
-mod drain;
 mod edge;
-mod grace;
 mod lost_disk;
 mod optional;
 mod start;
 pub(crate) mod startup;
+mod stop;
 mod warnings;
 
 #[doc(hidden)]
@@ -84,10 +86,10 @@ pub use crate::released::server::*;
 pub(crate) use warnings::misuse;
 
 use crate::server::edge::EdgeServer;
-use crate::server::optional::Optional;
 use crate::server::start::{Background, Core, start};
+use crate::server::stop::Stop;
 use anyhow::{Context, Error, Result, anyhow, bail};
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_api::https::Https;
 use ferrolite_base::auth::{
     AccessControl, AccessDecision, CredentialFile, Credentials, OwnUser, Permission,
@@ -104,10 +106,8 @@ use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::tls::{NodeCertificates, NodeTls};
 use ferrolite_replica::cluster;
 use ferrolite_replica::cluster::addresses::lan_address;
-use ferrolite_replica::coordinator::{Coordinator, ReportStatus};
-use ferrolite_replica::node::repair::crash_note::blame_machine;
+use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::space::{self, Disk};
-use ferrolite_services::backup::last;
 use ferrolite_services::changes::cdc::Cdc;
 use ferrolite_sql::json::DEFAULT_RESULT_BYTES_MAX;
 use ferrolite_sql::limits;
@@ -124,12 +124,6 @@ use std::time::{Duration, Instant};
 /// The pause between attempts to bind a port, which an earlier process may still hold.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
-
-/// How long a stop may take after the requests have ended: for queued writes, the last entries and
-/// the files. The next start does what is left.
-const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
-/// A stop waits for a leader during this part of [`CLOSE_TIME_MAX`].
-const LEADER_WAIT_MAX: Duration = Duration::from_secs(9);
 
 // Limits that belong together and are set in different parts. A small machine must have memory
 // for the largest results that are made at the same time, and a response must hold whatever an
@@ -169,8 +163,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
         }
         systemd::stopping();
-        server.api.drain(config, &events.second_signal, |_| ());
-        server.stop(config);
+        server.stop(config, &events.second_signal);
         return Ok(());
     }
     let config = &lost_disk::guard(config);
@@ -209,13 +202,12 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
             systemd::stopping();
-            server.drain(&resolved, &events.second_signal);
-            server.stop(&resolved);
+            Stop::new(&resolved, &server.core.api, &events.second_signal).member(server, &resolved);
             return Ok(());
         }
         // The node restarts at once, so it needs no final backup.
         server.background.last_backup = None;
-        server.stop(&resolved);
+        Stop::for_restart(&resolved, &server.core.api).member(server, &resolved);
     }
 }
 
@@ -247,8 +239,7 @@ struct Events {
 }
 
 impl Events {
-    /// The first signal stops the node, and the second skips the drain. SIGHUP only reads files
-    /// again.
+    /// The first signal stops the node, and the second hurries that. SIGHUP only reloads files.
     fn watch(mut signals: Signals, reloader: Reloader) -> io::Result<Events> {
         // The channel has room for one signal and one `Event::Claimed`.
         let (tx, rx) = bounded(2);
@@ -428,111 +419,6 @@ fn read_credentials(path: &Path, join_as: Option<&str>) -> Result<(CredentialFil
     let lacks = |what| anyhow!("{}: -join-as needs user {name:?} {what}", path.display());
     let user = file.credentials_of(name).map_err(lacks)?;
     Ok((file, user))
-}
-
-impl Server {
-    /// Takes no new requests, finishes those under way, and writes the queued writes. Then the node
-    /// leaves its cluster, if the flags say so, and closes the log and the database.
-    fn stop(self, config: &Config) {
-        let grace_began = *self.core.coordinator.restart.grace_began.lock();
-        let leaves = config.raft.cluster_remove_shutdown;
-        let leave_time = if leaves { cluster::LEAVE_TIME_MAX } else { Duration::ZERO };
-        // If the process is killed from here on, the next start must not blame a log entry.
-        blame_machine();
-        // A grace period has already tried to transfer leadership, and used up the time for it.
-        let hands_over = hands_over(config) && grace_began.is_none();
-        if let Some(archiving) = self.background.archiving.as_ref().filter(|_| hands_over) {
-            archiving.send_last();
-        }
-        let backup_time =
-            self.background.last_backup.as_ref().map_or(Duration::ZERO, |_| last::TIME_MAX);
-        let limit = config.http.shutdown_timeout + backup_time + leave_time + CLOSE_TIME_MAX;
-        let _watch = self.watch_stop(Instant::now(), limit, || true);
-        let is_hurried = grace::is_hurried(config) && backup_time.is_zero() && !leaves;
-        let coordinator = Arc::clone(&self.core.coordinator);
-        let queue = self.core.api.queue.clone();
-        // The queue and the last backup share one deadline, so that their waits do not add up.
-        let deadline = queue.set_stop_deadline(config.http.shutdown_timeout + LEADER_WAIT_MAX);
-        let _leaderless_watch = grace_began.filter(|_| is_hurried).map(|began| {
-            self.watch_stop(began, grace::LEADERLESS_TIME_MAX, move || {
-                coordinator.leader().is_none() && queue.is_empty()
-            })
-        });
-        if hands_over {
-            self.core.cluster.hand_over();
-        }
-        let following = self.core.api.stop(config);
-        grace::wait_for_peers(&self.core.coordinator, config);
-        if let Some(last_backup) = self.background.last_backup {
-            last_backup.make(&self.core.coordinator, self.core.node.handle(), deadline);
-        }
-        // The archiver can upload the last entries only while this node still leads.
-        if let Some(archiving) = self.background.archiving {
-            archiving.stop();
-        }
-        if let Some(sending) = self.background.sending.and_then(Optional::end) {
-            sending.stop();
-        }
-        // The node leaves only now, because it had to be a member to send its queued writes.
-        if leaves && let Err(why) = self.core.cluster.leave() {
-            log::error!(target: "rqlited", "failed to remove this node from cluster before shutdown: {why}");
-            log::logger().flush();
-            // The flag promises an immediate exit on failure, which loses no acknowledged write.
-            std::process::exit(1);
-        }
-        if let Some(backups) = self.background.backups {
-            backups.stop();
-        }
-        self.background.space.stop();
-        if let Some(slow_log) = self.background.slow_log {
-            slow_log.stop();
-        }
-        if let Some(otlp) = self.background.otlp.and_then(Optional::end) {
-            otlp.stop();
-        }
-        self.background.maintenance.stop();
-        following.stop();
-        self.core.cluster.stop();
-        self.core.node.stop();
-        self.core.verifier.stop();
-        self.core.net.stop();
-        self.core.timer.stop();
-        log::info!(target: "store", "store closed with node ID {}, listening on {}", config.node_id, config.raft.addr);
-    }
-
-    /// Ends the process when a stop takes longer than `limit` and `is_stuck`: the applier may be in
-    /// a long statement, which must not be interrupted. Dropping the result ends the watch.
-    fn watch_stop(
-        &self,
-        began: Instant,
-        limit: Duration,
-        is_stuck: impl FnOnce() -> bool + Send + 'static,
-    ) -> Option<Sender<()>> {
-        let node = self.core.node.handle();
-        let (done_tx, done_rx) = bounded::<()>(1);
-        let watch = Thread::new("stop", OnPanic::Abort).stack_size(128 * 1024).spawn(move || {
-            if done_rx.recv_deadline(began + limit) != Err(RecvTimeoutError::Timeout) || !is_stuck() {
-                return;
-            }
-            let next = node.shared().applier.applied.get().next();
-            log::warn!(
-                target: "rqlited",
-                "shutdown has not finished after {limit:?}: ending the process while entry {next} \
-                 or a later one is awaited or being applied. Writes still in the queue are lost, but \
-                 nothing committed: the next start applies it from the log"
-            );
-            log::logger().flush();
-            blame_machine();
-            std::process::exit(0)
-        });
-        // If there is no thread, nothing watches the stop.
-        watch.is_ok().then_some(done_tx)
-    }
-}
-
-/// Whether a stop begins by transferring leadership. Leaving the cluster includes its own transfer.
-fn hands_over(config: &Config) -> bool {
-    config.raft.shutdown_stepdown && !config.raft.cluster_remove_shutdown
 }
 
 /// Reads the key or the certificates for the traffic between nodes, now and whenever they change.

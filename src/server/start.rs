@@ -5,6 +5,7 @@
 use super::api::{self, HttpApi};
 use super::optional::Optional;
 use super::startup::Startup;
+use super::stop::Stop;
 use super::{Event, Events, Server, directory, listen, otlp_tls, read_cdc, warnings};
 use crate::build_info;
 use anyhow::{Context, Error, Result, bail};
@@ -95,7 +96,7 @@ pub(super) fn start(
     let node = match startup.run() {
         // The address has changed, and the next start in this process needs the ports.
         Err(error) if cluster.canceller().is_cancelled() && !events.has_signal() => {
-            api.stop(config).stop();
+            Stop::for_restart(config, &api).finish_clients(api, |_| ()).stop();
             cluster.stop();
             net.stop();
             timer.stop();

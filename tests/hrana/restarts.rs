@@ -280,3 +280,115 @@ fn after_a_restart_requests_wait_until_the_store_is_open() {
     });
     assert_eq!(node.number("SELECT count(*) FROM t"), 1);
 }
+
+const KEEPING: &str = "keeping the quorum for other stopping members";
+const DRAINING: &str = "/readyz fails from now on";
+
+fn signal_and_await(node: &Node, line: &str) {
+    node.signal(libc::SIGTERM);
+    node.wait_for_log(line);
+}
+
+#[test]
+fn a_stopping_node_writes_a_queued_request_before_it_acknowledges_it() {
+    let mut server = Server::start(&["-http-shutdown-delay=1h", "-write-queue-timeout=1h"]);
+    enqueue(&server.node, 1);
+    signal_and_await(&server.node, DRAINING);
+    let path = "/db/execute?queue&timeout=0s";
+    let reply = server.node.client().post(path, r#"["INSERT INTO t VALUES(2)"]"#).unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    server.node.kill9();
+    server.node = server.node.launch().start();
+    assert_eq!(server.count(), 2);
+}
+
+#[test]
+fn only_the_voter_that_a_draining_member_needs_waits_for_it() {
+    let mut group = Group::plan("drain-quorum");
+    group.add(&["-http-shutdown-delay=1h", "-raft-shutdown-stepdown=false"]);
+    group.add(&PATIENT);
+    group.add(&PATIENT);
+    group.wait_voters(3);
+    create_table(group.node(0));
+    signal_and_await(group.node(0), DRAINING);
+    group.stop(1);
+    signal_and_await(group.node(2), KEEPING);
+    enqueue(group.node(0), 2);
+    group.stop(0);
+    assert_exits(&mut group.nodes[2].take().unwrap());
+    (0..3).for_each(|at| group.spawn(at));
+    assert_sum(&group, 2);
+}
+
+#[test]
+fn the_only_voter_waits_for_a_draining_read_replica() {
+    let mut group = Group::start("drain-replica", 1, &PATIENT);
+    group.add(&["-http-shutdown-delay=1h", "-raft-non-voter"]);
+    create_table(group.node(0));
+    signal_and_await(group.node(1), DRAINING);
+    signal_and_await(group.node(0), KEEPING);
+    enqueue(group.node(1), 2);
+    group.stop(1);
+    assert_exits(&mut group.nodes[0].take().unwrap());
+    group.restart(0);
+    assert_sum(&group, 2);
+}
+
+#[test]
+fn after_its_delay_a_single_node_begins_no_transaction() {
+    let mut server = Server::start(&PATIENT);
+    let mut open = Stream::of(&server.node);
+    open.run("BEGIN");
+    signal_and_await(&server.node, WAITING);
+    let mut late = Socket::open(server.node.port());
+    late.request(1, 0, execute("BEGIN"));
+    assert_eq!(late.next()["error"]["code"], "UNAVAILABLE");
+    drop(late);
+    open.run("INSERT INTO t VALUES(1)");
+    open.run("COMMIT");
+    assert!(!assert_exits(&mut server.node).contains("has ended the wait"));
+}
+
+#[test]
+fn the_last_open_port_waits_for_the_transactions_that_it_forwards() {
+    let mut group = Group::start("drain-last-port", 2, &PATIENT);
+    create_table(group.node(0));
+    let (first, last) = (group.node(group.follower()), group.node(group.leader()));
+    let (mut early, mut late, mut own) = (Stream::of(first), Stream::of(first), Stream::of(last));
+    early.run("BEGIN");
+    signal_and_await(first, WAITING);
+    late.run("BEGIN");
+    early.run("COMMIT");
+    wait_until_refused(first);
+    own.run("BEGIN");
+    signal_and_await(last, WAITING);
+    own.run("COMMIT");
+    let mut moved = Stream::of(last);
+    moved.baton = late.baton;
+    // A port that waited only for its own transactions would close during these.
+    for value in 1..=10 {
+        moved.run(&format!("INSERT INTO t VALUES({value})"));
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+    moved.run("COMMIT");
+    for at in 0..2 {
+        assert_exits(&mut group.nodes[at].take().unwrap());
+    }
+    (0..2).for_each(|at| group.spawn(at));
+    assert_sum(&group, 55);
+}
+
+#[test]
+fn a_second_signal_ends_a_transaction_and_keeps_the_queue_behind_it() {
+    let flags = ["-http-shutdown-delay=1h", "-write-lock-idle=5m", "-write-lock-wait=5m"];
+    let mut server = Server::start(&flags);
+    let mut holder = Socket::open(server.node.port());
+    holder.ask(0, execute("BEGIN"));
+    holder.ask(0, execute("INSERT INTO t VALUES(1)"));
+    enqueue(&server.node, 2);
+    signal_and_await(&server.node, DRAINING);
+    server.node.signal(libc::SIGTERM);
+    assert_exits(&mut server.node);
+    server.node = server.node.launch().start();
+    assert_eq!(server.node.number("SELECT sum(a) FROM t"), 2);
+}

@@ -130,16 +130,22 @@ impl Engine {
     /// Stops the engine. It accepts no more connections, closes idle ones, and waits up to
     /// `wait_max` for requests in progress. Then it closes all connections. Returns the number of
     /// requests that were cut off.
-    pub fn stop(mut self, wait_max: Duration) -> usize {
-        self.stop_within(wait_max)
+    pub fn stop(self, wait_max: Duration) -> usize {
+        let began = Instant::now();
+        self.stop_or_give_up(&|| began.elapsed() >= wait_max)
     }
 
-    fn stop_within(&mut self, wait_max: Duration) -> usize {
+    /// As [`Engine::stop`], but waits for requests until the caller `gives_up`.
+    #[doc(hidden)]
+    pub fn stop_or_give_up(mut self, gives_up: &dyn Fn() -> bool) -> usize {
+        self.end(gives_up)
+    }
+
+    fn end(&mut self, gives_up: &dyn Fn() -> bool) -> usize {
         let Some(acceptor) = self.acceptor.take() else {
             self.end_workers(Instant::now() + END_WAIT_MAX);
             return 0;
         };
-        let until = Instant::now() + wait_max;
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.pool.watcher.wake();
         for (token, slot) in self.shared.slots.each() {
@@ -147,7 +153,7 @@ impl Engine {
                 self.shared.post(WorkerJob::Signal(token, STOP));
             }
         }
-        while self.is_any(|phase| phase != Phase::Linger) && Instant::now() < until {
+        while self.is_any(|phase| phase != Phase::Linger) && !gives_up() {
             std::thread::sleep(STOP_POLL);
         }
         self.shared.cutting.store(true, Ordering::Release);
@@ -189,7 +195,7 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        self.stop_within(Duration::ZERO);
+        self.end(&|| true);
     }
 }
 

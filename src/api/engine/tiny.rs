@@ -180,17 +180,23 @@ impl Engine {
     /// Stops the engine. It waits up to `wait_max` for requests in progress and returns the number
     /// of those that are not answered. The crate closes a connection only when the client does so
     /// or the process ends.
-    pub fn stop(mut self, wait_max: Duration) -> usize {
-        self.stop_within(wait_max)
+    pub fn stop(self, wait_max: Duration) -> usize {
+        let began = Instant::now();
+        self.stop_or_give_up(&|| began.elapsed() >= wait_max)
     }
 
-    fn stop_within(&mut self, wait_max: Duration) -> usize {
-        let until = Instant::now() + wait_max;
+    /// As [`Engine::stop`], but waits for requests until the caller `gives_up`.
+    #[doc(hidden)]
+    pub fn stop_or_give_up(mut self, gives_up: &dyn Fn() -> bool) -> usize {
+        self.end(gives_up)
+    }
+
+    fn end(&mut self, gives_up: &dyn Fn() -> bool) -> usize {
         self.shared.stopping.store(true, Ordering::Release);
         for server in &self.servers {
             server.unblock();
         }
-        while self.shared.in_flight.load(Ordering::Acquire) > 0 && Instant::now() < until {
+        while self.shared.in_flight.load(Ordering::Acquire) > 0 && !gives_up() {
             std::thread::sleep(STOP_POLL);
         }
         self.servers.clear();
@@ -208,7 +214,7 @@ impl Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         if !self.threads.is_empty() {
-            self.stop_within(Duration::ZERO);
+            self.end(&|| true);
         }
     }
 }

@@ -82,6 +82,8 @@ pub struct Open {
     pub kind: Kind,
     pub callers: Callers,
     pub has_lock: bool,
+    /// The client of this transaction stays connected between its requests.
+    pub has_connection: bool,
     pub write: Option<WriteRef>,
 }
 
@@ -141,6 +143,7 @@ struct Slot {
     is_cancelled: Arc<AtomicBool>,
     /// Somebody has tried to cancel this write.
     is_unwanted: bool,
+    has_connection: bool,
     write: Option<WriteRef>,
     lock: Option<u64>,
     /// Called on cancellation: the first frees the write lock, the second the statement locks.
@@ -188,6 +191,7 @@ impl Registry {
         slot.write = None;
         slot.lock = None;
         slot.is_unwanted = false;
+        slot.has_connection = false;
         slot.is_cancelled.store(false, Ordering::Relaxed);
         slot.user.clear();
         for caller in client.callers.as_slice() {
@@ -273,6 +277,7 @@ impl Registry {
             callers: Credentials::new(slot.user.clone(), slot.password.clone())
                 .unwrap_or_default()
                 .into(),
+            has_connection: slot.has_connection,
             has_lock: slot.releasers.iter().any(Option::is_some),
             write: slot.write.clone(),
         };
@@ -382,6 +387,10 @@ impl Activity {
     pub fn sent_as(&self, id: &RequestId) {
         let write = Some(WriteRef::Request(id.clone()));
         self.update(|slot| slot.write = write);
+    }
+
+    pub(crate) fn note_connection(&self) {
+        self.update(|slot| slot.has_connection = true);
     }
 
     /// Records that the transaction runs a statement.

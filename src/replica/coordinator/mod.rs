@@ -14,6 +14,7 @@
 //! | [`backup`] | backups and loads |
 //! | [`admin`], [`activity`] | what operators ask for, and what they can list and cancel |
 //! | [`status`] | what a node reports about itself, and its alarms |
+//! | [`stop`] | what a graceful stop means for requests and for other members |
 //!
 //! Each job keeps its state in a field of [`Coordinator`]. Two are used throughout: `replica` gives
 //! the node once its store is open, and `parts` holds what else starts later, such as the network.
@@ -39,6 +40,7 @@ pub mod routing;
 mod session;
 pub mod space;
 pub mod status;
+pub mod stop;
 pub mod timer;
 pub mod write;
 

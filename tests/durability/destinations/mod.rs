@@ -9,6 +9,7 @@ mod damage;
 mod empty_start;
 mod encrypted;
 mod forks;
+mod freeze;
 mod gaps;
 mod journals;
 mod lost_writes;

@@ -4,7 +4,7 @@ use super::*;
 use crate::support::fault::{Fault, hold_writes};
 use crate::support::group::{PATIENT, voters};
 
-fn both_kinds() -> [Value; 2] {
+pub(super) fn both_kinds() -> [Value; 2] {
     [json!({"interval": "24h", "timestamp": true}), json!({"continuous": true, "lag": "1h"})]
 }
 

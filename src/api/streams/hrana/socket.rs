@@ -344,7 +344,7 @@ impl Connection {
             let text = format!("a connection may have at most {STREAMS_MAX} streams");
             return Ok(Err(HranaError::new("STREAMS_TOO_MANY", text)));
         }
-        let idle = Some((self.shared.streams.session(first_state()), None));
+        let idle = Some((self.shared.streams.session(first_state()).with_connection(), None));
         self.lanes.insert(stream, Arc::new(Mutex::new(Lane { jobs: VecDeque::new(), idle })));
         Ok(Ok(Next::Settled("open_stream")))
     }

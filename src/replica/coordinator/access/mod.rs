@@ -22,6 +22,8 @@ use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind,
 pub(super) enum Needs {
     /// Nodes trust each other with it, or everybody may know the response.
     Nothing,
+    /// The call has no user, and must come from a voter.
+    Voter,
     Operation(Operation),
     /// The session checks each statement.
     PerStatement,
@@ -51,9 +53,11 @@ pub(super) fn needs(
             // The asking node has found the write among those of the caller.
             ActivityRequest::CancelWrite(_) => Needs::ActivityOrExecute,
         },
+        PeerRequest::Stop(Some(_)) => Needs::Voter,
         // The transport takes these only from nodes of this cluster.
         PeerRequest::Fleet
         | PeerRequest::InGrace
+        | PeerRequest::Stop(None)
         | PeerRequest::Space(_)
         | PeerRequest::SpaceForLoad { .. }
         | PeerRequest::HasApplied { .. }

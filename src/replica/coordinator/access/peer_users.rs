@@ -46,7 +46,7 @@ pub(in crate::coordinator) fn have(
         })
     };
     match needs {
-        Needs::Nothing => true,
+        Needs::Voter | Needs::Nothing => true,
         Needs::Operation(operation) => permits(access, callers, operation),
         Needs::PerStatement => may_guess(Operation::Request.needs()),
         _ if !may_guess(&[Permission::Activity]) => false,

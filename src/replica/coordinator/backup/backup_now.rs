@@ -12,7 +12,7 @@ use ferrolite_base::sys::admission::BACKUP_DEMANDS;
 use ferrolite_base::sys::clock;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::{Feed, NetError};
-use raft::{Member, Suffrage};
+use raft::Member;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -36,14 +36,12 @@ pub struct Demands {
     /// The thread that makes backups receives the demands here.
     pub rx: Receiver<Demand>,
     is_served: AtomicBool,
-    is_stopping: AtomicBool,
 }
 
 impl Default for Demands {
     fn default() -> Demands {
         let (tx, rx) = bounded(WAITING_MAX);
-        let (is_served, is_stopping) = Default::default();
-        Demands { tx, rx, is_served, is_stopping }
+        Demands { tx, rx, is_served: AtomicBool::new(false) }
     }
 }
 
@@ -157,66 +155,15 @@ impl Coordinator {
             }
         }
     }
-
-    /// Asks a voter whether it keeps running. `None` means that it is unreachable.
-    fn goes_on(&self, voter: &Member) -> Option<bool> {
-        match self.ask_node(&voter.address, &Callers::default(), FetchRequest::GoesOn) {
-            Ok(response) => Some(response == b"true"),
-            // An earlier release refuses the question.
-            Err(NetError::Unauthorized | NetError::Failed(_)) => Some(true),
-            Err(_) => None,
-        }
-    }
 }
 
-/// The voters that can make the last backup together with this node, whose stop ends the cluster.
-pub struct LastQuorum<'a> {
-    coordinator: &'a Coordinator,
-    /// Unreachable voters are left out, so that each delays the stop only once.
-    others: Vec<Member>,
-    size: usize,
-}
-
-impl LastQuorum<'_> {
-    /// Notes that this node stops. Returns `None` if the others have a quorum without it. Blocks.
-    ///
-    /// Each node takes the note before it asks. So if all stop at once, a whole quorum of them
-    /// finds that the cluster ends, and stays for the last backup.
-    pub fn find(coordinator: &Coordinator) -> Option<LastQuorum<'_>> {
-        coordinator.demands.is_stopping.store(true, Ordering::SeqCst);
-        let mut voters = coordinator.replica.member()?.members();
-        voters.retain(|member| member.suffrage == Suffrage::Voter);
-        let size = voters.len() / 2 + 1;
-        let own = voters.iter().position(|it| *it.id.0 == *coordinator.settings.node_id)?;
-        voters.remove(own);
-
-        let mut others = Vec::new();
-        let mut going_on = 0;
-        for voter in voters {
-            let Some(goes_on) = coordinator.goes_on(&voter) else { continue };
-            going_on += usize::from(goes_on);
-            if going_on == size {
-                return None;
-            }
-            others.push(voter);
-        }
-        Some(LastQuorum { coordinator, others, size })
-    }
-
-    /// Whether this node leads, or knows a leader among the voters that have responded.
-    pub fn has_leader(&self) -> bool {
-        match self.coordinator.route() {
-            Ok(Route::Leader(leader)) => {
-                self.others.iter().any(|it| *it.address == *leader.address)
-            }
-            route => route.is_ok(),
-        }
-    }
-
-    /// Whether enough voters still respond. Blocks.
-    pub fn is_reachable(&mut self) -> bool {
-        self.others.retain(|voter| self.coordinator.goes_on(voter).is_some());
-        self.others.len() + 1 >= self.size
+/// Asks a member of release 0.6.0 or earlier whether it keeps running. `None`: it is unreachable.
+pub(in crate::coordinator) fn goes_on(coordinator: &Coordinator, member: &Member) -> Option<bool> {
+    match coordinator.ask_node(&member.address, &Callers::default(), FetchRequest::GoesOn) {
+        Ok(response) => Some(response == b"true"),
+        // The earliest releases refuse the question.
+        Err(NetError::Unauthorized | NetError::Failed(_)) => Some(true),
+        Err(_) => None,
     }
 }
 
@@ -237,7 +184,7 @@ pub(in crate::coordinator) fn serve_goes_on(
     coordinator: &Coordinator,
     feed: &mut dyn Feed,
 ) -> io::Result<()> {
-    let is_stopping = coordinator.demands.is_stopping.load(Ordering::SeqCst);
+    let stays = coordinator.restart.stopping.phase().stays();
     feed.begin()?;
-    write!(feed, "{}", !is_stopping && coordinator.replica.member().is_some())
+    write!(feed, "{}", stays && coordinator.replica.member().is_some())
 }

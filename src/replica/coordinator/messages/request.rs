@@ -1,6 +1,7 @@
 //! The requests that travel as a `Call`, and their conversion to and from it.
 
 use crate::coordinator::activity::CancelTarget;
+use crate::coordinator::stop::Freeze;
 use crate::node::space::free_space::SpaceReport;
 use ferrolite_transport::net::call::{Call, CallWithCredentials};
 use raft::Index;
@@ -9,6 +10,9 @@ use serde_json::{Value, json};
 
 const FLEET: &str = r#"["edges",""]"#;
 const IN_GRACE: &str = "in-grace";
+const STOP: &str = "stop";
+const FREEZE_QUEUE: &str = "freeze-queue";
+const FREEZE_WRITES: &str = "freeze-writes";
 const LINKS: &str = "{}";
 const SPACE_PREFIX: &str = "room ";
 
@@ -22,6 +26,8 @@ pub(crate) enum PeerRequest {
     Fleet,
     /// Asks whether the node is stopping, and still needs a quorum for its clients.
     InGrace,
+    /// Asks how far the node is with its stop, after it has taken this step of a freeze.
+    Stop(Option<Freeze>),
     /// Tells the leader the free space of a voter.
     Space(SpaceReport),
     /// Asks the leader whether a quorum has space for a load.
@@ -74,6 +80,9 @@ impl PeerRequest {
             Self::Activity { request, is_vouched } => encode_activity(request, is_vouched),
             Self::Fleet => Call::Activity(FLEET.to_owned()),
             Self::InGrace => Call::Activity(IN_GRACE.to_owned()),
+            Self::Stop(None) => Call::Activity(STOP.to_owned()),
+            Self::Stop(Some(Freeze::Queue)) => Call::Activity(FREEZE_QUEUE.to_owned()),
+            Self::Stop(Some(Freeze::Writes)) => Call::Activity(FREEZE_WRITES.to_owned()),
             Self::Space(report) => space(json!({
                 "has": report.bytes,
                 "log": report.log_bytes,
@@ -95,6 +104,9 @@ impl PeerRequest {
         Some(match call {
             Call::Activity(text) if text == FLEET => Self::Fleet,
             Call::Activity(text) if text == IN_GRACE => Self::InGrace,
+            Call::Activity(text) if text == STOP => Self::Stop(None),
+            Call::Activity(text) if text == FREEZE_QUEUE => Self::Stop(Some(Freeze::Queue)),
+            Call::Activity(text) if text == FREEZE_WRITES => Self::Stop(Some(Freeze::Writes)),
             Call::Activity(text) => decode_space(&text).or_else(|| decode_activity(&text))?,
             Call::History(text) if text == LINKS => Self::Links,
             Call::History(text) => decode_history(&text),

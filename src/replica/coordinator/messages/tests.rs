@@ -3,6 +3,7 @@
 use super::response::{self, HistoryReport, LockDecision};
 use super::*;
 use crate::coordinator::activity::CancelTarget;
+use crate::coordinator::stop::Freeze;
 use crate::node::space::free_space::SpaceReport;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use ferrolite_transport::net::codec::{decode_call, encode_call};
@@ -44,6 +45,9 @@ fn requests_keep_their_bytes() {
         (activity(write, false), ACTIVITY, r#"["cancel write","w"]"#),
         (PeerRequest::Fleet, ACTIVITY, r#"["edges",""]"#),
         (PeerRequest::InGrace, ACTIVITY, "in-grace"),
+        (PeerRequest::Stop(None), ACTIVITY, "stop"),
+        (PeerRequest::Stop(Some(Freeze::Queue)), ACTIVITY, "freeze-queue"),
+        (PeerRequest::Stop(Some(Freeze::Writes)), ACTIVITY, "freeze-writes"),
         (PeerRequest::Space(space), ACTIVITY, r#"room {"has":1,"log":2,"size":3,"stalled":true}"#),
         (PeerRequest::SpaceForLoad { bytes: 9 }, ACTIVITY, r#"room {"load":9}"#),
         (applied, ACTIVITY, r#"room {"applied":7,"node":"n"}"#),

@@ -8,9 +8,11 @@ use super::{QueueDone, Queued};
 use crate::coordinator::{Coordinator, Error};
 use crossbeam_channel::{Sender, TrySendError};
 use ferrolite_base::auth::Credentials;
+use ferrolite_base::sys::admission::Capacity;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 /// How often deadlines are checked while any client waits.
@@ -21,6 +23,10 @@ pub(super) struct Admission {
     queue_tx: Sender<QueueInput>,
     line: Mutex<WaitQueue>,
     urgencies: Mutex<Urgencies>,
+    /// The memory of the requests that are not written yet.
+    pub capacity: Arc<Capacity>,
+    /// False: no request waits for a full batch.
+    pub collects: AtomicBool,
 }
 
 struct WaitQueue {
@@ -76,7 +82,27 @@ impl Admission {
         sequence: u64,
     ) -> Arc<Admission> {
         let line = Mutex::new(WaitQueue { sequence, waiting: VecDeque::new() });
-        Arc::new(Admission { coordinator, queue_tx, line, urgencies: Mutex::default() })
+        Arc::new(Admission {
+            coordinator,
+            queue_tx,
+            line,
+            urgencies: Mutex::default(),
+            capacity: Arc::default(),
+            collects: AtomicBool::new(true),
+        })
+    }
+
+    /// Whether no request waits or is being written.
+    pub fn is_empty(&self) -> bool {
+        // A limit of zero admits a request only if no other has taken any bytes.
+        self.capacity.take(0, 0, Instant::now()).is_some()
+    }
+
+    /// Has the queue thread check whether its batch is due. It does so anyway after each input.
+    pub fn wake(&self) {
+        if self.queue_tx.is_empty() {
+            let _ = self.queue_tx.try_send(QueueInput::Wake);
+        }
     }
 
     /// After `wait_max`, the holder of the write lock yields for this client.

@@ -21,7 +21,7 @@ use admission::{Admission, Arrival};
 use crossbeam_channel::{Sender, bounded};
 use ferrolite_base::auth::{Credentials, Operation};
 use ferrolite_base::command::{Parameter, Statement, Value};
-use ferrolite_base::sys::admission::{Capacity, Reserved};
+use ferrolite_base::sys::admission::Reserved;
 use ferrolite_base::sys::budget;
 use ferrolite_base::telemetry::vars;
 use std::io;
@@ -29,11 +29,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use thread::{QueueInput, QueueThread, STOP_TIMEOUT};
+use thread::{QueueInput, QueueThread};
 use waiter::Waiter;
-
-/// How long [`QueueHandle::stop_collecting`] waits for capacity in the queue.
-const STOP_COLLECTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gets the sequence number of a queued request.
 pub type QueueDone = Done<u64>;
@@ -46,7 +43,7 @@ pub trait QueueWrites: Send + Sync + 'static {
     /// `done` runs exactly once. Without `wait` it runs as soon as the statements are in the queue.
     /// With `wait` it runs when their batch is written, or when `timeout` is over. An empty list
     /// with `wait` waits for everything before it. If the leader is asked, it must permit the
-    /// statements to `caller`.
+    /// statements to `caller`. A node that is stopping treats every request as one with `wait`.
     fn enqueue(
         &self,
         caller: Credentials,
@@ -106,7 +103,6 @@ pub struct QueueHandle {
     queue_tx: Sender<QueueInput>,
     admission: Arc<Admission>,
     written: Arc<AtomicU64>,
-    capacity: Arc<Capacity>,
     stop_by: Arc<OnceLock<Instant>>,
 }
 
@@ -125,18 +121,30 @@ impl QueueWrites for QueueHandle {
         if let Err(error) = self.coordinator.check_queued(&statements).and_then(|()| grants()) {
             return done(Err(error));
         }
+        // A stopping node cannot promise to write later. This client has not asked to wait, so its
+        // timeout may be too short for that.
+        let stopping = &self.coordinator.restart.stopping;
+        let (wait, timeout) = match !wait && stopping.has_begun() {
+            true => (true, timeout.max(QueueHandle::STOP_TIMEOUT)),
+            false => (wait, timeout),
+        };
         let deadline = Instant::now() + timeout;
         let bytes = caller.heap_bytes() + bytes_of(&statements);
         let lock_wait_max = lock_wait_max(timeout);
         // Requests count until they are written. One above the budget is admitted only to an empty
         // queue, so each batch fits into a log entry, unless a single request does not.
-        let take = |deadline| self.capacity.take(bytes, budget::get().queue_bytes, deadline);
+        let take =
+            |deadline| self.admission.capacity.take(bytes, budget::get().queue_bytes, deadline);
         let capacity = take(Instant::now()).or_else(|| {
             // The queue may be stuck behind the write lock, whose holder is urged to yield.
             let _urgency = self.admission.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
             take(deadline)
         });
         let Some(capacity) = capacity else { return done(Err(Error::QueueWaitTimeout)) };
+        // This check follows the reservation, so that a freeze misses no request.
+        if stopping.is_frozen() {
+            return done(Err(Error::LeaderNotFound));
+        }
         vars::queue::OBJECTS_RX.add(1);
         let (waiter, done) = match wait {
             true => {
@@ -155,6 +163,9 @@ impl QueueWrites for QueueHandle {
 }
 
 impl QueueHandle {
+    /// How long a stop tries to write a request if its caller sets no longer limit.
+    const STOP_TIMEOUT: Duration = Duration::from_secs(19);
+
     /// Starts the queue thread.
     pub fn start(
         coordinator: Arc<Coordinator>,
@@ -169,35 +180,35 @@ impl QueueHandle {
         thread.admission = Arc::downgrade(&admission);
         let stop_by = Arc::clone(&thread.stop_by);
         let join = spawn_critical("queue", move || thread.run())?;
-        let capacity = Arc::default();
-        let handle = QueueHandle { coordinator, queue_tx, admission, written, capacity, stop_by };
+        let queue = Arc::downgrade(&admission);
+        let flush = move || queue.upgrade().inspect(|it| it.wake()).is_none_or(|it| it.is_empty());
+        let _ = coordinator.restart.stopping.flush_queue.set(Box::new(flush));
+        let handle = QueueHandle { coordinator, queue_tx, admission, written, stop_by };
         Ok((handle, join))
     }
 
     /// From now on requests are written at once, without waiting for a full batch. For a node that
     /// stops: clients may be waiting for the batch.
     pub fn stop_collecting(&self) {
-        // A queue that is full and cannot be written must not hold up the stop.
-        let _ = self.queue_tx.send_timeout(QueueInput::StopCollecting, STOP_COLLECTING_TIMEOUT);
+        self.admission.collects.store(false, Ordering::Release);
+        self.admission.wake();
     }
 
     /// Whether no request waits or is being written.
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
-        // A limit of zero admits a request only if no other has taken any bytes.
-        self.capacity.take(0, 0, Instant::now()).is_some()
-    }
-
-    /// Sets and returns the time at which a stop gives up a batch that is stuck. That is not
-    /// before `timeout` is over. Only the first call counts.
-    #[doc(hidden)]
-    pub fn set_stop_deadline(&self, timeout: Duration) -> Instant {
-        *self.stop_by.get_or_init(|| Instant::now() + timeout.max(STOP_TIMEOUT))
+        self.admission.is_empty()
     }
 
     /// Writes what is in the queue, then ends the thread. Later requests are refused.
     pub fn stop(&self) {
-        self.set_stop_deadline(STOP_TIMEOUT);
+        self.stop_by(Instant::now() + QueueHandle::STOP_TIMEOUT);
+    }
+
+    /// As [`QueueHandle::stop`]. A batch that is stuck at `deadline` is given up with all others.
+    #[doc(hidden)]
+    pub fn stop_by(&self, deadline: Instant) {
+        self.stop_by.get_or_init(|| deadline);
         let _ = self.queue_tx.send(QueueInput::Stop);
     }
 }

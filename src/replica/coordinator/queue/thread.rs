@@ -1,7 +1,7 @@
 //! The queue thread: collects requests into batches and writes one batch at a time.
 
 use super::admission::Admission;
-use super::{QueueOptions, Queued, Waiter};
+use super::{QueueHandle, QueueOptions, Queued, Waiter};
 use crate::coordinator::{Coordinator, Error, ReportStatus, RequestOptions, ServeWrites, Written};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
 use ferrolite_base::auth::{Callers, Operation};
@@ -26,19 +26,13 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(3600);
 const TEXT_STATEMENT_REFUSED: &str = "the disk has no room for a statement of the queued write: \
                                       only what was committed before that statement stays";
 
-/// How long a node that stops tries to write a batch. It outlasts the wait for the write lock, and
-/// ends just before the default limit of the whole stop.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(19);
-
-/// From this time after the signal to stop, a batch takes the write lock from its holder. An idle
-/// holder has yielded by then, and Docker has not killed the process yet.
-const STOP_LOCK_WAIT_MAX: Duration = Duration::from_secs(6);
+/// How often the thread looks for a stop while a batch is under way.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub enum QueueInput {
     Push(Queued),
-    /// Write every request at once.
-    StopCollecting,
+    /// Check whether the batch is due.
+    Wake,
     Stop,
 }
 
@@ -70,12 +64,10 @@ pub struct QueueThread {
     /// How many requests may be written together. One, after the COMMIT of this batch has failed.
     requests_max: usize,
     stage: Stage,
-    collects: bool,
     /// Whether the batch holds the last requests.
     is_last_batch: bool,
     /// A stop sets this deadline. It bypasses the inbox, which is not read while a batch is stuck.
     pub(super) stop_by: Arc<OnceLock<Instant>>,
-    last_written_at: Instant,
 }
 
 impl QueueThread {
@@ -99,10 +91,8 @@ impl QueueThread {
             callers_max: Callers::MAX,
             requests_max: usize::MAX,
             stage: Stage::Collect { deadline: None },
-            collects: true,
             is_last_batch: false,
             stop_by: Arc::default(),
-            last_written_at: Instant::now(),
         }
     }
 
@@ -119,8 +109,11 @@ impl QueueThread {
             select! {
                 recv(inbox) -> input => match input {
                     Ok(QueueInput::Push(queued)) => self.collect(queued),
-                    Ok(QueueInput::StopCollecting) => self.collects = false,
-                    Ok(QueueInput::Stop) | Err(_) => self.begin_stop(),
+                    Ok(QueueInput::Wake) => {}
+                    Ok(QueueInput::Stop) | Err(_) => {
+                        self.stop_by.get_or_init(|| Instant::now() + QueueHandle::STOP_TIMEOUT);
+                        self.begin_stop();
+                    }
                 },
                 recv(self.response_rx) -> response => {
                     self.settle(response.expect("this thread holds the sender"));
@@ -137,25 +130,26 @@ impl QueueThread {
         }
     }
 
-    /// Whether a stop gives up the batch. A queue that still makes progress gets more time.
-    fn is_overdue(&self) -> bool {
-        !matches!(self.stage, Stage::Collect { .. })
-            && self.stop_by.get().is_some_and(|by| Instant::now() >= *by)
-            && self.last_written_at.elapsed() >= STOP_TIMEOUT
-            && !self.is_worth_waiting()
+    fn collects(&self) -> bool {
+        self.admission.upgrade().is_some_and(|it| it.collects.load(Ordering::Acquire))
+            && !self.coordinator.restart.stopping.is_frozen()
     }
 
-    /// A batch that a leader has may only be slow. Giving it up would lose the requests behind it.
-    fn is_worth_waiting(&self) -> bool {
-        matches!(self.stage, Stage::Writing)
-            && !self.is_last_batch
-            && self.coordinator.leader().is_some()
+    /// Whether a stop gives up the batch. One that a leader has may only be slow.
+    fn is_overdue(&self) -> bool {
+        self.stop_by.get().is_some_and(|by| Instant::now() >= *by)
+            && match self.stage {
+                Stage::Collect { .. } => false,
+                Stage::Writing => self.coordinator.leader().is_none(),
+                Stage::Retry { .. } => true,
+            }
     }
 
     fn hurry_at_stop(&self) {
         let (Stage::Writing, Some(first)) = (&self.stage, self.batch.first()) else { return };
-        let grace_began = *self.coordinator.restart.grace_began.lock();
-        if grace_began.is_some_and(|began| began.elapsed() >= STOP_LOCK_WAIT_MAX) {
+        let stopping = &self.coordinator.restart.stopping;
+        let takes_lock_at = *stopping.queue_takes_lock_at.lock();
+        if takes_lock_at.is_some_and(|at| Instant::now() >= at) || stopping.is_frozen() {
             self.coordinator.release_writes(&first.caller.clone().into());
         }
     }
@@ -177,7 +171,6 @@ impl QueueThread {
     /// The requests in the inbox go into the last batch.
     fn begin_stop(&mut self) {
         self.is_last_batch = true;
-        self.stop_by.get_or_init(|| Instant::now() + STOP_TIMEOUT);
         while let Ok(input) = self.inbox.try_recv() {
             if let QueueInput::Push(queued) = input {
                 self.batch.push(queued);
@@ -202,7 +195,7 @@ impl QueueThread {
         let due = match self.stage {
             Stage::Collect { deadline } => {
                 let full = self.batch.len() >= self.options.batch_size.max(1);
-                full || !self.collects && self.inbox.is_empty()
+                full || !self.collects() && self.inbox.is_empty()
                     || self.is_last_batch
                     || deadline.is_some_and(|at| now >= at)
             }
@@ -331,7 +324,6 @@ impl QueueThread {
     }
 
     fn finish(&mut self) {
-        self.last_written_at = Instant::now();
         vars::queue::OBJECTS_TX.add(self.under_way as u64);
         if let Some(last) = self.batch[..self.under_way].last() {
             let before = self.written.swap(last.sequence, Ordering::Release);

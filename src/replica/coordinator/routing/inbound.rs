@@ -16,7 +16,7 @@ use crate::coordinator::read::delegated_read;
 use crate::coordinator::space::free_space;
 use crate::coordinator::status::fleet;
 use crate::coordinator::write::decision_requests;
-use crate::coordinator::{Coordinator, Error, ReportStatus, access, activity, backup};
+use crate::coordinator::{Coordinator, Error, ReportStatus, access, activity, backup, stop};
 use crate::node::repair::verify::Stamp;
 use crate::node::repair::{suspect, verify};
 use crate::node::snapshots::snapshot_in;
@@ -60,9 +60,17 @@ impl Inbound {
     }
 
     /// The response to a request that is not permitted; `None`: it is permitted.
-    fn refusal(&self, request: &PeerRequest, callers: &Callers) -> Option<CallAnswer> {
+    fn refusal(
+        &self,
+        from: Option<&NodeId>,
+        request: &PeerRequest,
+        callers: &Callers,
+    ) -> Option<CallAnswer> {
         match access::needs(request, |id| self.is_voter(id)) {
             Err(why) => return Some(refused(&why.to_string())),
+            Ok(Needs::Voter) if !from.is_some_and(|id| self.is_voter(&id.0)) => {
+                return Some(CallAnswer::Failed(CallFailure::unauthorized()));
+            }
             Ok(needs) if !peer_users::have(&self.access, callers, needs) => {
                 return Some(CallAnswer::Failed(CallFailure::unauthorized()));
             }
@@ -105,7 +113,7 @@ impl Service for Inbound {
         let Some(request) = PeerRequest::decode(call) else {
             return reply.send(refused(&BadCall::Unknown.to_string()));
         };
-        if let Some(refusal) = self.refusal(&request, &callers) {
+        if let Some(refusal) = self.refusal(from.as_ref(), &request, &callers) {
             return reply.send(refusal);
         }
         let coordinator = &self.coordinator;
@@ -116,9 +124,11 @@ impl Service for Inbound {
             }
             PeerRequest::Fleet => reply.send(response::json(&fleet::own(coordinator))),
             PeerRequest::InGrace => {
-                let is_in_grace = coordinator.restart.grace_began.lock().is_some();
-                reply.send(response::yes_or_no(is_in_grace));
+                reply.send(response::yes_or_no(coordinator.restart.stopping.phase().has_work()))
             }
+            PeerRequest::Stop(freeze) => reply.send(
+                self.as_member(|node| response::json(&stop::report(coordinator, node, freeze))),
+            ),
             PeerRequest::Space(report) => {
                 reply.send(self.as_member(|node| free_space::on_report(node, from, report)))
             }

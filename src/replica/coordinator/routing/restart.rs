@@ -1,19 +1,14 @@
 //! Hides planned restarts from clients: requests wait through the short times in which a store
 //! opens or the leadership moves, instead of failing at once. With `-http-shutdown-delay` they also
 //! wait through an election. The server sets the state, and the HTTP API asks `should_hold`.
-//!
-//! A draining node still serves, but reports that it is not ready. The grace period is the time in
-//! which a node that stops without that delay finishes the work of its clients.
 
 use crate::coordinator::machine::ElectionWait;
-use crate::coordinator::messages::PeerRequest;
 use crate::coordinator::replica::LocalReplica;
+use crate::coordinator::stop::Stopping;
 use crate::coordinator::{Coordinator, ReportStatus};
-use ferrolite_transport::net::call::CallAnswer;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A leader that was heard this recently, and is no longer known, is probably handing over.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(1);
@@ -27,10 +22,7 @@ pub struct Restart {
     has_delay: AtomicBool,
     /// The node has data from an earlier run, and has not been ready since its start.
     is_returning: AtomicBool,
-    is_draining: AtomicBool,
-    refuses_transactions: AtomicBool,
-    /// When the stop signal came. Set only during the grace period.
-    pub grace_began: Mutex<Option<Instant>>,
+    pub stopping: Stopping,
 }
 
 impl Restart {
@@ -43,9 +35,7 @@ impl Restart {
             election_wait,
             has_delay: AtomicBool::new(false),
             is_returning: AtomicBool::new(false),
-            is_draining: AtomicBool::new(false),
-            refuses_transactions: AtomicBool::new(false),
-            grace_began: Mutex::new(None),
+            stopping: Stopping::default(),
         }
     }
 
@@ -54,23 +44,9 @@ impl Restart {
         self.is_returning.store(is_returning, Ordering::Release);
     }
 
-    /// From now on the node serves, but reports that it is not ready.
-    pub fn begin_drain(&self) {
-        self.is_draining.store(true, Ordering::Release);
-    }
-
     /// Whether this node is about to stop. It still serves, but wants no more clients.
     pub fn is_draining(&self) -> bool {
-        self.is_draining.load(Ordering::Acquire)
-    }
-
-    /// Refuses new transactions, which could not finish before the node stops.
-    pub fn refuse_transactions(&self) {
-        self.refuses_transactions.store(true, Ordering::Release);
-    }
-
-    pub(in crate::coordinator) fn refuses_transactions(&self) -> bool {
-        self.refuses_transactions.load(Ordering::Acquire)
+        self.stopping.has_begun()
     }
 
     /// Whether a request that finds no leader should wait, because a new one is likely soon: this
@@ -106,24 +82,6 @@ impl Restart {
 }
 
 impl Coordinator {
-    /// Whether another member is stopping, and still needs a quorum for its clients. Blocks.
-    #[doc(hidden)]
-    pub fn has_peer_in_grace(&self, timeout: Duration) -> bool {
-        let Some((net, node)) = self.parts.net.get().zip(self.replica.member()) else {
-            return false;
-        };
-        let members = node.members();
-        let (response_tx, response_rx) = crossbeam_channel::bounded(members.len());
-        for peer in members.iter().filter(|it| *it.id.0 != *self.settings.node_id) {
-            let response_tx = response_tx.clone();
-            let call = PeerRequest::InGrace;
-            let on_response = Box::new(move |response| _ = response_tx.send(response));
-            net.call(&peer.address, call, timeout, on_response);
-        }
-        drop(response_tx);
-        response_rx.iter().any(|response| matches!(response, Ok(CallAnswer::Done)))
-    }
-
     /// Whether a request should keep waiting after `waited`. A proxy without health checks sends
     /// requests as soon as the port is open. `is_driver`: the request is from a database driver.
     #[doc(hidden)]

@@ -45,6 +45,7 @@ pub struct Session {
     asks_since: Option<Index>,
     /// False: BEGIN means what it says, whatever `-transaction-mode` is.
     uses_transaction_mode: bool,
+    has_connection: bool,
     /// How long each step of the last call took.
     durations: Vec<Duration>,
     /// `-db-max-result-size`.
@@ -75,6 +76,7 @@ impl Session {
             raft_index: None,
             asks_since: None,
             uses_transaction_mode: true,
+            has_connection: false,
             durations: Vec::new(),
             response_bytes_max: VALUES_BYTES_MAX,
             spool: None,
@@ -84,6 +86,12 @@ impl Session {
     #[doc(hidden)]
     pub fn with_response_limit(self, response_bytes_max: usize) -> Session {
         Session { response_bytes_max, ..self }
+    }
+
+    /// For a client that stays connected, so that a stop need not keep the port open for it.
+    #[doc(hidden)]
+    pub fn with_connection(self) -> Session {
+        Session { has_connection: true, ..self }
     }
 
     /// With false, neither `-transaction-mode` nor the user's mode applies to this session.

@@ -18,7 +18,7 @@
 use super::{Consensus, Effects};
 use crate::activity::{TEXT_WITHDRAWN, WriteRef};
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
-use ferrolite_base::command::{Action, Command, FeatureLevel, Outcome, Repeat, codec};
+use ferrolite_base::command::{Action, Command, FeatureLevel, Outcome, Repeat, Tag, codec};
 use ferrolite_base::sys::machine::memory;
 use ferrolite_base::telemetry::metrics;
 use ferrolite_sql::changes::Delivery;
@@ -362,7 +362,20 @@ impl Consensus {
             false => payload.as_slice().into(),
         };
         let propose = if is_commit { Replica::propose_reserved } else { Replica::propose };
-        match propose(&mut self.replica, Arc::clone(&entry)) {
+        let is_of_client =
+            Tag::peek(&entry).is_some_and(|it| it.has_sql() || it == Tag::LoadCommit);
+        let mut gate = self.state.leadership.write_gate.lock();
+        if is_of_client && gate.is_closed {
+            // The write is retried after this error, and succeeds if the quorum lives on.
+            self.effects.respond(done, Err(NodeError::NotLeader));
+            return Err(Unproposed::Refused);
+        }
+        let proposed = propose(&mut self.replica, Arc::clone(&entry));
+        if is_of_client && let Ok(id) = proposed {
+            gate.last_write = id;
+        }
+        drop(gate);
+        match proposed {
             Ok(id) => {
                 debug_assert!(!self.commits.holds_back(&entry), "no write overtakes a validation");
                 metrics::WRITE_WAIT.took(now.saturating_duration_since(since));

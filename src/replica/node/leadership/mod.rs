@@ -26,6 +26,7 @@ pub struct Leadership {
     pub(crate) is_yielding: AtomicBool,
     /// Why this leader has not handed over to a voter of higher priority.
     pub(crate) reason: Mutex<Option<String>>,
+    pub(crate) write_gate: Mutex<WriteGate>,
 }
 
 impl Leadership {
@@ -35,4 +36,12 @@ impl Leadership {
             false => self.fitness.lock().clone(),
         }
     }
+}
+
+/// Lets the writes of clients into a leader's log. It is closed for the last backup of a cluster.
+#[derive(Default)]
+pub(crate) struct WriteGate {
+    pub is_closed: bool,
+    /// The entry of the last write that has passed.
+    pub last_write: raft::LogId,
 }

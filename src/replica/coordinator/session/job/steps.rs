@@ -247,8 +247,11 @@ impl Job {
                     self.options.client(),
                     [&*statement.sql],
                 );
+                if self.session.has_connection {
+                    activity.note_connection();
+                }
                 // The check follows the registration, so that a stop misses no transaction.
-                if coordinator.restart.refuses_transactions() {
+                if coordinator.restart.stopping.refuses_transactions() {
                     self.abort(stopping());
                     return Err(stopping().into());
                 }

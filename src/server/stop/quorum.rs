@@ -1,0 +1,144 @@
+//! What a voter owes the cluster before it takes its vote away: a quorum for the members that stop
+//! too, and a last backup if the quorum ends. A rolling restart needs neither.
+
+use super::Stop;
+use super::schedule::{BACKUP_TIME, MARGIN};
+use crossbeam_channel::{bounded, select};
+use ferrolite_base::sys::thread::{OnPanic, Thread};
+use ferrolite_replica::coordinator::stop::{Freeze, Peers, Phase, Survey};
+use ferrolite_replica::coordinator::{Coordinator, ReportStatus};
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_services::backup::last::LastBackup;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A destination that does not respond must not hold up the stop until Docker kills it.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
+/// For so long one leader is asked again for the backup, or a quorum may be missing.
+const RETRY_TIME: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+impl Stop {
+    /// Enters `phase`, and returns when the cluster needs this node no longer. The result says
+    /// whether the quorum lives on.
+    pub(super) fn release_quorum(
+        &mut self,
+        phase: Phase,
+        node: &NodeHandle,
+        backup: &mut Option<LastBackup>,
+    ) -> bool {
+        self.state().enter(phase);
+        let survey = self.await_peers(node);
+        if !survey.is_voter() || survey.quorum_lives_on() {
+            return true;
+        }
+        if let Some(backup) = backup.take() {
+            log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
+            // An old member cannot close its queue, and would lose what the leader refuses.
+            if !survey.has_old_peer() && survey.has_quorum() && node.members().len() > 1 {
+                self.freeze();
+            }
+            if let Err(why) = self.back_up(backup, node.clone()) {
+                log::error!(
+                    target: "uploader",
+                    "the last backup could not be made, so the newest writes may be only in the data directories: {why}"
+                );
+            }
+        }
+        false
+    }
+
+    fn await_peers(&mut self, node: &NodeHandle) -> Survey {
+        // An election would cost the transactions of the others their locks.
+        let is_spare = |it: &Survey| !it.is_voter() || it.quorum_works_on() && !node.is_leader();
+        let mut until = self.schedule.work_ends();
+        let mut has_waited = false;
+        loop {
+            let survey = self.peers.survey(is_spare);
+            if is_spare(&survey) || !survey.has_peer_with_work() || !survey.has_quorum() {
+                return survey;
+            }
+            if self.skip.is_cancelled() {
+                until = until.min(Instant::now() + self.schedule.brief_peer_wait());
+            }
+            if Instant::now() >= until {
+                log::warn!(target: "rqlited", "other stopping members have not finished in time");
+                return survey;
+            }
+            if !std::mem::replace(&mut has_waited, true) {
+                log::info!(target: "rqlited", "keeping the quorum for other stopping members");
+            }
+            std::thread::sleep(Peers::POLL_INTERVAL);
+        }
+    }
+
+    fn freeze(&mut self) {
+        let until = self.schedule.work_ends().max(Instant::now() + RETRY_TIME);
+        for step in [Freeze::Queue, Freeze::Writes] {
+            loop {
+                let survey = self.peers.freeze(step);
+                if !survey.is_flushing() {
+                    break;
+                }
+                if Instant::now() >= until || !survey.has_quorum() {
+                    return log::error!(target: "uploader", "the last backup may lack writes, because a member has not finished them in time");
+                }
+                std::thread::sleep(Peers::POLL_INTERVAL);
+            }
+        }
+    }
+
+    /// The attempts have a thread of their own, which a file server may block for ever.
+    fn back_up(&self, backup: LastBackup, node: NodeHandle) -> Result<(), String> {
+        let left = (self.schedule.deadline() - MARGIN).saturating_duration_since(Instant::now());
+        let time = left.min(BACKUP_TIME);
+        let cancel = backup.cancel.clone();
+        cancel.cancel_on_silence(SILENCE_MAX);
+        let coordinator = Arc::clone(&self.coordinator);
+        let peers = self.peers.clone();
+        let (made_tx, made_rx) = bounded(1);
+        let started = Thread::new("backup-last", OnPanic::FailRequest).spawn(move || {
+            let _ = made_tx.send(attempt(&backup, &coordinator, &node, peers, time));
+        });
+        started.map_err(|error| error.to_string())?;
+        select! {
+            recv(made_rx) -> made => made.map_err(|error| error.to_string())?,
+            recv(cancel.closed()) -> _ => Err(format!("the destination was silent for {SILENCE_MAX:?}")),
+            default(time) => Err(format!("it is not finished after {time:.0?}")),
+        }
+    }
+}
+
+fn attempt(
+    backup: &LastBackup,
+    coordinator: &Coordinator,
+    node: &NodeHandle,
+    mut peers: Peers,
+    time: Duration,
+) -> Result<(), String> {
+    let began = Instant::now();
+    let left = || time.saturating_sub(began.elapsed());
+    let mut term = node.term();
+    let mut elected = began;
+    loop {
+        let Err(error) = backup.demand(coordinator, node, left()) else { return Ok(()) };
+        let survey = peers.survey(|_| false);
+        let has_leader = coordinator.leader().is_some_and(|(id, _)| survey.has_responded(&id));
+        if survey.has_quorum() && (!has_leader || node.term() != term) {
+            term = node.term();
+            elected = Instant::now();
+        }
+        // The rest of the time is for asking the destination.
+        let gives_up =
+            node.members().len() == 1 || elected.elapsed() >= RETRY_TIME || left() <= 3 * MARGIN;
+        // This replica may lack the newest writes, and the leader needs it for its quorum. So its
+        // own state counts only when no leader can respond any more.
+        if (gives_up || !survey.has_quorum()) && backup.has_all_writes_of(node) {
+            return Ok(());
+        }
+        if gives_up {
+            return Err(error.to_string());
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+}
