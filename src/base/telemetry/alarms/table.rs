@@ -123,7 +123,7 @@ alarms! {
         => "Run `POST /verify`, check the rows of that transaction, and look for a trusted \
             function that is not deterministic.";
     Extensions("extensions", "store", None)
-        "The [extensions](features.md#extensions) in this node's flags are not in force."
+        "The [extensions](changes-and-search.md#extensions) in this node's flags are not in force."
         => "Start all nodes with the same files.";
     DiskSpace("disk_space", "disk", None)
         "The disk of this node, or those of a quorum, are nearly full. Writes that add data are \
@@ -211,14 +211,14 @@ alarms! {
             [gap](backups.md#gaps), start the members that are down.";
 
     ChangesUnclaimed("changes_unclaimed", "store", None)
-        "[Changes](features.md#change-stream) are kept for a receiver that is not configured on \
+        "[Changes](changes-and-search.md#change-stream) are kept for a receiver that is not configured on \
          the leader."
         => "Start all nodes with the same `-cdc-config`, or with `-cdc-config off`.";
     CdcDelivery("cdc_delivery", "cdc", None)
-        "[Changes](features.md#change-stream) do not reach their receiver."
+        "[Changes](changes-and-search.md#change-stream) do not reach their receiver."
         => "Check the receiver, and that all nodes have the same `-cdc-config`.";
     ChangesLost("changes_lost", "cdc", DAY)
-        "[Changes](features.md#change-stream) were removed or dropped before their receiver had \
+        "[Changes](changes-and-search.md#change-stream) were removed or dropped before their receiver had \
          them, or were too large for it."
         => "Bring the receiver up to date from the database.";
     CdcStart("cdc_start", "cdc_start", None)
