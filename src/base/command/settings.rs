@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 /// A feature level: one set of entry kinds, formats and apply behaviour. A released level never
-/// changes. `docs/limits.md` says what each one brings.
+/// changes. `docs/upgrading.md` says what each one brings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FeatureLevel(pub u8);
 

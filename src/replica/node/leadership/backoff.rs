@@ -3,6 +3,7 @@
 use ferrolite_base::sys::backoff::doubled;
 use std::time::{Duration, Instant};
 
+/// Each handover interrupts requests, so a voter that comes and goes must not cause one each time.
 const WAIT_MIN: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// A failure is forgotten this long after its wait has ended.
