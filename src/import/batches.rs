@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 /// A node keeps a compiled statement for the next rows, unless it has many more values.
 const STATEMENT_VALUES: usize = 250;
+/// A batch ends at the first of these three limits, because other writes wait while it is applied.
 const BATCH_VALUES: usize = 25_000;
 const BATCH_ROWS: usize = 5000;
 const BATCH_BYTES: usize = 1 << 20;
