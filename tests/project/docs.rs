@@ -1,83 +1,53 @@
 //! Runs the examples of `README.md` and of every page in `docs/`, and compares what they print.
+//! `FERROLITE_PAGE=using.md` plays one page, and `--nocapture` then shows its real output.
 //!
-//! A page is played from top to bottom by one shell in a directory of its own, against real nodes.
-//! The rules for who writes an example:
+//! One shell plays a page from top to bottom, in an empty directory and against real nodes.
 //!
-//! - A block with the language `sh` is run. In a block with prompts (`$ curl ...`) the lines below
-//!   a command are its expected output; without prompts the commands need only succeed.
-//! - In the expected output `...` stands for anything within a line. A line that is only `...`
-//!   stands for any number of lines.
+//! # Commands
+//!
+//! - A block with the language `sh` is run. In a block with prompts (`$ curl ...`), the lines below
+//!   a command are its expected output. Without prompts, the commands need only succeed.
+//! - A command continues after a backslash, inside quotes, and through a here-document (`<<'EOF'`).
+//! - `ferrolite serve` starts a node. It must end with `&` unless it ends its block. The next other
+//!   command waits until all nodes are ready. `kill %2` stops the page's second job.
 //! - `localhost:4001`, `host2:4002` and the like become free ports of this machine.
-//! - A line that starts with `ferrolite serve` starts a node. The next command that is not such a
-//!   line waits until all nodes are ready.
-//! - A block that cannot run has a comment `<!-- not run: the reason -->` on the line before it.
+//! - So do `db1` to `db9`, the hosts for `ferrolite init site db1 db2 db3`. Give each node its own
+//!   directory: `ferrolite serve -config site/db1 data1 &`.
+//! - `s3://bucket` becomes a local directory. The working directory appears as `/home/you`.
+//!
+//! # Output
+//!
+//! - Paste the real output. Values that differ between runs are compared by their shape: times from
+//!   2026 on, long ids, versions, durations (`0.3 s`), sizes (`2.8 kB`), rates (`950 rows/s`), and
+//!   log positions (`entry 7`, `"raft_index":7`). `output.rs` has the list. All else must be equal,
+//!   except for the width of the columns around such values and addresses.
+//! - A later command can repeat a time or a long id as the page shows it, and gets the real one.
+//! - A last line `^C` interrupts a command, such as `curl -N`, once it has printed the lines above.
+//! - To shorten a long output, `...` stands for any text in a line, or alone for any lines.
+//!
+//! # Comments on the lines before a block
+//!
+//! - `<!-- varies: 7 leader|follower -->` names more values that differ between runs, such as a log
+//!   index in a table. In the block's output, `7` matches any number, another word matches any
+//!   word, and `a|b` matches either. In its commands, `7` becomes the value that was last printed
+//!   in its place, and with `6=7-1`, `6` becomes one less than that.
+//! - `<!-- varies: numbers -->` is for measurements: each number but 0 matches any number.
+//! - `<!-- eventually -->` repeats each command of the block until its output matches.
+//! - `<!-- not run: the reason -->` skips the block.
 
-use crate::support::group::STEADY;
-use crate::support::node::free_port;
-use crate::support::{TempDir, needs};
+mod addresses;
+mod output;
+mod page;
+mod player;
+
+use crate::support::needs;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::fs::{self, File};
-use std::os::unix::process::CommandExt;
+use player::play;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-/// How long one page may take.
-const PAGE_MAX: Duration = Duration::from_secs(300);
 /// How many pages are played at once. Each has its own nodes, and other tests run beside them.
 const PLAYERS: usize = 4;
-/// Stands in the shell's output before the output of each command.
-const MARK: &str = "@@ example";
-
-/// What the shell knows before the first example. `ferrolite serve` returns at once; nodes write
-/// their logs into files. Ports that an example does not name are those of the first node.
-const PRELUDE: &str = r#"
-exec 2>&1 </dev/null
-export RQLITE_HOST="http://$HTTP"
-waiting= stopping=
-# On a terminal curl shows no progress either.
-curl() { command curl -sS "$@"; }
-kill() {
-    case $1 in %*) stopping="$stopping $(jobs -p "$@")" ;; esac
-    builtin kill "$@"
-}
-ferrolite() {
-    if [ "$1" != serve ]; then "$SERVER" "$@"; return; fi
-    shift
-    # A node that is still stopping holds its ports, and would pass for its successor.
-    [ -z "$stopping" ] || wait $stopping 2>/dev/null
-    stopping=
-    local address=$HTTP flag last=
-    local member="-raft-addr $RAFT -join-interval 100ms -join-attempts 900 $STEADY"
-    case " $* " in *" -follow "*) member= ;; esac
-    for flag; do [ "$last" = -http-addr ] && address=$flag; last=$flag; done
-    "$SERVER" serve -http-addr "$HTTP" $member "$@" >"node-$address.log" 2>&1 &
-    echo $! >>pids
-    waiting="$waiting $address"
-}
-wait_for_nodes() {
-    local address
-    for address in $waiting; do
-        # A page that needs a client's certificate has it in client.pem.
-        until curl -f "http://$address/readyz" >/dev/null 2>&1 || curl -fk "https://$address/readyz" >/dev/null 2>&1 \
-            || curl -fk --cert client.pem --key client.key "https://$address/readyz" >/dev/null 2>&1; do
-            kill -0 $(tail -n 1 pids) || { cat node-*.log; exit 1; }
-            sleep 0.02
-        done
-    done
-    waiting=
-}
-"#;
-
-struct Example {
-    /// The line of the page where the command begins, from 1.
-    line: usize,
-    command: String,
-    /// What it must print; `None` if it need only succeed.
-    expected: Option<Vec<String>>,
-}
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -92,6 +62,10 @@ fn pages() -> Vec<(String, String)> {
         .collect();
     paths.push(root().join("README.md"));
     paths.sort();
+    if let Some(only) = std::env::var_os("FERROLITE_PAGE") {
+        paths.retain(|path| path.ends_with(&only));
+        assert!(!paths.is_empty(), "FERROLITE_PAGE names no page");
+    }
     let page = |path: PathBuf| {
         let name = path.strip_prefix(root()).expect("it lies below the root");
         let text = fs::read_to_string(&path).expect("a page is UTF-8");
@@ -100,260 +74,9 @@ fn pages() -> Vec<(String, String)> {
     paths.into_iter().map(page).collect()
 }
 
-/// The examples of a page in their order. An error names the line.
-fn examples(text: &str) -> Result<Vec<Example>, String> {
-    let mut found = Vec::new();
-    let mut lines = text.lines().enumerate();
-    let mut before = "";
-    while let Some((start, line)) = lines.next() {
-        let Some(language) = line.trim_start().strip_prefix("```") else {
-            if !line.trim().is_empty() {
-                before = line;
-            }
-            continue;
-        };
-        // A block in a list is indented.
-        let indent = &line[..line.len() - line.trim_start().len()];
-        let block: Vec<(usize, &str)> = lines
-            .by_ref()
-            .take_while(|(_, line)| line.trim_start() != "```")
-            .map(|(number, line)| (number, line.strip_prefix(indent).unwrap_or(line)))
-            .collect();
-        let skipped = before.trim_start().starts_with("<!-- not run: ");
-        before = "";
-        if skipped {
-            continue;
-        }
-        if language == "sh" {
-            found.extend(commands(&block));
-        } else if block.iter().any(|(_, line)| line.starts_with("$ ")) {
-            return Err(format!("{}: a block with commands has the language `sh`", start + 1));
-        }
-    }
-    Ok(found)
-}
-
-fn commands(block: &[(usize, &str)]) -> Vec<Example> {
-    let is_transcript = block.iter().any(|(_, line)| line.starts_with("$ "));
-    let mut found: Vec<Example> = Vec::new();
-    let mut lines = block.iter().peekable();
-    while let Some((number, line)) = lines.next() {
-        let command = if is_transcript { line.strip_prefix("$ ") } else { Some(*line) };
-        let Some(command) = command else {
-            if let Some(Example { expected: Some(expected), .. }) = found.last_mut() {
-                expected.push((*line).to_owned());
-            }
-            continue;
-        };
-        if command.trim().is_empty() || command.starts_with('#') {
-            continue;
-        }
-        let mut command = command.to_owned();
-        while is_open(&command) {
-            let Some((_, next)) = lines.next() else { break };
-            command.push('\n');
-            command.push_str(next);
-        }
-        let expected = is_transcript.then(Vec::new);
-        found.push(Example { line: number + 1, command, expected });
-    }
-    for expected in found.iter_mut().filter_map(|example| example.expected.as_mut()) {
-        while expected.last().is_some_and(|line| line.trim().is_empty()) {
-            expected.pop();
-        }
-    }
-    found
-}
-
-/// True if the command goes on in the next line.
-fn is_open(command: &str) -> bool {
-    command.ends_with('\\') || command.matches('\'').count() % 2 == 1
-}
-
-/// Free ports for the addresses of a page: `host2:4001` becomes `localhost:23456`.
-#[derive(Default)]
-struct Addresses(BTreeMap<String, String>);
-
-impl Addresses {
-    /// Ports for all addresses of a page, in the order of the addresses: answers that are sorted by
-    /// address keep their order.
-    fn of(page: &str) -> Addresses {
-        let mut addresses = Addresses::default();
-        addresses.insert(page);
-        let mut real: Vec<String> = addresses.0.values().cloned().collect();
-        real.sort();
-        for (slot, real) in addresses.0.values_mut().zip(real) {
-            *slot = real;
-        }
-        addresses
-    }
-
-    fn real(&mut self, documented: &str) -> String {
-        let new = || format!("localhost:{}", free_port());
-        self.0.entry(documented.to_owned()).or_insert_with(new).clone()
-    }
-
-    /// Replaces every `localhost:40NN` and `hostN:40NN`.
-    fn insert(&mut self, text: &str) -> String {
-        let mut done = String::new();
-        let mut rest = text;
-        while let Some(at) = rest.find(":40") {
-            let host = rest[..at].rfind(|c: char| !c.is_ascii_alphanumeric()).map_or(0, |i| i + 1);
-            let end = at + 1 + rest[at + 1..].bytes().take_while(u8::is_ascii_digit).count();
-            let name = &rest[host..at];
-            if (name == "localhost" || name.starts_with("host")) && end == at + 5 {
-                done.push_str(&rest[..host]);
-                done.push_str(&self.real(&rest[host..end]));
-            } else {
-                done.push_str(&rest[..end]);
-            }
-            rest = &rest[end..];
-        }
-        done + rest
-    }
-
-    /// The reverse, for messages that can be compared with the page.
-    fn remove(&self, text: &str) -> String {
-        self.0
-            .iter()
-            .fold(text.to_owned(), |text, (documented, real)| text.replace(real, documented))
-    }
-}
-
-/// The nodes of a page end with it, however it ends.
-struct Shell {
-    child: Child,
-    dir: PathBuf,
-}
-
-impl Drop for Shell {
-    fn drop(&mut self) {
-        let pids = fs::read_to_string(self.dir.join("pids")).unwrap_or_default();
-        let nodes = pids.split_whitespace().filter_map(|pid| pid.parse::<i32>().ok());
-        for pid in nodes.chain([-(self.child.id() as i32)]) {
-            // SAFETY: a plain system call. The process may have ended already.
-            unsafe { libc::kill(pid, libc::SIGKILL) };
-        }
-        let _ = self.child.wait();
-    }
-}
-
-/// Plays a page; gives a text for each example that failed.
-fn play(page: &str, text: &str) -> Vec<String> {
-    let examples = match examples(text) {
-        Ok(examples) => examples,
-        Err(error) => return vec![format!("{page}:{error}")],
-    };
-    if examples.is_empty() {
-        return Vec::new();
-    }
-    let dir = TempDir::new("docs");
-    let mut addresses = Addresses::of(text);
-    let (http, raft) = (addresses.real("localhost:4001"), addresses.real("localhost:4002"));
-    let mut script = PRELUDE.to_owned();
-    for (number, example) in examples.iter().enumerate() {
-        let mut command = addresses.insert(&example.command);
-        // The first command of the README builds the server, which has been done.
-        for builds in ["cargo run --release -- ", "target/release/ferrolite "] {
-            if let Some(arguments) = command.strip_prefix(builds) {
-                command = format!("ferrolite {arguments}");
-            }
-        }
-        if command.starts_with("ferrolite serve") {
-            let ends = command.trim_end().trim_end_matches('&').len();
-            command.truncate(ends);
-        } else {
-            script.push_str("wait_for_nodes\n");
-        }
-        write!(script, "echo '{MARK} {number}'\n{command}\necho \"\n{MARK} status $?\"\n")
-            .expect("a string takes all");
-    }
-    let script_path = dir.path().join("page.sh");
-    fs::write(&script_path, script).expect("the directory is writable");
-    let output_path = dir.path().join("output");
-    let output = File::create(&output_path).expect("the directory is writable");
-    let child = Command::new("bash")
-        .arg(&script_path)
-        .current_dir(dir.path())
-        .envs([("HTTP", &http), ("RAFT", &raft), ("STEADY", &STEADY.join(" "))])
-        .env("SERVER", env!("CARGO_BIN_EXE_ferrolite"))
-        .stdin(Stdio::null())
-        .stdout(output)
-        .process_group(0)
-        .spawn()
-        .expect("bash is installed");
-    let mut shell = Shell { child, dir: dir.path().to_owned() };
-    let end = std::time::Instant::now() + PAGE_MAX;
-    while shell.child.try_wait().expect("the shell is a child").is_none() {
-        if std::time::Instant::now() > end {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    drop(shell);
-    let output = fs::read(&output_path).expect("the shell has written it");
-    let output = addresses.remove(&String::from_utf8_lossy(&output));
-    judge(page, &examples, &output)
-}
-
-fn judge(page: &str, examples: &[Example], output: &str) -> Vec<String> {
-    let mut failures = Vec::new();
-    for (number, example) in examples.iter().enumerate() {
-        let at = format!("{page}:{}: $ {}", example.line, example.command);
-        let begin = format!("{MARK} {number}\n");
-        let printed = output.split_once(&begin).map(|(_, rest)| rest);
-        let parts = printed.and_then(|rest| rest.split_once(&format!("\n{MARK} status ")));
-        let Some((got, rest)) = parts else {
-            let got = printed.unwrap_or(output);
-            failures.push(format!("{at}\n  it did not end; the last output was:\n{got}"));
-            break;
-        };
-        let got = got.trim_end();
-        match &example.expected {
-            Some(expected) => {
-                let lines: Vec<&str> = got.lines().collect();
-                if !is_match(expected, &lines) {
-                    let expected = expected.join("\n");
-                    failures.push(format!("{at}\n  expected:\n{expected}\n  got:\n{got}"));
-                }
-            }
-            None if !rest.starts_with("0\n") => {
-                let status = rest.lines().next().unwrap_or_default();
-                failures.push(format!("{at}\n  expected: status 0\n  got: status {status}\n{got}"));
-            }
-            None => {}
-        }
-    }
-    failures
-}
-
-fn is_match(expected: &[String], got: &[&str]) -> bool {
-    match expected.split_first() {
-        None => got.is_empty(),
-        Some((first, rest)) if first.trim() == "..." => {
-            (0..=got.len()).any(|skipped| is_match(rest, &got[skipped..]))
-        }
-        Some((first, rest)) => got.split_first().is_some_and(|(line, others)| {
-            is_line_match(first.trim_end(), line.trim_end()) && is_match(rest, others)
-        }),
-    }
-}
-
-/// `...` in `expected` stands for any text, also for none.
-fn is_line_match(expected: &str, got: &str) -> bool {
-    let Some((start, mut rest)) = expected.split_once("...") else { return expected == got };
-    let Some(mut got) = got.strip_prefix(start) else { return false };
-    while let Some((part, others)) = rest.split_once("...") {
-        let Some(at) = got.find(part) else { return false };
-        got = &got[at + part.len()..];
-        rest = others;
-    }
-    got.ends_with(rest)
-}
-
 #[test]
 fn every_example_prints_what_the_page_says() {
-    needs!("age", "age-keygen", "curl", "openssl");
+    needs!("age", "age-keygen", "curl", "openssl", "sqlite3");
     let pages = Mutex::new(pages());
     let player = || -> Vec<String> {
         let unplayed = std::iter::from_fn(|| pages.lock().pop());
@@ -453,24 +176,4 @@ fn the_modules_and_source_files_that_pages_name_exist() {
         }
     }
     assert!(missing.is_empty(), "not in the code:\n{}", missing.join("\n"));
-}
-
-#[test]
-fn transcripts_are_read_and_compared() {
-    let page = "Text\n```sh\n$ echo 'a\nb'\na\n...\nz 12 ms\n\n$ true\n```\n<!-- not run: no \
-                network -->\n\n```sh\ncurl x\n```\n```sh\n# comment\nfalse \\\n  --x\n```\n";
-    let found = examples(page).expect("the page is right");
-    let commands: Vec<_> = found.iter().map(|e| (e.line, e.command.as_str())).collect();
-    assert_eq!(commands, [(3, "echo 'a\nb'"), (9, "true"), (18, "false \\\n  --x")]);
-    let expected = found[0].expected.clone().expect("it is a transcript");
-    assert_eq!(expected, ["a", "...", "z 12 ms"]);
-    assert!(is_match(&expected, &["a", "b", "c", "z 12 ms"]));
-    assert!(!is_match(&expected, &["a", "z 13 ms"]));
-    assert!(found[2].expected.is_none());
-    assert!(examples("```\n$ true\n```\n").is_err());
-    assert!(is_line_match("a ... c ... e", "a b c d e") && !is_line_match("a ... c", "a b d"));
-    let mut addresses = Addresses::default();
-    let real = addresses.insert("http://host1:4001/x?at=12:4001 localhost:4002,host1:4001");
-    assert!(!real.contains("host1") && real.contains("at=12:4001"));
-    assert_eq!(addresses.remove(&real), "http://host1:4001/x?at=12:4001 localhost:4002,host1:4001");
 }

@@ -1,4 +1,5 @@
 """What users of a release have typed: its manual, its flags, its test inputs, and the scripts in corpus/."""
+import itertools
 import re
 import shlex
 from collections.abc import Iterator
@@ -7,7 +8,7 @@ from typing import NamedTuple
 
 CORPUS = Path(__file__).resolve().parent / "corpus"
 BLOCK = re.compile(r"^(?P<skipped> *<!-- not run: .*\n\s*?)?^(?P<indent> *)```sh\n(?P<text>(?s:.*?))^ *```$", re.MULTILINE)
-NEEDS_ANOTHER_HOST = re.compile(r"\b(pip3?|npm) |\b(https?|wss?|s3|gs)://(?!localhost\b)")
+NEEDS_ANOTHER_HOST = re.compile(r"\b(pip3?|npm) |\b(https?|wss?|s3|gs)://(?!localhost\b)|\bdb\d\b(?!\.)")
 # A row of a table up to 0.4.0, and an item of a list since then.
 FLAG = re.compile(r"^(?:\| |- )`(?P<names>-[\w-]+(?:, -[\w-]+)*) ?(?P<value>[^`]*)`(?: \| (?P<type>[a-z]+) \| |†? \()?(?:`(?P<default>[^`]+)`)?", re.MULTILINE)
 # For flags without a default: by name, and otherwise by type.
@@ -28,22 +29,37 @@ def with_local_addresses(text: str) -> str:
     return re.sub(r"\bhost(\d+):(40\d\d)\b", lambda match: f"localhost:{int(match[1]) * 100 + int(match[2])}", text)
 
 
+def is_complete(command: str) -> bool:
+    if document := re.search(r" <<(?!<) ?['\"]?(\w+)", command):
+        return command.endswith(f"\n{document[1]}")
+    try:
+        shlex.split(command, comments=True)
+    except ValueError:
+        return False
+    return True
+
+
 def of_manual(name: str, page: str) -> Iterator[Example]:
-    """Reads a page by the rules of tests/project/docs.rs, up to the first example that needs another host."""
+    """Reads a page by the rules of tests/project/docs.rs, up to the first example that needs another host.
+
+    Ids and indexes are typed as the page shows them. Commands that run until Ctrl-C are left out.
+    """
     for block in BLOCK.finditer(page):
         lines = [] if block["skipped"] else [line.removeprefix(block["indent"]) for line in block["text"].splitlines()]
         prompt = "$ " if any(line.startswith("$ ") for line in lines) else ""
-        numbered = enumerate(lines, page.count("\n", 0, block.start("text")) + 1)
+        first = page.count("\n", 0, block.start("text")) + 1
+        numbered = enumerate(lines, first)
         for number, line in numbered:
             command = line.removeprefix(prompt)
             if not line.startswith(prompt) or not command.strip() or command.startswith("#"):
                 continue
-            while command.endswith("\\") or command.count("'") % 2:
+            while not is_complete(command):
                 command += "\n" + next(numbered)[1]
             command = re.sub(r"^(cargo run --release --|target/release/ferrolite) ", "ferrolite ", with_local_addresses(command))
             if NEEDS_ANOTHER_HOST.search(command):
                 return
-            yield Example(f"{name}:{number}", command)
+            if "^C" not in itertools.takewhile(lambda below: not below.startswith(prompt), lines[number - first + 1:]):
+                yield Example(f"{name}:{number}", command)
 
 
 def of_flags(page: str) -> Iterator[Example]:

@@ -376,6 +376,15 @@ impl Drop for Node {
 /// Returns a free loopback port below the ephemeral range. This process never returns the same port
 /// twice.
 pub fn free_port() -> u16 {
+    free_ports(1)
+}
+
+/// Like [`free_port`], and the next port is free too.
+pub fn free_port_pair() -> u16 {
+    free_ports(2)
+}
+
+fn free_ports(count: u16) -> u16 {
     static USED: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
     let mut used = USED.lock().expect("no test panics while it holds the lock");
     let used = used.get_or_insert_with(HashSet::new);
@@ -385,15 +394,18 @@ pub fn free_port() -> u16 {
         .expect("/dev/urandom");
     let mut rng = super::Rng::new(u64::from_le_bytes(random));
     poll("a free loopback port", Duration::from_secs(5), || {
-        let port = rng.between(15_000, 31_999) as u16;
-        if !used.insert(port) || !reserve(port) {
-            return None;
+        let first = rng.between(15_000, 32_000 - u64::from(count)) as u16;
+        for port in first..first + count {
+            if !used.insert(port) || !reserve(port) {
+                return None;
+            }
+            match try_bind(port) {
+                Ok(()) => {}
+                Err(e) if e.kind() == ErrorKind::AddrInUse => return None,
+                Err(e) => panic!("loopback cannot be bound: {e}"),
+            }
         }
-        match try_bind(port) {
-            Ok(()) => Some(port),
-            Err(e) if e.kind() == ErrorKind::AddrInUse => None,
-            Err(e) => panic!("loopback cannot be bound: {e}"),
-        }
+        Some(first)
     })
 }
 
