@@ -14,6 +14,36 @@ mod alarms;
 
 const REGENERATE: &str = "FERROLITE_REGENERATE=1 cargo test --test suite project::reference";
 
+/// The sections of `api.md`, each with the beginnings of its paths.
+const API_SUBJECTS: &[(&str, &str)] = &[
+    ("Statements", "/db/execute /db/query /db/request /db/sql /db/changes"),
+    ("Transactions", "/db/transactions"),
+    ("Backups and imports", "/db/backup /backups /db/load /boot /db/import"),
+    ("The cluster", "/nodes /leader /remove /verify /snapshot /reap"),
+    ("Monitoring", "/readyz /status /metrics /db/activity /debug /console /openapi /licenses"),
+    ("Edge replicas", "/edges /db/outbox"),
+    (FOR_PROGRAMS, "/v1 /v2 /v3 /version /info /export /sync /db/edge/"),
+];
+const FOR_PROGRAMS: &str = "Endpoints for drivers and replicas";
+/// The sections of `metrics.md`, each with the beginnings of its names.
+const METRIC_SUBJECTS: &[(&str, &str)] = &[
+    ("Health", "ready alarm certificate"),
+    ("Requests", "http auth statement write transaction queued idempotency"),
+    ("Replication", "raft peer apply"),
+    ("Storage", "database disk log"),
+    ("Backups", "archive backup"),
+    ("Edge replicas and outboxes", "edge outbox"),
+    ("The process", "memory client process"),
+    ("Versions", "build member feature"),
+];
+
+/// The number of a name's section, and its rank there.
+fn place(subjects: &[(&str, &str)], name: &str) -> (usize, usize) {
+    let rank = |starts: &str| starts.split(' ').position(|start| name.starts_with(start));
+    let found = subjects.iter().enumerate().find_map(|(at, it)| Some((at, rank(it.1)?)));
+    found.unwrap_or_else(|| panic!("{name} belongs to no section: add it to one"))
+}
+
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
 }
@@ -101,10 +131,11 @@ fn operation_section(api: &Value, path: &str, operation: &Value) -> String {
         out += &format!(" Needs {permissions}.");
     }
     let mut details = String::new();
+    if let Some(body) = operation["requestBody"]["description"].as_str() {
+        details += &format!("- Body: {body}\n");
+    }
     for parameter in items(&operation["parameters"]) {
-        let is_own = parameter["in"] == "query" || parameter["in"] == "header";
-        // Only edge replicas call those endpoints.
-        if is_own && !path.starts_with("/db/edge/") {
+        if parameter["in"] == "query" || parameter["in"] == "header" {
             details += &parameter_item(parameter);
         }
     }
@@ -120,24 +151,30 @@ fn operation_section(api: &Value, path: &str, operation: &Value) -> String {
 fn the_api_page_is_current() {
     let api = openapi();
     let components = &api["components"];
-    let mut page = "## Status codes\n\n".to_owned();
-    for (status, response) in members(&components["responses"]).filter(|it| it.0 != "default") {
-        page += &format!("- {status}: {}\n", text(&response["description"]));
+    // The root is where drivers open a WebSocket.
+    let place = |path| place(API_SUBJECTS, if path == "/" { "/v1" } else { path });
+    let mut all = operations(&api);
+    all.sort_by_key(|(method, path, _)| (place(path), *path, method == "DELETE"));
+    let mut page = String::new();
+    for group in all.chunk_by(|a, b| place(a.1).0 == place(b.1).0) {
+        let (subject, _) = API_SUBJECTS[place(group[0].1).0];
+        page += &format!("\n## {subject}\n");
+        let sections = Vec::from_iter(group.iter().map(|(method, path, operation)| {
+            (format!("`{method} {path}`"), operation_section(&api, path, operation))
+        }));
+        if subject == FOR_PROGRAMS {
+            let names = Vec::from_iter(sections.into_iter().map(|(name, _)| name)).join(", ");
+            page += "\n[Drivers](drivers.md) and edge replicas call these for you. ";
+            page += &format!("[OpenAPI](openapi.json) describes them.\n\n{names}\n");
+        } else {
+            page.extend(sections.iter().map(|(name, text)| format!("\n### {name}\n\n{text}")));
+        }
     }
     page += "\n## Shared parameters\n\n";
     page.extend(members(&components["parameters"]).map(|(_, it)| parameter_item(it)));
-    page += "\n## Endpoints\n";
-    // Operations with the same text share a heading.
-    let mut sections: Vec<(String, String)> = Vec::new();
-    for (method, path, operation) in operations(&api) {
-        let section = operation_section(&api, path, operation);
-        match sections.iter().position(|(_, other)| *other == section) {
-            Some(at) => sections[at].0 += &format!(", `{method} {path}`"),
-            None => sections.push((format!("`{method} {path}`"), section)),
-        }
-    }
-    for (heading, section) in sections {
-        page += &format!("\n### {heading}\n\n{section}");
+    page += "\n## Status codes\n\n";
+    for (status, response) in members(&components["responses"]).filter(|it| it.0 != "default") {
+        page += &format!("- {status}: {}\n", text(&response["description"]));
     }
     check("docs/api.md", &page);
 }
@@ -223,12 +260,18 @@ fn metrics(scraped: &str) -> BTreeMap<&str, Metric<'_>> {
 fn the_metrics_page_is_current() {
     // Some metrics exist only on a leader, on a follower, or while the feature level is held.
     let group = Group::start("metrics-page", 2, &["-feature-level-max=1"]);
-    let source = read("src/api/handlers/metrics.rs");
+    // Others exist only on an edge replica with an outbox.
+    let dir = TempDir::new("metrics-page-edge");
+    let hub = Node::start(&dir.path().join("hub"), &[]);
+    let follow = format!("-follow=http://127.0.0.1:{}", hub.port());
+    let edge = Node::start(&dir.path().join("edge"), &[&follow, "-outbox=1MiB"]);
+    let files = ["metrics", "edge", "outbox/device"];
+    let source = files.map(|name| read(&format!("src/api/handlers/{name}.rs"))).concat();
     let is_name = |word: &&str| word.starts_with("ferrolite_") || word.starts_with("process_");
     let names: Vec<&str> = source.split('"').filter(is_name).collect();
-    let scrape = |at| group.node(at).client().get("/metrics").expect("an answer").text();
+    let scrape = |node: &Node| node.client().get("/metrics").expect("an answer").text();
     let scraped = poll("every metric of the source to appear", LIMIT, || {
-        let scraped = scrape(0) + &scrape(1);
+        let scraped = [&edge, group.node(0), group.node(1)].map(scrape).concat();
         let found = metrics(&scraped);
         let late = ["ferrolite_peer_round_trip_seconds", "ferrolite_feature_level_held"];
         let is_complete = names.iter().all(|name| found.contains_key(name))
@@ -244,15 +287,20 @@ fn the_metrics_page_is_current() {
         assert!(source.contains(&format!("(\"{label}\", ")), "{name} has lost its label {label}");
         found.get_mut(name).expect("every node describes it").labels.insert(label);
     }
-    let mut by_kind: BTreeMap<&str, String> = BTreeMap::new();
+    let mut lines = Vec::new();
     for (name, Metric { kind, help, labels }) in found {
+        assert_eq!(kind == "counter", name.ends_with("_total"), "{name} is a {kind}");
+        let mark = if kind == "histogram" { " (histogram)" } else { "" };
         let labels = Vec::from_iter(labels).join(",");
         let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-        by_kind.entry(kind).or_default().push_str(&format!("- `{name}{labels}`: {help}\n"));
+        let (subject, rank) = place(METRIC_SUBJECTS, name.trim_start_matches("ferrolite_"));
+        lines.push((subject, rank, format!("- `{name}{labels}`{mark}: {help}\n")));
     }
+    lines.sort();
     let mut page = String::new();
-    for (kind, list) in by_kind {
-        page += &format!("\n## Type `{kind}`\n\n{list}");
+    for section in lines.chunk_by(|a, b| a.0 == b.0) {
+        page += &format!("\n## {}\n\n", METRIC_SUBJECTS[section[0].0].0);
+        page.extend(section.iter().map(|(_, _, line)| line.as_str()));
     }
     check("docs/metrics.md", &page);
 }

@@ -176,7 +176,7 @@ pub const FLAGS: &[Flag] = &{
 pub const ROWS: &[Row] = &[
     ours("adopt-edges", List, Cluster,
         "Tell the edge replicas of the clusters with these IDs to replace their data with this cluster's. Give it to every member. \
-        After the return of an old copy of this cluster, give the word own.")
+        Use -adopt-edges=own if you have put old copies of the data directories back, so that the edge replicas are ahead.")
         .takes("ID,..."),
     row("auth", Text(""), Http, Active,
         "Path of the JSON file that names users, passwords or their hashes (see ferrolite hash-password), and permissions. \
@@ -200,8 +200,8 @@ pub const ROWS: &[Row] = &[
         "As long as requests arrive at most this far apart, threads poll instead of sleeping. This trades CPU time for latency; 0 \
         turns it off."),
     row("cdc-config", Text(""), Services, Active,
-        "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all nodes. The value off ends the \
-        delivery. While the leader lacks the flag, changes are kept until a leader has it.").takes("URL_OR_FILE"),
+        "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all nodes. To end the delivery, \
+        set it to off: if you only remove the flag, the undelivered changes pile up.").takes("URL_OR_FILE"),
     ours("changes-age", Duration(0), Sqlite,
         "Retention of the change stream (see -changes-size) by age; 0 means no limit."),
     ours("changes-size", Text(""), Sqlite,
@@ -290,7 +290,7 @@ pub const ROWS: &[Row] = &[
     row("mem-profile", Text(""), General, GO_PROFILE, "Path of a memory profile to write.").takes(FILE),
     ours("memory-budget", Text(""), General,
         "Memory for caches, transactions, requests, reads and responses, for example 2GB. Beyond it, work spills to disk or waits. \
-        Empty: three quarters of the cgroup's limit or of the machine's memory, or half of it from 2 GiB on.").takes(SIZE),
+        Empty: half of the memory of the cgroup or machine, or three quarters if that is below 2 GiB.").takes(SIZE),
     ours("metered-link", Bool(false), Cluster,
         "For a read replica or an edge replica that pays for every byte: while nothing is written, it gets about one heartbeat a minute."),
     row("node-ca-cert", Text(""), NodeTls, Active,
@@ -318,7 +318,7 @@ pub const ROWS: &[Row] = &[
     row("otlp-no-verify", Bool(false), Services, Active, "Accept any certificate from the collector."),
     ours("outbox", Uint(0), Cluster,
         "Bytes that an edge replica may use for writes that wait for the cluster, such as 256MiB; 0 means that it accepts none.").takes(SIZE),
-    ours("outbox-to", List, Cluster, "Members that take the writes of -outbox, if -follow names relays.").takes("URL,..."),
+    ours("outbox-to", List, Cluster, "Members that take the writes of -outbox, if -follow names other edge replicas.").takes("URL,..."),
     row("raft-addr", Text("localhost:4002"), Cluster, Active,
         "Address on which this node listens for other nodes, as host:port.").takes(ADDRESS).common(),
     row("raft-adv-addr", Text(""), Cluster, Active,
@@ -337,7 +337,7 @@ pub const ROWS: &[Row] = &[
     row("raft-leader-lease-timeout", Duration(0), Raft, Active,
         "How long a leader without a quorum stays leader; 0 means 500ms. At most -raft-heartbeat-timeout."),
     ours("raft-leader-priority", Uint(super::ServerConfig::LEADER_PRIORITY_DEFAULT as u64), Raft,
-        "From 0 to 100. A leader hands over to the fit voter with the highest priority above its own."),
+        "From 0 to 100. A leader hands over to the healthy voter with the highest priority above its own."),
     row("raft-log-level", Text("WARN"), Raft, Active,
         "Lowest level of the log lines about Raft: TRACE, DEBUG, INFO, WARN, ERROR or OFF.").takes("TRACE|DEBUG|INFO|WARN|ERROR|OFF"),
     row("raft-non-voter", Bool(false), Cluster, Active, "Join as a read replica that has no vote."),
@@ -355,7 +355,8 @@ pub const ROWS: &[Row] = &[
         "Bytes of log entries after which the log is compacted; 0 turns this trigger off.").takes(SIZE),
     ours("raft-wal-segment-size", Uint(4 * MIB), Raft, "Size of a segment of the Raft log in bytes.").takes(SIZE),
     ours("rejoin", Bool(false), Cluster,
-        "If the data of this node is corrupt, or -join or -disco-mode leads to another epoch of its cluster, set the data aside and join the leader there."),
+        "Set this node's data aside and join afresh, if the data is corrupt or the cluster was recovered or restored without \
+        this node. It finds the cluster through -join or -disco-mode."),
     ours("skip-entry", Uint(0), Raft,
         "Index of a log entry that crashes every node that applies it. The entry then fails instead. Give this flag to every node of the cluster.")
         .takes("INDEX"),

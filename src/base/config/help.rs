@@ -103,7 +103,7 @@ fn default_text(kind: FlagKind) -> Option<String> {
 pub fn note(flag: &Flag) -> Option<String> {
     match flag.status {
         Status::Active => None,
-        Status::NoEffect(why) => Some(format!("No effect yet: {why}.")),
+        Status::NoEffect(why) => Some(format!("No effect: {why}.")),
         Status::Refused(why) => Some(format!("Refused: {why}.")),
     }
 }

@@ -3,7 +3,7 @@
 use super::help::{ABOUT, OTHER_NAMES, node_flag};
 use super::{Command, Flag};
 use crate::build_info;
-use ferrolite_base::config::flags::{Group, ROWS, Row};
+use ferrolite_base::config::flags::{Group, ROWS, Row, Status};
 use ferrolite_base::config::help::{default, note};
 use ferrolite_base::text::time;
 use std::collections::BTreeMap;
@@ -62,12 +62,14 @@ fn roff(text: &str) -> String {
     format!("\\&{}", text.replace('µ', "\\(mc").replace('~', "\\(ti"))
 }
 
-/// The flags of a node by subject, and then those of the other commands.
+/// The flags of a node by subject, the common ones first, and then those of the other commands.
 pub(crate) fn markdown(commands: &[Command]) -> String {
     let mut out = "Defaults are in parentheses. † marks a flag that rqlite lacks.\n".to_owned();
     for group in Group::ALL {
         out += &format!("\n### {}\n\n", group.title());
-        out.extend(ROWS.iter().filter(|row| row.flag.group == group).map(node_flag_item));
+        let mut rows = Vec::from_iter(ROWS.iter().filter(|row| row.flag.group == group));
+        rows.sort_by_key(|row| (!row.is_common, row.flag.status != Status::Active));
+        out.extend(rows.into_iter().map(node_flag_item));
     }
     for command in commands.iter().filter(|command| command.name != "serve") {
         out += &command_section(command, commands);

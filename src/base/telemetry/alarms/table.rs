@@ -47,7 +47,7 @@ alarms! {
             the nodes of the other one join it.";
     EdgeStopped("edge_stopped", "edge", None)
         "This [edge replica](replicas.md#edge-replicas) cannot follow its source: its credentials \
-         are refused, the source has another history, or it lacks a feature level, an extension or \
+         are refused, the source has another history, or it needs an upgrade, an extension or \
          disk space. It keeps serving its data."
         => "Do what the alarm says. The replica tries again by itself.";
     EdgeOffline("edge_offline", "edge", None)
@@ -77,9 +77,9 @@ alarms! {
             databases](troubleshooting.md#replicas-differ), move the directory of the wrong node \
             away, start it with `-join`, and run `POST /verify`.";
     VerdictVoided("verdict_voided", "store", DAY)
-        "This node was outvoted in a divergence check, and the winners were lost before they had \
-         repaired it. Its content now counts."
-        => "Check the writes before the index in the alarm. A winner that returns [keeps its old \
+        "This node's data differed from the majority's, and those nodes were lost before they had \
+         repaired it. The cluster continues with this node's data."
+        => "Check the writes before the index in the alarm. A lost node that returns [keeps its old \
             database](troubleshooting.md#after-a-repair).";
     Damaged("damaged", "store", None)
         "The database file is damaged or cannot be read. Its disk may be failing."
@@ -101,9 +101,9 @@ alarms! {
          wait."
         => "[Find the statement](operations.md#running-statements). Cancel it, or let it finish.";
     WriteLockQueue("write_lock_queue", "store", Some(Duration::from_secs(600)))
-        "For 10 s, two or more transactions of this node waited for the write lock on average, and \
-         `-transaction-mode` is `standard`."
-        => "[Choose a mode](transactions.md#which-mode-to-choose): `concurrent` lets transactions \
+        "Transactions of this node keep queueing for the write lock, and `-transaction-mode` \
+         is `standard`."
+        => "[Choose a mode](transactions.md#choose-a-mode): `concurrent` lets transactions \
             overlap, and `exclusive` keeps the queue without the alarm.";
     QueueDropped("queue_dropped", "queue", DAY)
         "Queued writes were accepted and then dropped, or their outcome is unknown."
@@ -115,7 +115,7 @@ alarms! {
             [correct its values](migrations.md#rebuild-a-table).";
     OutsideReader("outside_reader", "store", None)
         "[Another process](operations.md#reading-the-database-file) holds a read transaction, and \
-         the `-wal` file has grown beyond 135 MB."
+         the `-wal` file keeps growing."
         => "End that transaction. Later writes shrink the file and end the alarm.";
     Deviation("deviation", "store", DAY)
         "A write of a [transaction](transactions.md) had a different result on this node than the \
@@ -168,8 +168,7 @@ alarms! {
         "A voter has not answered for a minute, so the cluster tolerates one failure less."
         => "Check the voter and its link. Remove it if it is gone for good.";
     LinkBlocked("link_blocked", "links", None)
-        "This voter cannot connect to another one that the leader hears, so a failover may fail. \
-         Both it and the leader must be newer than 0.5.0 to notice."
+        "This voter cannot connect to another one that the leader hears, so a failover may fail."
         => "Open the Raft port between all members, in both directions.";
     PeerStalled("peer_stalled", "links", None)
         "A member lacks entries and has not advanced for a minute."
@@ -182,11 +181,11 @@ alarms! {
         => "Repair DNS, Consul or etcd, or the settings for it.";
     Settings("settings", "upgrade", None)
         "A flag of this node differs from the \
-         [cluster's setting](cluster.md#settings-of-the-whole-cluster), or needs a higher feature level."
+         [cluster's setting](cluster.md#settings-of-the-whole-cluster), or waits for an upgrade."
         => "Start all nodes with the same value, or finish the upgrade.";
     UpgradeCheck("upgrade_check", "upgrade", DAY)
         "While nodes ran different builds, their replicas differed or could not be compared."
-        => "Finish the [upgrade](cluster.md#upgrading), then run `POST /verify`.";
+        => "Finish the [upgrade](upgrading.md), then run `POST /verify`.";
 
     Reload("reload", "reload", None)
         "A changed users file, certificate or key was rejected. The old one stays in force, with \
