@@ -29,7 +29,7 @@ def main() -> None:
     if count != 1:
         parser.error(f"performance.md has {count} tables of workloads")
     (DOCS / "performance.md").write_text(page)
-    (DOCS / "postgres.svg").write_text(chart.svg(runs))
+    (DOCS / "postgres.svg").write_text(chart.svg(table, runs[0]["postgres"], runs[0]["cores"]))
 
 
 if __name__ == "__main__":
