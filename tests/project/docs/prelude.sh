@@ -1,6 +1,7 @@
 # What the shell knows before the first example. Ports that an example does not name are those of the first node.
 # shellcheck shell=bash
 exec 2>&1
+: "${HTTP:?}" "${RAFT:?}"
 export RQLITE_HOST="http://$HTTP"
 home=$PWD starting=() stopping=()
 
