@@ -28,5 +28,6 @@ mod sockets;
 mod statements;
 mod temporary;
 mod transactions;
+mod transfers;
 mod users;
 mod verdicts;

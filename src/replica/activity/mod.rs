@@ -284,6 +284,14 @@ impl Registry {
         self.state.lock().slots.iter().filter(is_old).map(open).collect()
     }
 
+    /// The open transactions of this node's clients.
+    pub fn transactions(&self) -> Vec<Open> {
+        let others = [Kind::Read, Kind::Write, Kind::Forwarded, Kind::Validation];
+        let mut open = self.older_than(Duration::ZERO);
+        open.retain(|it| !others.contains(&it.kind));
+        open
+    }
+
     /// The running validation. There is at most one.
     pub fn validation(&self) -> Option<Listed> {
         let is_it = |slot: &&Slot| slot.kind == Kind::Validation && slot.is_listed();

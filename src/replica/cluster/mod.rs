@@ -34,6 +34,7 @@ mod testing;
 
 pub use formation::form::{FormError, Formation};
 pub use formation::join::JoinError;
+pub(crate) use leadership::hand_over::before_stop;
 pub(crate) use membership::changes::step_down;
 pub use membership::leave::LEAVE_TIME_MAX;
 pub(crate) use membership::quorum::Removal;

@@ -130,6 +130,11 @@ impl LocalReplica {
         self.node.get().or(self.preparing.get())
     }
 
+    /// Whether the leadership is being transferred, so that requests wait for the next leader.
+    pub(super) fn expects_transfer(&self) -> bool {
+        self.member().is_some_and(|node| node.shared().expects_transfer())
+    }
+
     pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
         let node = self.node()?;
         if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }

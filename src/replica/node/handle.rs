@@ -330,7 +330,8 @@ impl NodeHandle {
         let _ = self.raft_tx.try_send(input);
     }
 
-    /// Renews the write lock of a migration, which gives way to no write. Never blocks.
+    /// Renews the lease and insists: a holder gives way to nobody, and a waiter needs the lock
+    /// soon. Never blocks.
     pub(crate) fn hold_write_lock(&self, id: u64) {
         let _ = self.raft_tx.try_send(RaftInput::HoldWriteLock(id));
     }
@@ -338,7 +339,7 @@ impl NodeHandle {
     /// How much longer the writes that wait for the write lock can wait. `None`: nobody waits.
     pub(crate) fn writes_can_wait(&self) -> Option<Duration> {
         let until = *self.state.write_lock.writes_wait_until.lock();
-        // A transaction in the queue goes on without the lock in the end, so it is in no hurry.
+        // A silent holder also gives way to waiters that set it no deadline.
         let has_queue = self.state.write_lock.has_queue.load(Ordering::Relaxed);
         let of_queue = has_queue.then_some(Duration::from_secs(24 * 3600));
         until.map(|until| until.saturating_duration_since(clock::now())).or(of_queue)

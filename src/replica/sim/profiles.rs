@@ -32,7 +32,7 @@ impl Profiles for View {
         self.handshakes.lock().nodes.get(id).map(|(profile, _)| profile.clone())
     }
 
-    fn ask(&self, member: &Member) -> Option<Profile> {
+    fn ask(&self, member: &Member, _: std::time::Duration) -> Option<Profile> {
         let mut handshakes = self.handshakes.lock();
         handshakes.count += 1;
         let (profile, leadership) = handshakes.nodes.get(&member.id)?.clone();

@@ -153,9 +153,7 @@ impl Stop {
 
     fn transactions(&self) -> impl Iterator<Item = Open> {
         let node = self.coordinator.replica.opened();
-        let all = node.into_iter().flat_map(|it| it.shared().activity.older_than(Duration::ZERO));
-        let others = [Kind::Read, Kind::Write, Kind::Forwarded, Kind::Validation];
-        all.filter(move |it| !others.contains(&it.kind))
+        node.into_iter().flat_map(|it| it.shared().activity.transactions())
     }
 
     /// A COMMIT that has been sent goes on.

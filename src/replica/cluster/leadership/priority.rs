@@ -1,7 +1,8 @@
 //! A leader hands over to the fit voter with the highest `-raft-leader-priority` above its own.
 //! While it knows no voter of higher priority, it sends nothing. Thread `priority`.
 
-use super::hand_over::{between_transactions, transfer_to};
+use super::hand_over::{TRANSFER_TIME_MAX, between_transactions, transfer_to};
+use super::successor::first_connected;
 use crate::cluster::Watched;
 use crate::cluster::runtime::step::{Context, Step, sleep, survey};
 use crate::node::leadership::candidates::{Among, Candidate};
@@ -51,17 +52,24 @@ impl PriorityWatch {
         let is_held_long = std::mem::replace(&mut self.holder, holder) == holder && holder != 0;
         let objections: Vec<_> = candidates.iter().map(|it| self.objection(cx, it)).collect();
         self.term = cx.node().term();
-        let Some((best, _)) = candidates.into_iter().zip(&objections).find(|(_, it)| it.is_none())
-        else {
+        let eligible = candidates.into_iter().zip(&objections).filter(|(_, it)| it.is_none());
+        let eligible: Vec<_> = eligible.map(|(candidate, _)| candidate).collect();
+        let Some(best) = eligible.first() else {
             let reason = objections.into_iter().flatten().reduce(|all, it| format!("{all}; {it}"));
             return self.wait_because(cx, reason);
         };
         // An idle transaction would lose the lock if this node kept waiting in its queue.
-        let attempt = match obstacle(cx).or(is_held_long.then_some(TEXT_LOCKED)) {
-            Some(why) => Step::Done(Err(why)),
-            None => yield_to(cx, best.id.clone()),
-        };
-        attempt.then(cx, move |cx, attempt| {
+        if let Some(why) = obstacle(cx).or(is_held_long.then_some(TEXT_LOCKED)) {
+            return self.wait_because(cx, Some(format!("node {} is fit, but {why}", best.id)));
+        }
+        first_connected(cx, eligible).then(cx, |cx, found| match found {
+            Ok(best) => self.attempt(cx, best),
+            Err(why) => self.wait_because(cx, Some(why)),
+        })
+    }
+
+    fn attempt(mut self, cx: &Context, best: Candidate) -> Step<()> {
+        yield_to(cx, best.id.clone()).then(cx, move |cx, attempt| {
             if attempt.as_ref().is_ok_and(|new| best.is_old || new.as_ref() != Some(&best.id)) {
                 self.backoffs.entry(best.id.clone()).or_default().fail(cx.now);
             }
@@ -72,7 +80,7 @@ impl PriorityWatch {
 
     /// Says why the candidate is not to lead yet.
     fn objection(&mut self, cx: &Context, candidate: &Candidate) -> Option<String> {
-        let Candidate { id, fitness, is_old } = candidate;
+        let Candidate { id, fitness, is_old, .. } = candidate;
         let backoff = self.backoffs.entry(id.clone()).or_default();
         let wait = match fitness {
             Fitness::Fit => backoff.left(cx.now),
@@ -98,9 +106,9 @@ fn yield_to(cx: &Context, target: NodeId) -> Step<Result<Option<NodeId>, &'stati
         }
         log::info!(target: "store", "node {target} has a higher -raft-leader-priority");
         leadership(cx).is_yielding.store(true, Ordering::Release);
-        transfer_to(cx, Some(target)).map(cx, |cx, leader| {
+        transfer_to(cx, Some(target), TRANSFER_TIME_MAX).map(cx, |cx, leader| {
             leadership(cx).is_yielding.store(false, Ordering::Release);
-            Ok(leader)
+            Ok(leader.ok())
         })
     })
 }

@@ -2,16 +2,14 @@
 //! Each has a deadline. Changes wait for each other, because Raft makes one at a time.
 
 use super::quorum;
+use crate::cluster::leadership::hand_over;
 use crate::cluster::recovery::peers_json::shown;
-use crate::cluster::runtime::step::{self, Context, POLL_INTERVAL, Step, pause, transfer};
+use crate::cluster::runtime::step::{self, Context, POLL_INTERVAL, Step, detach, pause};
 use crate::node::handle::AdminError;
 use ferrolite_base::config::address::split_host_port;
 use ferrolite_transport::net::call::{CallAnswer, CallFailure, FailureKind, refused};
 use raft::{Change, NodeId};
-use std::time::{Duration, Instant};
-
-/// How long a leadership transfer may take.
-const TRANSFER_TIME_MAX: Duration = Duration::from_secs(10);
+use std::time::Instant;
 
 /// The result of a change or of a check before it.
 pub(in crate::cluster) type Changed = Result<(), AdminError>;
@@ -55,13 +53,9 @@ pub(crate) fn step_down(cx: &Context, target: Option<NodeId>, wait: bool) -> Ste
             return Step::Done(refused("node not found in cluster"));
         }
     }
-    let timeout = if wait { TRANSFER_TIME_MAX } else { Duration::ZERO };
-    transfer(target, timeout).map(cx, move |cx, outcome| {
-        match outcome.unwrap_or(Err(AdminError::Unknown)) {
-            Err(error) if wait => failed(cx, error),
-            _ => CallAnswer::Done,
-        }
-    })
+    let transfer = hand_over::on_request(cx, target)
+        .map(cx, |cx, leader| leader.map_or_else(|error| failed(cx, error), |_| CallAnswer::Done));
+    if wait { transfer } else { detach(transfer).map(cx, |_, ()| CallAnswer::Done) }
 }
 
 /// Removes a node, unless that would end the quorum. Succeeds if it is not a member.
@@ -84,6 +78,7 @@ pub(super) fn remove_unchecked(cx: &Context, id: NodeId, deadline: Instant) -> S
             "need at least one voter in configuration: {}",
             shown(&left)
         )))),
+        Err(AdminError::NotLeader) if id != cx.settings.node => Step::Done(outcome),
         // A leader that removes itself may step down before it sees the entry committed.
         Err(error @ (AdminError::Unknown | AdminError::NotLeader)) => {
             let is_removed = move |cx: &Context| {

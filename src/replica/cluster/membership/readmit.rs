@@ -17,6 +17,7 @@
 use super::changes::{Changed, as_leader, failed, remove_unchecked};
 use super::quorum::{self, Removal};
 use super::reaped::ReapedList;
+use crate::cluster::leadership::hand_over;
 use crate::cluster::runtime::step::{Context, Step};
 use crate::node::handle::AdminError;
 use ferrolite_transport::net::call::{
@@ -105,16 +106,31 @@ impl Removals {
             return Step::Done(cx.not_leader());
         }
         let this = Arc::clone(self);
+        let is_own = id == self.node;
+        let checked = id.clone();
+        let check = move |cx: &Context, deadline| match removal {
+            Removal::Checked => quorum::check_without(cx, &checked, deadline),
+            Removal::Forced => Step::Done(Ok(())),
+        };
+        let remove = move |cx: &Context, deadline| {
+            let revoked = this.reaped.revoke_reaping(cx, &id);
+            revoked.then(cx, move |cx, ()| this.notify_and_remove(cx, id, deadline))
+        };
         as_leader(cx, deadline, move |cx| {
             // The check comes first, because a node that was notified never asks to join again.
-            let allowed = match removal {
-                Removal::Checked => quorum::check_without(cx, &id, deadline),
-                Removal::Forced => Step::Done(Ok(())),
-            };
-            allowed.and_then(cx, move |cx, ()| {
-                this.reaped
-                    .revoke_reaping(cx, &id)
-                    .then(cx, move |cx, ()| this.notify_and_remove(cx, id, deadline))
+            check(cx, deadline).and_then(cx, move |cx, ()| {
+                if !is_own {
+                    return remove(cx, deadline);
+                }
+                let time_left = cx.time_until(deadline);
+                hand_over::by_removal(cx, deadline, move |cx| {
+                    // The leadership or a voter may have been lost during the wait.
+                    if !cx.is_leader() {
+                        return Step::Done(Err(AdminError::NotLeader));
+                    }
+                    let deadline = cx.now + time_left;
+                    check(cx, deadline).and_then(cx, move |cx, ()| remove(cx, deadline))
+                })
             })
         })
         .map(cx, |cx, removed| removed.map_or_else(|it| failed(cx, it), |()| CallAnswer::Done))

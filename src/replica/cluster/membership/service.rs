@@ -4,6 +4,7 @@ use super::changes::step_down;
 use super::quorum::Removal;
 use crate::cluster::histories::neighbours::on_history;
 use crate::cluster::identity::ClusterPlan;
+use crate::cluster::leadership::successor::on_probe;
 use crate::cluster::runtime::jobs::Jobs;
 use crate::cluster::runtime::step::{Context, Step};
 use crate::coordinator::messages::{HistoryQuestion, PeerRequest};
@@ -21,6 +22,7 @@ pub(in crate::cluster) fn handle_call(cx: &Context, jobs: &Jobs, call: Call) -> 
     match PeerRequest::decode(call) {
         Some(PeerRequest::Plain(call)) => handle_plain_call(cx, jobs, call),
         Some(PeerRequest::History(question)) => on_history(cx, &jobs.suspects, &question),
+        Some(PeerRequest::Probe(members)) => on_probe(cx, &members),
         Some(PeerRequest::Links) => on_history(cx, &jobs.suspects, &HistoryQuestion::default()),
         Some(PeerRequest::Reaped(question)) => jobs.reaped.on_reaped(cx, &question),
         _ => Step::Done(refused("not a membership request")),

@@ -10,10 +10,9 @@ use super::step::{Context, Effect, Outcome, Step};
 use crate::cluster::addresses::probe::first_that_serves_http;
 use crate::cluster::disco::Discovery;
 use crate::cluster::formation::announce::refuse_to_join_elsewhere;
-use crate::cluster::leadership::hand_over::{between_transactions, hand_over};
 use crate::cluster::membership::service;
 use crate::cluster::open::{Files, Opener};
-use crate::cluster::{ClusterSettings, FormError, Formation};
+use crate::cluster::{ClusterSettings, FormError, Formation, before_stop};
 use crate::coordinator::{Coordinator, Membership};
 use crate::node::handle::AdminError;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
@@ -23,6 +22,7 @@ use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use ferrolite_transport::net::{Claimant, Hosts};
 use parking_lot::{Mutex, MutexGuard};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -131,6 +131,10 @@ impl Cluster {
                 let transfer = |done| self.state.node().transfer(target, done);
                 Outcome::Transferred(wait(Instant::now() + timeout, transfer))
             }
+            Effect::Detach(machine) => {
+                self.serve(*machine, Box::new(drop));
+                Outcome::Done
+            }
             Effect::Survey(among) => Outcome::Candidates(self.state.survey(among)),
             Effect::Lock { deadline } => {
                 debug_assert!(lock.is_none(), "a machine would wait for its own lock");
@@ -213,14 +217,17 @@ impl Cluster {
     /// Transfers the leadership if this node leads (`-raft-shutdown-stepdown`), so that the others
     /// need not wait for an election. A failure does not prevent the stop.
     pub fn hand_over(&self) {
-        self.run(hand_over);
+        self.run(|cx| before_stop(cx, cx.now, Cancel::default()));
     }
 
     /// As [`Cluster::hand_over`], when no transaction holds the write lock. It stops waiting for
-    /// that at `until`, or when `skip` is cancelled.
+    /// that at `until`, or when `skip` is cancelled. From now on, this node is nobody's successor.
     #[doc(hidden)]
     pub fn hand_over_between_transactions(&self, until: Instant, skip: &Cancel) {
-        self.run(|cx| between_transactions(cx, until, skip.clone(), |cx, _| hand_over(cx)));
+        if let Some(watched) = self.state.watched() {
+            watched.node.shared().leadership.is_stopping.store(true, Ordering::Release);
+        }
+        self.run(|cx| before_stop(cx, until, skip.clone()));
     }
 
     /// Sets what happens when this node is to leave its cluster for another one: it must restart.

@@ -45,7 +45,6 @@ impl Deref for Context<'_> {
 }
 
 /// What a machine wants from its driver. Each has a function below that gives its outcome a type.
-#[derive(Debug)]
 pub enum Effect {
     /// Call these addresses at the same time.
     Ask {
@@ -73,6 +72,8 @@ pub enum Effect {
         target: Option<NodeId>,
         timeout: Duration,
     },
+    /// Run this machine in the background, and drop its response.
+    Detach(Box<Step<CallAnswer>>),
     /// Ask these voters whether they are fit to lead.
     Survey(Among),
     /// Take the lock that makes membership changes wait for each other.
@@ -239,6 +240,10 @@ pub(in crate::cluster) fn transfer(
     timeout: Duration,
 ) -> Step<Option<Result<NodeId, AdminError>>> {
     effect!(Effect::Transfer { target, timeout } => Transferred)
+}
+
+pub(in crate::cluster) fn detach(machine: Step<CallAnswer>) -> Step<()> {
+    effect!(Effect::Detach(Box::new(machine)))
 }
 
 pub(in crate::cluster) fn survey(among: Among) -> Step<Vec<Candidate>> {

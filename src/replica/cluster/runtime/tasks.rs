@@ -144,6 +144,10 @@ impl Tasks {
                 self.state.node().transfer(target, fill);
                 (Wait::Transfer(slot), now + timeout)
             }
+            Effect::Detach(machine) => {
+                self.spawn(now, |_, _| *machine);
+                at_once(Outcome::Done)
+            }
             Effect::Survey(among) => at_once(Outcome::Candidates(self.state.survey(among))),
             Effect::Lock { deadline } => (Wait::Lock, deadline),
             Effect::Unlock => {

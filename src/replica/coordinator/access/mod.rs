@@ -63,7 +63,10 @@ pub(super) fn needs(
         | PeerRequest::HasApplied { .. }
         | PeerRequest::Readiness => Needs::Nothing,
         // Nodes of other clusters may ask these too.
-        PeerRequest::History(_) | PeerRequest::Links | PeerRequest::Reaped(_) => Needs::Nothing,
+        PeerRequest::History(_)
+        | PeerRequest::Links
+        | PeerRequest::Probe(_)
+        | PeerRequest::Reaped(_) => Needs::Nothing,
     })
 }
 

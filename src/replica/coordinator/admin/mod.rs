@@ -155,7 +155,8 @@ impl MembershipChange {
                 Ok(Attempted::NoResponse(CallError::Unknown(_))) => is_repeatable,
                 _ => false,
             };
-            if is_temporary && Instant::now() + RETRY_INTERVAL < deadline {
+            let has_time = Instant::now() + RETRY_INTERVAL < deadline;
+            if is_temporary && (has_time || self.coordinator.replica.expects_transfer()) {
                 let timer = self.coordinator.timer().clone();
                 timer.after(RETRY_INTERVAL, move || self.attempt(done));
                 return;

@@ -1,11 +1,13 @@
 //! The divergence check on demand. The leader makes it, whichever node is asked.
 
 use crate::coordinator::access::error_of;
+use crate::coordinator::machine::RETRY_INTERVAL;
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::timer::pending::Pending;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::repair::verify::{BUSY, Report};
 use ferrolite_base::auth::{Credentials, Operation};
+use ferrolite_base::sys::clock;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -29,6 +31,18 @@ pub trait ServeChecks {
 
 impl ServeChecks for Coordinator {
     fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone) {
+        let (me, user, began) = (self.shared_self(), caller.clone(), clock::now());
+        // A check ends with its leader, so the next one begins anew.
+        let done: VerifyDone = Box::new(move |report| {
+            let has_moved = matches!(report, Err(Error::NotLeader))
+                || matches!(report, Err(Error::LeaderNotFound)) && me.restart.expects_leader();
+            match timeout.checked_sub(clock::since(began) + RETRY_INTERVAL).filter(|_| has_moved) {
+                Some(left) => {
+                    me.timer().clone().after(RETRY_INTERVAL, move || me.verify(user, left, done));
+                }
+                None => done(report),
+            }
+        });
         let Some((route, done)) = self.route_for_client(None, done) else { return };
         let leader = match route {
             Route::Here(_) => return check_here(self, timeout, done),
@@ -59,10 +73,15 @@ pub(in crate::coordinator) fn check_here(
     pending.after(timeout + RESPONSE_TIME_MAX / 2, |pending| {
         pending.finish(Err(Error::Request(BUSY.to_owned())));
     });
+    let node = coordinator.replica.opened().cloned();
+    let failure = move |text| match node {
+        Some(node) if !node.is_leader() || node.shared().expects_transfer() => Error::NotLeader,
+        _ => Error::Request(text),
+    };
     verifier.check(
         timeout,
         Box::new(move |report| {
-            pending.finish(report.map(|report| to_json(&report)).map_err(Error::Request));
+            pending.finish(report.map(|report| to_json(&report)).map_err(failure));
         }),
     );
 }

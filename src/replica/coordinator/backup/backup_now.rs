@@ -72,8 +72,10 @@ impl Coordinator {
         let coordinator = self.shared_self();
         let waiting = pending.clone();
         let started = Thread::new("backup-now", OnPanic::FailRequest).spawn(move || {
-            let request = FetchRequest::BackupNow(timeout);
-            waiting.finish(coordinator.ask_leader(request, &caller.into(), timeout));
+            let callers = caller.into();
+            let ask =
+                || coordinator.ask_leader(FetchRequest::BackupNow(timeout), &callers, timeout);
+            waiting.finish(coordinator.across_leaders(timeout, ask));
             drop(permit);
         });
         if let Err(error) = started {

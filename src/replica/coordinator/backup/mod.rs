@@ -95,10 +95,16 @@ impl ServeBackups for Coordinator {
         let Some((route, done)) = self.route_for_client(redirect.then_some(timeout), done) else {
             return;
         };
-        if let (Route::Leader(leader), Some(net)) = (route, self.parts.net.get()) {
-            let net = net.clone();
-            let address = leader.address;
-            return done(Ok(Box::new(move || fetch(&net, &address, &options, caller, timeout))));
+        if let (Route::Leader(_), Some(net)) = (route, self.parts.net.get().cloned()) {
+            return done(Ok(Box::new(move || {
+                coordinator.across_leaders(timeout, || match coordinator.route()? {
+                    Route::Leader(it) => {
+                        fetch(&net, &it.address, &options, caller.clone(), timeout)
+                    }
+                    Route::Here(_) => confirm_leader(&coordinator.replica)
+                        .and_then(|_| backup_here(&coordinator.replica, &options)),
+                })
+            })));
         }
         // A deposed leader would miss acknowledged writes, so a quorum must confirm this one.
         let read = RequestOptions {

@@ -32,6 +32,12 @@ impl Lease {
         self.ends = Some(until);
     }
 
+    /// How much longer the transaction can queue. `None`: it does not queue.
+    pub fn wait_left(&self, now: Instant) -> Option<Duration> {
+        let ends = self.ends.filter(|_| self.overloads.is_none())?;
+        Some(ends.saturating_duration_since(now))
+    }
+
     /// The lock is granted, or a request of the client has begun.
     pub fn resume(&mut self) {
         self.ends = None;

@@ -139,6 +139,7 @@ impl Read {
         node: &SharedState,
     ) -> Step {
         let timeout = self.deadline.saturating_duration_since(now);
+        self.election.waits_from_start |= node.expects_transfer();
         match destination {
             // The replica may have been quarantined while the read waited.
             _ if self.is_local_only && node.copy.quarantine.is_on() => {
@@ -161,7 +162,7 @@ impl Read {
                 self.election.end();
                 Step::Ask { level: self.level, timeout }
             }
-            Err(Error::LeaderNotFound) if self.redirect => {
+            Err(Error::LeaderNotFound) if self.redirect && !node.expects_transfer() => {
                 Step::Finish(Err(Error::RedirectUnknown))
             }
             // No leader is known. A first attempt waits only if one is expected, as in a hand-over.
@@ -204,6 +205,7 @@ impl Read {
         debug_assert!(self.level != ReadLevel::Strong, "a strong read goes through the log");
         match index {
             Ok(index) => self.await_index(index, None, ReadPermit::default()),
+            Err(NodeError::NotLeader) if node.expects_transfer() => Step::Route,
             Err(NodeError::NotLeader)
                 if !self.election.waits_from_start && node.raft.leader.lock().is_none() =>
             {
@@ -219,11 +221,16 @@ impl Read {
     }
 
     /// The outcome of [`Step::Barrier`], which a leader refuses while it hands over.
-    pub fn barrier_passed(&mut self, now: Instant, permit: Result<ReadPermit, Error>) -> Step {
+    pub fn barrier_passed(
+        &mut self,
+        now: Instant,
+        permit: Result<ReadPermit, Error>,
+        node: &SharedState,
+    ) -> Step {
         debug_assert_eq!(self.level, ReadLevel::Strong, "only a strong read goes through the log");
         match permit {
             Err(error @ (Error::NotLeader | Error::LeadershipLost))
-                if self.election.waits_from_start =>
+                if self.election.waits_from_start || node.expects_transfer() =>
             {
                 self.retry_or_fail(now, error)
             }

@@ -38,6 +38,8 @@ pub(crate) enum PeerRequest {
     History(HistoryQuestion),
     /// Asks which voters the node cannot reach or has not heard.
     Links,
+    /// Asks which of these members the node cannot reach now. Release 0.6.0 responds as to `Links`.
+    Probe(Vec<String>),
     /// Asks for the members that were removed for their silence.
     Reaped(ReapedQuestion),
     /// Asks the leader for the index of a weak read, for `/readyz`.
@@ -93,6 +95,7 @@ impl PeerRequest {
             Self::HasApplied { node, index } => space(json!({"applied": index, "node": node})),
             Self::History(question) => Call::History(json!(question).to_string()),
             Self::Links => Call::History(LINKS.to_owned()),
+            Self::Probe(members) => Call::History(json!({"probe": members}).to_string()),
             Self::Reaped(question) => Call::History(json!({"reaped": question}).to_string()),
             // No entry has this index, so early releases respond with a `Fate` that means nothing.
             Self::Readiness => Call::Fate { entry: Index(0) },
@@ -181,6 +184,9 @@ fn decode_space(text: &str) -> Option<PeerRequest> {
 /// Never fails, because the caller takes a refusal for the sign of an early release.
 fn decode_history(text: &str) -> PeerRequest {
     let question: Value = serde_json::from_str(text).unwrap_or_default();
+    if let Ok(members) = Vec::deserialize(&question["probe"]) {
+        return PeerRequest::Probe(members);
+    }
     match question.get("reaped") {
         Some(it) => PeerRequest::Reaped(ReapedQuestion::deserialize(it).unwrap_or_default()),
         None => PeerRequest::History(HistoryQuestion::deserialize(&question).unwrap_or_default()),

@@ -35,7 +35,7 @@ impl LockDecision {
     }
 }
 
-/// The response to `History` and `Links`. `Neighbour` in `cluster::histories` explains the fields.
+/// The response to `History`, `Links` and `Probe`. The type `Neighbour` explains the fields.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HistoryReport {

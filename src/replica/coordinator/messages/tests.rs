@@ -54,6 +54,7 @@ fn requests_keep_their_bytes() {
         (history, HISTORY, r#"{"clone":null,"conflict":null,"entry":null}"#),
         (conflict, HISTORY, r#"{"clone":["n","h:2"],"conflict":"h:1","entry":7}"#),
         (PeerRequest::Links, HISTORY, "{}"),
+        (PeerRequest::Probe(vec!["n".into()]), HISTORY, r#"{"probe":["n"]}"#),
         (PeerRequest::Reaped(ReapedQuestion::default()), HISTORY, r#"{"reaped":{}}"#),
         (reaped(false), HISTORY, r#"{"reaped":{"id":"n"}}"#),
         (reaped(true), HISTORY, r#"{"reaped":{"id":"n","news":true}}"#),

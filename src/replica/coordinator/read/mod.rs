@@ -364,7 +364,7 @@ impl Reading {
             })),
             Step::Barrier => {
                 let passed = Box::new(|permit| {
-                    self.advance(|read, _| read.barrier_passed(clock::now(), permit))
+                    self.advance(|read, node| read.barrier_passed(clock::now(), permit, node))
                 });
                 permit_strong(node, passed);
             }

@@ -54,7 +54,7 @@ impl Coordinator {
     pub(in crate::coordinator) fn can_serve(&self) -> bool {
         let Some(node) = self.replica.opened() else { return false };
         // An edge replica follows the log over HTTP, and never has a leader.
-        (self.leader().is_some() || self.replica.is_edge())
+        (self.leader().is_some() || self.replica.is_edge() || self.replica.expects_transfer())
             && !node.is_quarantined()
             && check_ready(node.shared()).is_ok()
             && !self.is_too_far_behind(node)
@@ -91,6 +91,7 @@ impl LeaderProbe {
             // From `leads_from` on, a leader has all that earlier leaders have acknowledged.
             Ok(Route::Here(node)) => return done(Ok(node.applied().max(node.leads_from()))),
             Ok(Route::Leader(leader)) => (coordinator.replica.reading_node().clone(), leader),
+            Err(error) if coordinator.replica.expects_transfer() => return self.retry(error, done),
             Err(error) => return done(Err(error)),
         };
         let time_left = timeout.saturating_sub(clock::since(began));
@@ -112,15 +113,19 @@ impl LeaderProbe {
                 Err(CallError::Unknown(text)) => Error::Request(text),
                 Err(CallError::NotSent(text)) => return done(Err(Error::Request(text))),
             };
-            if self.retries == 0 || clock::since(began) + RETRY_INTERVAL >= timeout {
-                return done(Err(error));
-            }
-            let timer = self.coordinator.timer().clone();
-            timer.after(RETRY_INTERVAL, move || {
-                LeaderProbe { retries: self.retries - 1, ..self }.ask(done)
-            });
+            self.retry(error, done);
         });
         leader.call_while_it_leads(PeerRequest::Readiness.into(), time_left, on_response);
+    }
+
+    fn retry(self, error: Error, done: Done<Index>) {
+        if self.retries == 0 || clock::since(self.began) + RETRY_INTERVAL >= self.timeout {
+            return done(Err(error));
+        }
+        let timer = self.coordinator.timer().clone();
+        timer.after(RETRY_INTERVAL, move || {
+            LeaderProbe { retries: self.retries - 1, ..self }.ask(done)
+        });
     }
 }
 

@@ -139,9 +139,10 @@ impl Service for Inbound {
                 let is_meant = id == coordinator.settings.node_id;
                 reply.send(self.as_member(|node| free_space::on_applied(node, is_meant, index)));
             }
-            PeerRequest::History(_) | PeerRequest::Links | PeerRequest::Reaped(_) => {
-                self.pass_to_membership(request.encode(), reply)
-            }
+            PeerRequest::History(_)
+            | PeerRequest::Links
+            | PeerRequest::Probe(_)
+            | PeerRequest::Reaped(_) => self.pass_to_membership(request.encode(), reply),
             PeerRequest::Readiness => self.read_index(ReadLevel::Weak, false, reply),
         }
     }
@@ -416,6 +417,7 @@ impl Inbound {
             Box::new(move |report| {
                 reply.send(match report {
                     Ok(report) => CallAnswer::Verified { report },
+                    Err(Error::NotLeader) => CallAnswer::NotLeader { leader: None },
                     Err(error) => refused(&error.to_string()),
                 });
             }),

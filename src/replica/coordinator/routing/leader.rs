@@ -5,9 +5,11 @@
 //! Responses of other nodes arrive on the network's threads.
 
 use crate::coordinator::machine::Destination;
+use crate::coordinator::read::readiness::LeaderProbe;
 use crate::coordinator::timer::pending::Pending;
 use crate::coordinator::{Coordinator, Done, Error, ReportStatus};
 use crate::node::NodeHandle;
+use ferrolite_base::sys::{clock, oneshot};
 use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials};
 use ferrolite_transport::net::{CallError, Calls, Continuation};
 use std::sync::Arc;
@@ -77,6 +79,30 @@ impl Coordinator {
             }
         }
         None
+    }
+
+    /// Repeats a harmless request that has failed, if the leader has changed meanwhile. Blocks.
+    pub(in crate::coordinator) fn across_leaders<T>(
+        &self,
+        timeout: Duration,
+        attempt: impl Fn() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let began = clock::now();
+        let leader = || (self.leader(), self.replica.opened().map(NodeHandle::term));
+        loop {
+            let asked = leader();
+            let result = attempt();
+            let time_left = timeout.saturating_sub(clock::since(began));
+            if result.is_ok() || time_left.is_zero() {
+                return result;
+            }
+            // The old leader may have refused before this node has heard of the next.
+            let (done, probed) = oneshot::channel();
+            LeaderProbe::new(self.shared_self(), time_left).ask(done);
+            if !matches!(probed.recv(), Ok(Ok(_))) || leader() == asked {
+                return result;
+            }
+        }
     }
 }
 

@@ -50,14 +50,15 @@ impl Restart {
     }
 
     /// Whether a request that finds no leader should wait, because a new one is likely soon: this
-    /// node drains, or has heard a leader recently. An edge replica is no member, and has no
-    /// leader.
+    /// node drains, knows of a transfer, or has heard a leader recently. An edge replica is no
+    /// member, and has no leader.
     pub(in crate::coordinator) fn expects_leader(&self) -> bool {
         let has_delay = self.has_delay.load(Ordering::Acquire);
         let silence_max = if has_delay { self.election_wait } else { TRANSFER_TIME_MAX };
         let node = self.replica.member().filter(|node| has_delay || !node.is_leader());
         let silence = node.and_then(|node| node.shared().leader_silence());
         self.is_draining() && !self.replica.is_edge()
+            || self.replica.expects_transfer()
             || silence.is_some_and(|silence| silence < silence_max)
     }
 

@@ -38,6 +38,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// reservation reaches that leader first.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The leader does not know a request's timeout. So a waiter insists when it has this much left.
+const INSIST_TIME: Duration = Duration::from_millis(1800);
+
 /// Which locks a claim is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Locks {
@@ -376,15 +379,21 @@ impl Shared {
         }
         self.renew_later(&mut state);
         let is_migration = !is_silent && state.lease.is_migration(clock::now());
+        let wait_left = state.lease.wait_left(clock::now());
+        let insists = wait_left.map_or(is_migration, |left| left < INSIST_TIME);
         drop(state);
         if self.locks == Locks::Statements {
             return self.notify(StatementLockStep::Renew);
         }
-        if is_migration && self.coordinator.replica.has_level(FeatureLevel::FOURTH) {
+        if insists && self.coordinator.replica.has_level(FeatureLevel::FOURTH) {
             return self.hold();
         }
         let claim = Arc::clone(self);
         self.coordinator.notify_leader(self.id, WriteLockStep::Renew, &self.callers, move |left| {
+            // Only the holder gives way. A waiter keeps its place.
+            if wait_left.is_some() {
+                return;
+            }
             let needed = needed.unwrap_or_default();
             // A reservation needs some time to get ahead of the waiting write.
             if can_yield && left >= RENEW_INTERVAL / 2 {
@@ -437,7 +446,7 @@ impl Shared {
             .attempt_without_waiting();
     }
 
-    /// Renews the write lock of a schema migration, which keeps it however long others wait.
+    /// Renews and insists: a migration keeps the lock, and a waiter has the holder give way.
     fn hold(&self) {
         match self.coordinator.route() {
             Ok(Route::Here(node)) => node.hold_write_lock(self.id),

@@ -183,8 +183,12 @@ impl Coordinator {
                 return done(Err(Error::Quarantined));
             }
             // In the common case the write is never resent, and needs no request id. It needs one
-            // if leadership may move first: this node is stopping, or the write lock delays it.
-            let may_move = self.restart.is_draining() || node.is_write_lock_taken();
+            // if leadership may move first: in a transfer or a stop, or behind the write lock.
+            let _ahead_of_transfer = node.shared().leadership.unrepeatable_writes.read();
+            let may_move = node.shared().expects_transfer()
+                || self.restart.is_draining()
+                || self.restart.stopping.is_frozen()
+                || node.is_write_lock_taken();
             // A user's grants travel in the request id, so they need one too.
             let is_plain = !self.permissions.may_have_grants(&options.callers);
             if options.idempotency_key.is_none() && !once && is_plain && !may_move {

@@ -30,6 +30,8 @@ impl Consensus {
         match self.replica.transfer(target.as_ref()) {
             Ok(to) => {
                 log::info!(target: "store", "transferring leadership to node {to}");
+                self.state.expect_transfer();
+                self.write_lock.keep_for_transfer(self.now.at + self.state.election_timeout);
                 self.end_transfer(Err(AdminError::Failed("superseded by another transfer".into())));
                 self.transferring = Some(done);
             }

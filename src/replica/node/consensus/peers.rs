@@ -95,6 +95,10 @@ impl Consensus {
             let pause = links.figures(&envelope.from).pause;
             self.replica.grant_pause(&envelope.from, pause.as_millis() as u64);
         }
+        if let Message::TimeoutNow { .. } | Message::Vote { transfer: true, .. } = envelope.message
+        {
+            self.state.expect_transfer();
+        }
         let news = commit_in(&envelope.message).map(|commit| (envelope.from.clone(), commit));
         let declines = matches!(envelope.message, raft::Message::TimeoutNow { .. })
             && self.declines_transfer();

@@ -8,6 +8,8 @@
 //! renews a lease, and gives the lock back. The leader takes it away for two reasons: the lease has
 //! run out, or a write cannot wait any longer. The second does not hold for a migration: writes
 //! would wait just as long for its validation, and it could never commit beside them.
+//!
+//! A transaction in the queue counts as such a write. It stays in line, and the holder gives way.
 
 use super::Consensus;
 use crate::node::handle::{NodeError, ReadDone, URGENT_LOCK_IDS};
@@ -23,6 +25,11 @@ use std::time::{Duration, Instant};
 const LEASE: Duration = Duration::from_secs(3);
 /// The node of a waiter may have died, so a grant extends its lease only to this time.
 const GRANTED_LEASE_MIN: Duration = Duration::from_secs(1);
+/// A holder has this long even if the queue is overdue. Otherwise all transactions that have waited
+/// behind a long one would take the lock from each other.
+const TURN_MIN: Duration = Duration::from_secs(2);
+/// The time in which a holder hears that a waiter insists, and reserves its rowids.
+const NOTICE: Duration = Duration::from_secs(1);
 /// If the queue is full, a transaction goes on without the lock.
 const QUEUE_MAX: usize = 4096;
 
@@ -36,7 +43,7 @@ pub(super) struct WriteLock {
 
 struct Asked {
     id: u64,
-    /// At this deadline the transaction goes on without the lock.
+    /// At this deadline the holder must give way.
     waits_until: Instant,
     lease_ends: Instant,
     done: ReadDone,
@@ -49,8 +56,10 @@ struct Grant {
     /// The index of the last write ahead of the holder, once all of those are proposed.
     after: Option<Index>,
     lease_ends: Instant,
-    /// Whether the holder is a schema migration, according to its last renewal.
-    is_migration: bool,
+    /// Until when the queue cannot displace the holder. `None`: it has not begun yet.
+    turn_ends: Option<Instant>,
+    /// The holder gives way to nobody: it is a schema migration, or the leader that hands over.
+    insists: bool,
 }
 
 impl Grant {
@@ -77,31 +86,46 @@ impl WriteLock {
         request.key()[1..].starts_with(&holder.to_le_bytes()).then_some(holder)
     }
 
-    pub(super) fn renew(&mut self, id: u64, is_migration: bool, now: Instant) {
-        let lease = match &mut self.current {
-            Some(grant) if grant.id == id => {
-                grant.is_migration = is_migration;
-                Some(&mut grant.lease_ends)
+    /// A holder that `insists` keeps the lock. A waiter does so when its request is to time out.
+    pub(super) fn renew(&mut self, id: u64, insists: bool, now: Instant) {
+        if let Some(grant) = self.current.as_mut().filter(|grant| grant.id == id) {
+            grant.insists = insists;
+            grant.lease_ends = now + LEASE;
+        } else if let Some(asked) = self.queue.iter_mut().find(|it| it.id == id) {
+            asked.lease_ends = now + LEASE;
+            if insists {
+                asked.waits_until = asked.waits_until.min(now + NOTICE);
             }
-            _ => self.queue.iter_mut().find(|it| it.id == id).map(|it| &mut it.lease_ends),
-        };
-        if let Some(ends) = lease {
-            *ends = now + LEASE;
         }
     }
 
-    /// When a lease or a wait ends next.
+    /// A leader that has taken the lock to hand over keeps it until the transfer `ends`.
+    pub(super) fn keep_for_transfer(&mut self, ends: Instant) {
+        if let Some(grant) = self.current.as_mut().filter(|grant| grant.id >= URGENT_LOCK_IDS) {
+            grant.lease_ends = ends + LEASE;
+        }
+    }
+
+    /// When the lease ends.
     pub(super) fn due_at(&self) -> Option<Instant> {
-        let waited = self.queue.front().map(|asked| asked.waits_until);
-        self.current.iter().filter_map(Grant::expires_at).chain(waited).min()
+        self.current.as_ref()?.expires_at()
     }
 }
 
 impl Consensus {
-    /// When the holder loses the lock to the writes that wait for it.
+    /// When the holder loses the lock to the writes and transactions that wait for it.
     pub(super) fn holder_yields_at(&self) -> Option<Instant> {
-        let is_migration = self.write_lock.current.as_ref().is_some_and(|grant| grant.is_migration);
-        self.proposals.needs_lock_at().filter(|_| !is_migration)
+        let grant = self.write_lock.current.as_ref().filter(|grant| !grant.insists)?;
+        // A leader that hands over has a deadline of its own.
+        let waits = |it: &&Asked| it.id < URGENT_LOCK_IDS && !self.is_gone(it.lease_ends);
+        let first = self.write_lock.queue.iter().filter(waits).map(|it| it.waits_until).min();
+        let for_queue = first.zip(grant.turn_ends).map(|(first, turn_ends)| first.max(turn_ends));
+        for_queue.into_iter().chain(self.proposals.needs_lock_at()).min()
+    }
+
+    /// Below feature level 4, a waiter may run a release that does not renew its lease.
+    fn is_gone(&self, lease_ends: Instant) -> bool {
+        self.now.at >= lease_ends && self.state.upgrade.level() >= FeatureLevel::FOURTH
     }
 
     /// Queues a transaction for the lock. `done` gets the index that its snapshot must have.
@@ -136,8 +160,9 @@ impl Consensus {
             let asked = self.write_lock.queue.remove(at).expect("just found");
             self.begin_without_lock(asked.done);
         }
-        if self.write_lock.is_of(id) || (id == ANY_LOCK_HOLDER && self.holder_yields_at().is_some())
-        {
+        let delays_writes =
+            || self.proposals.needs_lock_at().and(self.holder_yields_at()).is_some();
+        if self.write_lock.is_of(id) || (id == ANY_LOCK_HOLDER && delays_writes()) {
             self.next_holder();
         }
     }
@@ -149,20 +174,25 @@ impl Consensus {
         }
         self.proposals.release_blocked_writes();
         while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
-            // Below feature level 4, a waiter may run a release that does not renew its lease.
-            if self.now.at >= lease_ends && self.state.upgrade.level() >= FeatureLevel::FOURTH {
+            if self.is_gone(lease_ends) {
                 self.begin_without_lock(done);
                 continue;
             }
             // The holder's inserts get rowids above the cached ones, which become unusable.
             self.state.rowid_cache.lock().end_all_runs();
-            self.write_lock.current =
-                Some(Grant { id, done: Some(done), after: None, lease_ends, is_migration: false });
+            self.write_lock.current = Some(Grant {
+                id,
+                done: Some(done),
+                after: None,
+                lease_ends,
+                turn_ends: None,
+                insists: false,
+            });
             return;
         }
     }
 
-    /// Ends the waits and the lease whose deadlines have passed. Runs before a round proposes.
+    /// Passes the lock on if its holder's time is over. Runs before a round proposes.
     pub(super) fn expire_write_lock(&mut self) {
         let Some(grant) = &self.write_lock.current else { return };
         let lease_ends = grant.expires_at();
@@ -170,10 +200,6 @@ impl Consensus {
             return self.refuse_write_lock(&NodeError::NotLeader);
         }
         let now = self.now.at;
-        while let Some(asked) = self.write_lock.queue.pop_front_if(|asked| now >= asked.waits_until)
-        {
-            self.begin_without_lock(asked.done);
-        }
         if [lease_ends, self.holder_yields_at()].into_iter().flatten().any(|at| now >= at) {
             self.next_holder();
         }
@@ -205,6 +231,8 @@ impl Consensus {
         let is_committed = |last| last <= commit || mutant!("lock_before_earlier_writes");
         if let Some(done) = grant.done.take_if(|_| grant.after.is_some_and(is_committed)) {
             grant.lease_ends = grant.lease_ends.max(self.now.at + GRANTED_LEASE_MIN);
+            let turn = TURN_MIN.min(self.state.write_lock.times.lock().wait);
+            grant.turn_ends = Some(self.now.at + turn);
             self.effects.respond(done, Ok(commit));
         }
     }

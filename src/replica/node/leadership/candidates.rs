@@ -1,5 +1,6 @@
 //! What a leader finds out about the voters that could succeed it. Any thread that may block.
 
+use super::TEXT_STOPPING;
 use crate::node::{NodeHandle, PeerContact};
 use ferrolite_base::config::ServerConfig;
 use ferrolite_transport::net::{Fitness, NetHandle, Profile};
@@ -8,9 +9,12 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Among equals the response matters little, so a frozen voter must hardly delay a stop.
+const ASK_EQUAL_TIMEOUT: Duration = Duration::from_millis(300);
 /// A voter that is silent for longer is not asked, so that a dead one delays nothing.
 const SILENCE_MS_MAX: u64 = 2000;
 const BEHIND_MS_MAX: u64 = 1000;
+const TEXT_SILENT: &str = "does not respond";
 
 /// The profiles of the nodes. The simulator has them without handshakes.
 pub trait Profiles: Send + Sync {
@@ -18,7 +22,7 @@ pub trait Profiles: Send + Sync {
     /// Returns what the node has said when this one last connected to it.
     fn known(&self, id: &NodeId) -> Option<Profile>;
     /// Asks the member now, and blocks until it responds.
-    fn ask(&self, member: &Member) -> Option<Profile>;
+    fn ask(&self, member: &Member, timeout: Duration) -> Option<Profile>;
 }
 
 impl Profiles for NetHandle {
@@ -30,8 +34,8 @@ impl Profiles for NetHandle {
         self.builds().of(id)
     }
 
-    fn ask(&self, member: &Member) -> Option<Profile> {
-        self.ask_profile(&member.id, &member.address, ASK_TIMEOUT)
+    fn ask(&self, member: &Member, timeout: Duration) -> Option<Profile> {
+        self.ask_profile(&member.id, &member.address, timeout)
     }
 }
 
@@ -46,14 +50,36 @@ pub enum Among {
     Better,
     /// These are all voters, or none if their priorities are equal.
     Unequal,
+    All,
 }
 
 #[derive(Debug)]
 pub struct Candidate {
     pub id: NodeId,
+    pub priority: u8,
     pub fitness: Fitness,
     /// The voter runs a release that does not judge its own fitness.
     pub is_old: bool,
+}
+
+impl Candidate {
+    /// Whether it can follow a leader that must go. It need not have finished its wait for that.
+    pub(crate) fn can_lead(&self) -> bool {
+        !matches!(self.fitness, Fitness::Unfit(_))
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        matches!(&self.fitness, Fitness::Unfit(why) if why == TEXT_STOPPING)
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(&self.fitness, Fitness::Unfit(why) if why == TEXT_SILENT)
+    }
+}
+
+/// A new leader counts the silence only from its election, so the peer must have responded once.
+pub(crate) fn responds(contact: &PeerContact) -> bool {
+    contact.last_contact_ms <= SILENCE_MS_MAX && contact.matched.index.0 > 0
 }
 
 /// Asks voters for their fitness, and lists them from the highest priority down.
@@ -70,9 +96,12 @@ pub(crate) fn survey(node: &NodeHandle, profiles: &dyn Profiles, among: Among) -
     voters.retain(|(profile, ..)| match among {
         Among::Better => own.is_some_and(|own| priority(profile) > own),
         Among::Unequal => !are_equal,
+        Among::All => true,
     });
+    let is_hurried = are_equal && matches!(among, Among::All);
     let candidates = voters.into_iter().map(|(profile, contact, member)| Candidate {
-        fitness: fitness(node, profiles, &member, contact),
+        priority: priority(&profile),
+        fitness: fitness(node, profiles, &member, contact, is_hurried),
         is_old: profile.leader_priority.is_none(),
         id: member.id,
     });
@@ -84,24 +113,26 @@ fn fitness(
     profiles: &dyn Profiles,
     member: &Member,
     contact: &PeerContact,
+    is_hurried: bool,
 ) -> Fitness {
-    // A new leader counts the silence only from its election.
-    let why = if contact.last_contact_ms > SILENCE_MS_MAX || contact.matched.index.0 == 0 {
-        "does not respond"
+    let timeout = if is_hurried { ASK_EQUAL_TIMEOUT } else { ASK_TIMEOUT };
+    // A leader that stops right after its election must not hand back to its stopping predecessor.
+    let is_asked = responds(contact) || is_hurried && contact.last_contact_ms <= SILENCE_MS_MAX;
+    let why = if !is_asked {
+        TEXT_SILENT
     } else if node.shared().space.short_peers().contains(&member.id) {
         "is short of disk space"
     } else if contact.behind_ms > BEHIND_MS_MAX {
         "is catching up"
-    } else if let Some(profile) = profiles.ask(member) {
+    } else if let Some(profile) = profiles.ask(member, timeout) {
         return profile.fitness.unwrap_or(Fitness::Fit);
     } else {
-        "does not respond"
+        TEXT_SILENT
     };
     Fitness::Unfit(why.to_owned())
 }
 
-/// Chooses the successor of a leader that must go. The leadership moves in any case, so a voter
-/// need not have finished its wait. `None`: the priorities do not decide.
+/// Chooses the successor of a leader that must go at once. `None`: the priorities do not decide.
 pub(crate) fn successor(candidates: Vec<Candidate>) -> Option<NodeId> {
-    candidates.into_iter().find(|it| !matches!(it.fitness, Fitness::Unfit(_))).map(|it| it.id)
+    candidates.into_iter().find(Candidate::can_lead).map(|it| it.id)
 }

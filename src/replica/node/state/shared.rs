@@ -115,7 +115,7 @@ pub struct WriteLockState {
     pub times: Mutex<WriteLockTimes>,
     /// The transaction that has the lock; 0: none.
     pub holder: AtomicU64,
-    /// When a write that waits for the lock cannot wait any longer.
+    /// When a write or transaction that waits for the lock cannot wait any longer.
     pub writes_wait_until: Mutex<Option<Instant>>,
     /// Other transactions wait for the lock.
     pub has_queue: AtomicBool,

@@ -8,6 +8,7 @@ mod concurrent;
 mod divergence;
 mod failover;
 mod freshness;
+mod hand_over;
 mod histories;
 mod hot;
 mod kit;

@@ -178,3 +178,26 @@ fn a_handover_waits_for_the_write_lock_and_fails_no_transaction() {
     assert_eq!((world.leader(), clients.map(|it| it.conflicts)), (Some(0), [0; 3]));
     assert_eq!(world.read(0, Consistency::Strong, "SELECT n FROM t"), [90]);
 }
+
+#[test]
+fn the_favourite_does_not_lead_while_a_link_to_another_voter_is_blocked() {
+    for (from, to) in [(0, 2), (2, 0)] {
+        let mut world = deposed();
+        // No alarm could tell of the link before the handover is due.
+        world.run_for(secs(28));
+        world.network.link(from, to).is_up = false;
+        world.assert_leader_stays(secs(40));
+        let reason = world.node(1).unwrap().shared().leadership.reason.lock().clone();
+        assert!(reason.as_ref().is_some_and(|it| it.contains("cannot connect")), "{reason:?}");
+        world.write(2, INSERT);
+        world.network.heal();
+        assert!(world.time_until_leads(0) < secs(4));
+    }
+}
+
+#[test]
+fn a_voter_that_nobody_reaches_does_not_keep_the_favourite_from_leading() {
+    let mut world = deposed();
+    world.cut_power(2);
+    assert!(world.time_until_leads(0) < secs(32));
+}

@@ -224,3 +224,55 @@ fn all_inserts_behind_a_long_transaction_commit_and_so_does_that_one() {
         assert_eq!(world.read(leader, Consistency::Strong, "SELECT count(*) FROM t"), [9]);
     }
 }
+
+#[test]
+fn transactions_behind_a_busy_holder_wait_once_and_keep_their_places() {
+    // The flag ends the wait, the requests' timeout does, or both do as by default.
+    for (wait, timeout, limit) in [(10, 30, 10), (300, 12, 11), (25, 30, 25)] {
+        let (mut world, leader, follower) = three(secs(5), secs(wait));
+        world.write(leader, "CREATE TABLE line(n)");
+        let holder = hold(&mut world, follower);
+        let began = world.now;
+        let count = ["INSERT INTO line SELECT count(*) FROM line"];
+        let waiters = [0, 1, 2, 3].map(|number| {
+            let waiter = world.open_stream(number % 3);
+            world.run_for(ms(30));
+            world.run_all(waiter, &[["BEGIN", "BEGIN IMMEDIATE"][number % 2]]);
+            (waiter, world.pipeline(waiter, &count, within(secs(timeout), Consistency::Weak)))
+        });
+        // A plain write that comes later displaces none of them.
+        let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
+        while !waiters[0].1.has_response() {
+            world.run_all(holder, &["SELECT 1"]);
+            world.run_for(ms(100));
+        }
+        let waited = world.now - began;
+        assert!((secs(limit - 2)..secs(limit)).contains(&waited), "{wait}: {waited:?}");
+        for (place, (waiter, insert)) in (1..).zip(waiters) {
+            assert_eq!(world.wait(insert).remove(0).unwrap().last_insert_rowid, Some(place));
+            world.run_for(ms(200));
+            world.run_all(waiter, &["COMMIT"]);
+        }
+        assert_eq!(world.rowid(plain), 2);
+        world.run_all(holder, &[INSERT[0], "COMMIT"]);
+        assert_eq!(world.read(leader, Consistency::Strong, "SELECT n FROM line"), [0, 1, 2, 3]);
+    }
+}
+
+#[test]
+fn a_waiter_keeps_its_place_when_a_plain_write_displaces_the_holder() {
+    for offset in [0, 100, 200, 300] {
+        let (mut world, leader, follower) = three(secs(60), secs(25));
+        hold(&mut world, follower);
+        world.run_for(ms(offset));
+        let waiter = world.open_stream(follower);
+        let begun =
+            world.pipeline(waiter, &["BEGIN IMMEDIATE", "SELECT 1"], options(Consistency::Weak));
+        let hasty = world.execute(leader, &INSERT, within(secs(4), Consistency::Weak));
+        world.rowid(hasty);
+        assert!(world.wait(begun).iter().all(Result::is_ok));
+        let later = world.execute(leader, &INSERT, options(Consistency::Weak));
+        world.run_for(secs(2));
+        assert!(!later.has_response(), "the waiter holds the lock");
+    }
+}

@@ -66,8 +66,11 @@ impl Job {
                 return coordinator.permit_here(&options, done);
             }
             Need::WriteLock => {
-                self.transaction().pause(Some(lock_wait_max(timeout).saturating_add(timeout)));
-                let waits_until = clock::now() + lock_wait_max(timeout);
+                // The holder gives way as for a plain write. Those ahead in line need time too.
+                let wait = lock_wait_max(timeout);
+                let wait = wait + timeout.saturating_sub(wait) / 2;
+                self.transaction().pause(Some(wait.saturating_add(timeout)));
+                let waits_until = clock::now() + wait;
                 let done = Box::new(move |taken: Result<_, _>| on_response(taken.map(|()| None)));
                 let write_lock = self.transaction().write_lock.as_ref().expect("it has queued");
                 return write_lock.take_write_lock(waits_until, timeout, done);
