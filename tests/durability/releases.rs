@@ -23,9 +23,9 @@ use std::time::{Duration, UNIX_EPOCH};
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 7] =
-    ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11", "9125ac51"];
-const SINCE_LEVEL_5: [&str; 3] = ["level-5", "ed90ac11", "9125ac51"];
+const WITH_SERVICES: [&str; 8] =
+    ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11", "9125ac51", "ec1be476"];
+const SINCE_LEVEL_5: [&str; 4] = ["level-5", "ed90ac11", "9125ac51", "ec1be476"];
 /// Only the archives from level 5 on have these.
 const ENCRYPTED_BACKUPS: [&str; 2] = ["encrypted-backup.json", "encrypted-continuous.json"];
 
@@ -176,8 +176,17 @@ fn data_directories_of_9125ac51_open() {
 }
 
 #[test]
-fn a_restored_directory_of_9125ac51_keeps_its_ancestry_keys_and_backup_directory() {
-    let frozen = Frozen::unpack("9125ac51");
+fn data_directories_of_ec1be476_open() {
+    assert_directories_open("ec1be476");
+}
+
+#[test]
+fn a_restored_directory_keeps_its_ancestry_keys_and_backup_directory() {
+    ["9125ac51", "ec1be476"].into_iter().for_each(assert_successor_carries_over);
+}
+
+fn assert_successor_carries_over(release: &str) {
+    let frozen = Frozen::unpack(release);
     let backup = "-auto-backup=file:///proc/self/cwd/vanished";
     let output = frozen.run(&["check", "-node-id=n1", backup, "successor"]);
     assert!(format!("{output:?}").contains("has vanished"), "{output:?}");
@@ -192,6 +201,11 @@ fn edge_replicas_of_ed90ac11_serve_offline_and_resume_from_the_log() {
 #[test]
 fn edge_replicas_of_9125ac51_serve_offline_and_resume_from_the_log() {
     assert_edge_replicas_resume("9125ac51");
+}
+
+#[test]
+fn edge_replicas_of_ec1be476_serve_offline_and_resume_from_the_log() {
+    assert_edge_replicas_resume("ec1be476");
 }
 
 fn assert_edge_replicas_resume(release: &str) {
@@ -228,11 +242,15 @@ fn assert_edge_replicas_resume(release: &str) {
     assert_eq!(markers(), recorded);
 }
 
-/// The writes have the values 1 to 9, and 2, 5 and 8 are negated to violate a constraint. The
-/// device knows the outcomes of the first three, and the hub has run the first six.
 #[test]
 fn an_outbox_of_level_7_delivers_each_write_once() {
-    let frozen = Frozen::unpack("level-7");
+    ["level-7", "ec1be476"].into_iter().for_each(assert_outbox_delivers);
+}
+
+/// The writes have the values 1 to 9, and 2, 5 and 8 are negated to violate a constraint. The
+/// device knows the outcomes of the first three, and the hub has run the first six.
+fn assert_outbox_delivers(archive: &str) {
+    let frozen = Frozen::unpack(archive);
     let expected = &frozen.expected["device"];
     let hub = frozen.launch("device-hub", &[]);
     let follow = format!("-follow=http://127.0.0.1:{}", hub.http_port);
@@ -451,8 +469,10 @@ fn level_6_applies_its_recorded_log_unchanged_and_computes_its_digests() {
 
 #[test]
 fn level_7_applies_its_recorded_log_unchanged_and_computes_its_digests() {
-    assert_log_gives_its_hashes("level-7");
-    assert_log_gives_its_digests("level-7");
+    for archive in ["level-7", "ec1be476"] {
+        assert_log_gives_its_hashes(archive);
+        assert_log_gives_its_digests(archive);
+    }
 }
 
 fn assert_log_gives_its_digests(archive: &str) {
@@ -468,7 +488,7 @@ fn assert_log_gives_its_digests(archive: &str) {
 #[test]
 fn the_log_of_the_newest_level_has_every_kind_of_entry() {
     const COMMAND: u8 = 1;
-    let frozen = Frozen::unpack("9125ac51");
+    let frozen = Frozen::unpack("ec1be476");
     let place = place(&frozen.path("continuous"));
     let (_, backups) = Catalog::read(&*place.storage).unwrap().clusters.pop_first().unwrap();
     let mut kinds = BTreeMap::new();

@@ -27,9 +27,9 @@ IGNORED = {
     *("impls", "implementations", "items", "variants", "kind", "header"),
     *("const", "expr", "value", "discriminant", "has_body", "is_stripped", "has_stripped_variants"),
 }
-# Kinds of log entries and of calls to nodes. They have to grow with the protocol, so a `match`
-# on them in another crate needs a wildcard arm.
-GROWING = {"Action", "StatementResult", "Call", "CallAnswer", "RaftInput"}
+# These enums gained variants until 0.6.0. Only a comparison with an earlier release excuses that.
+GREW = {"Action", "StatementResult", "Call", "CallAnswer", "RaftInput"}
+CLOSED_SINCE = (0, 6)
 # Types that occur in signatures but have no public path, so that no other crate can name them.
 RENAMED = {"RulesDigest": "FingerprintDigest"}
 # Traits that only the compiler can name.
@@ -63,6 +63,7 @@ class Workspace:
 
     def __init__(self, directory: Path) -> None:
         crates = {file.stem: json.loads(file.read_text()) for file in directory.glob("*.json")}
+        self.version = tuple(map(int, crates["ferrolite"]["crate_version"].split(".")[:2]))
         self.index: Json = {}
         self.paths: Json = {}
         self.roots = {name: f"{name}:{data['root']}" for name, data in crates.items()}
@@ -99,6 +100,7 @@ class Workspace:
 class Crate:
     def __init__(self, workspace: Workspace, name: str) -> None:
         self.index, self.foreign = workspace.index, workspace.paths
+        self.open_enums = GREW if workspace.version < CLOSED_SINCE else set()
         self.items: dict[Key, Json] = {}
         # The path by which signatures name an item.
         self.names: dict[str, str] = {}
@@ -204,7 +206,7 @@ def breaks(path: str, old: Crate, was: Json, new: Crate, now: Json | None) -> It
                 yield from breaks(path + name, old, member, new, after.get(name))
         is_closed = any(it is None or (name[0] == "." and is_internal(it)) for name, it in before.items())
         may_grow = is_closed or "non_exhaustive" in was["attrs"]
-        if not may_grow and not (kind(was) == "enum" and was["name"] in GROWING):
+        if not may_grow and not (kind(was) == "enum" and was["name"] in old.open_enums):
             needed = [name for name, _, is_needed in new.members(now) if is_needed]
             yield from (f"{path}{name} is new" for name in needed if name not in before)
 
@@ -225,7 +227,7 @@ def additions(old: Crate, new: Crate) -> Iterator[str]:
             continue
         before = {name for name, member, _ in old.members(old.items[key]) if member}
         for name, member, _ in new.members(item):
-            if member and name not in before and kind(member) != "variant" and not is_internal(member):
+            if member and name not in before and not is_internal(member):
                 yield f"{key[0]}{name} is new"
 
 

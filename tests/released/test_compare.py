@@ -12,22 +12,22 @@ RELEASED = f"pub mod db {{ #[derive(Clone)] pub struct Page(u32); impl Page {{ {
 FACADE = "pub mod db { pub use ferrolite_sql::db::Page; }"
 
 
-def describe(directory, **crates):
+def describe(directory, version, **crates):
     directory.mkdir()
     flags = ["-", "--edition=2024", "--crate-type=lib", "--out-dir", directory]
     for name, source in crates.items():
-        for tool in ["rustc", "--emit=metadata", "-Awarnings"], [HERE / "rustdoc.sh"]:
+        for tool in ["rustc", "--emit=metadata", "-Awarnings"], [HERE / "rustdoc.sh", "--crate-version", version]:
             subprocess.run([*tool, *flags, "--crate-name", name], input=source, text=True, check=True)
         flags.append(f"--extern={name}={directory}/lib{name}.rmeta")
     return directory
 
 
 class Facade(unittest.TestCase):
-    def check(self, inner, expected, facade=FACADE):
+    def check(self, inner, expected, facade=FACADE, released=RELEASED, version="0.6.0", flags=("--exact",)):
         with tempfile.TemporaryDirectory() as scratch:
-            old = describe(Path(scratch, "old"), raft="", ferrolite=RELEASED)
-            new = describe(Path(scratch, "new"), raft="", ferrolite_sql=inner, ferrolite=facade)
-            command = [sys.executable, HERE / "compare.py", old, new, "--exact"]
+            old = describe(Path(scratch, "old"), version, raft="", ferrolite=released)
+            new = describe(Path(scratch, "new"), "0.7.0", raft="", ferrolite_sql=inner, ferrolite=facade)
+            command = [sys.executable, HERE / "compare.py", old, new, *flags]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
         self.assertEqual(done.stdout.splitlines()[2:], [expected or "all are kept"], done.stderr)
         self.assertEqual(done.returncode, 1 if expected else 0)
@@ -47,6 +47,11 @@ class Facade(unittest.TestCase):
     def test_a_new_method_must_be_hidden(self):
         self.check(RELEASED + "impl db::Page { pub fn more() {} }", "ferrolite::db::Page::more is new")
         self.check(RELEASED + "impl db::Page { #[doc(hidden)] pub fn more() {} }", None)
+
+    def test_a_new_variant_is_excused_only_for_the_releases_before_0_6(self):
+        grown, facade, released = "pub enum Call { Old, New }", "pub use ferrolite_sql::Call;", "pub enum Call { Old }"
+        self.check(grown, "ferrolite::Call::New is new", facade, released, flags=())
+        self.check(grown, None, facade, released, "0.5.0", flags=())
 
     def test_a_leaked_item_is_found(self):
         self.check(RELEASED + "pub fn more() {}", "ferrolite::more is new", "pub use ferrolite_sql::*;")
