@@ -28,6 +28,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
 from pycluster import Cluster
 from pynode import ERRORS, Node
 from pyscript import Failed, arguments
+from pysettings import HTTPS, VARIABLE, Settings, draw
 
 ROWS, BLOCK, HEAL_LIMIT_S, RESTARTS = 300, 4096, 30, 3
 FLAGS = ["-busy-poll", "0"]
@@ -88,7 +89,8 @@ class Case:
         self.has = {name for name, chance in VARIATIONS.items() if dice.random() < chance}
         self.has -= {"replica"} if self.size == 3 else {"quarantined", "repaired"}
         self.scale, self.file, self.outcome = 22 if "large" in self.has else 1, None, "serves"
-        self.name = ", ".join([f"seed {seed}: {self.size} voter(s)", *sorted(self.has), self.state])
+        self.drawn = draw(seed)
+        self.name = ", ".join([f"seed {seed}: {self.size} voter(s)", f"{VARIABLE}={self.drawn}", *sorted(self.has), self.state])
         self.sent, self.acknowledged, self.version = {(key, 0) for key in range(ROWS)}, [0] * ROWS, 0
         self.nodes, self.damaged, self.distrusted, self.restarts, self.failures = [], None, None, 0, {}
 
@@ -204,7 +206,8 @@ class Case:
                 time.sleep(0.3)
 
     def start(self, server, folder):
-        flags = FLAGS + (["-raft-wal-segment-size", "65536"] if "short log" in self.has else [])
+        flags = Settings(server, folder, [*HTTPS, "auto-backup", "changes-size", "raft-snap", "raft-wal"], names=self.drawn).flags
+        flags += FLAGS + (["-raft-wal-segment-size", "65536"] if "short log" in self.has else [])
         if "archived" in self.has:
             plan = {"version": 1, "type": "file", "continuous": True, "lag": "1s", "sub": {"dir": folder + "/archive"}}
             Path(folder, "archive.json").write_text(json.dumps(plan))

@@ -3,7 +3,7 @@
 use crate::judge::answer::list;
 use crate::judge::trial::{Check, Finding};
 use crate::support::group::{Group, LIMIT, PATIENT};
-use crate::support::{Client, Node, Reply, TempDir, poll};
+use crate::support::{Client, Node, Reply, Settings, TempDir, poll};
 use ferrolite_base::command::FeatureLevel;
 use serde_json::{Value as Json, json};
 use std::path::PathBuf;
@@ -12,34 +12,15 @@ pub const LEADER: usize = 0;
 pub const FOLLOWER: usize = 1;
 
 /// Idempotency keys and the log outlive a program, and slow down the replays of later ones.
-const PROGRAMS_MAX: usize = 40;
+pub const PROGRAMS_MAX: usize = 40;
 
 const DATA_ALARMS: [&str; 5] =
     ["replicas_differ", "deviation", "damaged", "quarantine", "repaired"];
 
-#[derive(Clone, Copy, Debug)]
-pub struct Settings {
-    /// `None`: the newest feature level.
-    pub level: Option<u8>,
-    pub foreign_keys: bool,
-    pub has_changes: bool,
-}
-
-impl Settings {
-    /// Seeds that differ by this number have the same settings.
-    pub const VARIANTS: u64 = 4;
-
-    pub fn of(seed: u64, level: Option<u8>) -> Settings {
-        Settings { level, has_changes: seed & 1 == 0, foreign_keys: seed & 2 != 0 }
-    }
-
-    pub fn level(self) -> u8 {
-        self.level.unwrap_or(FeatureLevel::NEWEST.0)
-    }
-}
-
 pub struct Cluster {
     pub settings: Settings,
+    /// `None`: the newest feature level.
+    level_max: Option<u8>,
     pub group: Group,
     clients: [Client; 2],
     scratch: TempDir,
@@ -49,10 +30,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn start(settings: Settings) -> Cluster {
+    pub fn start(settings: Settings, level_max: Option<u8>) -> Cluster {
         // The replays need this allocator, which must precede the first connection.
         assert!(ferrolite::db::sqlite::memory::install());
-        let level = format!("-feature-level-max={}", settings.level.unwrap_or(0));
+        let level = format!("-feature-level-max={}", level_max.unwrap_or(0));
         let mut flags = vec![
             &level,
             "-busy-poll=0",
@@ -62,22 +43,25 @@ impl Cluster {
             "-raft-snap-wal-size=0",
         ];
         flags.extend(PATIENT);
-        flags.extend(settings.foreign_keys.then_some("-fk"));
-        flags.extend(settings.has_changes.then_some("-changes-size=64MB"));
-        let group = Group::start("judge", 2, &flags);
+        // The replays read the whole log.
+        let group = Group::plan("judge")
+            .with_settings(&settings, &["raft-snap", "raft-wal"])
+            .with_nodes(2, &flags);
         let mut clients = [LEADER, FOLLOWER].map(|at| group.node(at).client());
         for client in &mut clients {
             poll("the feature level", LIMIT, || {
                 let metrics = client.get("/metrics").ok()?.text();
                 let level =
                     metrics.lines().find_map(|it| it.strip_prefix("ferrolite_feature_level "));
-                (level?.parse::<u8>().ok()? >= settings.level()).then_some(())
+                (level?.parse::<u8>().ok()? >= level_max.unwrap_or(FeatureLevel::NEWEST.0))
+                    .then_some(())
             });
         }
         let empty_database = clients[LEADER].get("/db/backup").expect("a backup").body;
         let scratch = TempDir::new("judge");
         Cluster {
             settings,
+            level_max,
             group,
             clients,
             scratch,
@@ -87,10 +71,14 @@ impl Cluster {
         }
     }
 
+    pub fn level(&self) -> u8 {
+        self.level_max.unwrap_or(FeatureLevel::NEWEST.0)
+    }
+
     /// Empties the database. Both nodes then have new connections to it.
     pub fn reset(&mut self) -> Result<(), Finding> {
         if self.programs_left == 0 {
-            *self = Cluster::start(self.settings);
+            *self = Cluster::start(self.settings.clone(), self.level_max);
         }
         self.programs_left -= 1;
         let reply = self.send(LEADER, "POST", "/db/load", &[], &self.empty_database.clone())?;

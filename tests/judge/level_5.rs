@@ -1,16 +1,17 @@
 //! The faults of feature level 5 that the judge must find. Most come from what a connection
 //! remembers beyond its transaction.
 
-use crate::judge::cluster::{Cluster, FOLLOWER, LEADER, Settings};
+use crate::judge::cluster::{Cluster, FOLLOWER, LEADER};
 use crate::judge::generator::generate;
 use crate::judge::program::{Call, Program};
-use crate::judge::search::finds;
+use crate::judge::search::{finds, finds_with};
 use crate::judge::trial::{self, Check, Effort, Tally};
+use crate::support::Settings;
 use serde_json::json;
 
 #[test]
 fn a_join_order_that_depends_on_grouping_is_found() {
-    finds(5, Check::Replays, &["in the largest groups"], 92);
+    finds_with(Settings::named("defaults"), 5, Check::Replays, &["in the largest groups"], 92);
 }
 
 #[test]
@@ -54,7 +55,7 @@ fn an_optimize_in_a_write_is_generated_and_a_node_that_ends_is_found() {
     let run = |cluster: &mut Cluster| {
         trial::run(cluster, &program, &[], Effort::Thorough, &mut Tally::default())
     };
-    let mut cluster = Cluster::start(Settings::of(program.seed, Some(5)));
+    let mut cluster = Cluster::start(Settings::choose(None), Some(5));
     run(&mut cluster).expect("no node ends");
     cluster.group.nodes[FOLLOWER].as_mut().expect("a node").kill9();
     let finding = cluster.post(LEADER, "/db/query?level=none", &json!(["SELECT 1"]));

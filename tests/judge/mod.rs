@@ -21,14 +21,22 @@ mod stock;
 mod streams;
 mod trial;
 
-use crate::support::Rng;
-use cluster::{Cluster, Settings};
+use crate::support::{Rng, Settings};
+use cluster::{Cluster, PROGRAMS_MAX};
 use generator::generate;
 use parking_lot::Mutex;
 use program::Program;
 use std::collections::BTreeMap;
 use std::time::Instant;
 use trial::{Check, Effort, Finding, Tally};
+
+/// So many clusters run at once, and take the seeds in turn.
+const LANES: u64 = 4;
+
+/// Settings are drawn once for all the seeds that one cluster runs.
+fn settings_of(seed: u64) -> Settings {
+    Settings::choose(Some(seed / (LANES * PROGRAMS_MAX as u64) * LANES + seed % LANES))
+}
 
 /// The smallest program with the same symptom, and what is found in it.
 fn shrink(cluster: &mut Cluster, program: Program, mut finding: Finding) -> (Program, Finding) {
@@ -40,11 +48,13 @@ fn shrink(cluster: &mut Cluster, program: Program, mut finding: Finding) -> (Pro
     (small, finding)
 }
 
-fn report(seed: u64, settings: Settings, program: &Program, finding: &Finding) -> String {
+fn report(seed: u64, cluster: &Cluster, program: &Program, finding: &Finding) -> String {
     let Finding { check, symptom, detail } = finding;
     format!(
-        "=== {check:?}: {symptom}\nFERROLITE_SEEDS={seed}..{}, {settings:?}\n{program}{detail}\n",
-        seed + 1
+        "=== {check:?}: {symptom}\nFERROLITE_SEEDS={seed}..{} {}, level {}\n{program}{detail}\n",
+        seed + 1,
+        cluster.settings,
+        cluster.level()
     )
 }
 
@@ -62,16 +72,17 @@ fn generated_programs_have_one_result() {
         checks = names.split(',').map(named).collect();
     }
     let failures = Mutex::new(BTreeMap::<_, Vec<u64>>::new());
-    let work = |variant| {
-        let (settings, mut cluster, mut tally) =
-            (Settings::of(variant, level), None, Tally::default());
-        for seed in seeds.clone().filter(|seed| seed % Settings::VARIANTS == variant) {
+    let work = |lane| {
+        let (mut cluster, mut tally) = (None::<Cluster>, Tally::default());
+        for seed in seeds.clone().filter(|seed| seed % LANES == lane) {
             if keep_going.is_none() && !failures.lock().is_empty() {
                 break;
             }
             let calls_before = tally.calls;
+            let settings = settings_of(seed);
+            cluster.take_if(|it| it.settings != settings);
             let (cluster, mut program) =
-                (cluster.get_or_insert_with(|| Cluster::start(settings)), generate(seed));
+                (cluster.get_or_insert_with(|| Cluster::start(settings, level)), generate(seed));
             let Err(finding) = trial::run(cluster, &program, &checks, Effort::Thorough, &mut tally)
             else {
                 continue;
@@ -86,7 +97,7 @@ fn generated_programs_have_one_result() {
             if count <= keep_going.unwrap_or(1) {
                 program.calls.truncate(tally.calls - calls_before);
                 let (program, finding) = shrink(cluster, program, finding);
-                println!("{}", report(seed, settings, &program, &finding));
+                println!("{}", report(seed, cluster, &program, &finding));
             } else {
                 println!("--- seed {seed}, not shrunk: {}\n", finding.detail);
             }
@@ -95,8 +106,7 @@ fn generated_programs_have_one_result() {
     };
     let began = Instant::now();
     let tallies: Vec<_> = std::thread::scope(|scope| {
-        let workers: Vec<_> =
-            (0..Settings::VARIANTS).map(|it| scope.spawn(move || work(it))).collect();
+        let workers: Vec<_> = (0..LANES).map(|it| scope.spawn(move || work(it))).collect();
         workers.into_iter().map(|worker| worker.join().expect("no panic")).collect()
     });
     let sum = |of: fn(&Tally) -> usize| tallies.iter().map(of).sum::<usize>();

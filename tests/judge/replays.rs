@@ -115,7 +115,7 @@ pub fn check(cluster: &mut Cluster, base: &Base, seed: u64) -> Result<(), Findin
         outcomes.iter_mut().for_each(forget_local_parts);
         Ok(End::of(replica.path, outcomes))
     };
-    let level = cluster.settings.level();
+    let level = cluster.level();
     let reference = run("in the reference", reopened_at_every_commit)?;
     for (name, replay) in REPLAYS {
         run(name, replay)?.compare(name, &reference, level)?;
@@ -139,7 +139,7 @@ fn read_log(cluster: &Cluster, after: Index, last: Index) -> (WriterOptions, Vec
     let (mut wal, _) = Wal::open(disk, &options).expect("a log");
     let entries = wal.read(after.next()..last.next(), u64::MAX).expect("entries");
     let log = entries.iter().map(|it| (it.id, Item::decode(it).expect("an entry"))).collect();
-    (WriterOptions { foreign_keys: cluster.settings.foreign_keys, cluster: wal.cluster_id() }, log)
+    (WriterOptions { foreign_keys: cluster.group.has_drawn("-fk"), cluster: wal.cluster_id() }, log)
 }
 
 struct Replica {

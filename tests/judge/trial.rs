@@ -85,7 +85,7 @@ pub fn run(
     let wait_max = Duration::from_millis(if effort == Effort::Quick { 500 } else { 30_000 });
     let has = |check| checks.contains(&check);
     let base = has(Check::Replays).then(|| Base::take(cluster));
-    let follows_changes = has(Check::ChangeStream) && cluster.settings.has_changes;
+    let follows_changes = has(Check::ChangeStream) && cluster.group.has_drawn("-changes-size");
     let predictable = if has(Check::Stock) { differences::predictable_calls(program) } else { 0 };
     let reference = cluster.directory("stock").join("db.sqlite");
     let mut trial = Trial { cluster, reference, content: Content::default(), tally };
@@ -155,7 +155,7 @@ impl Trial<'_> {
     }
 
     fn compare_answers(&mut self, call: &Call, answers: &[Answer]) -> Result<(), Finding> {
-        let foreign_keys = self.cluster.settings.foreign_keys;
+        let foreign_keys = self.cluster.group.has_drawn("-fk");
         let Some(expected) = differences::expect(&self.reference, call, foreign_keys) else {
             // SQLite goes on with the rowids that the cluster has chosen.
             let backup = self.cluster.send(LEADER, "GET", "/db/backup", &[], b"")?;

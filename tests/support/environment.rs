@@ -38,8 +38,17 @@ fn is_setting(name: &str) -> bool {
 fn settings_of_the_host_are_cleared_and_those_of_tests_stay() {
     const IS_CHILD: &str = "FERROLITE_TEST_ENVIRONMENT";
     let cleared = ["RUST_LOG", "http_proxy", "ALL_PROXY", "FERROLITE_NODE_ID", "RQLITE_HOST"];
-    let kept = ["REQUIRE_ALL", "SEEDS", "LEVEL", "CHECKS", "MOMENTS", "KEEP_GOING", "TEST_SERVER"]
-        .map(|name| format!("FERROLITE_{name}"));
+    let kept = [
+        "REQUIRE_ALL",
+        "SEEDS",
+        "LEVEL",
+        "CHECKS",
+        "MOMENTS",
+        "KEEP_GOING",
+        "TEST_SERVER",
+        "TEST_SETUP",
+    ]
+    .map(|name| format!("FERROLITE_{name}"));
     let all = cleared.into_iter().chain(kept.iter().map(String::as_str));
     if std::env::var_os(IS_CHILD).is_some() {
         let found: Vec<_> = all.filter(|name| std::env::var_os(name).is_some()).collect();

@@ -1,6 +1,6 @@
 //! Several nodes on loopback, each a real process.
 
-use crate::support::{Launch, Node, TempDir, poll};
+use crate::support::{Launch, Node, Settings, TempDir, node, poll};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,6 +24,8 @@ const PROMPT_JOINS: [&str; 2] = ["-join-attempts=150", "-join-interval=100ms"];
 /// Nodes `n1`, `n2`, ... of one cluster, with [`STEADY`] timeouts unless the test opts out.
 pub struct Group {
     timeouts: &'static [&'static str],
+    /// The flags from the table of settings, if the test has opted in.
+    drawn: Vec<String>,
     pub launches: Vec<Launch>,
     pub nodes: Vec<Option<Node>>,
     /// The last field: the nodes must be dead before their directories go.
@@ -43,7 +45,19 @@ impl Group {
         Group::plan_for_failover(name).with_nodes(count, flags)
     }
 
-    fn with_nodes(mut self, count: usize, flags: &[&str]) -> Group {
+    /// Gives these settings to all later nodes, except for the flags that begin with one of `own`.
+    pub fn with_settings(mut self, settings: &Settings, own: &[&str]) -> Group {
+        let drawn = settings.flags(node::program().as_ref(), self.dir.path(), own);
+        self.drawn = drawn.expect("the settings");
+        self
+    }
+
+    /// Whether those settings have a flag that begins like this.
+    pub fn has_drawn(&self, flag: &str) -> bool {
+        self.drawn.iter().any(|it| it.starts_with(flag))
+    }
+
+    pub fn with_nodes(mut self, count: usize, flags: &[&str]) -> Group {
         for _ in 0..count {
             self.add(flags);
         }
@@ -54,7 +68,7 @@ impl Group {
     /// Prepares directories and ports without starting a process.
     pub fn plan(name: &str) -> Group {
         let dir = TempDir::new(name);
-        Group { timeouts: &STEADY, dir, launches: Vec::new(), nodes: Vec::new() }
+        Group { timeouts: &STEADY, drawn: Vec::new(), dir, launches: Vec::new(), nodes: Vec::new() }
     }
 
     /// See [`Group::for_failover`].
@@ -65,7 +79,8 @@ impl Group {
     /// How to start node `at` on new ports, with its ID and the timeouts of the group.
     pub fn launch(&self, at: usize, flags: &[&str]) -> Launch {
         let id = format!("-node-id=n{}", at + 1);
-        Launch::new(&self.data(at), &[&[id.as_str()], self.timeouts, flags].concat())
+        let drawn = Vec::from_iter(self.drawn.iter().map(String::as_str));
+        Launch::new(&self.data(at), &[&[id.as_str()], &drawn[..], self.timeouts, flags].concat())
     }
 
     /// The directory of node `at`.

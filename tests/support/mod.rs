@@ -19,12 +19,14 @@ pub mod procfs;
 pub mod relay;
 pub mod rng;
 pub mod script;
+pub mod settings;
 pub mod tempdir;
 pub mod tools;
 
 pub use http::{Client, Reply};
 pub use node::{Exit, Launch, Node};
 pub use rng::Rng;
+pub use settings::Settings;
 pub use tempdir::TempDir;
 pub(crate) use tools::needs;
 

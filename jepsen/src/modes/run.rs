@@ -31,7 +31,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let seconds = setup.option(args, "seconds", 60u64)?;
     let count = setup.option(args, "faults", 0usize)?;
     let in_turn = setup.option(args, "in-turn", false)?;
-    let transactions = setup.option(args, "transactions", false)?;
+    let transactions = setup.transactions(args)?;
     let seed = u64::from(std::process::id());
     let load = setup
         .load(args, Load { clients: if transactions { 16 } else { 64 }, think_ms: 40, seed })?;

@@ -81,6 +81,16 @@ impl Setup {
         Ok(value)
     }
 
+    /// Reads `--transactions`. Those clients abandon some, and a stop with a delay waits for them
+    /// twice, so its timeout is shortened.
+    pub(super) fn transactions(&mut self, args: &mut Args) -> Result<bool, String> {
+        let is_on = self.option(args, "transactions", false)?;
+        if is_on {
+            self.plan.flags.insert(0, "-http-shutdown-timeout=3s".to_owned());
+        }
+        Ok(is_on)
+    }
+
     /// Reads `--clients`, `--think-ms` and `--seed`.
     pub fn load(&mut self, args: &mut Args, default: Load) -> Result<Load, String> {
         Ok(Load {

@@ -63,7 +63,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let length = Duration::from_secs(setup.option(args, "seconds", 60)?);
     setup.repairs_expected = setup.option(args, "other-sqlite", false)?;
     let with = setup.option(args, "with", String::new())?;
-    let transactions = setup.option(args, "transactions", false)?;
+    let transactions = setup.transactions(args)?;
     let load = setup
         .load(args, Load { clients: 8, think_ms: 200, seed: u64::from(std::process::id()) })?;
     let new = std::mem::replace(&mut setup.plan.server, old.clone());

@@ -10,7 +10,7 @@
 //!   would delete rows that the author means to keep.
 
 use super::{Place, run};
-use crate::support::{Rng, TempDir, needs, seeds};
+use crate::support::{Rng, Settings, TempDir, needs, node, seeds};
 use std::path::Path;
 
 const SCHEMA: &str = "BEGIN;
@@ -24,6 +24,7 @@ const CONTENT: &str =
     "SELECT 'a', rowid, * FROM a; SELECT 'b', rowid, * FROM b; SELECT 'c', * FROM c;
 SELECT name FROM sqlite_schema WHERE name NOT LIKE 'sqlite%' ORDER BY 1; SELECT 'p', * FROM p;";
 const EXPORTS: [&str; 3] = ["x.txt", "y.txt", "z.txt"];
+const SEEDS_PER_NODE: u64 = 15;
 
 struct Generator {
     rng: Rng,
@@ -107,27 +108,47 @@ impl Generator {
 #[test]
 fn scripts_do_what_they_do_in_sqlite3() {
     needs!("sqlite3");
-    let place = Place::new();
+    let seeds = Vec::from_iter(seeds(0..30));
+    let failed =
+        Vec::from_iter(seeds.chunk_by(|_, next| next % SEEDS_PER_NODE > 0).flat_map(differing));
+    assert!(failed.is_empty(), "{} seeds differ: {failed:?}", failed.len());
+}
+
+/// Runs these seeds on one node, and returns those whose results differ.
+fn differing(seeds: &[u64]) -> Vec<u64> {
+    let (site, settings) =
+        (TempDir::new("oracle"), Settings::choose(Some(seeds[0] / SEEDS_PER_NODE)));
+    println!("from seed {}: {settings}", seeds[0]);
+    let flags = settings.flags(node::program().as_ref(), site.path(), &[]).expect("the settings");
+    let flags = Vec::from_iter(flags.iter().map(String::as_str));
+    let place = Place::with_flags(&flags);
+    let foreign_keys = format!("PRAGMA foreign_keys = {}", flags.contains(&"-fk=true"));
     let ours = std::env::var("FERROLITE_TEST_SERVER");
     let ours = [ours.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ferrolite")), "shell", &place.url()];
     let differs = |seed: &u64| {
         let mut generator = Generator { rng: Rng::new(*seed), files: Vec::new() };
         let (script, files) = (generator.script(), generator.files);
         let [expected, found] =
-            [&["sqlite3", "-init", "/dev/null", "db"][..], &ours].map(|words| {
-                let dir = TempDir::new("oracle");
-                let path = |name: &str| dir.path().join(name);
-                let write = |name: &str, text: &str| std::fs::write(path(name), text).expect(name);
-                write("rows.csv", "3,tea\n4,milk\n");
-                files.iter().enumerate().for_each(|(at, text)| write(&format!("{at}.sql"), text));
-                let mut shell = place.command(Path::new(words[0]));
-                shell.args(&words[1..]).args(["-bail", "-list"]).current_dir(dir.path());
-                assert_eq!(run(&mut shell, SCHEMA).status, 0);
-                let outcome = run(&mut shell, &script);
-                let exports = EXPORTS.map(|name| std::fs::read_to_string(path(name)).ok());
-                let tables = run(&mut shell, CONTENT).out;
-                ((outcome.status == 0, outcome.out, exports, tables), outcome.errors)
-            });
+            [&["sqlite3", "-init", "/dev/null", "-cmd", &foreign_keys, "db"][..], &ours].map(
+                |words| {
+                    let dir = TempDir::new("oracle");
+                    let path = |name: &str| dir.path().join(name);
+                    let write =
+                        |name: &str, text: &str| std::fs::write(path(name), text).expect(name);
+                    write("rows.csv", "3,tea\n4,milk\n");
+                    files
+                        .iter()
+                        .enumerate()
+                        .for_each(|(at, text)| write(&format!("{at}.sql"), text));
+                    let mut shell = place.command(Path::new(words[0]));
+                    shell.args(&words[1..]).args(["-bail", "-list"]).current_dir(dir.path());
+                    assert_eq!(run(&mut shell, SCHEMA).status, 0);
+                    let outcome = run(&mut shell, &script);
+                    let exports = EXPORTS.map(|name| std::fs::read_to_string(path(name)).ok());
+                    let tables = run(&mut shell, CONTENT).out;
+                    ((outcome.status == 0, outcome.out, exports, tables), outcome.errors)
+                },
+            );
         if expected.0 != found.0 {
             println!(
                 "== seed {seed}\n{script}{files:#?}\nsqlite3: {expected:?}\nours:    {found:?}"
@@ -135,6 +156,5 @@ fn scripts_do_what_they_do_in_sqlite3() {
         }
         expected.0 != found.0
     };
-    let failed = Vec::from_iter(seeds(0..30).filter(differs));
-    assert!(failed.is_empty(), "{} seeds differ: {failed:?}", failed.len());
+    seeds.iter().copied().filter(differs).collect()
 }

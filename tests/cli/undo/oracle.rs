@@ -7,7 +7,7 @@
 
 use super::{Outcome, post, run};
 use crate::support::group::Group;
-use crate::support::{Node, Rng, TempDir, seeds};
+use crate::support::{Node, Rng, Settings, TempDir, seeds};
 use rusqlite::Connection;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -336,10 +336,13 @@ fn no_later_write_is_reverted_silently() {
     let (mut tally, mut wrong, mut pace) =
         (BTreeMap::<String, u32>::new(), Vec::new(), Duration::ZERO);
     for seeds in Vec::from_iter(seeds(16..24)).chunk_by(|_, next| next % SEEDS_PER_CLUSTER > 0) {
-        let (dir, foreign_keys) = (TempDir::new("undo"), seeds[0] / SEEDS_PER_CLUSTER % 2 == 1);
+        let (dir, settings) =
+            (TempDir::new("undo"), Settings::choose(Some(seeds[0] / SEEDS_PER_CLUSTER)));
+        println!("from seed {}: {settings}", seeds[0]);
         let source = format!("file://{}/backups", dir.path().display());
-        let group =
-            Group::start("undo", 3, &["-auto-backup", &source, &format!("-fk={foreign_keys}")]);
+        let group = Group::plan("undo")
+            .with_settings(&settings, &["auto-backup"])
+            .with_nodes(3, &["-auto-backup", &source]);
         let url = format!("127.0.0.1:{}", group.node(1).port());
         let back_up = || {
             crate::support::poll("a backup", super::LIMIT, || {
@@ -348,7 +351,7 @@ fn no_later_write_is_reverted_silently() {
         };
         back_up();
         for &seed in seeds {
-            let mut play = Play::begin(seed, &group, foreign_keys);
+            let mut play = Play::begin(seed, &group, group.has_drawn("-fk"));
             let entries = play.make_history();
             back_up();
             for flag in ["", "-renumber", "-aside"] {

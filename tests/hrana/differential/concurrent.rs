@@ -4,7 +4,6 @@
 use super::statements::{READS, SCHEMA, TABLES, WRITES, fill};
 use crate::hrana::kit::{Stream, execute};
 use crate::hrana::temporary::await_level_4;
-use crate::support::group::Group;
 use crate::support::{Rng, seeds};
 use serde_json::{Value, json};
 
@@ -26,7 +25,7 @@ fn run(stream: &mut Stream, sql: &str, history: &mut Vec<String>) -> bool {
 fn random_concurrent_transactions_never_conflict_and_commit_what_they_saw() {
     let mut commits = 0;
     for seed in seeds(1..3) {
-        let (group, mut rng) = (Group::start("random-concurrent", 3, &[]), Rng::new(seed));
+        let (group, mut rng) = (super::three_nodes(seed, &[]), Rng::new(seed));
         (0..3).for_each(|at| await_level_4(group.node(at)));
         let (mut stream, mut other) = (Stream::of(group.node(1)), Stream::of(group.node(0)));
         for sql in SCHEMA.iter().chain(&["CREATE TABLE t1(x UNIQUE)", "CREATE TABLE t2(x)"]) {

@@ -7,7 +7,7 @@ mod stock;
 use crate::hrana::kit::{Stream, alarms, execute};
 use crate::hrana::temporary::await_level_4;
 use crate::support::group::Group;
-use crate::support::{Rng, seeds};
+use crate::support::{Rng, Settings, seeds};
 use serde_json::{Value, json};
 use statements::{CHANGES_SCHEMA, COUNTERS, READS, SCHEMA, TABLES, TEMPORARY, WRITES};
 use stock::{Answer, Stock};
@@ -34,9 +34,16 @@ struct Pair {
     history: Vec<String>,
 }
 
+/// These tests choose how each transaction begins.
+fn three_nodes(seed: u64, flags: &[&str]) -> Group {
+    let settings = Settings::choose(Some(seed));
+    println!("seed {seed}: {settings}");
+    Group::plan("differential").with_settings(&settings, &["transaction-mode"]).with_nodes(3, flags)
+}
+
 impl Pair {
     fn start(seed: u64) -> Pair {
-        let group = Group::start("differential", 3, &["-write-lock-wait=100ms"]);
+        let group = three_nodes(seed, &["-write-lock-wait=100ms"]);
         (0..3).for_each(|at| await_level_4(group.node(at)));
         let mut pair = Pair {
             seed,

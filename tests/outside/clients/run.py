@@ -22,9 +22,10 @@ import tempfile
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(HERE)))
 sys.path.insert(0, os.path.join(ROOT, "tests", "support"))
-from pycluster import Cluster, electing, numbered  # noqa: E402
+from pycluster import Cluster, electing  # noqa: E402
 from pypackages import install, pip  # noqa: E402
 from pyscript import arguments, leave_out  # noqa: E402
+from pysettings import HTTPS, Settings  # noqa: E402
 
 RQDB = "rqdb==1.6.5"
 PYTHON = [RQDB, "pyrqlite==2.2.3", "sqlalchemy==2.0.30", "sqlalchemy-rqlite==2.0", "pytest==8.3.4"]
@@ -76,7 +77,7 @@ def main():
     is_fine = True
     for count in (1, 3):
         with (tempfile.TemporaryDirectory() as folder,
-              Cluster(electing(numbered(options.server, folder, count, serve_args=options.serve_args))) as cluster):
+              Cluster(electing(Settings(options.server, folder, HTTPS).nodes(count, serve_args=options.serve_args))) as cluster):
             hosts = ["127.0.0.1:%d" % node.port for node in cluster.nodes]
             is_fine &= run_rqdb(python, work, folder, hosts)
             is_fine &= run("pyrqlite", [python, os.path.join(HERE, "python_clients.py")], hosts)

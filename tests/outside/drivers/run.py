@@ -20,17 +20,15 @@ import migrations
 import pyexamples
 from balancer import Balancer
 from project import HERE, Project, expect
-from pycluster import Cluster, electing, numbered
+from pycluster import Cluster, electing
 from pyexamples import Depositor, open_accounts
-from pynode import certificate, login, token, users
+from pynode import token
 from pypackages import install_pinned
 from pyscript import Failed, arguments, conclude
+from pysettings import DEFAULTS, HTTPS, Settings
 
 JAVASCRIPT = ["with-client.mjs", "with-drizzle.mjs", "with-kysely.mjs", "with-prisma-adapter.mjs"]
 PYTHON = ["with_libsql.py", "with_sqlalchemy.py"]
-USERS = [{"username": "app", "password": "secret", "perms": ["query", "execute"]},
-         {"username": "reader", "password": "secret", "perms": ["query"]},
-         {"username": "*", "perms": ["ready", "status", "join"]}]
 UNKNOWN = "outcome unknown"
 NOT_DONE = "SQLITE_BUSY|UNAVAILABLE|STREAM_EXPIRED|TRANSACTION_TIMEOUT"
 NETWORK = "fetch failed|terminated|HRANA_WEBSOCKET_ERROR|http error|connection (closed|error|reset)|error reading a body"
@@ -48,16 +46,14 @@ db.cursor().executescript("CREATE TABLE t(a); INSERT INTO t VALUES(1)")
 class Setup(Cluster):
     """Nodes, and what an application needs to reach them. Several are behind a balancer."""
 
-    def __init__(self, server, folder, count, has_users=False, https=False, mode="standard"):
-        self.scheme, self.environment = "https" if https else "http", {"TRANSACTION_MODE": mode}
-        flags, tls = certificate(folder, "EC") if https else ([], None)
-        if https:
-            self.environment.update(NODE_EXTRA_CA_CERTS=f"{folder}/EC.pem", SSL_CERT_FILE=f"{folder}/EC.pem")
-        if has_users:
-            flags += users(f"{folder}/users.json", USERS)
-            self.environment.update(FERROLITE_TOKEN=token("app"), READER_TOKEN=token("reader"))
-        super().__init__(electing(numbered(server, folder, count, [f"-transaction-mode={mode}", *flags], tls)))
-        self.nodes[0].headers = login("app")
+    def __init__(self, server: str, folder: str, count: int, names: str = "") -> None:
+        # The balancer reads the requests.
+        settings = Settings(server, folder, HTTPS if count > 1 else (), names=names, logs_in=True)
+        self.scheme, self.environment = "https" if settings.tls else "http", {"TRANSACTION_MODE": settings.mode, **settings.trust}
+        if settings.needs_login:
+            settings.set_user("reader", password="secret", perms=["query"])
+            self.environment.update(FERROLITE_TOKEN=token("app", settings.password("app")), READER_TOKEN=token("reader"))
+        super().__init__(electing(settings.nodes(count)))
         self.execute = self.nodes[0].execute
         self.balancer = Balancer([node.port for node in self.nodes]) if count > 1 else None
         self.port = (self.balancer or self.nodes[0]).port
@@ -206,10 +202,11 @@ MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.alembic, "http")
 PUSHES = [(migrations.drizzle_push, "http"), (migrations.drizzle_push_as_sqlite, "http")]
 FAULTS = [(lost_responses, "http"), (failover_at_follower, "http"), (failover_at_balancer, "http")]
 SETUPS = {
-    "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), (script_after_a_lost_response, "http"), *DRIVERS, *PUSHES, *MIGRATIONS]),
-    "HTTPS and users": ({"count": 1, "has_users": True, "https": True}, DRIVERS),
-    "three nodes": ({"count": 3, "has_users": True}, [*DRIVERS, *MIGRATIONS, *FAULTS]),
-    "concurrent mode": ({"count": 3, "has_users": True, "mode": "concurrent"},
+    "defaults": ({"count": 1, "names": DEFAULTS},
+                 [(readme, "http"), (examples, "http"), (script_after_a_lost_response, "http"), *DRIVERS, *PUSHES, *MIGRATIONS]),
+    "one node": ({"count": 1}, DRIVERS),
+    "three nodes": ({"count": 3}, [*DRIVERS, *MIGRATIONS, *FAULTS]),
+    "concurrent mode": ({"count": 3, "names": "concurrent"},
                         [(javascript, "http"), (python, "http"), *MIGRATIONS, (overlapping, "http"), (failover_at_balancer, "http")]),
 }
 

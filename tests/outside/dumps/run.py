@@ -23,6 +23,7 @@ import cells
 import pgserver
 from pynode import Node, free_port
 from pyscript import arguments, wait
+from pysettings import HTTPS, Settings
 
 ROWS = 400
 START_LIMIT_S = 300
@@ -187,7 +188,7 @@ def main() -> None:
     options = parser.parse_args()
     if not (options.postgres or options.mysql):
         parser.error("name the programs of at least one server")
-    with tempfile.TemporaryDirectory() as folder, Node(options.server, "serve", os.path.join(folder, "node"), ["-fk"]) as node:
+    with tempfile.TemporaryDirectory() as folder, Settings(options.server, folder, HTTPS).node("-fk") as node:
         if options.postgres:
             check_postgres(Judge(options.server, node, cells.POSTGRES, '"', options.seed), options.postgres, folder)
         if options.mysql:

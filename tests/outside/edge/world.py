@@ -19,6 +19,7 @@ import pyscript
 from pycluster import STEADY, Cluster, joining
 from pynode import ERRORS, Json, Node, login, users
 from pyscript import WAIT_S, Failed, expect, write_secret
+from pysettings import AUTH, HTTPS, Settings
 
 REFUSAL = "this node is an edge replica and only serves local reads: send this request to "
 ADMIN = {"username": "admin", "password": "secret", "perms": ["all"]}
@@ -64,7 +65,7 @@ class Server(Node):
 
     def __init__(self, world: "World", name: str, flags: Sequence[str]) -> None:
         super().__init__(world.server, "serve", str(world.folder / name), flags, name=name)
-        self.world, self.fixed, self.headers = world, STEADY, login("admin")
+        self.world, self.fixed, self.headers = world, [*world.settings.flags, *STEADY], login("admin")
         self.auth = self.set_users(VAN)
         world.servers.append(self)
 
@@ -186,6 +187,8 @@ class Device(Server):
 class World:
     def __init__(self, server: str, folder: Path, stack: contextlib.ExitStack) -> None:
         self.server, self.folder, self.stack = server, folder, stack
+        # The stories choose their users, certificates and backups. All clusters of a story share the key.
+        self.settings = Settings(server, folder, [*AUTH, *HTTPS, "auto-backup"])
         self.servers: list[Server] = []
         self.members: list[Server] = []
         self.faults: list[str] = []

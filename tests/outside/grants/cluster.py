@@ -7,9 +7,10 @@ from pathlib import Path
 
 import content
 from model import User
-from pycluster import STEADY, Cluster, joining, numbered
+from pycluster import STEADY, Cluster, joining
 from pynode import Client, Json, Node, login, users
 from pyscript import WAIT_S, Failed, wait
+from pysettings import AUTH, HTTPS, Settings
 
 ADMIN = "admin"
 FLAGS = ["-fk", "-changes-size", "32MB", "-write-queue-timeout", "1ms", "-write-lock-idle", "10s", "-raft-snap", "10000000", *STEADY]
@@ -53,7 +54,8 @@ class Caller:
 class Realm(Cluster):
     def __init__(self, server: str, folder: Path, level: int = 0) -> None:
         """Without a feature `level`, it has the newest."""
-        super().__init__(joining(numbered(server, folder, 3, ["-feature-level-max", str(level), *FLAGS]), "-join-as", ADMIN))
+        settings = Settings(server, folder, [*AUTH, *HTTPS])
+        super().__init__(joining(settings.nodes(3, ["-feature-level-max", str(level), *FLAGS]), "-join-as", ADMIN))
         self.server, self.folder = server, folder
         self.generation, self.index = 0, 0
         self.nodes[2].flags += ["-raft-non-voter"]

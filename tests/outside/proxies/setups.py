@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pycluster import Cluster, electing, numbered
+from pycluster import Cluster, electing
 from pynode import free_port, login, users
 from pyscript import ROOT, serving
+from pysettings import AUTH, HTTPS, Settings
 
 PAGE = (ROOT / "docs/cluster.md").read_text()
 USERS = [{"username": "app", "password": "secret", "perms": ["all"]}, {"username": "*", "perms": ["ready", "join"]}]
@@ -19,7 +20,8 @@ class Backend(Cluster):
 
     def __init__(self, server: str, folder: Path, count: int, flags: list[str]) -> None:
         auth = users(folder / "users.json", USERS) if count > 1 else []
-        super().__init__(electing(numbered(server, folder, count, [*flags, *auth])))
+        settings = Settings(server, folder, [*AUTH, *HTTPS, "http-shutdown-delay"])
+        super().__init__(electing(settings.nodes(count, [*flags, *auth])))
         self.folder, self.port = folder, self.nodes[0].port
         for number, node in enumerate(self.nodes, 1):
             node.host, node.port, node.headers = f"127.0.0.{number}", self.port, login("app")

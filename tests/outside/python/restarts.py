@@ -3,7 +3,7 @@
     run.py --server BIN --restarts [--all]                  installs the web servers, and runs the short [or long] form
     restarts.py --server BIN [--rounds N] [--only NAME]     needs a Python with ferrolite, Django, gunicorn, gevent and uWSGI
 
-Each web server gets 16 clients and three nodes with default flags. With --together, they share these, and only the first loses a worker.
+Each web server gets 16 clients and three nodes without a shutdown delay. With --together, they share these, and only the first loses a worker.
 No restart may fail a request, each response must belong to its request, and each acknowledged write must be stored once.
 """
 import collections
@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parents[1] / "support"))
-from pycluster import Cluster, joining, numbered
+from pycluster import Cluster, joining
 from pynode import NO_ANSWER, free_port
 from pyscript import (
     WAIT_S,
@@ -33,6 +33,7 @@ from pyscript import (
     serving,
     wait,
 )
+from pysettings import HTTPS, Settings
 
 GUNICORN = "gunicorn restarts_site --workers 2 --graceful-timeout 1 --no-control-socket --bind {}"
 WEB_SERVERS = {
@@ -45,6 +46,8 @@ SCHEMA = [
     "CREATE TABLE site_counter(id INTEGER PRIMARY KEY, value INTEGER)",
     "INSERT INTO site_counter VALUES(1, 0)",
 ]
+# A forked worker can hang in OpenSSL. Clients that know all nodes must need no delay.
+OWN_FLAGS = [*HTTPS, "http-shutdown-delay"]
 CLIENTS = 16
 ACTIONS = ["read"] * 8 + ["write"] * 5 + ["count"] * 6 + ["count_slowly"]
 WRITE_LOCK_IDLE_S = 5
@@ -149,13 +152,15 @@ def killed_worker(cluster: Cluster, port: int) -> None:
 
 
 def judge(server: str, names: list[str], rounds: int) -> list[bool]:
-    with folder_in_memory() as folder, Cluster(joining(numbered(server, folder, 3))) as cluster, contextlib.ExitStack() as web_servers:
+    with folder_in_memory() as folder, contextlib.ExitStack() as running:
+        settings = Settings(server, folder, OWN_FLAGS, logs_in=True)
+        cluster = running.enter_context(Cluster(joining(settings.nodes(3))))
         cluster.leader().execute(SCHEMA)
-        variables = {"FERROLITE_URL": ",".join(node.url for node in cluster.nodes), "PATH": f"{sys.prefix}/bin:{os.environ['PATH']}"}
+        variables = {"FERROLITE_URL": ",".join(settings.as_app(node.url) for node in cluster.nodes), "PATH": f"{sys.prefix}/bin:{os.environ['PATH']}"}
         ports = [free_port() for _ in names]
         for name, port in zip(names, ports, strict=True):
             command = WEB_SERVERS[name].format(f"127.0.0.1:{port}").split()
-            web_servers.enter_context(serving(command, Path(folder, f"{name}.log"), "127.0.0.1", port, cwd=HERE, env=os.environ | variables))
+            running.enter_context(serving(command, Path(folder, f"{name}.log"), "127.0.0.1", port, cwd=HERE, env=os.environ | variables))
             expect(send(port, "read").status == 200, f"{name} serves no request:\n{Path(folder, f'{name}.log').read_text()}")
         return [
             cluster.passes(f"{', '.join(names)}: rolling restarts", rolling_restarts, cluster, ports, rounds),

@@ -8,6 +8,7 @@ rows, and a Wagtail site under faults. The packages come from PyPI into --work (
 conda-forge. --restarts runs restarts.py instead, which measures times; --all then chooses its long form. --only selects the checks
 whose printed name contains the text. Exit status 0 if all passed.
 """
+import contextlib
 import functools
 import os
 import shutil
@@ -16,16 +17,17 @@ import sys
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 SUPPORT = HERE.parents[1] / "support"
 sys.path.insert(0, str(SUPPORT))
-from pycluster import STEADY, Cluster, joining, numbered
+from pycluster import STEADY, Cluster, joining
 from pynode import Node
 from pypackages import install, pip, python_of
 from pyscript import ROOT, Failed, arguments, conclude, expect, folder_in_memory, output
+from pysettings import HTTPS, Settings
 
 PACKAGE = ROOT / "packaging/python"
 DJANGO_5, DJANGO_6, SQLALCHEMY = "5.2.20", "6.1.4", "2.1.10"
@@ -97,8 +99,13 @@ class Checks:
                 Path(draft, folder.name).rename(folder)
         return folder
 
-    def three_nodes(self, folder: str) -> Cluster:
-        return Cluster(joining(numbered(self.server, folder, 3, STEADY)))
+    @contextlib.contextmanager
+    def three_nodes(self, folder: str) -> Iterator[str]:
+        """Yields the URL of a follower, and compares the replicas afterwards. The package's own tests cover HTTPS."""
+        settings = Settings(self.server, folder, HTTPS, logs_in=True)
+        with Cluster(joining(settings.nodes(3, STEADY))) as cluster:
+            yield settings.as_app(cluster.nodes[1].url)
+            cluster.verify()
 
     def git_url(self) -> None:
         with tempfile.TemporaryDirectory() as folder:
@@ -119,23 +126,20 @@ class Checks:
         tests = self.source(work, "django", version) / "tests"
         with (
             folder_in_memory() as folder,
-            self.three_nodes(folder) as cluster,
+            self.three_nodes(folder) as url,
             Node(self.server, "serve", f"{folder}/other") as other,
             Node(self.server, "serve", f"{folder}/real") as real,
         ):
             self.run(python_of(work), "runtests.py", "--settings", "django_suite", "--parallel", "1", "--noinput", *DJANGO_TESTS[group].split(),
-                     cwd=tests, FERROLITE_URL=cluster.nodes[1].url, FERROLITE_OTHER_URL=other.url, FERROLITE_REAL_URL=real.url)
-            cluster.verify()
+                     cwd=tests, FERROLITE_URL=url, FERROLITE_OTHER_URL=other.url, FERROLITE_REAL_URL=real.url)
             expect(not real.query("SELECT name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"), "the tests have written to the database NAME")
 
     def sqlalchemy(self, selection: str) -> None:
         source = self.source(self.main, "sqlalchemy", SQLALCHEMY)
-        with folder_in_memory() as folder, self.three_nodes(folder) as cluster:
+        with folder_in_memory() as folder, self.three_nodes(folder) as url:
             suite = Path(shutil.copytree(HERE / "sqlalchemy_suite", f"{folder}/suite"))
             shutil.copy(source / "test/requirements.py", suite / "default_requirements.py")
-            url = cluster.nodes[1].url.replace("http", "sqlite+ferrolite")
-            self.run(python_of(self.main), "-m", "pytest", "-q", "--dburi", url, "-k", selection, cwd=suite)
-            cluster.verify()
+            self.run(python_of(self.main), "-m", "pytest", "-q", "--dburi", url.replace("http", "sqlite+ferrolite"), "-k", selection, cwd=suite)
 
     def million_rows(self) -> None:
         self.run(python_of(self.main), "million_rows.py", "--server", self.server)

@@ -15,19 +15,22 @@ import pytest
 from ferrolite._asyncio import Worker
 from pynode import free_port
 from pyscript import WAIT_S, output, serving, wait
+from pysettings import AUTH, HTTPS
 from sqlalchemy import exc, inspect, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from test_sqlalchemy import Account
 
 pytestmark = pytest.mark.anyio
+# A forked process can hang in OpenSSL. A node answers over 48 first logins at once with 429, which the driver does not retry.
+OWN_FLAGS = [*HTTPS, *AUTH]
 DEPOSIT = text("UPDATE accounts SET balance = balance + 1")
 ENDLESS = text("WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n")
 
 
 @pytest.fixture
-def url(cluster, connect):
+def url(cluster, connect, settings):
     connect().executescript("CREATE TABLE accounts(id INTEGER PRIMARY KEY, balance); INSERT INTO accounts VALUES(1, 0)")
-    return "sqlite+ferrolite://?timeout=90" + "".join(f"&host=127.0.0.1:{node.port}" for node in cluster.nodes)
+    return settings.as_app("sqlite+ferrolite://?timeout=90") + "".join(f"&host=127.0.0.1:{node.port}" for node in cluster.nodes)
 
 
 @pytest.fixture

@@ -122,7 +122,7 @@ def test_an_idle_transaction_keeps_the_write_lock(connect, cluster):
     db.executescript("CREATE TABLE t(a); INSERT INTO t VALUES(1)")
     assert db.execute("UPDATE t SET a = a + 1 RETURNING a").fetchall() == [(2,)]
     with contextlib.closing(cluster.nodes[0].connect()) as rival:
-        rival.request("POST", "/db/execute", '["UPDATE t SET a = a * 10"]')
+        rival.request("POST", "/db/execute", '["UPDATE t SET a = a * 10"]', cluster.nodes[0].headers)
         # Longer than `-write-lock-idle`.
         time.sleep(7)
         db.commit()

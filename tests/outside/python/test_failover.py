@@ -1,6 +1,5 @@
 """A failover loses and repeats no write: with requests and responses that are dropped one by one, and with nodes that die."""
 import contextlib
-import http.client
 import itertools
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -32,7 +31,7 @@ class Handler(BaseHTTPRequestHandler):
         fault = self.server.fault if self.server.is_due(body) else None
         self.server.faults += bool(fault)
         if fault != "request dropped":
-            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", next(filter(lambda it: it.is_running(), self.server.nodes)).port)) as node:
+            with contextlib.closing(next(filter(lambda it: it.is_running(), self.server.nodes)).connect()) as node:
                 node.request("POST", self.path, body, dict(self.headers))
                 response = node.getresponse()
                 body = response.read()

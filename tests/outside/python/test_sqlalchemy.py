@@ -16,10 +16,10 @@ class Account(Base):
 
 
 @pytest.fixture
-def engine(cluster, urls):
-    hosts = "&".join(f"host=127.0.0.1:{node.port}" for node in cluster.nodes)
+def engine(cluster, urls, settings):
+    hosts = "&".join(f"host=localhost:{node.port}" for node in cluster.nodes)
     # Nothing listens at the first address.
-    engine = create_engine(f"sqlite+ferrolite://127.0.0.1:{free_port()}?{hosts}&timeout=90")
+    engine = create_engine(settings.as_app(f"sqlite+ferrolite://127.0.0.1:{free_port()}?{hosts}&timeout=90&tls={bool(settings.tls)}"))
     Base.metadata.create_all(engine)
     with Session(engine) as session, session.begin():
         session.add(Account(id=1, balance=0))

@@ -11,8 +11,9 @@ import django
 import ferrolite
 from django.core.management import call_command
 from django.db import OperationalError, connection
-from pycluster import Cluster, electing, numbered
+from pycluster import Cluster, electing
 from pyscript import arguments, expect, folder_in_memory, output, run, wait
+from pysettings import HTTPS, Settings
 
 
 class Editor(threading.Thread):
@@ -92,7 +93,7 @@ def edit_during_faults(cluster):
 
 def main():
     server = arguments(__doc__).parse_args().server
-    with folder_in_memory() as folder, Cluster(electing(numbered(server, folder, 3))) as cluster:
+    with folder_in_memory() as folder, Cluster(electing(Settings(server, folder, HTTPS).nodes(3))) as cluster:
         create_site(folder, cluster)
         edit_during_faults(cluster)
         cluster.verify()

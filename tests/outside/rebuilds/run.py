@@ -69,7 +69,7 @@ def main() -> None:
     install_pinned(options.work, HERE)
     # MikroORM needs it.
     use_newer_node_js(options.work)
-    with tempfile.TemporaryDirectory() as folder, Setup(options.server, folder, count=3, has_users=True) as cluster:
+    with tempfile.TemporaryDirectory() as folder, Setup(options.server, folder, count=3) as cluster:
         cluster.environment["DO_NOT_TRACK"] = "1"
         conclude([cluster.passes(name, cluster.check, options.work, check, transport)
                   for name, (transport, check) in CHECKS.items() if options.only in name])

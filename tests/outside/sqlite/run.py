@@ -20,6 +20,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(HERE)))
 sys.path.insert(0, os.path.join(ROOT, "tests", "support"))
 from pynode import Node  # noqa: E402
 from pyscript import Failed  # noqa: E402
+from pysettings import HTTPS, Settings  # noqa: E402
 import sqlite  # noqa: E402
 
 ROWS_MAX = 200000
@@ -87,7 +88,9 @@ class Bench:
 
     def start(self):
         self.nodes += 1
-        flags = ["-fk"] if self.foreign_keys else []
+        # Each test file loads an empty database, which would start a new base backup.
+        flags = Settings(self.args.server, self.folder, [*HTTPS, "auto-backup", "fk"]).flags
+        flags += ["-fk"] if self.foreign_keys else []
         self.node = Node(self.args.server, "serve", os.path.join(self.folder, "node-%d" % self.nodes), flags)
         self.node.start()
         self.client = self.node.client(timeout=60)

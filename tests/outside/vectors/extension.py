@@ -16,10 +16,11 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
-from pycluster import STEADY, Cluster, joining, numbered
+from pycluster import STEADY, Cluster, joining
 from pynode import Node
 from pypackages import install
 from pyscript import ROOT, arguments, expect, folder_in_memory, output, run, wait
+from pysettings import Settings
 
 PACKAGE = "sqlite-vec==0.1.9"
 VECTORS, DIMENSIONS, NEAREST = 10_000, 64, 10
@@ -54,7 +55,7 @@ def three_nodes_find_the_nearest_vectors(server: str, library: str, folder: str)
     nearest = sorted(range(1, VECTORS + 1), key=lambda rowid: math.dist(vectors[rowid - 1], wanted))[:NEAREST]
     inserts = [["INSERT INTO v(rowid, e) VALUES(?, ?)", rowid, json.dumps(vector)] for rowid, vector in enumerate(vectors, 1)]
     search = f"SELECT rowid FROM v WHERE e MATCH '{wanted}' AND k = {NEAREST} ORDER BY distance"
-    with Cluster(joining(numbered(server, folder, 3, ["-extensions-path", library, "-changes-size=64MB", *STEADY]))) as cluster:
+    with Cluster(joining(Settings(server, folder).nodes(3, ["-extensions-path", library, "-changes-size=64MB", *STEADY]))) as cluster:
         first, second, _ = cluster.nodes
         since = wait("the change stream", lambda: start_of_changes(second))
         first.execute([f"CREATE VIRTUAL TABLE v USING vec0(e float[{DIMENSIONS}])"])
@@ -82,7 +83,7 @@ def three_nodes_find_the_nearest_vectors(server: str, library: str, folder: str)
 
 
 def a_table_of_vectors_is_backed_up_and_loaded(server: str, library: str, folder: str) -> None:
-    with Node(server, "serve", f"{folder}/data", ["-extensions-path", library]) as node:
+    with Settings(server, folder).node("-extensions-path", library) as node:
         node.execute(["CREATE VIRTUAL TABLE v USING vec0(e float[2])", "INSERT INTO v VALUES(1, '[1, 2]'), (2, '[3, 4]')"])
         for form, content_type in [("binary", "application/octet-stream"), ("sql", "text/plain")]:
             status, backup = node.call("GET", f"/db/backup?fmt={form}")

@@ -14,9 +14,9 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
-from pynode import Node
 from pypackages import install_pinned, use_newer_node_js
 from pyscript import arguments
+from pysettings import HTTPS, Settings
 
 HERE = Path(__file__).resolve().parent
 NO_TELEMETRY = {"MASTRA_TELEMETRY_DISABLED": "1", "LANGSMITH_TRACING": "false", "LANGCHAIN_TRACING_V2": "false", "DO_NOT_TRACK": "1"}
@@ -36,7 +36,7 @@ def main() -> int:
         # Into `work`, where Node.js finds the packages.
         shutil.copy(HERE / script, work)
         command = ["node", "--test-reporter=spec", script] if script.endswith(".mjs") else [python, script]
-        with tempfile.TemporaryDirectory() as folder, Node(options.server, "serve", f"{folder}/data") as node:
+        with tempfile.TemporaryDirectory() as folder, Settings(options.server, folder, HTTPS).node() as node:
             environment = {**os.environ, "FERROLITE_URL": node.url}
             if subprocess.run(command, cwd=work, env=environment, timeout=RUN_MAX_S, check=False).returncode != 0:
                 failed.append(script)
