@@ -109,7 +109,9 @@ impl Stop {
                 && self.transactions().next().is_none()
         };
         let wait = |until| while !is_done() && self.pause(until, POLL_INTERVAL) {};
-        wait((closed + schedule.timeout / 2).min(ends - MARGIN));
+        // A transaction that begins at the last moment still has this time.
+        let last_time = if schedule.delay.is_zero() { MARGIN } else { schedule.timeout / 2 };
+        wait((closed + schedule.timeout).min(ends - last_time));
         self.state().refuse_transactions();
         wait((ends - MARGIN).max(schedule.port_closes()));
         // A driver can repeat a first statement elsewhere, but not a transaction that is cut off.

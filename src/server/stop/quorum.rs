@@ -49,13 +49,20 @@ impl Stop {
     }
 
     fn await_peers(&mut self, node: &NodeHandle) -> Survey {
-        // An election would cost the transactions of the others their locks.
-        let is_spare = |it: &Survey| !it.is_voter() || it.quorum_works_on() && !node.is_leader();
+        // An election would cost the transactions of the others their locks. A leader that leaves
+        // the cluster hands over instead.
+        let leaves = self.state().phase() == Phase::Leaving;
+        let is_spare =
+            |it: &Survey| !it.is_voter() || it.quorum_works_on() && (leaves || !node.is_leader());
         let mut until = self.schedule.work_ends();
         let mut has_waited = false;
         loop {
             let survey = self.peers.survey(is_spare);
-            if is_spare(&survey) || !survey.has_peer_with_work() || !survey.has_quorum() {
+            // The long delay of another member must not get this node killed before its backup.
+            let is_late = self.schedule.is_hurried()
+                && self.schedule.delay_ends.elapsed() >= self.schedule.brief_peer_wait();
+            let from = if is_late { Phase::Closing } else { Phase::Draining };
+            if is_spare(&survey) || !survey.has_peer_with_work(from) || !survey.has_quorum() {
                 return survey;
             }
             if self.skip.is_cancelled() {

@@ -124,7 +124,9 @@ impl Service for Inbound {
             }
             PeerRequest::Fleet => reply.send(response::json(&fleet::own(coordinator))),
             PeerRequest::InGrace => {
-                reply.send(response::yes_or_no(coordinator.restart.stopping.phase().has_work()))
+                // The caller waits even if it is not needed, so a delay must not hold it up.
+                let phase = coordinator.restart.stopping.phase();
+                reply.send(response::yes_or_no(phase.has_work() && phase != stop::Phase::Draining))
             }
             PeerRequest::Stop(freeze) => reply.send(
                 self.as_member(|node| response::json(&stop::report(coordinator, node, freeze))),

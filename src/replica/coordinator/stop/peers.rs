@@ -107,7 +107,12 @@ impl Peers {
             _ if backup_now::goes_on(&self.coordinator, member)? => Phase::Running,
             _ => Phase::Finished,
         };
-        Some(StopReport { phase, is_old: true, ..StopReport::default() })
+        Some(StopReport {
+            phase,
+            is_replicating: phase == Phase::Running,
+            is_flushing: false,
+            is_old: true,
+        })
     }
 }
 
@@ -129,8 +134,9 @@ impl Survey {
         self.others.iter().any(|(_, it)| it.phase == phase)
     }
 
-    pub fn has_peer_with_work(&self) -> bool {
-        self.others.iter().any(|(_, it)| it.phase.has_work())
+    /// Whether another member has work, and has reached this phase.
+    pub fn has_peer_with_work(&self, from: Phase) -> bool {
+        self.others.iter().any(|(_, it)| it.phase.has_work() && it.phase >= from)
     }
 
     pub fn has_old_peer(&self) -> bool {
