@@ -100,7 +100,7 @@ impl Stop {
     fn end_transactions(&self, api: &HttpApi) {
         let schedule = &self.schedule;
         let closed = Instant::now();
-        let ends = schedule.transactions_end();
+        let ends = schedule.transactions_end().min(closed + schedule.timeout + MARGIN);
         let is_forwarded = self.state().phase() == Phase::Closing;
         let is_drained =
             || api.engine.is_drained() && (!is_forwarded || api.streams.held().is_empty());
@@ -109,11 +109,9 @@ impl Stop {
                 && self.transactions().next().is_none()
         };
         let wait = |until| while !is_done() && self.pause(until, POLL_INTERVAL) {};
-        // A transaction that begins at the last moment still has this time.
-        let last_time = if schedule.delay.is_zero() { MARGIN } else { schedule.timeout / 2 };
-        wait((closed + schedule.timeout).min(ends - last_time));
+        wait(ends - MARGIN);
         self.state().refuse_transactions();
-        wait((ends - MARGIN).max(schedule.port_closes()));
+        wait(schedule.port_closes());
         // A driver can repeat a first statement elsewhere, but not a transaction that is cut off.
         self.roll_back(|it| it.kind == Kind::AwaitsLock);
         wait(ends);

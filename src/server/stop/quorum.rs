@@ -28,24 +28,35 @@ impl Stop {
         backup: &mut Option<LastBackup>,
     ) -> bool {
         self.state().enter(phase);
-        let survey = self.await_peers(node);
-        if !survey.is_voter() || survey.quorum_lives_on() {
-            return true;
-        }
-        if let Some(backup) = backup.take() {
+        loop {
+            let survey = self.await_peers(node);
+            if !survey.is_voter() || survey.quorum_lives_on() {
+                return true;
+            }
+            let Some(last) = backup.take() else { return false };
             log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
             // An old member cannot close its queue, and would lose what the leader refuses.
             if !survey.has_old_peer() && survey.has_quorum() && node.members().len() > 1 {
                 self.freeze();
             }
-            if let Err(why) = self.back_up(backup, node.clone()) {
+            let made = self.back_up(last, node.clone());
+            if let Err(why) = &made {
                 log::error!(
                     target: "uploader",
                     "the last backup could not be made, so the newest writes may be only in the data directories: {why}"
                 );
+                return false;
             }
+            // A member that was signalled meanwhile finishes its work before another backup.
+            let later = self.peers.survey(|_| false);
+            if !later.has_quorum() || !later.has_new_stop_since(&survey) {
+                return false;
+            }
+            if later.has_peer_with_work(Phase::Draining) {
+                self.peers.freeze(Freeze::Off);
+            }
+            *backup = made.ok();
         }
-        false
     }
 
     fn await_peers(&mut self, node: &NodeHandle) -> Survey {
@@ -96,7 +107,7 @@ impl Stop {
     }
 
     /// The attempts have a thread of their own, which a file server may block for ever.
-    fn back_up(&self, backup: LastBackup, node: NodeHandle) -> Result<(), String> {
+    fn back_up(&self, backup: LastBackup, node: NodeHandle) -> Result<LastBackup, String> {
         let left = (self.schedule.deadline() - MARGIN).saturating_duration_since(Instant::now());
         let time = left.min(BACKUP_TIME);
         let cancel = backup.cancel.clone();
@@ -105,7 +116,8 @@ impl Stop {
         let peers = self.peers.clone();
         let (made_tx, made_rx) = bounded(1);
         let started = Thread::new("backup-last", OnPanic::FailRequest).spawn(move || {
-            let _ = made_tx.send(attempt(&backup, &coordinator, &node, peers, time));
+            let _ =
+                made_tx.send(attempt(&backup, &coordinator, &node, peers, time).map(|()| backup));
         });
         started.map_err(|error| error.to_string())?;
         select! {

@@ -73,6 +73,34 @@ fn a_freeze_ends_by_itself_if_the_quorum_lives_on() {
 }
 
 #[test]
+fn a_member_that_is_signalled_during_the_last_backup_commits_into_another_one() {
+    let site = Site::new(&both_kinds()[0]);
+    let flags = [&site.flag("-auto-backup"), "-http-shutdown-delay=1ms"];
+    let mut group = Group::plan("late");
+    let hold = site.path("hold");
+    let (launch, _) = hold_writes(group.launch(0, &flags), "/nas/", &hold);
+    group.nodes.push(Some(launch.start()));
+    group.launches.push(launch);
+    group.add(&flags);
+    group.wait_voters(2);
+    write(group.node(0), 1);
+    let mut open = crate::hrana::kit::Stream::of(group.node(0));
+    open.run("BEGIN IMMEDIATE");
+    open.run(INSERT);
+    std::fs::write(&hold, "").expect("a file");
+    group.node(1).signal(libc::SIGTERM);
+    group.node(0).wait_for_log(FROZEN);
+    group.node(0).signal(libc::SIGTERM);
+    group.node(0).wait_for_log("the port stays open");
+    std::fs::remove_file(&hold).expect("it is there");
+    open.run("COMMIT");
+    for node in group.nodes.iter_mut().flatten() {
+        assert_eq!(poll("its exit", LIMIT, || node.try_exit()).code, Some(0));
+    }
+    assert_eq!(site.restore(&[]), Ok(2));
+}
+
+#[test]
 fn a_voter_that_leaves_freezes_nobody_and_the_last_one_makes_the_backup() {
     let site = Site::new(&both_kinds()[0]);
     let flags = [&site.flag("-auto-backup"), "-raft-cluster-remove-shutdown"];

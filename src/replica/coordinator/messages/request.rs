@@ -13,6 +13,7 @@ const IN_GRACE: &str = "in-grace";
 const STOP: &str = "stop";
 const FREEZE_QUEUE: &str = "freeze-queue";
 const FREEZE_WRITES: &str = "freeze-writes";
+const FREEZE_OFF: &str = "freeze-off";
 const LINKS: &str = "{}";
 const SPACE_PREFIX: &str = "room ";
 
@@ -85,6 +86,7 @@ impl PeerRequest {
             Self::Stop(None) => Call::Activity(STOP.to_owned()),
             Self::Stop(Some(Freeze::Queue)) => Call::Activity(FREEZE_QUEUE.to_owned()),
             Self::Stop(Some(Freeze::Writes)) => Call::Activity(FREEZE_WRITES.to_owned()),
+            Self::Stop(Some(Freeze::Off)) => Call::Activity(FREEZE_OFF.to_owned()),
             Self::Space(report) => space(json!({
                 "has": report.bytes,
                 "log": report.log_bytes,
@@ -110,6 +112,7 @@ impl PeerRequest {
             Call::Activity(text) if text == STOP => Self::Stop(None),
             Call::Activity(text) if text == FREEZE_QUEUE => Self::Stop(Some(Freeze::Queue)),
             Call::Activity(text) if text == FREEZE_WRITES => Self::Stop(Some(Freeze::Writes)),
+            Call::Activity(text) if text == FREEZE_OFF => Self::Stop(Some(Freeze::Off)),
             Call::Activity(text) => decode_space(&text).or_else(|| decode_activity(&text))?,
             Call::History(text) if text == LINKS => Self::Links,
             Call::History(text) => decode_history(&text),

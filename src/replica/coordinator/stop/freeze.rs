@@ -20,6 +20,8 @@ pub enum Freeze {
     Queue,
     /// As a leader, it also refuses all other writes, and applies those that are in its log.
     Writes,
+    /// The freeze is called off, and will be repeated.
+    Off,
 }
 
 impl Freeze {
@@ -27,7 +29,7 @@ impl Freeze {
     pub(super) fn apply(self, coordinator: &Coordinator, node: &NodeHandle) -> bool {
         let stopping = &coordinator.restart.stopping;
         let mut frozen_at = stopping.frozen_at.lock();
-        if frozen_at.is_none() {
+        if frozen_at.is_none() && self != Freeze::Off {
             let coordinator = coordinator.shared_self();
             let node = node.clone();
             let thread = Thread::new("freeze", OnPanic::Abort);
@@ -36,8 +38,12 @@ impl Freeze {
             }
             log::info!(target: "store", "the quorum is about to end: refusing writes, so that the last backup is complete");
         }
-        *frozen_at = Some(Instant::now());
+        *frozen_at = (self != Freeze::Off).then(Instant::now);
         match self {
+            Freeze::Off => {
+                node.shared().leadership.write_gate.lock().is_closed = false;
+                true
+            }
             Freeze::Queue => stopping.flush_queue.get().is_none_or(|flush| flush()),
             Freeze::Writes => {
                 let mut gate = node.shared().leadership.write_gate.lock();
@@ -59,7 +65,8 @@ fn watch(coordinator: &Coordinator, node: &NodeHandle) {
         let is_over = survey.quorum_lives_on() || has_ended;
         let mut frozen_at = coordinator.restart.stopping.frozen_at.lock();
         // A request that came during the survey may know of a further stop.
-        if frozen_at.take_if(|at| is_over && *at < began || at.elapsed() >= TIME_MAX).is_some() {
+        if frozen_at.is_none_or(|at| is_over && at < began || at.elapsed() >= TIME_MAX) {
+            *frozen_at = None;
             node.shared().leadership.write_gate.lock().is_closed = false;
             return log::info!(target: "store", "writes are no longer refused for the last backup");
         }

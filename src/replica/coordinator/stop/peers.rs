@@ -139,6 +139,13 @@ impl Survey {
         self.others.iter().any(|(_, it)| it.phase.has_work() && it.phase >= from)
     }
 
+    /// Whether a member that was running at the `earlier` survey is stopping now.
+    pub fn has_new_stop_since(&self, earlier: &Survey) -> bool {
+        let ran =
+            |id| earlier.others.iter().any(|(it, was)| it.id == id && was.phase == Phase::Running);
+        self.others.iter().any(|(member, it)| it.phase != Phase::Running && ran(member.id.clone()))
+    }
+
     pub fn has_old_peer(&self) -> bool {
         self.others.iter().any(|(_, it)| it.is_old)
     }
