@@ -213,7 +213,7 @@ fn a_leader_with_a_diverged_copy_acknowledges_nothing_and_transfers_leadership()
 }
 
 #[test]
-fn a_check_whose_leader_steps_down_fails_and_calls_nobody_missing() {
+fn a_check_whose_leader_steps_down_is_repeated_and_calls_nobody_missing() {
     let mut group = Group::start("cluster-verify-deposed", 3, &[]);
     // This node does not get its hash to the disk, so the check waits for it.
     let slow = group.follower();
@@ -237,10 +237,9 @@ fn a_check_whose_leader_steps_down_fails_and_calls_nobody_missing() {
         let _ = group.node(leader).client().post("/leader?wait", &to_successor).ok()?;
         (group.leader() == successor).then_some(())
     });
-    let reply = check.join().expect("it does not panic").expect("an answer");
-    assert!(reply.status != 200 && reply.text().contains("leadership lost"), "{}", reply.text());
-
     std::fs::remove_file(&hold).expect("it was made above");
-    let report = verify(&group, leader);
+    let reply = check.join().expect("it does not panic").expect("an answer");
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    let report = reply.json();
     assert_eq!((&report["equal"], &report["missing"]), (&json!(true), &json!([])), "{report}");
 }

@@ -11,7 +11,7 @@ mod descriptors;
 mod differential;
 mod hot;
 mod keys;
-mod kit;
+pub mod kit;
 mod large_reads;
 mod leaks;
 mod locks;

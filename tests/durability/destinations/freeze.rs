@@ -95,7 +95,7 @@ fn a_member_that_is_signalled_during_the_last_backup_commits_into_another_one() 
     std::fs::remove_file(&hold).expect("it is there");
     open.run("COMMIT");
     for node in group.nodes.iter_mut().flatten() {
-        assert_eq!(poll("its exit", LIMIT, || node.try_exit()).code, Some(0));
+        assert_eq!(poll("its exit", LIMIT, || node.try_exit()).code(), Some(0));
     }
     assert_eq!(site.restore(&[]), Ok(2));
 }
