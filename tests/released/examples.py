@@ -64,6 +64,7 @@ def of_manual(name: str, page: str) -> Iterator[Example]:
 
 def of_flags(page: str) -> Iterator[Example]:
     """Gives each flag of a node to `ferrolite check` in every way. The flags of other commands need only be known."""
+    seen: set[str] = set()
     for section in page.split("\n## "):
         command = re.match(r"ferrolite ([\w-]+)\n", section)
         for flag in FLAG.finditer(section):
@@ -73,6 +74,10 @@ def of_flags(page: str) -> Iterator[Example]:
                     value = flag["value"].split("|")[0].strip("\\")
                     yield Example(f"flags: {command[1]} {spelling}", f"ferrolite {command[1]} {spelling} {value and shlex.quote(value)} -h >/dev/null")
                     continue
+                # The page lists -config twice.
+                if name in seen:
+                    continue
+                seen.add(name)
                 value = flag["default"] or VALUES.get(name) or VALUES.get((flag["type"] or flag["value"]).lower(), "sample")
                 yield Example(f"flags: -{name}", f"ferrolite check -{name}={value} data")
                 if "The environment and the configuration file" in page:
