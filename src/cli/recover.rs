@@ -27,14 +27,15 @@ pub(super) const COMMAND: Command = Command {
     flags: &[
         switch(
             "dry-run",
-            "Only show what the node holds, and what it has set aside. Of several survivors, \
-             recover the one whose log ends in the highest term, and within that at the highest index.",
+            "Change nothing, and show where the node's log ends and which old data it keeps in \
+             subdirectories. Run this on each surviving node, and choose the one with the highest \
+             term, and among those the highest index.",
         ),
         flag(
             "put-back",
             "NAME",
-            "Instead of a recovery, put back the data that was set aside in the subdirectory NAME. \
-             What it replaces is set aside.",
+            "Instead of a recovery, return to the old data in the subdirectory NAME, which -dry-run \
+             lists. The current data moves into such a subdirectory.",
         ),
     ],
     notes: &["Stop the other nodes first. Read replicas follow the recovered node automatically. \
