@@ -47,6 +47,7 @@ impl Stop {
                 );
                 return false;
             }
+            log::info!(target: "uploader", "the last backup is complete");
             // A member that was signalled meanwhile finishes its work before another backup.
             let later = self.peers.survey(|_| false);
             if !later.has_quorum() || !later.has_new_stop_since(&survey) {
