@@ -361,7 +361,7 @@ pub const ROWS: &[Row] = &[
         "Index of a log entry that crashes every node that applies it. The entry then fails instead. Give this flag to every node of the cluster.")
         .takes("INDEX"),
     ours("slow-ms", Uint(0), Sqlite,
-        "Log each statement that runs at least this many milliseconds on this node, with its query plan but without literals or parameter values; 0 turns this off.")
+        "Log statements that run at least this many milliseconds, with their query plan but without literals or parameter values; 0 turns this off.")
         .takes(MILLISECONDS),
     row("trace-profile", Text(""), General, GO_PROFILE, "Path of an execution trace to write.").takes(FILE),
     ours("transaction-idle", Duration(60 * SECOND), Sqlite,
