@@ -335,18 +335,45 @@ fn the_only_voter_waits_for_a_draining_read_replica() {
 }
 
 #[test]
-fn after_its_delay_a_single_node_begins_no_transaction() {
-    let mut server = Server::start(&PATIENT);
-    let mut open = Stream::of(&server.node);
-    open.run("BEGIN");
-    signal_and_await(&server.node, WAITING);
-    let mut late = Socket::open(server.node.port());
-    late.request(1, 0, execute("BEGIN"));
-    assert_eq!(late.next()["error"]["code"], "UNAVAILABLE");
-    drop(late);
-    open.run("INSERT INTO t VALUES(1)");
-    open.run("COMMIT");
-    assert!(!assert_exits(&mut server.node).contains("has ended the wait"));
+fn a_leader_in_a_hurry_hands_over_to_a_draining_voter() {
+    const DELAY: &str = "-http-shutdown-delay=1h";
+    for flags in [&[][..], &[DELAY]] {
+        let mut group = Group::plan("drain-successor");
+        group.add(flags);
+        group.add(&[DELAY]);
+        group.add(&[DELAY]);
+        group.wait_voters(3);
+        create_table(group.node(0));
+        signal_and_await(group.node(1), DRAINING);
+        signal_and_await(group.node(2), DRAINING);
+        if !flags.is_empty() {
+            signal_and_await(group.node(0), "this node stays the leader");
+        }
+        let exit = group.nodes[0].take().unwrap().terminate();
+        assert!(exit.log.contains("is now the leader"), "{}", exit.log);
+    }
+}
+
+#[test]
+fn after_its_delay_the_last_voter_begins_no_transaction() {
+    for has_replica in [false, true] {
+        let mut group = Group::start("drain-last-voter", 1, &PATIENT);
+        if has_replica {
+            group.add(&["-raft-non-voter"]);
+        }
+        let mut voter = group.nodes[0].take().unwrap();
+        create_table(&voter);
+        let mut open = Stream::of(&voter);
+        open.run("BEGIN");
+        signal_and_await(&voter, WAITING);
+        let mut late = Socket::open(voter.port());
+        late.request(1, 0, execute("BEGIN"));
+        assert_eq!(late.next()["error"]["code"], "UNAVAILABLE");
+        drop(late);
+        open.run("INSERT INTO t VALUES(1)");
+        open.run("COMMIT");
+        assert!(!assert_exits(&mut voter).contains("has ended the wait"));
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::schedule::MARGIN;
 use crate::server::api::HttpApi;
 use ferrolite_replica::activity::{Kind, Open, Target};
 use ferrolite_replica::coordinator::ReportStatus;
-use ferrolite_replica::coordinator::stop::{Peers, Phase};
+use ferrolite_replica::coordinator::stop::{Peers, Phase, Survey};
 use ferrolite_replica::node::repair::crash_note::blame_machine;
 use ferrolite_services::changes::Following;
 use std::collections::HashMap;
@@ -52,7 +52,7 @@ impl Stop {
         self.schedule.delay_ends = self.schedule.delay_ends.min(Instant::now());
         self.enforce_deadline();
         self.state().enter(Phase::Closing);
-        if !self.peers.survey(|it| it.has_peer_in(Phase::Running)).has_peer_in(Phase::Running) {
+        if !self.peers.survey(Survey::has_running_voter).has_running_voter() {
             self.state().refuse_transactions();
         }
         let early: Early = self.transactions().map(|it| (it.serial, it.kind)).collect();
@@ -67,10 +67,10 @@ impl Stop {
         let is_brief = self.schedule.delay.is_zero();
         let streams = api.streams.held();
         loop {
-            let survey = self.peers.survey(|it| it.has_peer_in(Phase::Running));
+            let survey = self.peers.survey(Survey::has_running_voter);
             // A proxy without health checks sends BEGIN until the port closes. The rest of those
             // transactions needs the port of another node.
-            let is_last = !survey.has_peer_in(Phase::Running);
+            let is_last = !survey.has_running_voter();
             if is_last {
                 self.state().refuse_transactions();
             }

@@ -3,7 +3,7 @@
 //! 1. The node announces its stop, sends the archive, hands the leadership over, and serves during
 //!    its delay, which may be zero. From now on it writes a queued request before acknowledging it.
 //! 2. It lets open transactions end, closes its port, and then refuses new ones. If no running
-//!    member could forward the rest of a transaction, it refuses first.
+//!    voter could forward the rest of a transaction, it refuses first.
 //! 3. It finishes its requests and queued writes, and keeps the quorum for members that stop too.
 //! 4. If backups are on and this stop ends the quorum, all members freeze for the last backup.
 //!
@@ -23,10 +23,11 @@ use ferrolite_base::config::ServerConfig;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_replica::coordinator::Coordinator;
-use ferrolite_replica::coordinator::stop::{Peers, Phase, Stopping};
+use ferrolite_replica::coordinator::stop::{Peers, Phase, Stopping, Survey};
 use ferrolite_replica::node::repair::crash_note::blame_machine;
-use schedule::Schedule;
+use schedule::{MARGIN, Schedule};
 use std::sync::Arc;
+use std::time::Instant;
 
 pub(super) struct Stop {
     coordinator: Arc<Coordinator>,
@@ -65,23 +66,30 @@ impl Stop {
         let node = core.node.handle();
         let leaves = config.raft.cluster_remove_shutdown;
         let skip = self.skip.clone();
-        let hand_over = |until| {
+        let hand_over = |until, skip: &Cancel, fallback| {
             // Only a leader can upload, and the next one may be about to stop too.
             if let Some(archiving) = &background.archiving {
                 archiving.send_last();
             }
             // Leaving the cluster includes its own transfer.
             if config.raft.shutdown_stepdown && !leaves {
-                core.cluster.hand_over_between_transactions(until, &skip);
+                core.cluster.hand_over_between_transactions(until, skip, fallback);
             }
         };
         let term = node.term();
-        let following = self.finish_clients(core.api, hand_over);
+        let following = self.finish_clients(core.api, |until| hand_over(until, &skip, None));
         let phase = if leaves { Phase::Leaving } else { Phase::Finished };
         let lives_on = self.release_quorum(phase, &node, &mut background.last_backup);
-        // The node may have won an election during its stop.
-        if lives_on && node.is_leader() && (node.term() != term || !self.schedule.is_hurried()) {
-            hand_over(self.schedule.transactions_end());
+        // The node may have won an election during its stop, or have found no running successor.
+        if lives_on && node.is_leader() {
+            let fallback = self.peers.survey(Survey::has_running_voter).last_to_stop();
+            let until = Instant::now() + MARGIN;
+            if skip.is_cancelled() && fallback.is_some() {
+                // The second signal was not meant for the transactions of other nodes.
+                hand_over(until, &Cancel::default(), fallback);
+            } else if fallback.is_some() || node.term() != term || !self.schedule.is_hurried() {
+                hand_over(until.max(self.schedule.transactions_end()), &skip, fallback);
+            }
         }
         if let Some(sending) = background.sending.and_then(Optional::end) {
             sending.stop();

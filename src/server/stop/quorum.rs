@@ -17,6 +17,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// For so long one leader is asked again for the backup, or a quorum may be missing.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How many backups are made if the freeze does not hold.
+const ROUNDS_MAX: u32 = 3;
 
 impl Stop {
     /// Enters `phase`, and returns when the cluster needs this node no longer. The result says
@@ -28,6 +30,7 @@ impl Stop {
         backup: &mut Option<LastBackup>,
     ) -> bool {
         self.state().enter(phase);
+        let mut rounds = 0;
         loop {
             let survey = self.await_peers(node);
             if !survey.is_voter() || survey.quorum_lives_on() {
@@ -35,29 +38,43 @@ impl Stop {
             }
             let Some(last) = backup.take() else { return false };
             log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
-            // An old member cannot close its queue, and would lose what the leader refuses.
-            if !survey.has_old_peer() && survey.has_quorum() && node.members().len() > 1 {
-                self.freeze();
-            }
-            let made = self.back_up(last, node.clone());
-            if let Err(why) = &made {
-                log::error!(
+            rounds += 1;
+            // A stuck queue must not get this node killed before it has made any backup.
+            let is_brief = rounds == 1 && self.schedule.is_hurried();
+            let was_frozen = survey.needs_freeze() && self.freeze(is_brief);
+            match self.back_up(last, node.clone(), &survey) {
+                Ok(last) => *backup = Some(last),
+                Err(why) => log::error!(
                     target: "uploader",
                     "the last backup could not be made, so the newest writes may be only in the data directories: {why}"
-                );
+                ),
+            }
+            let later = self.thaw_for_new_stop(&survey);
+            if later.has_quorum() && later.has_new_stop_since(&survey) {
+                continue;
+            }
+            if backup.is_none() {
                 return false;
             }
-            log::info!(target: "uploader", "the last backup is complete");
-            // A member that was signalled meanwhile finishes its work before another backup.
-            let later = self.peers.survey(|_| false);
-            if !later.has_quorum() || !later.has_new_stop_since(&survey) {
+            // A voter that was silent or has restarted may have taken writes during the backup.
+            if !later.needs_freeze() || was_frozen && later.is_frozen() {
+                log::info!(target: "uploader", "the last backup has been made");
                 return false;
             }
-            if later.has_peer_with_work(Phase::Draining) {
-                self.peers.freeze(Freeze::Off);
+            if rounds >= ROUNDS_MAX || Instant::now() >= self.schedule.work_ends() {
+                log::error!(target: "uploader", "the last backup may lack writes, because a member has not finished them in time");
+                return false;
             }
-            *backup = made.ok();
         }
+    }
+
+    /// A member that was signalled after the `earlier` survey may finish its work.
+    fn thaw_for_new_stop(&mut self, earlier: &Survey) -> Survey {
+        let survey = self.peers.survey(|_| false);
+        if survey.has_new_stop_since(earlier) && survey.has_peer_with_work(Phase::Draining) {
+            self.peers.freeze(Freeze::Off);
+        }
+        survey
     }
 
     fn await_peers(&mut self, node: &NodeHandle) -> Survey {
@@ -73,7 +90,10 @@ impl Stop {
             // The long delay of another member must not get this node killed before its backup.
             let is_late = self.schedule.is_hurried()
                 && self.schedule.delay_ends.elapsed() >= self.schedule.brief_peer_wait();
-            let from = if is_late { Phase::Closing } else { Phase::Draining };
+            // Nor does a leader in a hurry wait for that delay, if it can hand over instead.
+            let hands_over = (self.schedule.is_hurried() || self.skip.is_cancelled())
+                && survey.quorum_works_on();
+            let from = if is_late || hands_over { Phase::Closing } else { Phase::Draining };
             if is_spare(&survey) || !survey.has_peer_with_work(from) || !survey.has_quorum() {
                 return survey;
             }
@@ -91,24 +111,34 @@ impl Stop {
         }
     }
 
-    fn freeze(&mut self) {
-        let until = self.schedule.work_ends().max(Instant::now() + RETRY_TIME);
-        for step in [Freeze::Queue, Freeze::Writes] {
-            loop {
-                let survey = self.peers.freeze(step);
-                if !survey.is_flushing() {
-                    break;
-                }
-                if Instant::now() >= until || !survey.has_quorum() {
-                    return log::error!(target: "uploader", "the last backup may lack writes, because a member has not finished them in time");
-                }
-                std::thread::sleep(Peers::POLL_INTERVAL);
+    /// Returns whether all members have finished their writes. A brief freeze gives up soon, and
+    /// then lets the queues go on.
+    fn freeze(&mut self, is_brief: bool) -> bool {
+        let until = match is_brief {
+            true => Instant::now() + MARGIN,
+            false => self.schedule.work_ends().max(Instant::now() + RETRY_TIME),
+        };
+        let is_flushed = self.freeze_step(Freeze::Queue, until);
+        (is_flushed || !is_brief) && self.freeze_step(Freeze::Writes, until) && is_flushed
+    }
+
+    fn freeze_step(&mut self, step: Freeze, until: Instant) -> bool {
+        loop {
+            let survey = self.peers.freeze(step);
+            if !survey.is_flushing() || !survey.has_quorum() || Instant::now() >= until {
+                return !survey.is_flushing();
             }
+            std::thread::sleep(Peers::POLL_INTERVAL);
         }
     }
 
     /// The attempts have a thread of their own, which a file server may block for ever.
-    fn back_up(&self, backup: LastBackup, node: NodeHandle) -> Result<LastBackup, String> {
+    fn back_up(
+        &mut self,
+        backup: LastBackup,
+        node: NodeHandle,
+        survey: &Survey,
+    ) -> Result<LastBackup, String> {
         let left = (self.schedule.deadline() - MARGIN).saturating_duration_since(Instant::now());
         let time = left.min(BACKUP_TIME);
         let cancel = backup.cancel.clone();
@@ -121,11 +151,17 @@ impl Stop {
                 made_tx.send(attempt(&backup, &coordinator, &node, peers, time).map(|()| backup));
         });
         started.map_err(|error| error.to_string())?;
-        select! {
-            recv(made_rx) -> made => made.map_err(|error| error.to_string())?,
-            recv(cancel.closed()) -> _ => Err(format!("the destination was silent for {SILENCE_MAX:?}")),
-            default(time) => Err(format!("it is not finished after {time:.0?}")),
+        let ends = Instant::now() + time;
+        while Instant::now() < ends {
+            select! {
+                recv(made_rx) -> made => return made.map_err(|error| error.to_string())?,
+                recv(cancel.closed()) -> _ => {
+                    return Err(format!("the destination was silent for {SILENCE_MAX:?}"));
+                }
+                default(RETRY_PAUSE) => drop(self.thaw_for_new_stop(survey)),
+            }
         }
+        Err(format!("it is not finished after {time:.0?}"))
     }
 }
 

@@ -39,18 +39,28 @@ pub(in crate::cluster) fn on_request(cx: &Context, target: Option<NodeId>) -> St
     })
 }
 
-/// Hands over before this node stops, unless no other voter will outlast it.
-pub(crate) fn before_stop(cx: &Context, until: Instant, skip: Cancel) -> Step<()> {
+/// Hands over before this node stops. If all other voters are stopping too, it stays the leader,
+/// unless the caller knows a `fallback` that will outlast it.
+pub(crate) fn before_stop(
+    cx: &Context,
+    until: Instant,
+    skip: Cancel,
+    fallback: Option<NodeId>,
+) -> Step<()> {
     if !can_hand_over(cx) {
         return Step::Done(());
     }
     log::info!(target: "rqlited", "stepping down as Leader before shutdown");
     // In a rolling restart, the best voter has only just become ready, and may not be fit yet.
     choose(cx, cx.now + cx.settings.silent_after / 2).then(cx, move |cx, successor| {
-        if successor == Successor::AllStop {
-            log::info!(target: "store", "the other voters are stopping too: this node stays the leader");
-            return Step::Done(());
-        }
+        let successor = match (successor, fallback) {
+            (Successor::AllStop, Some(voter)) => Successor::Node(voter),
+            (Successor::AllStop, None) => {
+                log::info!(target: "store", "the other voters are stopping too: this node stays the leader");
+                return Step::Done(());
+            }
+            (successor, _) => successor,
+        };
         between_transactions(cx, until, skip, |cx, _| {
             let is_named = successor != Successor::Any;
             transfer_to(cx, successor.id(), TRANSFER_TIME_MAX).then(cx, move |cx, leader| {

@@ -22,6 +22,7 @@ use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use ferrolite_transport::net::{Claimant, Hosts};
 use parking_lot::{Mutex, MutexGuard};
+use raft::NodeId;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -217,17 +218,23 @@ impl Cluster {
     /// Transfers the leadership if this node leads (`-raft-shutdown-stepdown`), so that the others
     /// need not wait for an election. A failure does not prevent the stop.
     pub fn hand_over(&self) {
-        self.run(|cx| before_stop(cx, cx.now, Cancel::default()));
+        self.run(|cx| before_stop(cx, cx.now, Cancel::default(), None));
     }
 
     /// As [`Cluster::hand_over`], when no transaction holds the write lock. It stops waiting for
     /// that at `until`, or when `skip` is cancelled. From now on, this node is nobody's successor.
+    /// If all other voters are stopping too, it hands over only to the `fallback`.
     #[doc(hidden)]
-    pub fn hand_over_between_transactions(&self, until: Instant, skip: &Cancel) {
+    pub fn hand_over_between_transactions(
+        &self,
+        until: Instant,
+        skip: &Cancel,
+        fallback: Option<NodeId>,
+    ) {
         if let Some(watched) = self.state.watched() {
             watched.node.shared().leadership.is_stopping.store(true, Ordering::Release);
         }
-        self.run(|cx| before_stop(cx, until, skip.clone()));
+        self.run(|cx| before_stop(cx, until, skip.clone(), fallback));
     }
 
     /// Sets what happens when this node is to leave its cluster for another one: it must restart.

@@ -7,6 +7,7 @@
 use super::Peers;
 use crate::coordinator::{Coordinator, ReportStatus};
 use crate::node::NodeHandle;
+use crate::node::leadership::Gate;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::time::{Duration, Instant};
 
@@ -39,15 +40,20 @@ impl Freeze {
             log::info!(target: "store", "the quorum is about to end: refusing writes, so that the last backup is complete");
         }
         *frozen_at = (self != Freeze::Off).then(Instant::now);
+        let mut gate = node.shared().leadership.write_gate.lock();
         match self {
             Freeze::Off => {
-                node.shared().leadership.write_gate.lock().is_closed = false;
+                gate.state = Gate::Open;
                 true
             }
-            Freeze::Queue => stopping.flush_queue.get().is_none_or(|flush| flush()),
+            Freeze::Queue => {
+                // Another stopping voter may be a step ahead.
+                gate.state = gate.state.max(Gate::Closing);
+                drop(gate);
+                stopping.flush_queue.get().is_none_or(|flush| flush())
+            }
             Freeze::Writes => {
-                let mut gate = node.shared().leadership.write_gate.lock();
-                gate.is_closed = true;
+                gate.state = Gate::Closed;
                 gate.last_write.term != node.term() || gate.last_write.index <= node.applied()
             }
         }
@@ -67,7 +73,7 @@ fn watch(coordinator: &Coordinator, node: &NodeHandle) {
         // A request that came during the survey may know of a further stop.
         if frozen_at.is_none_or(|at| is_over && at < began || at.elapsed() >= TIME_MAX) {
             *frozen_at = None;
-            node.shared().leadership.write_gate.lock().is_closed = false;
+            node.shared().leadership.write_gate.lock().state = Gate::Open;
             return log::info!(target: "store", "writes are no longer refused for the last backup");
         }
     }

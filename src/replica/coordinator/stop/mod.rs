@@ -12,6 +12,7 @@ pub use peers::{Peers, Survey};
 
 use crate::coordinator::{Coordinator, ReportStatus};
 use crate::node::NodeHandle;
+use crate::node::leadership::Gate;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
@@ -99,6 +100,8 @@ pub(in crate::coordinator) struct StopReport {
     is_replicating: bool,
     /// The requested freeze is not complete, because earlier writes are still under way.
     is_flushing: bool,
+    /// As a leader, the member would refuse all writes.
+    refuses_writes: bool,
     /// The member runs release 0.6.0 or earlier, and cannot freeze.
     #[serde(skip)]
     is_old: bool,
@@ -114,6 +117,7 @@ pub(in crate::coordinator) fn report(
         phase: coordinator.restart.stopping.phase(),
         is_replicating: coordinator.leader().is_some() && node.shared().space.stall().is_none(),
         is_flushing: freeze.is_some_and(|freeze| !freeze.apply(coordinator, node)),
+        refuses_writes: node.shared().leadership.write_gate.lock().state == Gate::Closed,
         is_old: false,
     }
 }

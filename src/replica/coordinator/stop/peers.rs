@@ -110,8 +110,8 @@ impl Peers {
         Some(StopReport {
             phase,
             is_replicating: phase == Phase::Running,
-            is_flushing: false,
             is_old: true,
+            ..StopReport::default()
         })
     }
 }
@@ -134,6 +134,18 @@ impl Survey {
         self.others.iter().any(|(_, it)| it.phase == phase)
     }
 
+    /// Whether a voter is not stopping. A read replica is of no use to clients without one.
+    pub fn has_running_voter(&self) -> bool {
+        self.count_voters(|it| it.phase == Phase::Running) > 0
+    }
+
+    /// The voter that will stay the longest, if all that remain are stopping.
+    pub fn last_to_stop(&self) -> Option<NodeId> {
+        let voters = self.others.iter().filter(|(it, _)| it.suffrage == Suffrage::Voter);
+        let (voter, report) = voters.min_by_key(|(_, it)| it.phase)?;
+        report.phase.has_work().then(|| voter.id.clone())
+    }
+
     /// Whether another member has work, and has reached this phase.
     pub fn has_peer_with_work(&self, from: Phase) -> bool {
         self.others.iter().any(|(_, it)| it.phase.has_work() && it.phase >= from)
@@ -146,8 +158,15 @@ impl Survey {
         self.others.iter().any(|(member, it)| it.phase != Phase::Running && ran(member.id.clone()))
     }
 
-    pub fn has_old_peer(&self) -> bool {
-        self.others.iter().any(|(_, it)| it.is_old)
+    /// Whether other members can still write, and all can freeze. An old one cannot close its
+    /// queue, and would lose what the leader refuses.
+    pub fn needs_freeze(&self) -> bool {
+        self.has_quorum() && !self.others.is_empty() && self.all().all(|(_, it)| !it.is_old)
+    }
+
+    /// Whether no voter would take a write if it led.
+    pub fn is_frozen(&self) -> bool {
+        self.count_voters(|it| !it.refuses_writes) == 0
     }
 
     pub fn has_responded(&self, id: &str) -> bool {

@@ -18,6 +18,7 @@
 use super::{Consensus, Effects};
 use crate::activity::{TEXT_WITHDRAWN, WriteRef};
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
+use crate::node::leadership::Gate;
 use ferrolite_base::command::{Action, Command, FeatureLevel, Outcome, Repeat, Tag, codec};
 use ferrolite_base::sys::machine::memory;
 use ferrolite_base::telemetry::metrics;
@@ -365,7 +366,7 @@ impl Consensus {
         let is_of_client =
             Tag::peek(&entry).is_some_and(|it| it.has_sql() || it == Tag::LoadCommit);
         let mut gate = self.state.leadership.write_gate.lock();
-        if is_of_client && gate.is_closed {
+        if is_of_client && gate.state == Gate::Closed {
             // The write is retried after this error, and succeeds if the quorum lives on.
             self.effects.respond(done, Err(NodeError::NotLeader));
             return Err(Unproposed::Refused);

@@ -13,6 +13,7 @@
 
 use super::Consensus;
 use crate::node::handle::{NodeError, ReadDone, URGENT_LOCK_IDS};
+use crate::node::leadership::Gate;
 use ferrolite_base::command::{Command, FeatureLevel, codec};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_transport::net::call::ANY_LOCK_HOLDER;
@@ -160,11 +161,15 @@ impl Consensus {
             let asked = self.write_lock.queue.remove(at).expect("just found");
             self.begin_without_lock(asked.done);
         }
-        let delays_writes =
-            || self.proposals.needs_lock_at().and(self.holder_yields_at()).is_some();
-        if self.write_lock.is_of(id) || (id == ANY_LOCK_HOLDER && delays_writes()) {
+        if self.write_lock.is_of(id) || (id == ANY_LOCK_HOLDER && self.yields_to_urgent_write()) {
             self.next_holder();
         }
+    }
+
+    fn yields_to_urgent_write(&self) -> bool {
+        let is_ending = || self.state.leadership.write_gate.lock().state != Gate::Open;
+        self.proposals.needs_lock_at().is_some()
+            && (self.holder_yields_at().is_some() || is_ending())
     }
 
     /// Passes the lock on. Blocked writes go first, so none waits for more than one holder.

@@ -71,7 +71,16 @@ impl Leadership {
 /// Lets the writes of clients into a leader's log. It is closed for the last backup of a cluster.
 #[derive(Default)]
 pub(crate) struct WriteGate {
-    pub is_closed: bool,
+    pub state: Gate,
     /// The entry of the last write that has passed.
     pub last_write: raft::LogId,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Gate {
+    #[default]
+    Open,
+    /// The members are writing their queues, for which even a migration gives up the write lock.
+    Closing,
+    Closed,
 }

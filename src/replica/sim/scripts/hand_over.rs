@@ -43,7 +43,7 @@ impl Plan {
                 Plan::Stop | Plan::Leave => {
                     process.cluster.spawn(clock::now(), |cx, jobs| match self {
                         Plan::Leave => jobs.leave(cx).map(cx, |_, left| done(left.is_ok())),
-                        _ => before_stop(cx, cx.now + secs(3), Cancel::default())
+                        _ => before_stop(cx, cx.now + secs(3), Cancel::default(), None)
                             .map(cx, |_, ()| done(true)),
                     });
                     return;
