@@ -52,7 +52,9 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
             .send(reply::text_error(401, "permission denied: the user's roles allow no write"));
     }
     let queue = call.api.queue.clone();
-    if !call.params.has(Flag::NoLeader) && call.api.backend.leader().is_none() {
+    let backend = &call.api.backend;
+    if !call.params.has(Flag::NoLeader) && backend.leader().is_none() && !backend.expects_transfer()
+    {
         vars::http::QUEUED_EXECUTIONS_NO_LEADER.add(1);
         return reply.send(errors::data_endpoint(&call, &Error::LeaderNotFound));
     }

@@ -127,10 +127,11 @@ impl Coordinator {
     /// `None`: the load does not begin here, and `done` has got the reason.
     fn admit_load(&self, redirect: Option<Duration>, done: LoadDone) -> Option<LoadDone> {
         // Each part waits for the next leader, like any write.
-        if redirect.is_none() && self.route().is_err() && self.replica.expects_transfer() {
+        let route = self.route();
+        if redirect.is_none() && route.is_err() && self.replica.expects_transfer() {
             return Some(done);
         }
-        let (route, done) = self.route_for_client(redirect, done)?;
+        let (route, done) = self.admit_client(route, redirect, done)?;
         if let Route::Here(node) = route
             && let Err(error) = may_lead_a_load(node)
         {

@@ -86,7 +86,8 @@ pub trait ServeBackups {
 
 impl ServeBackups for Coordinator {
     fn backup(&self, request: BackupRequest, done: BackupDone) {
-        let BackupRequest { wish: options, no_leader, redirect, timeout, caller } = request;
+        let BackupRequest { wish: options, no_leader, redirect, timeout, caller } = request.clone();
+        let done = self.retry_in_transfer(done, |me, done| me.backup(request, done));
         let coordinator = self.shared_self();
         if no_leader || self.replica.is_edge() {
             let here: BackupStart = Box::new(move || backup_here(&coordinator.replica, &options));

@@ -4,7 +4,7 @@
 //!
 //! Responses of other nodes arrive on the network's threads.
 
-use crate::coordinator::machine::Destination;
+use crate::coordinator::machine::{Destination, RETRY_INTERVAL};
 use crate::coordinator::read::readiness::LeaderProbe;
 use crate::coordinator::timer::pending::Pending;
 use crate::coordinator::{Coordinator, Done, Error, ReportStatus};
@@ -70,7 +70,18 @@ impl Coordinator {
         redirect: Option<Duration>,
         done: Done<T>,
     ) -> Option<(Route<'_>, Done<T>)> {
-        match (self.route(), redirect) {
+        self.admit_client(self.route(), redirect, done)
+    }
+
+    /// The same for a `route` that the caller has already examined. The leader may be gone by the
+    /// time of a second look.
+    pub(in crate::coordinator) fn admit_client<'a, T: 'static>(
+        &self,
+        route: Result<Route<'a>, Error>,
+        redirect: Option<Duration>,
+        done: Done<T>,
+    ) -> Option<(Route<'a>, Done<T>)> {
+        match (route, redirect) {
             (Ok(Route::Leader(leader)), Some(timeout)) => leader.redirect(timeout, done),
             (Ok(route), _) => return Some((route, done)),
             (Err(Error::LeaderNotFound), Some(_)) => done(Err(Error::RedirectUnknown)),
@@ -79,6 +90,23 @@ impl Coordinator {
             }
         }
         None
+    }
+
+    /// Wraps `done`, so that a request that finds no leader during a transfer begins `again`.
+    pub(in crate::coordinator) fn retry_in_transfer<T: 'static>(
+        &self,
+        done: Done<T>,
+        again: impl FnOnce(&Coordinator, Done<T>) + Send + 'static,
+    ) -> Done<T> {
+        let me = self.shared_self();
+        Box::new(move |result| match result {
+            Err(Error::LeaderNotFound | Error::RedirectUnknown)
+                if me.replica.expects_transfer() =>
+            {
+                me.timer().clone().after(RETRY_INTERVAL, move || again(&me, done));
+            }
+            result => done(result),
+        })
     }
 
     /// Repeats a harmless request that has failed, if the leader has changed meanwhile. Blocks.

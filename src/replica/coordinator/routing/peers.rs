@@ -96,6 +96,7 @@ impl ReportNodes for Coordinator {
     }
 
     fn leader_report(&self, timeout: Duration, done: NodeDone) {
+        let done = self.retry_in_transfer(done, move |me, done| me.leader_report(timeout, done));
         let node = match self.replica.node() {
             Ok(node) => node,
             Err(error) => return done(Err(without_leader(error))),

@@ -114,6 +114,12 @@ pub trait ReportStatus {
     /// (node id, Raft address) of the leader that this node knows.
     fn leader(&self) -> Option<(String, String)>;
 
+    /// Whether the leadership is being transferred, so that a new leader will soon be known.
+    #[doc(hidden)]
+    fn expects_transfer(&self) -> bool {
+        false
+    }
+
     /// The names of the services of this node, and what `/status` shows of each.
     fn services(&self) -> Vec<(&'static str, Value)> {
         Vec::new()
@@ -198,6 +204,10 @@ impl ReportStatus for Coordinator {
 
     fn leader(&self) -> Option<(String, String)> {
         self.replica.opened()?.known_leader()
+    }
+
+    fn expects_transfer(&self) -> bool {
+        self.replica.expects_transfer()
     }
 
     fn services(&self) -> Vec<(&'static str, Value)> {

@@ -151,14 +151,12 @@ impl Coordinator {
 
     /// As [`Coordinator::route_for_client`], but waits for a leader that is expected soon.
     fn route_for_write(&self, options: &RequestOptions, done: WriteDone) -> WriteRoute<'_> {
-        if !options.redirect && self.restart.expects_leader() {
-            return match self.route() {
-                Ok(route) => WriteRoute::Known(route, done),
-                Err(_) => WriteRoute::AwaitsLeader(done),
-            };
+        let route = self.route();
+        if route.is_err() && !options.redirect && self.restart.expects_leader() {
+            return WriteRoute::AwaitsLeader(done);
         }
         let redirect = options.redirect.then_some(options.timeout);
-        match self.route_for_client(redirect, done) {
+        match self.admit_client(route, redirect, done) {
             Some((route, done)) => WriteRoute::Known(route, done),
             None => WriteRoute::Declined,
         }
