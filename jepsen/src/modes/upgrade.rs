@@ -28,6 +28,8 @@ const SCHEMA: [&str; 3] = [
 ];
 /// A node without a leader may spend all of its documented 20 s on its queued writes.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
+/// With a delay, it first waits for its open requests, as long as `-http-shutdown-timeout` allows.
+const DRAIN_TIME: Duration = Duration::from_secs(10);
 /// Time for a leader to raise the level when it must not.
 const TEMPTATION: Duration = Duration::from_secs(3);
 
@@ -297,7 +299,8 @@ impl Upgrade<'_> {
         if kills {
             cluster.members[at].kill();
         } else {
-            cluster.terminate(at, STOP_LIMIT)?;
+            let drains = cluster.plan.flags.iter().any(|it| it.starts_with("-http-shutdown-delay"));
+            cluster.terminate(at, if drains { STOP_LIMIT + DRAIN_TIME } else { STOP_LIMIT })?;
         }
         self.install(at, build);
         self.nemesis.cluster.start(at, &Vec::new());
