@@ -119,7 +119,11 @@ impl Stop {
             false => self.schedule.work_ends().max(Instant::now() + RETRY_TIME),
         };
         let is_flushed = self.freeze_step(Freeze::Queue, until);
-        (is_flushed || !is_brief) && self.freeze_step(Freeze::Writes, until) && is_flushed
+        if is_brief && !is_flushed {
+            return false;
+        }
+        let is_closed = self.freeze_step(Freeze::Writes, until);
+        is_flushed && is_closed
     }
 
     fn freeze_step(&mut self, step: Freeze, until: Instant) -> bool {
