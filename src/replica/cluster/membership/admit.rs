@@ -164,12 +164,12 @@ impl Admission {
         };
         added.and_then(cx, move |cx, ()| {
             if is_ignored {
-                log::info!(target: STORE, "node {id} at {address} already member of cluster, ignoring join request");
                 vars::store::NUM_IGNORED_JOINS.add(1);
+                log::info!(target: STORE, "node {id} at {address} already member of cluster, ignoring join request");
             } else {
                 let kind = if voter { "voter" } else { "non-voter" };
-                log::info!(target: STORE, "node with ID {id}, at {address}, joined successfully as {kind}");
                 vars::store::NUM_JOINS.add(1);
+                log::info!(target: STORE, "node with ID {id}, at {address}, joined successfully as {kind}");
             }
             self.announced.lock().add(&id, cx.now);
             Step::Done(Ok(()))
@@ -338,8 +338,8 @@ fn check_log_end(request: &JoinRequest, acknowledged: LogId, end: LogId) -> Resu
 /// Uses the log text and the counter that the API has for this case. There, a node that moves is
 /// removed and added again.
 fn log_rejoin(id: &NodeId) {
-    log::info!(target: STORE, "removed node {id} prior to rejoin with changed ID or address");
     vars::store::NUM_REMOVED_BEFORE_JOINS.add(1);
+    log::info!(target: STORE, "removed node {id} prior to rejoin with changed ID or address");
 }
 
 #[cfg(test)]
