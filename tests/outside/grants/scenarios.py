@@ -299,7 +299,9 @@ def nobody_uses_the_key_or_transaction_of_another_user(cluster: Realm) -> None:
 
 @scenario
 def a_reload_applies_at_the_next_statement(cluster: Realm) -> None:
-    before, after = user("ann", "secret:read target:insert"), user("ann", "open:read twin:insert")
+    # Many transactions are open at once here. In the mode `exclusive`, they would wait for each other until the first ones expire.
+    before = user("ann", "secret:read target:insert", transaction_mode="standard")
+    after = user("ann", "open:read twin:insert", transaction_mode="standard")
     cluster.set_users(before)
     with ExitStack() as stack:
         def over_http(caller: Caller, mode: str) -> Callable[[str], Answer]:
