@@ -28,8 +28,8 @@ const SCHEMA: [&str; 3] = [
 ];
 /// A node without a leader may spend all of its documented 20 s on its queued writes.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// With a delay, it first waits for its open requests, as long as `-http-shutdown-timeout` allows.
-const DRAIN_TIME: Duration = Duration::from_secs(10);
+/// With a delay, it also waits for its requests and tries a last backup. The manual promises 60 s.
+const DRAIN_LIMIT: Duration = Duration::from_secs(62);
 /// Time for a leader to raise the level when it must not.
 const TEMPTATION: Duration = Duration::from_secs(3);
 
@@ -300,7 +300,7 @@ impl Upgrade<'_> {
             cluster.members[at].kill();
         } else {
             let drains = cluster.plan.flags.iter().any(|it| it.starts_with("-http-shutdown-delay"));
-            cluster.terminate(at, if drains { STOP_LIMIT + DRAIN_TIME } else { STOP_LIMIT })?;
+            cluster.terminate(at, if drains { DRAIN_LIMIT } else { STOP_LIMIT })?;
         }
         self.install(at, build);
         self.nemesis.cluster.start(at, &Vec::new());
