@@ -147,8 +147,16 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
 /// The highest directory on the device of `dir`.
 fn mount_point(dir: &Path) -> io::Result<PathBuf> {
     let device = dir.metadata()?.dev();
-    let is_same = |path: &&Path| path.metadata().is_ok_and(|it| it.dev() == device);
-    Ok(dir.ancestors().take_while(is_same).last().unwrap_or(dir).to_owned())
+    let mut highest = dir;
+    for parent in dir.ancestors().skip(1) {
+        match parent.metadata() {
+            Ok(it) if it.dev() == device => highest = parent,
+            // A passing error must not be recorded as a mount point, which would then be missed.
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
+            _ => break,
+        }
+    }
+    Ok(highest.to_owned())
 }
 
 fn source_of(dir: &Path) -> Option<MountSource> {
@@ -164,4 +172,33 @@ fn source_of(dir: &Path) -> Option<MountSource> {
     // Of several mounts at one place, the last is on top.
     let (_, device, root) = mounts.max_by_key(|(depth, ..)| *depth)?;
     Some(MountSource { device: device.to_owned(), root: root.to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ferrolite_base::sys::testing::Scratch;
+
+    #[test]
+    fn a_directory_that_is_moved_meanwhile_is_no_mount_point() {
+        let scratch = Scratch::new();
+        let [here, away] = ["here", "away"].map(|name| scratch.dir().join(name));
+        let dir = here.join("backups");
+        std::fs::create_dir_all(&dir).unwrap();
+        let mount = mount_point(&dir).unwrap();
+        std::thread::scope(|scope| {
+            let mover = scope.spawn(|| {
+                for _ in 0..2000 {
+                    std::fs::rename(&here, &away).unwrap();
+                    std::fs::rename(&away, &here).unwrap();
+                }
+            });
+            while !mover.is_finished() {
+                match mount_point(&dir) {
+                    Ok(found) => assert_eq!(found, mount),
+                    Err(error) => assert_eq!(error.kind(), io::ErrorKind::NotFound),
+                }
+            }
+        });
+    }
 }
