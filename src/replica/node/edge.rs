@@ -180,14 +180,14 @@ impl EdgeReplica {
         }
     }
 
-    /// Has caches and loans dropped for a snapshot, and returns the bytes that it may take. Like
-    /// all committed work, it leaves an eighth of the minimum.
+    /// Has caches and loans dropped for a snapshot, and returns the bytes that it may take. It
+    /// leaves half as much as entries do, so that a disk which they have filled takes a small one.
     pub fn make_room(&mut self, bytes: u64) -> u64 {
         let state = Arc::clone(&self.handle.state);
         let Some(room) = state.space.room() else {
             return state.space.disk().free_bytes().unwrap_or(u64::MAX);
         };
-        let floor = room.min_bytes() / 8;
+        let floor = room.min_bytes() / 16;
         let is_curable = || room.spare() + loans::lent_bytes() >= bytes + floor;
         let deadline = Instant::now() + RECLAIM_TIME_MAX;
         while room.free() < bytes + floor && is_curable() && Instant::now() < deadline {

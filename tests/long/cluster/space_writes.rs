@@ -308,6 +308,25 @@ fn an_edge_replica_without_room_says_how_much_it_needs() {
 }
 
 #[test]
+fn an_edge_replica_without_room_for_any_entry_follows_once_the_data_is_gone() {
+    needs!(MOUNT);
+    let dir = TempDir::new("room-edge-emptied");
+    let disk = SmallDisk::mount_at(&dir.path().join("edge"), 64 << 20);
+    let source = Node::start(&dir.path().join("source"), &[]);
+    fill(&source, 5);
+    let edge = edge(disk.path(), &source);
+    wait_equal(&edge, &source);
+    write(&source, &insert(60));
+    edge.wait_for_alarms("a snapshot cannot be stored");
+    // Entries stop at an eighth of `FLAG`.
+    leave(disk.path(), 4 << 20);
+    write(&source, "DELETE FROM t");
+    write(&source, "VACUUM");
+    wait_equal(&edge, &source);
+    edge.wait_cleared("edge_stopped");
+}
+
+#[test]
 fn a_scheduled_vacuum_waits_for_room_with_an_alarm() {
     needs!(MOUNT);
     let (disks, mut group) = cluster("room-vacuum", &[DISK_BYTES], &[]);
