@@ -15,7 +15,7 @@ const DELETE_LIMIT: Duration = Duration::from_secs(30);
 /// A stalled node has an alarm, and leaves its disk alone, for so long. One that fills and empties
 /// it in a loop has an alarm too, now and then.
 const ALARM_TIME_MIN: Duration = Duration::from_secs(2);
-/// For jobs to end, and for a node to notice that its clients have left.
+/// For a job to make progress, and for a node to notice that its clients have left.
 const IDLE_LIMIT: Duration = Duration::from_secs(30);
 /// More than so many restarts, or transfers that fill the disk, are a loop.
 const REPEATS_MAX: usize = 2;
@@ -130,7 +130,17 @@ impl World {
             }
         };
         self.nodes.iter().try_for_each(|&at| {
-            retry(IDLE_LIMIT, || check(at)).or_else(|what| {
+            // Backups go on without clients, at a low priority. Their files change meanwhile.
+            let mut seen = (String::new(), Instant::now());
+            let watch = || match check(at) {
+                Err(what) if what != seen.0 => {
+                    seen = (what.clone(), Instant::now());
+                    Err(what)
+                }
+                Err(what) if seen.1.elapsed() < IDLE_LIMIT => Err(what),
+                checked => Ok(checked),
+            };
+            retry(LIMIT, watch).flatten().or_else(|what| {
                 failure("an idle node holds scratch space", what + &self.describe(at))
             })
         })
