@@ -171,16 +171,18 @@ impl World {
         outcome.unwrap_or_else(|it| it)
     }
 
-    /// Waits until no node with room reports a shortage. Also returns one that still does.
+    /// Waits until no node with room reports a shortage, and a short leader has handed over. Also
+    /// returns a node with room that is still short.
     fn await_reclaim(&self) -> (Option<View>, Option<usize>) {
         let is_slow = self.backups.as_ref().is_some_and(|it| it.health == Health::Slow);
         let outcome = retry(if is_slow { SLOW_UPLOAD_LIMIT } else { NOTICE }, || {
             let view = self.view().ok_or((None, None))?;
-            let is_short =
-                |it: &&Seen| self.must_follow(&view, it) && it.has_alarm(&["disk_space"]);
-            match view.nodes.iter().find(is_short).map(|node| node.at) {
-                Some(at) if self.must_take_writes(&view) => Err((Some(view), Some(at))),
-                _ => Ok((Some(view), None)),
+            let short = || view.nodes.iter().filter(|it| it.has_alarm(&["disk_space"]));
+            let with_room = short().find(|it| self.must_follow(&view, it)).map(|it| it.at);
+            let is_pending = with_room.is_some() || short().any(|it| it.at == view.leader);
+            match is_pending && self.must_take_writes(&view) {
+                true => Err((Some(view), with_room)),
+                false => Ok((Some(view), None)),
             }
         });
         outcome.unwrap_or_else(|it| it)
