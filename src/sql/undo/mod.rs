@@ -18,6 +18,7 @@
 //! | `conflicts` | marks the rows that later writes keep from being restored |
 //! | `changes` | restores the rows without conflicts |
 //! | `triggers`, `full_text` | keep full-text tables in step, through their triggers or directly |
+//! | `trial` | chooses between these two ways |
 //! | `script` | rehearses and writes statements, and has the guard that aborts |
 
 mod changes;
@@ -32,6 +33,7 @@ mod renumber;
 mod schema;
 mod script;
 mod staging;
+mod trial;
 mod triggers;
 
 pub use crate::apply::changes::row_journal::Journal;

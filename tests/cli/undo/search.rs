@@ -13,10 +13,26 @@ fn trigger(event: &str, body: &str) -> String {
     format!("CREATE TRIGGER \"{event}\" {event} ON p BEGIN {body}; END")
 }
 
+fn full_set(add: &str, remove: &str) -> String {
+    let update = trigger("AFTER UPDATE", &format!("{remove}; {add}"));
+    [trigger("AFTER INSERT", add), trigger("AFTER DELETE", remove), update].join("; ")
+}
+
+/// Writes three entries, and lists the first and the last.
+fn write_around(shop: &Shop, writes: [&str; 3]) -> String {
+    let [first, _, last] = writes.map(|it| shop.write(&[it]));
+    format!("{first},{last}")
+}
+
 /// The rowids that a search for each of tea, milk and salt finds.
 fn hits(shop: &Shop) -> String {
     let find = |word| shop.texts(&format!("SELECT rowid FROM f WHERE f MATCH '{word}' ORDER BY 1"));
-    ["tea", "milk", "salt"].map(find).join(" ").replace("[[", "").replace("]]", "")
+    ["tea", "milk", "salt"]
+        .map(find)
+        .join(" ")
+        .replace("[[", "")
+        .replace("]]", "")
+        .replace("],[", ",")
 }
 
 #[test]
@@ -66,25 +82,101 @@ fn only_the_statements_of_a_trigger_that_write_a_full_text_table_run() {
 
 #[test]
 fn a_new_rowid_from_an_update_to_the_same_values_is_no_conflict() {
+    let touch = "UPDATE p SET hidden = 0 WHERE id = 1";
+    for is_list in [false, true] {
+        let shop = Shop::start(&[]);
+        shop.write(&[
+            POSTS,
+            "CREATE VIRTUAL TABLE f USING fts5(id UNINDEXED, body)",
+            &full_set("INSERT INTO f VALUES(new.id, new.body)", "DELETE FROM f WHERE id = old.id"),
+            FILL,
+            "CREATE TABLE tags(name); INSERT INTO tags VALUES('hot')",
+        ]);
+        let between = "UPDATE p SET hidden = 1 WHERE id = 2";
+        let entries = match is_list {
+            true => write_around(&shop, [touch, between, "DELETE FROM tags"]),
+            false => shop.write(&[touch, "DELETE FROM tags"]),
+        };
+        shop.write(&["UPDATE p SET body = 'salt' WHERE id = 1"]);
+        shop.assert_undone(&entries, &[]);
+        assert_eq!(shop.node.number("SELECT count(*) FROM tags"), 1);
+        assert_eq!(shop.texts("SELECT * FROM f ORDER BY id"), r#"[[1,"salt"],[2,"milk"]]"#);
+    }
+}
+
+#[test]
+fn rows_get_their_old_rowids_if_triggers_rely_on_assigned_ones() {
+    let add = "INSERT INTO f VALUES(new.body)";
+    let mapped = full_set(
+        &format!("{add}; INSERT INTO map VALUES(new.id, last_insert_rowid())"),
+        "DELETE FROM f WHERE rowid = (SELECT doc FROM map WHERE id = old.id); \
+         DELETE FROM map WHERE id = old.id",
+    );
+    let in_step = format!("{}; {}", trigger("AFTER INSERT", add), trigger("AFTER DELETE", REMOVE));
+    for (triggers, wrong) in [
+        (&mapped, "DELETE FROM p WHERE id = 1"),
+        (&mapped, "UPDATE p SET body = 'salt' WHERE id = 1"),
+        (&in_step, "DELETE FROM p WHERE id = 1"),
+    ] {
+        let shop = Shop::start(&[]);
+        shop.write(&[POSTS, OWN, "CREATE TABLE map(id INTEGER PRIMARY KEY, doc)", triggers, FILL]);
+        let map = shop.texts("SELECT * FROM map");
+        shop.assert_undone(&shop.write(&[wrong]), &[]);
+        assert_eq!(hits(&shop), "1 2 []", "{triggers}: {wrong}");
+        assert_eq!(shop.texts("SELECT * FROM map"), map);
+    }
+}
+
+#[test]
+fn a_list_restores_the_text_of_children_whose_triggers_only_touch_the_parent() {
+    for (touch, source) in [("body = body", "tag"), ("hidden = hidden + 1", "tag_view")] {
+        let shop = Shop::start(&[]);
+        let text = format!("concat(new.body, ' ', (SELECT name FROM {source} WHERE p = new.id))");
+        shop.write(&[
+            POSTS,
+            OWN,
+            "CREATE TABLE tag(p INTEGER PRIMARY KEY, name); CREATE VIEW tag_view AS SELECT * FROM tag",
+            &full_set(&ADD.replace("new.body", &text), REMOVE),
+            &format!(
+                "CREATE TRIGGER untagged AFTER DELETE ON tag BEGIN UPDATE p SET {touch} WHERE id = old.p; END"
+            ),
+            "INSERT INTO tag VALUES(1, 'salt'), (2, 'salt')",
+            FILL,
+        ]);
+        let between = "INSERT INTO p(body) VALUES('more milk')";
+        let entries =
+            write_around(&shop, ["DELETE FROM tag WHERE p = 1", between, "DELETE FROM tag"]);
+        shop.assert_undone(&entries, &[]);
+        assert_eq!(hits(&shop), "1 2,3 1,2", "{touch}");
+    }
+}
+
+#[test]
+fn a_list_goes_back_directly_where_a_full_set_of_triggers_would_miss_something() {
+    let hide = trigger("AFTER UPDATE OF hidden", &format!("{REMOVE} AND new.hidden"));
+    let (insert, delete) = (trigger("AFTER INSERT", ADD), trigger("AFTER DELETE", REMOVE));
+    for wrong in ["UPDATE p SET hidden = 1 WHERE id = 1", "UPDATE f SET body = '' WHERE rowid = 1"]
+    {
+        let shop = Shop::start(&[]);
+        shop.write(&[POSTS, OWN, &insert, &delete, &hide, FILL]);
+        let between = "INSERT INTO p(body) VALUES('salt')";
+        shop.assert_undone(
+            &write_around(&shop, [wrong, between, "DELETE FROM p WHERE id = 2"]),
+            &[],
+        );
+        assert_eq!(hits(&shop), "1 2 3", "{wrong}");
+    }
+}
+
+#[test]
+fn a_list_keeps_a_row_out_of_a_partial_index_that_an_entry_between_has_excluded() {
     let shop = Shop::start(&[]);
-    let (add, remove) =
-        ("INSERT INTO f VALUES(new.id, new.body)", "DELETE FROM f WHERE id = old.id");
-    shop.write(&[
-        POSTS,
-        "CREATE VIRTUAL TABLE f USING fts5(id UNINDEXED, body)",
-        &trigger("AFTER INSERT", add),
-        &trigger("AFTER DELETE", remove),
-        &trigger("AFTER UPDATE", &format!("{remove}; {add}")),
-        FILL,
-        "CREATE TABLE tags(name); INSERT INTO tags VALUES('hot')",
-    ]);
-    let first = shop.write(&["UPDATE p SET hidden = 0 WHERE id = 1"]);
-    shop.write(&["UPDATE p SET hidden = 1 WHERE id = 2"]);
-    let second = shop.write(&["DELETE FROM tags"]);
-    shop.write(&["UPDATE p SET body = 'salt' WHERE id = 1"]);
-    shop.assert_undone(&format!("{first},{second}"), &[]);
-    assert_eq!(shop.node.number("SELECT count(*) FROM tags"), 1);
-    assert_eq!(hits(&shop), "[] 4 5");
+    let add = "INSERT INTO f(rowid, body) SELECT new.id, new.body WHERE NOT new.hidden";
+    shop.write(&[POSTS, OWN, &full_set(add, REMOVE), FILL]);
+    let [wrong, between] = [1, 2].map(|it| format!("UPDATE p SET hidden = {it} WHERE id = 1"));
+    shop.assert_undone(&write_around(&shop, [&wrong, &between, "DELETE FROM p"]), &[]);
+    assert_eq!(shop.texts("SELECT hidden FROM p ORDER BY id"), "[[2],[0]]");
+    assert_eq!(hits(&shop), "[] 2 []");
 }
 
 #[test]
