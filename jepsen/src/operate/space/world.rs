@@ -41,6 +41,8 @@ const ABSENCE: Duration = Duration::from_secs(4);
 const DISK_POLL: Duration = Duration::from_millis(1500);
 /// How long calls go on failing after the first.
 const FAULT_TIME: Duration = Duration::from_secs(1);
+/// A node that a failed sync ends does so within this time.
+const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The file systems other than tmpfs, and the commands that make them.
 const IMAGES: [(Step, &[&str]); 2] =
@@ -349,7 +351,7 @@ impl World {
             // A failed sync is never tried again, so the node may end, and its supervisor starts it.
             if fired.is_ok()
                 && fault.call == "sync"
-                && self.machines[at].wait_exit(FAULT_TIME).is_some()
+                && self.machines[at].wait_exit(EXIT_LIMIT).is_some()
             {
                 self.start(at);
             }
