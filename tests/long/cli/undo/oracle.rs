@@ -9,9 +9,9 @@
 //! unique index, and some change the schema after the wrong entries.
 
 use super::indexes::Index;
-use crate::support::group::Group;
+use crate::support::group::{Group, LIMIT};
 use crate::support::undo::{Outcome, post, run};
-use crate::support::{Node, Rng, Settings, TempDir, seeds};
+use crate::support::{Node, Rng, Settings, TempDir, poll, seeds};
 use rusqlite::Connection;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,13 +96,16 @@ impl<'a> Play<'a> {
         [&self.actual, &self.wanted].iter().for_each(|it| it.execute_batch(stock).unwrap());
         match self.rng.below(4) {
             0 => self.send("/db/load", sql),
-            1 => {
+            // In the mode `concurrent`, it may conflict with the undo.
+            1 => poll("a transaction without a conflict", LIMIT, || {
                 let begun = post(self.node(), "/db/transactions", "");
                 let route = format!("/db/transactions/{}", begun["transaction"].as_str().unwrap());
                 let answer = self.send(&route, sql);
-                post(self.node(), &format!("{route}/commit"), "");
-                answer
-            }
+                let mut client = self.node().client().with_timeout(LIMIT);
+                let reply = client.post(&format!("{route}/commit"), "").expect("an answer");
+                assert!([200, 409].contains(&reply.status), "{}", reply.text());
+                (reply.status == 200).then_some(answer)
+            }),
             _ => self.send("/db/execute", sql),
         }
     }
@@ -405,7 +408,7 @@ fn no_later_write_is_reverted_silently() {
             .with_nodes(3, &["-auto-backup", &source]);
         let url = format!("127.0.0.1:{}", group.node(1).port());
         let back_up = || {
-            crate::support::poll("a backup", crate::support::group::LIMIT, || {
+            poll("a backup", LIMIT, || {
                 group.node(0).client().post("/backups", "").ok().filter(|it| it.status == 200)
             })
         };
