@@ -27,6 +27,11 @@ INTENDED = {
         "test": r"6\.2\.\d+",
         "sqlite": "SQL logic error",
     },
+    "With SQLITE_DEBUG, FTS3 has commands for its tests. The SQLite for the comparison is compiled without it.": {
+        "kind": "no error",
+        "sql": r"\s*INSERT INTO \w+\(\w+\) VALUES\('(nodesize|test-no-incr-doclist)=\d+'\)\W*",
+        "sqlite": "SQL logic error",
+    },
     "FTS5 counts the pages that one connection has read, and a node has several connections.": {
         "kind": "other rows",
         "sql": r".* MATCH '\*reads'\W*",
