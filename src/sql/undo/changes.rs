@@ -7,11 +7,13 @@ use super::plan::Plan;
 use super::schema::{Object, Reference, Schema};
 use super::script::Script;
 use super::staging::{DELETED, INSERTED, Staged, UPDATED, sequence};
-use super::{Aside, NAMED_MAX, Options, UndoError, full_text, list, renumber, triggers};
+use super::triggers::{self, Rowids};
+use super::{Aside, NAMED_MAX, Options, UndoError, full_text, list, renumber};
 use crate::language::quote::{identifier, literal};
 use crate::language::tokens::{self, Tokens};
 use crate::limits::COLUMNS_MAX;
 use crate::sqlite::Connection;
+use crate::table_info;
 use ferrolite_base::command::ValueRef;
 use std::collections::BTreeSet;
 
@@ -152,9 +154,14 @@ pub(super) fn restore(
     let triggers =
         Vec::from_iter(live.0.iter().filter(|it| it.kind == "trigger" && is_restored(&it.table)));
     let drop = |it: &Object| format!("DROP TRIGGER main.{}", identifier(&it.name));
-    let fired = Vec::from_iter(
-        triggers.iter().filter_map(|it| Some((*it, triggers::reduced(it, triggered)?))),
-    );
+    let mut aligned = Vec::from_iter(triggered.iter().filter_map(|it| live.table(it)));
+    aligned.retain(|it| triggers::rowids(&live, it) == Rowids::Ignored);
+    let mut fired = Vec::new();
+    for trigger in &triggers {
+        let has_rowids = table_info::has_rowids(&script.live, &trigger.table)?;
+        let sql = triggers::reduced(trigger, triggered, if has_rowids { &aligned } else { &[] });
+        fired.extend(sql.map(|sql| (*trigger, sql)));
+    }
     script
         .comment("The rows above include the effects of triggers, except on full-text tables.")?;
     script.add_all(triggers.iter().map(|it| drop(it)))?;

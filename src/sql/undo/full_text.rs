@@ -29,6 +29,10 @@ pub(super) fn references(
     for index in indexes.filter(|it| !triggered.contains(&it.name.as_str())) {
         let own = Table::read(past, index)?;
         let child = identifier(&index.name);
+        // Where triggers have recorded the rowid, a new one would be unknown there.
+        let is_recorded = triggers::writers(live, &index.name)
+            .any(|it| triggers::names(&it.sql, "last_insert_rowid"));
+        let rowid = own.columns.first().filter(|_| !is_recorded);
         let mut links = Vec::new();
         for parent in triggers::writers(live, &index.name).filter_map(|it| before.table(&it.table))
         {
@@ -47,15 +51,13 @@ pub(super) fn references(
                 past.query_integer(&sql).is_ok_and(|it| it == Some(1))
             };
             // The rowid comes last, because one that SQLite has assigned often looks like the id.
-            links.extend(own.columns[1..].iter().chain(&own.columns[..1]).find(has_ids).map(
-                |it| Reference {
-                    child: index.name.clone(),
-                    columns: vec![it.name.clone()],
-                    parent: parent.name.clone(),
-                    targets: vec![id.clone()],
-                    is_to_rowid: true,
-                },
-            ));
+            links.extend(own.columns[1..].iter().chain(rowid).find(has_ids).map(|it| Reference {
+                child: index.name.clone(),
+                columns: vec![it.name.clone()],
+                parent: parent.name.clone(),
+                targets: vec![id.clone()],
+                is_to_rowid: true,
+            }));
         }
         // An index of several tables has ids of each.
         found.extend(links.pop().filter(|last| links.iter().all(|it| it.parent == last.parent)));
@@ -118,13 +120,14 @@ pub(super) fn begin(
     };
     let is_dropped =
         members.as_ref().is_some_and(|it| it.definition_change != DefinitionChange::Kept);
+    let rebuild = format!("INSERT INTO main.{name}({name}) VALUES('rebuild')");
+    let rebuilt = format!("{}: rebuild the full-text index", index.name);
     // A view chooses its rows itself.
     if live.table(&sizes).and(live.table(&content)).is_none()
         || staged.is_some() && id_at.is_none()
-        || (staged.is_none() || is_dropped) && was_complete()
+        || is_dropped && was_complete()
     {
-        let rebuild = format!("INSERT INTO main.{name}({name}) VALUES('rebuild')");
-        return Ok(Some((vec![rebuild], format!("{}: rebuild the full-text index", index.name))));
+        return Ok(Some((vec![rebuild], rebuilt)));
     }
 
     // `staged` is the rowid of a staged row, and `now` its id in the table.
@@ -138,6 +141,19 @@ pub(super) fn begin(
         })?;
     }
     inserts.flush(script)?;
+    // The entries may have spoiled any text, but the rows that others have left out stay out.
+    if staged.is_none() && was_complete() {
+        // The table keeps the rows that the entries have added.
+        script.add(&format!("DELETE FROM {rows} WHERE NOT wanted"))?;
+        script.add(&format!(
+            "INSERT OR IGNORE INTO {rows}(id, wanted) SELECT {id}, 0 FROM {source} WHERE NOT {}",
+            is_member(&id)
+        ))?;
+        let unwanted =
+            format!("SELECT id FROM {rows} AS r WHERE NOT wanted AND {}", is_member("r.id"));
+        let remove = format!("DELETE FROM main.{name} WHERE rowid IN ({unwanted})");
+        return Ok(Some((vec![rebuild, remove], rebuilt)));
+    }
     let mut sources = vec![format!("{source} WHERE {id} = r.id")];
     if let Some((staged, at)) = staged.zip(id_at) {
         let staging = &staged.staging;

@@ -7,7 +7,7 @@
 
 use super::history::History;
 use super::schema::{Object, Schema, Storage};
-use super::triggers::{Rowids, are_balanced, follows, misses_rows, rowids, writers};
+use super::triggers::{Rowids, are_balanced, follows, misses_rows, repeated, rowids, writers};
 use super::{Comparison, Journal, Report, State, UndoError, open};
 use crate::apply::changes::row_journal::Cell;
 use crate::language::quote::{identifier, literal};
@@ -38,7 +38,9 @@ impl Comparison {
         let mut sources = updated
             .filter(|name| writers(schema, index).any(|it| it.table.eq_ignore_ascii_case(name)));
         let content = format!("{index}_content");
-        sources.any(|it| doubles || is_old && history.has_written_without(false, &content, &[it]))
+        let overwrites =
+            |it| history.has_written_without(false, &content, &repeated(schema, index, it));
+        sources.any(|it| doubles || is_old && overwrites(it))
     }
 
     /// Sets `direct`, by a trial on a copy of the state `after` the entries.
@@ -56,7 +58,7 @@ impl Comparison {
         let has_triggers = |schema: &Schema, index: &Object| {
             writers(schema, &index.name).any(|it| is_restored(&it.table))
         };
-        let may_restore = |index: &Object| match rowids(&later, &index.name) {
+        let may_restore = |index: &Object| match rowids(&later, index) {
             Rowids::Assigned => false,
             Rowids::Set => has_triggers(&later, index),
             // Even an update to the same values moves rows, and that needs no undo.
@@ -116,7 +118,7 @@ impl Comparison {
     ) -> Result<bool, SqliteError> {
         let Comparison { past, plan, .. } = self;
         let name = &index.name;
-        let with_rowids = rowids(schema, name) != Rowids::Ignored;
+        let with_rowids = rowids(schema, index) != Rowids::Ignored;
         let content = |state, schema| fingerprint(state, schema, index, with_rowids);
         let sources = Vec::from_iter(writers(schema, name).map(|it| it.table.as_str()));
         let shadows = ["content", "docsize"].map(|it| format!("{name}_{it}"));
@@ -126,9 +128,8 @@ impl Comparison {
         }
         // What the entries between the listed ones have written stays, so the right content is
         // unknown. Triggers are trusted only if they see all that the undo changes.
-        let mut restored = plan.tables.iter().filter(|it| it.table.name != *name);
         if shadows.iter().any(|it| history.has_written_without(true, it, &sources))
-            || restored.any(|it| misses_rows(schema, name, it))
+            || misses_rows(schema, name, &plan.tables)
         {
             return Ok(false);
         }

@@ -1,7 +1,8 @@
 //! Reads from the definitions of triggers how they write a full-text table.
 
 use super::difference::Difference;
-use super::schema::{Object, Schema};
+use super::schema::{Object, Schema, Storage};
+use crate::language::quote::identifier;
 use crate::language::tokens::{Token, Tokens};
 use std::collections::BTreeMap;
 
@@ -45,60 +46,121 @@ fn fires_on(trigger: &Object, event: &str) -> bool {
 }
 
 /// The definition of a trigger with only its writes to these tables, if it has any.
-pub(super) fn reduced(trigger: &Object, tables: &[&str]) -> Option<String> {
-    let (head, mut statements) = parts(&trigger.sql);
-    statements.retain(|it| tables.iter().any(|name| name.eq_ignore_ascii_case(&it.0)));
-    let body = String::from_iter(statements.iter().map(|it| it.1));
+///
+/// A row that it adds to one of the tables `aligned` gets the rowid of its source, if that is free:
+/// an application may join on rowids that have always been assigned in step.
+pub(super) fn reduced(trigger: &Object, tables: &[&str], aligned: &[&Object]) -> Option<String> {
+    let (head, statements) = parts(&trigger.sql);
+    let mut body = String::new();
+    for (table, sql) in statements {
+        if tables.iter().any(|it| it.eq_ignore_ascii_case(&table)) {
+            body += sql;
+        }
+        let adds = assigns_rowid(sql, &table) && !fires_on(trigger, "delete");
+        if let Some(index) = aligned.iter().find(|it| adds && it.name.eq_ignore_ascii_case(&table))
+        {
+            // FTS3 and FTS4 ignore an update of the rowid under that name.
+            let rowid = if index.module().as_deref() == Some("fts5") { "rowid" } else { "docid" };
+            let table = identifier(&table);
+            body += &format!(
+                " UPDATE {table} SET {rowid} = new._rowid_ WHERE rowid = last_insert_rowid() \
+                 AND changes() = 1 AND NOT EXISTS (SELECT 1 FROM {table} WHERE rowid = new._rowid_);"
+            );
+        }
+    }
     (!body.is_empty()).then(|| format!("{head}{body} END"))
 }
 
-fn names(sql: &str, name: &str) -> bool {
+pub(super) fn names(sql: &str, name: &str) -> bool {
     Tokens::new(sql).any(|it| it.name().eq_ignore_ascii_case(name))
 }
 
-fn names_rowid(sql: &str) -> bool {
-    ["rowid", "_rowid_", "oid", "docid", "last_insert_rowid"].iter().any(|it| names(sql, it))
+fn is_rowid(name: &str) -> bool {
+    let all = ["rowid", "_rowid_", "oid", "docid", "last_insert_rowid"];
+    all.iter().any(|it| it.eq_ignore_ascii_case(name))
+}
+
+fn is_insert(sql: &str) -> bool {
+    Tokens::new(sql).take(1).any(|it| it.is("insert") || it.is("replace"))
+}
+
+/// Whether a write to this full-text table adds a row, and leaves its rowid to SQLite.
+fn assigns_rowid(sql: &str, index: &str) -> bool {
+    let target = Tokens::new(sql).skip_while(|it| !it.is("into")).skip(2);
+    let mut columns = target.take_while(|it| !["values", "select"].iter().any(|end| it.is(end)));
+    // The column with the name of the table takes commands.
+    is_insert(sql)
+        && !columns.any(|it| is_rowid(&it.name()) || it.name().eq_ignore_ascii_case(index))
 }
 
 /// What the rowids of a full-text table mean to the triggers that write it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rowids {
-    /// They name none, so a row may move to another one.
+    /// They find rows by a column, so a row may move to another rowid.
     Ignored,
     Set,
     /// They rely on those that SQLite assigns, and so cannot give a row its old one.
     Assigned,
 }
 
-pub(super) fn rowids(schema: &Schema, index: &str) -> Rowids {
-    let mut statements = writers(schema, index).flat_map(|it| parts(&it.sql).1);
-    let assigns = |(table, sql): (String, &str)| {
-        let inserts = Tokens::new(sql).take(1).any(|it| it.is("insert") || it.is("replace"));
-        inserts && table.eq_ignore_ascii_case(index) && !names_rowid(sql)
+pub(super) fn rowids(schema: &Schema, index: &Object) -> Rowids {
+    let statements = Vec::from_iter(writers(schema, &index.name).flat_map(|it| parts(&it.sql).1));
+    let is_own = |table: &str| table.eq_ignore_ascii_case(&index.name);
+    let assigns = |(table, sql): &(String, &str)| is_own(table) && assigns_rowid(sql, table);
+    let relies = |write: &(String, &str)| {
+        let words = Vec::from_iter(Tokens::new(write.1).map(|it| it.name().to_ascii_lowercase()));
+        let is_of_source = |it: &[String]| matches!((&*it[0], &*it[1]), ("old" | "new", "."));
+        // A write that selects its rowids from the table itself works with any.
+        let selects = |it: &[String]| is_rowid(&it[0]) && it[1] == "from" && is_own(&it[2]);
+        words.windows(3).any(|it| is_rowid(&it[2]) && !is_of_source(it))
+            && !assigns(write)
+            && !(is_own(&write.0) && words.windows(3).any(selects))
     };
-    match writers(schema, index).any(|it| names_rowid(&it.sql)) {
+    // Without its own content, only the rowid links a row to anything.
+    let matter = index.storage() != Storage::FullText || statements.iter().any(relies);
+    match matter {
         false => Rowids::Ignored,
-        true if statements.any(assigns) => Rowids::Assigned,
+        true if statements.iter().any(assigns) => Rowids::Assigned,
         true => Rowids::Set,
     }
 }
 
-/// Whether the triggers fill a full-text table from the table of this difference, also through
-/// views, but would not fire for all of its rows.
-pub(super) fn misses_rows(schema: &Schema, index: &str, difference: &Difference) -> bool {
-    let table = &difference.table.name;
-    let mut texts = Vec::from_iter(writers(schema, index).filter_map(|it| reduced(it, &[index])));
+/// Gives a test of whether these triggers name a table in their writes to `index`, or a view of it.
+fn reads<'a>(
+    schema: &Schema,
+    index: &str,
+    triggers: impl Iterator<Item = &'a Object>,
+) -> impl Fn(&str) -> bool {
+    let mut texts = Vec::from_iter(triggers.filter_map(|it| reduced(it, &[index], &[])));
     let is_read = |texts: &[String], name: &str| texts.iter().any(|sql| names(sql, name));
     let views = || schema.0.iter().filter(|it| it.kind == "view");
     while let Some(view) = views().find(|it| !texts.contains(&it.sql) && is_read(&texts, &it.name))
     {
         texts.push(view.sql.clone());
     }
-    let fires = |event: &str| {
-        writers(schema, index).any(|it| it.table.eq_ignore_ascii_case(table) && fires_on(it, event))
-    };
-    let sees_updates = difference.updated == 0 || fires("update");
-    is_read(&texts, table) && !(fires("insert") && fires("delete") && sees_updates)
+    move |table| is_read(&texts, table)
+}
+
+/// The tables whose writes to a full-text table survive if a row of `table` is inserted again:
+/// itself, and those that its triggers then read.
+pub(super) fn repeated<'a>(schema: &'a Schema, index: &'a str, table: &'a str) -> Vec<&'a str> {
+    let own = writers(schema, index).filter(|it| it.table.eq_ignore_ascii_case(table));
+    let is_read = reads(schema, index, own.filter(|it| fires_on(it, "insert")));
+    let others = writers(schema, index).map(|it| it.table.as_str());
+    others.filter(|it| is_read(it)).chain([table]).collect()
+}
+
+/// Whether the triggers fill a full-text table from another restored table, also through views,
+/// but would not fire for all of its rows.
+pub(super) fn misses_rows(schema: &Schema, index: &str, restored: &[Difference]) -> bool {
+    let is_read = reads(schema, index, writers(schema, index));
+    restored.iter().filter(|it| it.table.name != index).any(|difference| {
+        let table = &difference.table.name;
+        let own = || writers(schema, index).filter(|it| it.table.eq_ignore_ascii_case(table));
+        let fires = |event: &str| own().any(|it| fires_on(it, event));
+        let sees_updates = difference.updated == 0 || fires("update");
+        is_read(table) && !(fires("insert") && fires("delete") && sees_updates)
+    })
 }
 
 /// Whether the triggers for the update of any columns add as many rows as they remove. Otherwise

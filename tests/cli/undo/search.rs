@@ -40,9 +40,7 @@ fn several_inserts_and_swapped_unique_values_go_back_at_old_feature_levels_too()
     let remove = "INSERT INTO f(f, rowid, body) VALUES('delete', old.id, old.body)";
     for flags in [&[][..], &["-feature-level-max=6"], &["-feature-level-max=5"]] {
         let shop = Shop::start(flags);
-        let update = trigger("AFTER UPDATE", &format!("{remove}; {ADD}"));
-        let (insert, delete) = (trigger("AFTER INSERT", ADD), trigger("AFTER DELETE", remove));
-        shop.write(&[POSTS, EXTERNAL, &insert, &delete, &update, FILL]);
+        shop.write(&[POSTS, EXTERNAL, &full_set(ADD, remove), FILL]);
         for wrong in [
             "INSERT INTO p(body) VALUES('salt'), ('salt tea'), ('salt milk')",
             "UPDATE p SET body = id; UPDATE p SET body = iif(id = 1, 'milk', 'tea')",
@@ -104,14 +102,31 @@ fn a_new_rowid_from_an_update_to_the_same_values_is_no_conflict() {
     }
 }
 
+const MAP: &str = "CREATE TABLE map(id INTEGER PRIMARY KEY REFERENCES p, doc)";
+
+/// Triggers that record the assigned rowids in `map`.
+fn mapped() -> String {
+    full_set(
+        "INSERT INTO f VALUES(new.body); INSERT INTO map VALUES(new.id, last_insert_rowid())",
+        "DELETE FROM f WHERE rowid = (SELECT doc FROM map WHERE id = old.id); \
+         DELETE FROM map WHERE id = old.id",
+    )
+}
+
+#[test]
+fn a_rowid_that_triggers_have_recorded_is_not_renumbered() {
+    let shop = Shop::start(&[]);
+    shop.write(&[POSTS, OWN, MAP, &mapped(), FILL]);
+    let [wrong, _] =
+        ["DELETE FROM p", "INSERT INTO p(body) VALUES('salt')"].map(|it| shop.write(&[it]));
+    shop.assert_refused(&wrong, &["-renumber"], "f: the row with rowid = 1");
+    assert_eq!(hits(&shop), "[] [] 1");
+}
+
 #[test]
 fn rows_get_their_old_rowids_if_triggers_rely_on_assigned_ones() {
     let add = "INSERT INTO f VALUES(new.body)";
-    let mapped = full_set(
-        &format!("{add}; INSERT INTO map VALUES(new.id, last_insert_rowid())"),
-        "DELETE FROM f WHERE rowid = (SELECT doc FROM map WHERE id = old.id); \
-         DELETE FROM map WHERE id = old.id",
-    );
+    let mapped = mapped();
     let in_step = format!("{}; {}", trigger("AFTER INSERT", add), trigger("AFTER DELETE", REMOVE));
     for (triggers, wrong) in [
         (&mapped, "DELETE FROM p WHERE id = 1"),
@@ -119,12 +134,136 @@ fn rows_get_their_old_rowids_if_triggers_rely_on_assigned_ones() {
         (&in_step, "DELETE FROM p WHERE id = 1"),
     ] {
         let shop = Shop::start(&[]);
-        shop.write(&[POSTS, OWN, "CREATE TABLE map(id INTEGER PRIMARY KEY, doc)", triggers, FILL]);
+        shop.write(&[POSTS, OWN, MAP, triggers, FILL]);
         let map = shop.texts("SELECT * FROM map");
         shop.assert_undone(&shop.write(&[wrong]), &[]);
         assert_eq!(hits(&shop), "1 2 []", "{triggers}: {wrong}");
         assert_eq!(shop.texts("SELECT * FROM map"), map);
     }
+}
+
+/// Triggers for `f(key, body)` that leave its rowids to SQLite, and update rows in place.
+fn keyed_by(key: &str) -> String {
+    let [old, new] = ["old", "new"].map(|row| key.replace('#', row));
+    [
+        trigger(
+            "AFTER INSERT",
+            &format!("INSERT INTO f SELECT {new}, new.body WHERE new.body <> ''"),
+        ),
+        trigger("AFTER DELETE", &format!("DELETE FROM f WHERE key = {old}")),
+        trigger("AFTER UPDATE", &format!("UPDATE f SET body = new.body WHERE key = {old}")),
+    ]
+    .join("; ")
+}
+
+#[test]
+fn assigned_rowids_stay_in_step_with_the_source_although_no_trigger_names_them() {
+    for (posts, module, flags) in [
+        (POSTS, "fts5", &[][..]),
+        ("CREATE TABLE p(body)", "fts4", &[]),
+        ("CREATE TABLE p(body PRIMARY KEY)", "fts5", &["-feature-level-max=5"]),
+    ] {
+        let shop = Shop::start(flags);
+        let index = format!("CREATE VIRTUAL TABLE f USING {module}(key, body)");
+        shop.write(&[posts, &index, &keyed_by("length(#.body)"), FILL]);
+        let wrong = shop.write(&["DELETE FROM p WHERE rowid = 1"]);
+        shop.write(&["INSERT INTO p(body) VALUES('more salt')"]);
+        shop.assert_undone(&wrong, &[]);
+        assert_eq!(hits(&shop), "1 2 3", "{posts}");
+    }
+}
+
+#[test]
+fn a_key_that_triggers_derive_from_the_id_follows_a_new_id() {
+    let shop = Shop::start(&[]);
+    let index = "CREATE VIRTUAL TABLE f USING fts5(key UNINDEXED, body)";
+    shop.write(&[POSTS, index, &keyed_by("'/posts/' || #.rowid"), FILL]);
+    shop.write(&["INSERT INTO p(body) VALUES('')"]);
+    let [wrong, _] =
+        ["DELETE FROM p", "INSERT INTO p(body) VALUES('salt')"].map(|it| shop.write(&[it]));
+    shop.assert_undone(&wrong, &["-renumber"]);
+    assert_eq!(
+        shop.texts("SELECT rowid, * FROM f ORDER BY 1"),
+        r#"[[1,"/posts/1","salt"],[2,"/posts/2","milk"],[4,"/posts/4","tea"]]"#
+    );
+}
+
+#[test]
+fn a_rowid_that_only_the_full_text_table_has_reused_is_no_conflict() {
+    for posts in [
+        "CREATE TABLE p(id INTEGER PRIMARY KEY AUTOINCREMENT, body)",
+        "CREATE TABLE p(body PRIMARY KEY) WITHOUT ROWID",
+    ] {
+        let shop = Shop::start(&[]);
+        let index = "CREATE VIRTUAL TABLE f USING fts5(key UNINDEXED, body)";
+        shop.write(&[posts, index, &keyed_by("upper(#.body)"), FILL]);
+        let [wrong, _] =
+            ["DELETE FROM p", "INSERT INTO p(body) VALUES('salt')"].map(|it| shop.write(&[it]));
+        shop.assert_undone(&wrong, &[]);
+        assert_eq!(shop.texts("SELECT key FROM f ORDER BY 1"), r#"[["MILK"],["SALT"],["TEA"]]"#);
+    }
+}
+
+#[test]
+fn triggers_that_only_pass_a_rowid_on_may_move_rows() {
+    for (add, remove) in [
+        (
+            "INSERT INTO f VALUES(new.id, new.body)",
+            "DELETE FROM f WHERE rowid IN (SELECT rowid FROM f WHERE id = old.id)",
+        ),
+        (
+            "INSERT INTO f SELECT id, body FROM p WHERE rowid = new.rowid",
+            "DELETE FROM f WHERE id = old.rowid",
+        ),
+    ] {
+        let shop = Shop::start(&[]);
+        let index = "CREATE VIRTUAL TABLE f USING fts5(id UNINDEXED, body)";
+        shop.write(&[POSTS, index, &full_set(add, remove), FILL]);
+        let wrong = shop.write(&["UPDATE p SET body = 'salt' WHERE id = 1"]);
+        shop.write(&["UPDATE p SET hidden = 0 WHERE id = 2; UPDATE p SET hidden = 0 WHERE id = 1"]);
+        shop.assert_undone(&wrong, &[]);
+        assert_eq!(shop.texts("SELECT * FROM f ORDER BY id"), r#"[[1,"tea"],[2,"milk"]]"#);
+    }
+}
+
+#[test]
+fn a_restored_row_gets_the_present_text_of_a_table_that_its_trigger_reads() {
+    let shop = Shop::start(&[]);
+    let add = "INSERT INTO f(rowid, body, author) SELECT new.id, new.body, name FROM author";
+    shop.write(&[
+        POSTS,
+        "CREATE TABLE author(name); INSERT INTO author VALUES('rice')",
+        "CREATE VIRTUAL TABLE f USING fts5(body, author)",
+        &full_set(add, REMOVE),
+        "CREATE TRIGGER renamed AFTER UPDATE ON author BEGIN UPDATE f SET author = new.name; END",
+        FILL,
+    ]);
+    let between = "UPDATE author SET name = 'salt'";
+    let writes = ["DELETE FROM p WHERE id = 2", between, "UPDATE p SET body = 'none'"];
+    shop.assert_undone(&write_around(&shop, writes), &[]);
+    assert_eq!(hits(&shop), "1 2 1,2");
+}
+
+#[test]
+fn a_rebuild_leaves_out_a_row_that_another_entry_has_excluded() {
+    let shop = Shop::start(&[]);
+    let add = "INSERT INTO f(rowid, body) SELECT new.id, new.body WHERE NOT new.hidden";
+    let remove =
+        "INSERT INTO f(f, rowid, body) SELECT 'delete', old.id, old.body WHERE NOT old.hidden";
+    shop.write(&[POSTS, EXTERNAL, &full_set(add, remove), FILL]);
+    let wrong = shop.write(&["DELETE FROM f WHERE rowid = 1"]);
+    shop.write(&["UPDATE p SET hidden = 1 WHERE id = 2"]);
+    shop.assert_undone(&wrong, &[]);
+    assert_eq!(hits(&shop), "1 [] []");
+}
+
+#[test]
+fn an_index_keeps_the_new_rows_of_an_excepted_table() {
+    let shop = Shop::start(&[]);
+    shop.write(&[POSTS, EXTERNAL, &trigger("AFTER INSERT", ADD), FILL, "CREATE TABLE other(n)"]);
+    let wrong = shop.write(&["INSERT INTO p(body) VALUES('salt'); INSERT INTO other VALUES(1)"]);
+    shop.assert_undone(&wrong, &["-except", "p"]);
+    assert_eq!(hits(&shop), "1 2 3");
 }
 
 #[test]
@@ -217,9 +356,9 @@ fn options_are_read_as_sqlite_reads_them() {
 fn a_list_of_inserts_leaves_an_index_without_a_trigger_for_deletions() {
     let shop = Shop::start(&[]);
     shop.write(&[POSTS, EXTERNAL, &trigger("AFTER INSERT", ADD)]);
-    let [first, _, last] = ["salt", "tea", "salt milk"]
-        .map(|it| shop.write(&[&format!("INSERT INTO p(body) VALUES('{it}')")]));
-    shop.assert_undone(&format!("{first},{last}"), &[]);
+    let inserts =
+        ["salt", "tea", "salt milk"].map(|it| format!("INSERT INTO p(body) VALUES('{it}')"));
+    shop.assert_undone(&write_around(&shop, inserts.each_ref().map(String::as_str)), &[]);
     assert_eq!(hits(&shop), "2 [] []");
 }
 
