@@ -139,7 +139,6 @@ impl Front {
     }
 
     /// The same front with transactions, Hrana and edge replicas.
-    #[doc(hidden)]
     pub fn with_streams(
         self,
         streams: Arc<Streams>,

@@ -97,7 +97,6 @@ impl Https {
         self.server.days_left()
     }
 
-    #[doc(hidden)]
     pub fn expiry_alarm(&self) -> Option<String> {
         self.server.first_to_expire().alarm()
     }

@@ -76,5 +76,4 @@ mod streams;
 
 pub use front::Front;
 pub use streams::Streams;
-#[doc(hidden)]
 pub use streams::fuzz_hrana;

@@ -4,7 +4,6 @@
 //! of a node without the service. Hrana is libSQL's protocol, an *activity* is a running statement
 //! or transaction, and an *edge replica* is a node outside Raft, with an *outbox* for writes.
 
-#[doc(hidden)]
 pub use crate::released::router::{Route as ReleasedRoute, find as released_find};
 
 use crate::engine::HeadView;

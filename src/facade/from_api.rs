@@ -1,10 +1,8 @@
 //! The released items of `ferrolite-api`.
 
 pub mod http {
-    #[doc(hidden)]
     pub use crate::json;
     pub use crate::released::front::Front;
-    #[doc(hidden)]
     pub use ferrolite_api::fuzz_hrana;
     pub mod engine {
         pub use ferrolite_api::engine::{
@@ -20,7 +18,6 @@ pub mod http {
                 HEAD_BYTES_MAX, HEADERS_MAX, LINGER_BYTES_MAX, REFUSALS_MAX, SCRATCH_BYTES_MAX,
                 TRAILER_BYTES_MAX, WORKER_STACK_BYTES,
             };
-            #[doc(hidden)]
             pub use ferrolite_api::engine::config::{
                 DISK_LOOK_BYTES, TURN_READS_MAX, TURN_REQUESTS_MAX,
             };

@@ -5,7 +5,6 @@ pub mod auth {
         AccessControl, AccessDecision as Verdict, CREDENTIAL_BYTES_MAX, Callers, CredentialFile,
         Credentials, FileError, Operation, Origin, OwnUser, ReleasedPermission as Permission,
     };
-    #[doc(hidden)]
     pub mod hash_command {
         pub use crate::cli::hash_password::run;
         pub use crate::released::cli::HASH_PASSWORD_USAGE as USAGE;
@@ -13,7 +12,6 @@ pub mod auth {
 }
 
 pub mod command {
-    #[doc(hidden)]
     pub use ferrolite_base::command::Told;
     pub use ferrolite_base::command::{
         Action, Batch, BatchResult, Code, Column, Command, Condition, DecodeError, Description,
@@ -75,7 +73,6 @@ pub mod config {
         };
     }
     pub mod command_line {
-        #[doc(hidden)]
         pub use crate::released::cli::run;
         pub use ferrolite_base::config::command_line::{FAILED, MISUSED, print, split_flag};
     }
@@ -102,7 +99,6 @@ pub mod sys {
             BACKUPS, LARGE_BODIES, LARGE_BODY_BYTES, LARGE_READS, LARGE_RESULT_BYTES,
             LARGE_RESULTS, LARGE_RESULTS_MAX, LOADS,
         };
-        #[doc(hidden)]
         pub use ferrolite_base::sys::admission::{Room, RoomTaken, TURN_WAIT_MAX, Turn, Turnstile};
     }
     pub mod cancel {
@@ -120,7 +116,6 @@ pub mod sys {
         }
         pub mod memory {
             pub use ferrolite_base::sys::machine::memory::release;
-            #[doc(hidden)]
             pub use ferrolite_base::sys::machine::memory::release_code;
         }
         pub mod process {
@@ -280,7 +275,6 @@ pub mod tls {
         Connector, HttpsServer, NodeCertificates, NodeTls, Reminder, Session, check_authorities,
     };
     pub mod digest {
-        #[doc(hidden)]
         pub use ferrolite_base::tls::digest::hex;
         pub use ferrolite_base::tls::digest::{hmac_sha256, md5, sha256, sign_rs256};
     }

@@ -11,14 +11,12 @@ pub mod cluster {
         };
     }
     pub mod disco {
-        #[doc(hidden)]
         pub use ferrolite_replica::cluster::disco::Source;
         pub use ferrolite_replica::cluster::disco::{Fixed, open};
         pub mod lan {
             pub use ferrolite_replica::cluster::disco::lan::{Lan, addresses, own_address};
         }
         pub mod registry {
-            #[doc(hidden)]
             pub use ferrolite_replica::cluster::disco::registry::Place;
             pub use ferrolite_replica::cluster::disco::registry::{
                 Entry, Key, REGISTER_INTERVAL, REPORT_INTERVAL, REQUEST_TIME_MAX, Record, Registry,
@@ -36,7 +34,6 @@ pub mod cluster {
             Peers, PeersError, RECOVERY_DIR, find,
         };
     }
-    #[doc(hidden)]
     pub mod place {
         pub use ferrolite_replica::cluster::place::{LOOK_INTERVAL, Watch, find};
     }
@@ -53,7 +50,6 @@ pub mod coordinator {
         WriteDone, Written, has_magic, is_database, is_joined_database, is_joined_text,
         script_steps, split_statements, unpacked_start,
     };
-    #[doc(hidden)]
     pub use ferrolite_replica::coordinator::{Level, ReadOptions};
     pub mod admin {
         pub use ferrolite_replica::coordinator::admin::{AdminDone, AdminOptions, ServeAdmin};
@@ -74,7 +70,6 @@ pub mod coordinator {
             BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads,
         };
     }
-    #[doc(hidden)]
     pub mod options {
         pub use ferrolite_replica::coordinator::options::{Level, ReadOptions, ReadPurpose};
     }
@@ -127,7 +122,6 @@ pub mod node {
     }
     pub mod backup {
         pub use ferrolite_replica::node::snapshots::backup::OwnBackup;
-        #[doc(hidden)]
         pub use ferrolite_replica::node::snapshots::backup::OwnCopy;
     }
     pub mod clock {
@@ -175,7 +169,6 @@ pub mod node {
     pub mod outbox {
         pub use ferrolite_replica::node::threads::outbox::Outbox;
     }
-    #[doc(hidden)]
     pub mod pending {
         pub use ferrolite_replica::node::pending::Pending;
     }
@@ -186,7 +179,6 @@ pub mod node {
         pub use ferrolite_replica::node::repair::quarantine::{Hash, Quarantine};
     }
     pub mod raft_peers {
-        #[doc(hidden)]
         pub use ferrolite_replica::node::peers::raft_peers::ArrivedCopy;
         pub use ferrolite_replica::node::peers::raft_peers::{PeerNetwork, PeerNotes};
     }
@@ -200,7 +192,6 @@ pub mod node {
             OpenError, Store, known_incarnation, set_aside,
         };
     }
-    #[doc(hidden)]
     pub mod replay {
         pub use ferrolite_replica::node::replay::Replay;
     }
@@ -212,7 +203,6 @@ pub mod node {
     }
     pub mod space {
         pub use ferrolite_replica::node::space::{Disk, Space, is_used_up, watch_for_end};
-        #[doc(hidden)]
         pub use ferrolite_replica::node::space::{Level, lacks_room, start_again_with_room};
     }
     pub mod spawn {
@@ -221,7 +211,6 @@ pub mod node {
         };
     }
     pub mod state {
-        #[doc(hidden)]
         pub use ferrolite_replica::node::state::CopyState;
         pub use ferrolite_replica::node::state::{
             ApplierState, CallerState, Facts, NodeState, RaftState, Signals, Started,
@@ -234,7 +223,6 @@ pub mod node {
         pub use ferrolite_replica::node::repair::suspect::{fate, watch};
     }
     pub mod verify {
-        #[doc(hidden)]
         pub use ferrolite_replica::node::repair::verify::hash_in_background;
         pub use ferrolite_replica::node::repair::verify::{
             BUSY, CheckDone, Hashes, Report, Verifier, VerifierHandle,

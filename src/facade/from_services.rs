@@ -1,19 +1,14 @@
 //! The released items of `ferrolite-services`.
 
 pub mod backup {
-    #[doc(hidden)]
     pub use crate::backup::periodic::objects;
-    #[doc(hidden)]
     pub use crate::backup::periodic::settings;
-    #[doc(hidden)]
     pub use crate::backup::periodic::trial;
-    #[doc(hidden)]
     pub use ferrolite_services::backup::{
         BackupSettings, Backups, Keep, Plan, Restore, RestoreSettings,
     };
     pub mod continuous {
         pub use ferrolite_services::backup::continuous::{Archive, Archiving, History, refusal};
-        #[doc(hidden)]
         pub use ferrolite_services::backup::continuous::{Place, Rules, Trouble};
         pub mod catalog {
             pub use ferrolite_services::backup::continuous::catalog::{
@@ -22,7 +17,6 @@ pub mod backup {
             };
         }
         pub mod replay {
-            #[doc(hidden)]
             pub use ferrolite_services::backup::continuous::replay::restore;
             pub use ferrolite_services::backup::continuous::replay::{Progress, Replay};
         }
@@ -32,7 +26,6 @@ pub mod backup {
             BackupSettings, Backups, Keep, Plan, Restore, RestoreSettings,
         };
         pub mod objects {
-            #[doc(hidden)]
             pub use ferrolite_services::backup::periodic::objects::{
                 ASK_TIME_MAX, Newest, all_stamped, delete_old, named, newest,
             };
@@ -42,12 +35,10 @@ pub mod backup {
             pub use ferrolite_services::backup::periodic::settings::{
                 BackupSettings, Keep, RestoreSettings,
             };
-            #[doc(hidden)]
             pub use ferrolite_services::backup::periodic::settings::{
                 check_keys, flag, keep, object, read, time,
             };
         }
-        #[doc(hidden)]
         pub mod trial {
             pub use ferrolite_services::backup::periodic::trial::{
                 Failure, Fetched, fetch, try_out,

@@ -6,7 +6,6 @@ pub mod db {
         Outcome, ReadError, ReaderOptions, Readers, Writer, WriterOptions, check_integrity,
         is_disallowed_pragma, may_grow, pace, statements_may_grow,
     };
-    #[doc(hidden)]
     pub use ferrolite_sql::{CopyMeta, CopySource, CopyTarget, FileRoom};
     pub mod backup {
         pub use ferrolite_sql::backup::{Backup, BackupOptions, Format, MayGoOn, discard};
@@ -18,7 +17,6 @@ pub mod db {
     }
     pub mod changes {
         pub use ferrolite_sql::changes::{ChangesFound, Kept, kept, read};
-        #[doc(hidden)]
         pub use ferrolite_sql::changes::{Place, PlacedChange};
     }
     pub mod dump {
@@ -41,7 +39,6 @@ pub mod db {
         };
     }
     pub mod load {
-        #[doc(hidden)]
         pub use ferrolite_sql::load::Source;
         pub use ferrolite_sql::load::{
             ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, Upload, discard,

@@ -13,7 +13,6 @@ pub mod net {
         SnapshotSender, SnapshotSource,
     };
     pub mod call {
-        #[doc(hidden)]
         pub use ferrolite_transport::net::call::TurnStep;
         pub use ferrolite_transport::net::call::{
             Call, CallAnswer, CallFailure, CallWithCredentials, Candidate, FailureKind, Fate,
@@ -34,7 +33,6 @@ pub mod net {
         };
     }
     pub mod handshake {
-        #[doc(hidden)]
         pub use ferrolite_transport::net::handshake::two_copies_text;
         pub use ferrolite_transport::net::handshake::{
             Hello, HelloError, Lane, Own, PROTOCOL, Welcome, printable, refusal,
@@ -59,7 +57,6 @@ pub mod net {
             STRANGER_CALL_BYTES_MAX, TRANSFER_FAILURE_BYTES_MAX, UNACKNOWLEDGED_MAX,
             WRITE_BATCH_BYTES, WRITE_STALL_MAX,
         };
-        #[doc(hidden)]
         pub use ferrolite_transport::net::limits::{
             GREETING_PATIENCE, IDENTITY_LOOK_INTERVAL, RIVAL_LOOK_INTERVAL, RIVAL_LOOK_MAX,
         };

@@ -17,7 +17,6 @@ pub use from_services::{backup, changes};
 pub use from_sql::{db, json};
 pub use from_transport::{client, net, otlp};
 
-#[doc(hidden)]
 pub use self::{
     backup::storage,
     changes::cdc,
@@ -27,16 +26,13 @@ pub use self::{
     sys::{admission, cancel, durable, machine, random, reload},
     telemetry::{logging, metrics, vars},
 };
-#[doc(hidden)]
 pub use crate::{cli::bench, cli::shell, server::opening};
 
-#[doc(hidden)]
 pub mod archive {
     pub use super::backup::continuous::*;
     pub use crate::released::archive::Command;
 }
 
-#[doc(hidden)]
 pub mod import {
     pub use super::backup::rqlite::first_start;
     pub use crate::cli::import::run;

@@ -82,7 +82,6 @@ pub(crate) mod startup;
 mod stop;
 mod warnings;
 
-#[doc(hidden)]
 pub use crate::released::server::*;
 pub(crate) use warnings::misuse;
 

@@ -91,7 +91,6 @@ impl Fatal {
     }
 
     /// The file was checked, and has this damage.
-    #[doc(hidden)]
     pub fn damaged(found: &str) -> Fatal {
         Fatal { sqlite_code: Some(code::SQLITE_CORRUPT), ..Fatal::new(found) }
     }
@@ -108,7 +107,6 @@ impl Fatal {
 
     /// Checks for a damaged header after a failed open. SQLite takes an unknown write version or
     /// schema format in the header for a later SQLite's, but none exists.
-    #[doc(hidden)]
     pub fn or_bad_header(self, path: &Path) -> Fatal {
         let mut header = [0; 48];
         let is_bad = matches!(self.sqlite_code, Some(code::SQLITE_ERROR | code::SQLITE_READONLY))
@@ -160,7 +158,6 @@ impl Fatal {
     }
 
     /// Whether a page has failed its checksum.
-    #[doc(hidden)]
     pub fn is_bad_page(&self) -> bool {
         self.sqlite_code == Some(code::SQLITE_IOERR_DATA)
     }

@@ -119,7 +119,6 @@ pub mod transfer;
 pub mod undo;
 mod writer;
 
-#[doc(hidden)]
 pub use crate::released::*;
 pub use apply::item::Item;
 pub use apply::limits::large::{NoSpace, TEXT_NO_SPACE};

@@ -16,14 +16,12 @@ pub(crate) mod load {
     pub use crate::load::upload::LoadSource as Source;
 }
 
-#[doc(hidden)]
 impl Readers {
     pub fn file_room(&self) -> Result<FileRoom, ReadError> {
         self.file_space()
     }
 }
 
-#[doc(hidden)]
 impl Upload {
     pub fn check_room(&self, dir: &Path) -> Result<(), String> {
         self.check_free_space(dir, 0).map_err(|error| error.to_string())

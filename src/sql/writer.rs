@@ -120,7 +120,6 @@ impl Writer {
     }
 
     /// Fails if a corrupt header has made the file read-only, which no read would notice.
-    #[doc(hidden)]
     pub fn check_writable(&mut self) -> Result<(), Fatal> {
         // This is a write that changes no row.
         self.applier.reset_changes().map_err(|it| it.or_bad_header(&self.path).within(&self.path))
@@ -141,7 +140,6 @@ impl Writer {
 
     /// The result digest (the running hash that replicas compare) after each entry of the last
     /// batch, where known. The applied entry's is missing if a part of the next is committed too.
-    #[doc(hidden)]
     pub fn digests(&self) -> impl Iterator<Item = (LogId, Digest)> {
         let Applier { record, digests, .. } = &self.applier;
         let is_exact = record.has_digest() && record.progress.statements == 0;
@@ -195,7 +193,6 @@ impl Writer {
     }
 
     /// Gives this database to another cluster, durably. Nothing else changes.
-    #[doc(hidden)]
     pub fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), Fatal> {
         self.applier.record.cluster = cluster;
         self.applier.begin()?;
@@ -220,7 +217,6 @@ impl Writer {
     /// It may apply only the first entries, and then returns fewer outcomes. While clients wait
     /// (`Supervised`), it stops before an entry that may take long, and at a long statement that
     /// lacks the leader's decision. Where disk space is tracked, it also stops when that runs out.
-    #[doc(hidden)]
     pub fn apply_batch_when(
         &mut self,
         entries: &[(LogId, Item)],
@@ -264,20 +260,17 @@ impl Writer {
 
     /// Says whether the next commit will have to wait for the log. If so, it first writes its pages
     /// to the WAL, where nobody sees them yet, and has little left to do afterwards.
-    #[doc(hidden)]
     pub fn expect_wait(&mut self, is_expected: bool) {
         self.applier.expects_wait = is_expected;
     }
 
     /// Undoes what a failed call has left uncommitted, so that the database can be replaced.
-    #[doc(hidden)]
     pub fn abandon_transaction(&mut self) {
         // SQLite may have rolled back already, and the observers are not used again.
         let _ = self.applier.roll_back();
     }
 
     /// Resumes from the committed state, after a call has failed on a damaged page.
-    #[doc(hidden)]
     pub fn start_over(&mut self) -> Result<(), Fatal> {
         self.abandon_transaction();
         crate::fatal::forget_failures();
@@ -307,7 +300,6 @@ impl Writer {
     }
 
     /// The settings by which the next entry is applied.
-    #[doc(hidden)]
     pub fn settings(&self) -> Settings {
         let Applier { record, pragmas, observers, .. } = &self.applier;
         let keys_max = observers.request_ids.keys_max();
@@ -315,7 +307,6 @@ impl Writer {
     }
 
     /// How many idempotency keys of clients are kept, and for how long.
-    #[doc(hidden)]
     pub fn key_retention(&self) -> KeyRetention {
         self.applier.observers.request_ids.retention()
     }
@@ -355,7 +346,6 @@ impl Writer {
 
     /// Repeats what another node has done: it has committed `kept` statements of the entry, and has
     /// then skipped the rest.
-    #[doc(hidden)]
     pub fn skip_after(&mut self, id: LogId, item: Option<&Item>, kept: u64) -> Result<(), Fatal> {
         let item = item.and_then(|item| item.open(id).ok());
         if let Some(item) = item.as_deref()
@@ -374,7 +364,6 @@ impl Writer {
     }
 
     /// The last entries that were skipped in part, each with its number of committed statements.
-    #[doc(hidden)]
     pub fn kept_statements(&self) -> Result<Vec<(Index, u64)>, Fatal> {
         record::read_kept(self.connection())
     }
@@ -405,7 +394,6 @@ impl Writer {
     }
 
     /// Like [`Writer::commit_full`], but it writes nothing, so it also works on a full disk.
-    #[doc(hidden)]
     pub fn sync(&mut self) -> Result<LogId, Fatal> {
         let Some(wal) = Wal::of(&self.applier.connection) else { return self.commit_full() };
         wal.sync().map_err(|error| Fatal::sqlite("making the database durable", &error))?;
@@ -414,7 +402,6 @@ impl Writer {
     }
 
     /// Syncs each commit before readers see it, until the connection is opened anew.
-    #[doc(hidden)]
     pub fn sync_commits(&self) -> Result<(), Fatal> {
         let set = self.connection().execute("PRAGMA synchronous = FULL");
         set.map_err(|error| Fatal::sqlite("making commits durable", &error))
@@ -456,7 +443,6 @@ impl Writer {
     ///
     /// # Errors
     /// The machine failed; the process must stop.
-    #[doc(hidden)]
     pub fn squash_wal(&mut self, may_begin: impl FnOnce() -> bool) -> Result<(), Fatal> {
         let background = &self.applier.observers.checkpoints.background;
         if background.is_running() {
@@ -486,7 +472,6 @@ impl Writer {
 
     /// The last checkpoint before a stop. It also empties the WAL, unless a reader uses it: damage
     /// to frames that stayed would bring back old versions of their pages.
-    #[doc(hidden)]
     pub fn checkpoint_for_stop(&self) -> Result<(), Fatal> {
         self.checkpoint()?;
         self.connection().set_busy_timeout_ms(0);

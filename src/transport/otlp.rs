@@ -69,7 +69,6 @@ impl Otlp {
     }
 
     /// A function that tells why the last report has failed.
-    #[doc(hidden)]
     pub fn last_error(&self) -> impl Fn() -> Option<String> + use<> {
         let error = Arc::clone(&self.exporter.error);
         move || error.lock().clone()

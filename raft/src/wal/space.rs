@@ -7,26 +7,22 @@ use crate::Index;
 
 impl Wal {
     /// The size of a new segment, unless its first record is larger.
-    #[doc(hidden)]
     pub fn segment_bytes(&self) -> u64 {
         self.options.segment_bytes
     }
 
     /// The last index and the size of each segment that can be dropped, oldest first.
-    #[doc(hidden)]
     pub fn sealed_segments(&self) -> impl ExactSizeIterator<Item = (Index, u64)> {
         let sealed = self.segments.range(..self.segments.len() - 1);
         sealed.map(|segment| (self.state.last_within(segment.seq).index, segment.len_bytes))
     }
 
     /// The bytes that still fit into the newest segment, and those of the spare files.
-    #[doc(hidden)]
     pub fn unused_bytes(&self) -> (u64, u64) {
         (self.writer.free_bytes(), self.pool.spare_count() as u64 * self.options.segment_bytes)
     }
 
     /// Whether the newest segment was enlarged for one record.
-    #[doc(hidden)]
     pub fn is_newest_oversized(&self) -> bool {
         self.writer.len_bytes() > self.options.segment_bytes
     }
@@ -36,7 +32,6 @@ impl Wal {
     ///
     /// # Errors
     /// All errors are fatal.
-    #[doc(hidden)]
     pub fn seal_newest(&mut self) -> Result<(), WalError> {
         self.check_failed()?;
         let result = self.roll(self.state.last, false, 0);
@@ -47,7 +42,6 @@ impl Wal {
     ///
     /// # Errors
     /// All errors are fatal.
-    #[doc(hidden)]
     pub fn drop_spares(&mut self, kept: usize) -> Result<(), WalError> {
         self.check_failed()?;
         let result = self.pool.drop_spares(kept);
@@ -59,7 +53,6 @@ impl Wal {
     ///
     /// # Errors
     /// All errors are fatal.
-    #[doc(hidden)]
     pub fn shorten_newest(&mut self, bytes: u64) -> Result<(), WalError> {
         self.check_failed()?;
         let wanted = self.writer.len_bytes().saturating_sub(bytes).max(self.writer.end());

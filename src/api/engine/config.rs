@@ -1,6 +1,5 @@
 //! The limits, the configuration and the counters of the engine.
 
-#[doc(hidden)]
 pub use crate::released::engine_config::*;
 
 use super::Encrypt;

@@ -28,7 +28,6 @@ pub trait Feed: Send {
 
     /// False: the response is complete only with its last piece. A stop does not end it in an
     /// orderly way, and its client may pause for longer, to work on what it has read.
-    #[doc(hidden)]
     fn is_endless(&self) -> bool {
         true
     }

@@ -236,7 +236,6 @@ fn read_in_pieces(bytes: &[u8], piece: usize) -> (Vec<String>, Vec<u8>, Option<u
 }
 
 /// For `fuzz/`: frames mean the same however they are cut into pieces.
-#[doc(hidden)]
 pub fn fuzz_websocket(bytes: &[u8]) {
     let whole = read_in_pieces(bytes, bytes.len().max(1));
     for piece in [1, 7] {

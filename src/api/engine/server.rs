@@ -71,26 +71,22 @@ impl Engine {
         &self.addresses
     }
 
-    #[doc(hidden)]
     pub fn executor(&self) -> Executor {
         Executor::of(&self.shared)
     }
 
     /// Lets urgent requests pass those that wait for memory.
-    #[doc(hidden)]
     pub fn prioritize(&self, is_urgent: super::IsUrgent) {
         let _ = self.shared.is_urgent.set(is_urgent);
     }
 
     /// Begins a drain: from now on, each response ends its connection.
-    #[doc(hidden)]
     pub fn end_keep_alive(&self) {
         self.shared.drain.begin();
     }
 
     /// Closes the port, and ends feeds and unused WebSockets. The other connections are still
     /// served, and so is the work of the [`Executor`].
-    #[doc(hidden)]
     pub fn close_port(&self, handshake_wait_ms: u64) {
         self.shared.drain.handshake_wait_ms.store(handshake_wait_ms, Ordering::Release);
         self.shared.drain.refuse_clients();
@@ -101,7 +97,6 @@ impl Engine {
     }
 
     /// Whether the port is closed, and no connection has a request or is expected to bring one.
-    #[doc(hidden)]
     pub fn is_drained(&self) -> bool {
         self.shared.drain.is_port_closed()
             && !self.is_any(|phase| !matches!(phase, Phase::Idle | Phase::Linger))
@@ -136,7 +131,6 @@ impl Engine {
     }
 
     /// As [`Engine::stop`], but waits for requests until the caller `gives_up`.
-    #[doc(hidden)]
     pub fn stop_or_give_up(mut self, gives_up: &dyn Fn() -> bool) -> usize {
         self.end(gives_up)
     }

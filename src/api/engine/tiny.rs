@@ -74,23 +74,18 @@ struct Pending {
 }
 
 impl Engine {
-    #[doc(hidden)]
     pub fn executor(&self) -> super::Executor {
         super::Executor::default()
     }
 
     /// No request waits for memory here.
-    #[doc(hidden)]
     pub fn prioritize(&self, _: super::IsUrgent) {}
 
     /// The crate gives no access to its connections, so they end only with the stop.
-    #[doc(hidden)]
     pub fn end_keep_alive(&self) {}
 
-    #[doc(hidden)]
     pub fn close_port(&self, _: u64) {}
 
-    #[doc(hidden)]
     pub fn is_drained(&self) -> bool {
         self.connections() == 0
     }
@@ -187,7 +182,6 @@ impl Engine {
     }
 
     /// As [`Engine::stop`], but waits for requests until the caller `gives_up`.
-    #[doc(hidden)]
     pub fn stop_or_give_up(mut self, gives_up: &dyn Fn() -> bool) -> usize {
         self.end(gives_up)
     }

@@ -52,7 +52,6 @@ impl Origin {
         Origin { network: bytes, address, is_node: false }
     }
 
-    #[doc(hidden)]
     pub fn of_node(address: IpAddr) -> Origin {
         Origin { is_node: true, ..Origin::new(address) }
     }

@@ -24,7 +24,6 @@ impl Credentials {
     }
 
     /// Like `new`, from the text `name:password`.
-    #[doc(hidden)]
     pub fn of_pair(text: &str) -> Option<Credentials> {
         Credentials::split(text, text.find(':')?)
     }
@@ -54,7 +53,6 @@ impl Credentials {
         self.text.as_ref().map_or("", |text| &text[self.name_bytes + 1..])
     }
 
-    #[doc(hidden)]
     pub fn without_password(&self) -> Credentials {
         Credentials::new(self.username().to_owned(), String::new()).expect("it is no longer")
     }

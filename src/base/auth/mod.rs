@@ -31,7 +31,6 @@ mod roles;
 mod tests;
 mod users;
 
-#[doc(hidden)]
 pub use crate::released::auth::Permission as ReleasedPermission;
 pub use attempts::Origin;
 pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials, OwnUser};
@@ -130,7 +129,6 @@ impl AccessControl {
     /// coordinator enforces them.
     ///
     /// It may block for the time of some slow hashes, but only the first time for each caller.
-    #[doc(hidden)]
     pub fn authorize(
         &self,
         caller: &Credentials,
@@ -160,7 +158,6 @@ impl AccessControl {
     }
 
     /// Whether the caller for whom another node asks has the permission `activity`.
-    #[doc(hidden)]
     pub fn permits_activity(&self, callers: &Callers) -> bool {
         let caller = callers.as_slice().first().cloned().unwrap_or_default();
         self.authorize(&caller, None, &[Permission::Activity]) == AccessDecision::Permitted
@@ -168,7 +165,6 @@ impl AccessControl {
 
     /// Applies the rate limit on wrong passwords to a request that everybody may make, but whose
     /// response shows whether its password is right. The result is never `Refused`.
-    #[doc(hidden)]
     pub fn count_guess(&self, caller: &Credentials, origin: Origin) -> AccessDecision {
         let Some(authenticator) = &self.authenticator else { return AccessDecision::Permitted };
         if caller.is_anonymous() {
@@ -187,7 +183,6 @@ impl AccessControl {
 
     /// The mode that the file sets for the caller. It grants no right, so the name is enough: to
     /// check the password here would let a client test passwords past the rate limit.
-    #[doc(hidden)]
     pub fn transaction_mode(&self, callers: &Callers) -> Option<TransactionMode> {
         let users = self.authenticator.as_ref()?.users.read();
         let user = callers.as_slice().first().and_then(|it| users.named.get(it.username()));

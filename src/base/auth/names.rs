@@ -16,7 +16,6 @@ pub(super) enum Refusal {
 impl AccessControl {
     /// Begins the audit line of something that `caller` was permitted. The user `*` may have
     /// permitted it, so only the right password puts a name there.
-    #[doc(hidden)]
     pub fn audit(&self, event: &'static str, caller: &Credentials, origin: Origin) -> Line {
         let user = match self.is_on() && !caller.is_anonymous() {
             true if self.knows(caller, origin) => User::Named(caller.username()),
@@ -28,7 +27,6 @@ impl AccessControl {
 
     /// Logs that a request of `caller` is refused, unless its password has already been logged as
     /// wrong. A request without credentials is no login: every browser begins with one.
-    #[doc(hidden)]
     pub fn audit_refusal(&self, caller: &Credentials, origin: Origin) {
         if let Some(authenticator) = &self.authenticator
             && self.knows(caller, origin)
@@ -38,7 +36,6 @@ impl AccessControl {
     }
 
     /// Whether the user with this name, or everybody, has the permission `activity`.
-    #[doc(hidden)]
     pub fn permits_activity_by_name(&self, name: &str) -> bool {
         let Some(authenticator) = &self.authenticator else { return true };
         let users = authenticator.users.read();

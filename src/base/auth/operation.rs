@@ -22,7 +22,6 @@ pub enum Operation {
 
 impl Operation {
     /// The permissions that the user needs; all of them.
-    #[doc(hidden)]
     pub const fn needs(self) -> &'static [Permission] {
         match self {
             Operation::Execute => &[Permission::Execute],

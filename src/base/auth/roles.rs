@@ -134,7 +134,6 @@ impl Users {
 
 impl AccessControl {
     /// False: if these callers were admitted, then by their permissions. It checks no password.
-    #[doc(hidden)]
     pub fn may_have_grants(&self, callers: &Callers) -> bool {
         let Some(authenticator) = &self.authenticator else { return false };
         let users = authenticator.users.read();
@@ -144,7 +143,6 @@ impl AccessControl {
 
     /// The grants under which the statements of `callers` run, who were admitted to `operation`.
     /// `None`: their permissions allow every statement.
-    #[doc(hidden)]
     pub fn grants(
         &self,
         callers: &Callers,
@@ -180,7 +178,6 @@ impl AccessControl {
     }
 
     /// Whether a caller has grants that allow no write, and not the permission `execute`.
-    #[doc(hidden)]
     pub fn may_only_read(&self, caller: &Credentials) -> bool {
         let may_have_grants =
             self.authenticator.as_ref().is_some_and(|it| it.users.read().may_have_grants(caller));
@@ -189,7 +186,6 @@ impl AccessControl {
     }
 
     /// The grants that limit which changes a caller sees, who has the permission `changes`.
-    #[doc(hidden)]
     pub fn grants_on_changes(&self, caller: &Credentials) -> Option<Arc<Grants>> {
         let authenticator = self.authenticator.as_ref()?;
         let users = Arc::clone(&authenticator.users.read());
@@ -208,7 +204,6 @@ impl AccessControl {
 
     /// Stands for the user to whom an idempotency key belongs. All callers who are no user count as
     /// one. `None` without access control.
-    #[doc(hidden)]
     pub fn key_owner(&self, callers: &Callers) -> Option<u64> {
         let authenticator = self.authenticator.as_ref()?;
         let caller =

@@ -19,7 +19,6 @@ impl Step {
     }
 
     /// Whether the step should run, given the results of earlier steps (`None`: skipped).
-    #[doc(hidden)]
     pub fn is_due(&self, results: &[Option<StepResult>], is_autocommit: bool) -> bool {
         self.condition.as_ref().is_none_or(|condition| condition.holds(results, is_autocommit))
     }
@@ -55,7 +54,6 @@ impl Condition {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_within(&self, depth: usize) -> bool {
         depth > 0
             && match self {
@@ -69,7 +67,6 @@ impl Condition {
 
     /// Rewrites the condition for the rest of a batch whose first steps gave `done`. References to
     /// those become constants: an empty `And` is true, and an empty `Or` false.
-    #[doc(hidden)]
     pub fn after(&self, done: &[Option<StepResult>]) -> Condition {
         let all = |inner: &[Condition]| inner.iter().map(|inner| inner.after(done)).collect();
         let first = u32::try_from(done.len()).unwrap_or(u32::MAX);
@@ -102,7 +99,6 @@ pub struct StepRows {
 
 impl StepRows {
     /// The approximate memory that the rows take.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.rows.iter().flatten().map(|value| VALUE_BYTES + value.bytes()).sum()
     }
@@ -123,25 +119,18 @@ pub struct Description {
 /// The state that a session keeps between transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionState {
-    #[doc(hidden)]
     pub last_insert_rowid: i64,
-    #[doc(hidden)]
     pub changes: i64,
     /// The encoded `sql::policy::settings::PragmaSettings`.
-    #[doc(hidden)]
     pub pragmas: [u8; 4],
     /// `PRAGMA defer_foreign_keys` is on, until the next transaction ends.
-    #[doc(hidden)]
     pub defers_foreign_keys: bool,
     /// The last step was a COMMIT that failed and left no transaction.
-    #[doc(hidden)]
     pub has_failed_commit: bool,
     /// The session uses the native API, not Hrana, and binds parameters as `/db/request` does.
-    #[doc(hidden)]
     pub is_native: bool,
     /// The steps are a script, whose rows are discarded (feature level 4). Set only in log entries
     /// and while such steps run.
-    #[doc(hidden)]
     pub ignores_rows: bool,
 }
 
@@ -155,7 +144,6 @@ impl SessionState {
     }
 
     /// The state of a new session of our own API.
-    #[doc(hidden)]
     pub fn native() -> SessionState {
         SessionState { is_native: true, ..SessionState::new(None) }
     }
@@ -201,12 +189,10 @@ pub struct Batch {
 
 impl Batch {
     /// An empty batch that only fetches the result of the COMMIT with the same idempotency key.
-    #[doc(hidden)]
     pub fn outcome_query() -> Batch {
         Batch { told: Some(Observed::default()), ..Batch::default() }
     }
 
-    #[doc(hidden)]
     pub fn is_outcome_query(&self) -> bool {
         self.steps.is_empty() && self.told.is_some()
     }

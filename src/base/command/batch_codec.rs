@@ -179,7 +179,6 @@ fn encode_step_result(out: &mut Vec<u8>, result: &super::StepResult, bytes_max: 
 
 impl Observed {
     /// The first 128 bits of the BLAKE3 of the encoded result.
-    #[doc(hidden)]
     pub fn digest(result: &super::StepResult) -> u128 {
         let mut bytes = Vec::with_capacity(512);
         encode_step_result(&mut bytes, result, usize::MAX);

@@ -252,7 +252,6 @@ impl Command {
     }
 
     /// As [`Command::encode`], but the steps of a commit are not copied.
-    #[doc(hidden)]
     pub fn into_payload(mut self) -> Vec<u8> {
         let Action::Commit(commit) = &mut self.action else { return self.encode() };
         std::mem::take(&mut commit.steps).into_payload(self.encode())
@@ -270,7 +269,6 @@ impl Command {
     }
 
     /// As [`Command::decode`], but a commit keeps the payload instead of a copy.
-    #[doc(hidden)]
     pub fn from_payload(payload: Payload) -> Result<Command, DecodeError> {
         let (mut command, StepsView { summary, .. }) = Command::decode_apart(payload.bytes())?;
         if let Action::Commit(commit) = &mut command.action {
@@ -280,7 +278,6 @@ impl Command {
     }
 
     /// As [`Command::decode`], but a commit lacks its steps, which are returned beside it.
-    #[doc(hidden)]
     #[inline]
     pub fn decode_apart(bytes: &[u8]) -> Result<(Command, StepsView<'_>), DecodeError> {
         let mut input = Input::new(bytes);

@@ -109,7 +109,6 @@ impl Commit {
     }
 
     /// As [`Commit::without_reads`], but the steps are not copied.
-    #[doc(hidden)]
     pub fn into_logged(mut self, follows: Option<Index>) -> Commit {
         self.steps.remove_reads();
         Commit { follows, witnesses: Vec::new(), ..self }

@@ -10,7 +10,6 @@ macro_rules! features {
     ($($(#[$doc:meta])+ $name:ident: $since:ident,)+) => {
         impl FeatureLevel {
             $($(#[$doc])+
-            #[doc(hidden)]
             #[inline]
             pub fn $name(self) -> bool {
                 self >= FeatureLevel::$since

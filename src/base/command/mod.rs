@@ -33,7 +33,6 @@ mod tag;
 pub mod time;
 pub mod value;
 
-#[doc(hidden)]
 pub use crate::released::command::*;
 pub use batch::{
     Batch, BatchResult, Condition, Description, Observed, SessionState, Step, StepResult, StepRows,

@@ -75,10 +75,8 @@ pub struct RequestId {
     /// Hash of the action. If a second request has the same key but another action, it is refused,
     /// because the stored outcome is not its own.
     pub fingerprint: u64,
-    #[doc(hidden)]
     pub sender: Sender,
     /// The key is kept only for minutes, outside the budget. The flag is not part of the key.
-    #[doc(hidden)]
     pub is_short_lived: bool,
 }
 
@@ -103,7 +101,6 @@ pub enum KeyError {
 
 impl RequestId {
     /// The fingerprint of a request that only asks for the outcome under its key, whatever it was.
-    #[doc(hidden)]
     pub const ASKS: u64 = u64::MAX - 1;
 
     /// The id of a request for which the client chose the key.
@@ -133,7 +130,6 @@ impl RequestId {
     }
 
     /// The id of a write from the outbox of an edge replica. It never expires.
-    #[doc(hidden)]
     pub fn from_outbox(id: &OutboxId, action: &Action) -> RequestId {
         let mut key = vec![KIND_OUTBOX];
         id.encode(&mut key);
@@ -147,7 +143,6 @@ impl RequestId {
         RequestId { key, issued_after, fingerprint, sender, is_short_lived: false }
     }
 
-    #[doc(hidden)]
     pub fn sent_by(self, sender: Sender) -> RequestId {
         RequestId { sender, ..self }
     }
@@ -158,7 +153,6 @@ impl RequestId {
     }
 
     /// Splits a [`commit_key`] into the transaction's id and the client's. `None`: it lacks either.
-    #[doc(hidden)]
     pub fn split(&self) -> Option<(RequestId, RequestId)> {
         let at = self.key.len().checked_sub(TRANSACTION_MARK.len() + size_of::<TransactionId>())?;
         let (of_client, name) = self.key.split_at(at);
@@ -168,7 +162,6 @@ impl RequestId {
         })
     }
 
-    #[doc(hidden)]
     pub fn outbox(&self) -> Option<OutboxId> {
         OutboxId::decode(self.key.strip_prefix(&[KIND_OUTBOX])?)
     }

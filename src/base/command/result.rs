@@ -29,7 +29,6 @@ pub enum StatementResult {
 
 impl StatementResult {
     /// The approximate memory that the rows take.
-    #[doc(hidden)]
     pub fn row_bytes(&self) -> usize {
         let of_rows = |rows: &[Vec<Value>]| -> usize {
             rows.iter().flatten().map(|value| size_of::<Value>() + value.bytes()).sum()

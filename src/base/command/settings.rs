@@ -22,13 +22,10 @@ impl FeatureLevel {
     /// The result of an entry depends only on the entry and the database.
     pub const FIFTH: FeatureLevel = FeatureLevel(5);
     /// Each transaction behaves as on a new connection, and the result digest covers values.
-    #[doc(hidden)]
     pub const SIXTH: FeatureLevel = FeatureLevel(6);
     /// Any write can be refused for lack of space, and copied names are stored as in SQLite.
-    #[doc(hidden)]
     pub const SEVENTH: FeatureLevel = FeatureLevel(7);
     /// Strict requests, and savepoints that only memory limits.
-    #[doc(hidden)]
     pub const EIGHTH: FeatureLevel = FeatureLevel(8);
     /// This build knows all levels from the first to this one.
     pub const NEWEST: FeatureLevel = FeatureLevel::EIGHTH;
@@ -49,32 +46,25 @@ impl fmt::Display for FeatureLevel {
 /// The replicated settings. At level 1 they are not in the log, and each node uses its own flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    #[doc(hidden)]
     pub level: FeatureLevel,
     /// `-fk`.
-    #[doc(hidden)]
     pub foreign_keys: bool,
     /// `-idempotency-keys-max`. 0 below level 4, where it is not a setting.
-    #[doc(hidden)]
     pub keys_max: u64,
 }
 
 impl Settings {
-    #[doc(hidden)]
     pub const KEYS_DEFAULT: u64 = 10_000_000;
     /// The values of `keys_max`. The index of keys tells their records apart by 32 bits.
-    #[doc(hidden)]
     pub const KEYS_ALLOWED: RangeInclusive<u64> = 1000..=1_000_000_000;
 
     /// With the defaults of everything else.
-    #[doc(hidden)]
     pub fn new(level: FeatureLevel, foreign_keys: bool) -> Settings {
         let keys_max = if level >= FeatureLevel::FOURTH { Settings::KEYS_DEFAULT } else { 0 };
         Settings { level, foreign_keys, keys_max }
     }
 
     /// Level u8, foreign keys u8. The level says what follows it: from level 4 on, `keys_max` u64.
-    #[doc(hidden)]
     pub fn encode(self) -> Vec<u8> {
         let mut bytes = vec![self.level.0, u8::from(self.foreign_keys)];
         if self.level >= FeatureLevel::FOURTH {
@@ -83,7 +73,6 @@ impl Settings {
         bytes
     }
 
-    #[doc(hidden)]
     pub fn decode(bytes: &[u8]) -> Result<Settings, DecodeError> {
         let mut input = Input::new(bytes);
         let level = FeatureLevel(input.u8()?);

@@ -75,7 +75,6 @@ impl Code {
     /// The write may or may not be applied.
     pub const OUTCOME_UNKNOWN: Code = Code(-9);
     /// The same, and asking again will not tell: its idempotency key may have expired.
-    #[doc(hidden)]
     pub const FORGOTTEN: Code = Code(-10);
 
     /// The name of the primary code.
@@ -120,7 +119,6 @@ impl SqlError {
     }
 
     /// Only with such an error does SQL ask for a rollback: `OR ROLLBACK` or `RAISE(ROLLBACK)`.
-    #[doc(hidden)]
     pub fn is_constraint(&self) -> bool {
         self.code.0 & 0xff == Code::CONSTRAINT.0
     }

@@ -18,7 +18,6 @@ pub struct Parameter {
 
 impl Parameter {
     /// The memory of one copy. The allocator takes at least 32 bytes for a block.
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> usize {
         let block = |bytes: usize| if bytes == 0 { 0 } else { (bytes + 16).max(32) };
         let value = match &self.value {
@@ -200,13 +199,11 @@ pub struct Command {
 
 impl Command {
     /// The client's rights on tables. `None`: it may run every statement.
-    #[doc(hidden)]
     pub fn grants(&self) -> Option<&Arc<Grants>> {
         self.request.as_ref()?.sender.grants.as_ref()
     }
 
     /// The write's id in the outbox of an edge replica. `None`: it did not come from one.
-    #[doc(hidden)]
     pub fn outbox(&self) -> Option<OutboxId> {
         self.request.as_ref()?.outbox()
     }

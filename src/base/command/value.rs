@@ -48,7 +48,6 @@ impl Value {
 
 impl ValueRef<'_> {
     /// The bytes that limits count for a row.
-    #[doc(hidden)]
     pub fn counted_bytes(row: &[ValueRef<'_>]) -> usize {
         let bytes = |value: &ValueRef<'_>| match value {
             ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
@@ -58,7 +57,6 @@ impl ValueRef<'_> {
     }
 
     /// A lower bound of the value's size in a response of Hrana, which wraps it in an object.
-    #[doc(hidden)]
     pub fn response_bytes_min(self) -> usize {
         const WRAPPER: usize = r#"{"type":"text","value":""}"#.len();
         match self {

@@ -101,7 +101,6 @@ impl Default for RawFlags {
 
 impl RawFlags {
     /// Takes the flags of a node, and reports the leftmost mistake.
-    #[doc(hidden)]
     pub fn from_line(line: &Line) -> Result<RawFlags, ParseError> {
         let mut raw = RawFlags { positionals: line.operands.clone(), ..RawFlags::default() };
         for &(flag, value) in &line.flags {
@@ -123,7 +122,6 @@ impl RawFlags {
     }
 
     /// Every flag with its value and where that comes from.
-    #[doc(hidden)]
     pub fn settings(&self) -> impl Iterator<Item = (&'static Row, &FlagValue, &Source)> {
         ROWS.iter()
             .zip(&self.values)

@@ -18,7 +18,6 @@ macro_rules! released_permissions {
 
         impl auth::Permission {
             /// Returns `None` for a permission that the released enum lacks.
-            #[doc(hidden)]
             pub fn to_released(self) -> Option<Permission> {
                 match self {
                     $(auth::Permission::$name => Some(Permission::$name),)*

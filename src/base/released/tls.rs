@@ -12,21 +12,18 @@ pub(crate) mod digest {
     }
 }
 
-#[doc(hidden)]
 impl Reminder {
     pub fn look(&self, target: &str, others: &str, file: &Path, days_left: i64) {
         self.check(target, others, file, days_left);
     }
 }
 
-#[doc(hidden)]
 impl Certificate {
     pub fn read(files: &CertificateFiles) -> Result<Certificate, String> {
         Ok(Certificate::load(files)?)
     }
 }
 
-#[doc(hidden)]
 impl ClusterKeys {
     pub fn read(path: &Path) -> Result<ClusterKeys, String> {
         Ok(ClusterKeys::load(path)?)

@@ -33,13 +33,11 @@ impl Cancel {
     }
 
     /// From now on it is also cancelled when a peer has been silent for this long.
-    #[doc(hidden)]
     pub fn cancel_on_silence(&self, silence_max: Duration) {
         self.silence_max.get_or_init(|| silence_max);
     }
 
     /// A thread that waits for a peer reports how long it has heard nothing.
-    #[doc(hidden)]
     pub fn note_silence(&self, silence: Duration) {
         if self.silence_max.get().is_some_and(|max| silence >= *max) {
             self.cancel();

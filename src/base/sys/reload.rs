@@ -132,7 +132,6 @@ impl Reloader {
     }
 
     /// One text for each part whose new files were rejected.
-    #[doc(hidden)]
     pub fn rejections(&self) -> Vec<String> {
         let text = |part: PartState| Some(rejection(part.name, &part.error?));
         self.parts().into_iter().filter_map(text).collect()

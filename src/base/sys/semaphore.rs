@@ -71,7 +71,6 @@ impl Semaphore {
     }
 
     /// As [`Semaphore::enter_within`], and also waits until `bytes` of memory are free.
-    #[doc(hidden)]
     pub fn reserve(&'static self, bytes: usize, wait_max: Duration) -> Option<Permit> {
         let deadline = Instant::now() + wait_max;
         let share = budget::get().large_bytes;

@@ -5,7 +5,6 @@ use openssl::hash::{MessageDigest, hash};
 use openssl::pkey::{PKey, PKeyRef, Private};
 use openssl::sign::Signer;
 
-#[doc(hidden)]
 pub use crate::released::tls::digest::*;
 
 /// MD5, which finds damage but no attack. `None`: this machine permits no MD5.

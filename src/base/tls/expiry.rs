@@ -44,7 +44,6 @@ pub struct Reminder(Rarely);
 impl Reminder {
     /// To be called often. `target` is the component for the log, `others` are those who refuse the
     /// certificate when it has ended.
-    #[doc(hidden)]
     pub fn check(&self, target: &str, others: &str, file: &Path, days_left: i64) {
         if days_left >= DAYS_LEFT_MIN || !self.0.may(DAY_SECONDS.unsigned_abs()) {
             return;

@@ -88,7 +88,6 @@ impl HttpsServer {
             .collect()
     }
 
-    #[doc(hidden)]
     pub fn first_to_expire(&self) -> FirstToExpire {
         self.current.read().1.clone()
     }

@@ -83,7 +83,6 @@ pub struct ClusterKeys(Vec<ClusterKey>);
 
 impl ClusterKeys {
     /// Reads a key file.
-    #[doc(hidden)]
     pub fn load(path: &Path) -> Result<ClusterKeys, SetupError> {
         ClusterKeys::parse(path, &read_text(path).map_err(SetupError::file(path))?)
     }

@@ -124,7 +124,6 @@ impl NodeTls {
         }
     }
 
-    #[doc(hidden)]
     pub fn expiry_alarm(&self) -> Option<String> {
         self.current.read().end.as_ref()?.alarm()
     }
@@ -193,13 +192,11 @@ impl NodeTls {
     }
 
     /// Calls `watcher` after each reload that finds other content in the files.
-    #[doc(hidden)]
     pub fn when_changed(&self, watcher: Box<dyn Fn() + Send>) {
         self.watchers.lock().push(watcher);
     }
 
     /// False: the key or the CA with which the handshake was completed is no longer in the files.
-    #[doc(hidden)]
     pub fn trusts(&self, session: &Session) -> bool {
         let current = self.current.read();
         let trust = if session.has_called() { &current.called } else { &current.callers };

@@ -29,7 +29,6 @@ mod workload;
 
 pub(super) use options::COMMAND;
 
-#[doc(hidden)]
 pub use crate::released::cli::BENCH_USAGE as USAGE;
 
 use super::command::ParsedArgs;

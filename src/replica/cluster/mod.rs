@@ -45,7 +45,6 @@ pub use runtime::control::{CurrentMembership, NodeControl};
 pub use runtime::driver::Cluster;
 pub use runtime::state::Watched;
 
-#[doc(hidden)]
 pub use crate::released::cluster::place;
 
 use ferrolite_base::config::{ClusterConfig, Config};

@@ -63,7 +63,6 @@ pub enum StoreError {
 
 impl StartError {
     /// Whether a disk or a quota had no room. Call it on the thread that has tried to start.
-    #[doc(hidden)]
     pub fn is_of_full_disk(&self) -> bool {
         match self {
             Self::Store(StoreError::Open(OpenError::Wal(raft::wal::WalError::DiskFull {

@@ -83,13 +83,11 @@ pub enum Error {
 }
 
 impl Error {
-    #[doc(hidden)]
     pub fn stopping() -> Error {
         Error::Request("the node is stopping".to_owned())
     }
 
     /// The body of a load cannot be decoded.
-    #[doc(hidden)]
     pub fn no_sql(why: impl Display) -> Error {
         Error::Request(format!("the body is neither a SQLite database nor SQL in UTF-8: {why}"))
     }

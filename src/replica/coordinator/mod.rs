@@ -84,7 +84,6 @@ use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, SystemTime};
 use timer::TimerHandle;
 
-#[doc(hidden)]
 pub use crate::released::coordinator::*;
 
 /// A continuation: the callback for a result. Called exactly once, on any thread.
@@ -155,17 +154,11 @@ pub struct CoordinatorSettings {
 pub struct Coordinator {
     settings: CoordinatorSettings,
     timer: TimerHandle,
-    #[doc(hidden)]
     pub replica: Arc<LocalReplica>,
-    #[doc(hidden)]
     pub restart: routing::restart::Restart,
-    #[doc(hidden)]
     pub parts: parts::Parts,
-    #[doc(hidden)]
     pub permissions: access::grants::Permissions,
-    #[doc(hidden)]
     pub services: status::services::Services,
-    #[doc(hidden)]
     pub demands: backup::backup_now::Demands,
     alarm_registry: AlarmRegistry,
     watches_leader: Once,
@@ -233,7 +226,6 @@ impl Coordinator {
     }
 
     /// Where any part of this node raises alarms, also before the store is open.
-    #[doc(hidden)]
     pub fn alarm_registry(&self) -> &AlarmRegistry {
         &self.alarm_registry
     }
@@ -260,7 +252,6 @@ impl Coordinator {
     }
 
     /// Adds a reason to those for which this node has found no cluster.
-    #[doc(hidden)]
     pub fn explain_search(&self, why: String) {
         self.replica.obstacles.lock().insert(String::new(), why);
     }
@@ -284,7 +275,6 @@ impl Coordinator {
     }
 
     /// Notes that a backup is being restored. Until the store opens, joining nodes must wait.
-    #[doc(hidden)]
     pub fn restores(&self) {
         self.replica.restore();
     }
@@ -294,18 +284,15 @@ impl Coordinator {
         self.replica.prepare(node);
     }
 
-    #[doc(hidden)]
     pub fn timer(&self) -> &TimerHandle {
         &self.timer
     }
 
-    #[doc(hidden)]
     pub fn shared_self(&self) -> Arc<Coordinator> {
         self.me.upgrade().expect("a coordinator is only ever made shared")
     }
 
     /// A temporary second coordinator, for work on `node` before clients may use it.
-    #[doc(hidden)]
     pub fn private_for(&self, node: NodeHandle) -> Arc<Coordinator> {
         // The first coordinator to register sends the reminders, so the lasting one goes first.
         write::decision_requests::send_reminders(self, &node);

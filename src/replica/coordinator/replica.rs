@@ -126,7 +126,6 @@ impl LocalReplica {
     }
 
     /// The feature level in force. Until the store is open it is the first, which allows nothing.
-    #[doc(hidden)]
     pub fn level(&self) -> FeatureLevel {
         self.node.get().map_or_else(FeatureLevel::default, |node| node.level())
     }

@@ -50,7 +50,6 @@ pub struct RequestOptions {
 impl RequestOptions {
     /// The options of one more write of the same request. It needs a key of its own, or it would be
     /// taken for a repetition of the first.
-    #[doc(hidden)]
     pub fn of_part(&self, kind: &str, number: usize) -> RequestOptions {
         // No key in a header has a line break.
         let key_of = |key| [key, format!("\n{kind} {number}").as_bytes()].concat().into();

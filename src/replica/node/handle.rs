@@ -309,7 +309,6 @@ impl NodeHandle {
 
     /// Asks for the write lock. `done` gets the index at which the transaction must begin, which
     /// is enough for a linearizable read too. Never blocks.
-    #[doc(hidden)]
     pub fn acquire_write_lock(&self, id: u64, done: ReadDone) {
         let node = self.without_waiting();
         // Confirm the leadership first, so that nobody waits for the lock during that round trip.
@@ -329,7 +328,6 @@ impl NodeHandle {
     }
 
     /// Renews the lease on the write lock if `keeps`, and otherwise releases it. Never blocks.
-    #[doc(hidden)]
     pub fn keep_write_lock(&self, id: u64, keeps: bool) {
         let input = if keeps { RaftInput::RenewTurn(id) } else { RaftInput::EndTurn(id) };
         let _ = self.raft_tx.try_send(input);
@@ -417,7 +415,6 @@ impl NodeHandle {
     }
 
     /// The state that the threads of the node publish.
-    #[doc(hidden)]
     pub fn shared(&self) -> &SharedState {
         &self.state
     }

@@ -73,5 +73,4 @@ pub use startup::open::{Node, NodeOptions, Origin};
 pub use startup::recover::{OpenError, Store, known_incarnation, set_aside};
 pub use state::status::{PeerContact, RaftStatus};
 
-#[doc(hidden)]
 pub use crate::released::node::{pending, replay};

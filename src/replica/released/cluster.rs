@@ -19,7 +19,6 @@ pub(crate) mod registry {
     pub use crate::cluster::disco::discovery::Registration as Place;
 }
 
-#[doc(hidden)]
 impl Cluster {
     pub fn form(&self, exists: bool) -> Result<Formation, FormError> {
         self.run(|cx| self.jobs.bootstrapper.form(cx, exists))

@@ -45,5 +45,4 @@ mod wal_file;
 mod warnings;
 pub mod work_dir;
 
-#[doc(hidden)]
 pub use crate::released::backup::*;

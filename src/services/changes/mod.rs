@@ -142,14 +142,12 @@ impl Following {
 
 impl Follower {
     /// The position up to which changes were delivered.
-    #[doc(hidden)]
     pub fn cursor(&self) -> Cursor {
         self.cursor
     }
 
     /// Returns the applied index if the replica has left the history that this follower was
     /// reading, so that its cursor is meaningless.
-    #[doc(hidden)]
     pub fn is_abandoned(&self) -> Option<Index> {
         let is_left = self.hub.history.load(Ordering::Acquire) != self.history;
         self.hub.node.get().filter(|_| is_left).map(NodeHandle::applied)
@@ -244,7 +242,6 @@ impl Hub {
     }
 
     /// The applied index, if this is an edge replica with recent news of a leader.
-    #[doc(hidden)]
     pub fn end_on_edge(&self) -> Option<Index> {
         let node = self.node.get().filter(|_| self.is_on_edge.load(Ordering::Relaxed))?;
         node.shared().leader_silence().filter(|it| *it < EDGE_AGE_MAX).map(|_| node.applied())
@@ -261,7 +258,6 @@ impl Hub {
     }
 
     /// Whether `cursor` is so far ahead of the applied index that it may belong to another cluster.
-    #[doc(hidden)]
     pub fn ends_long_before(&self, cursor: Cursor) -> bool {
         let Some(node) = self.node.get() else { return false };
         let applied = node.applied();

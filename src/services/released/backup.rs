@@ -7,7 +7,6 @@ use std::path::Path;
 pub use crate::backup::periodic::{BackupSettings, Backups, Keep, Plan, Restore};
 pub use crate::backup::periodic::{RestoreSettings, objects, settings, trial};
 
-#[doc(hidden)]
 impl Restore {
     /// Restores periodic backups only.
     pub fn read(path: &Path) -> Result<Restore, String> {

@@ -36,12 +36,10 @@ pub fn keep(keys: &Map<String, Value>) -> Result<Option<Keep>, String> {
 }
 
 impl Location {
-    #[doc(hidden)]
     pub fn from_json(settings: &Map<String, Value>) -> Result<Location, String> {
         Ok(Location::from_keys(settings)?)
     }
 
-    #[doc(hidden)]
     pub fn object_from_json(settings: &Map<String, Value>) -> Result<Location, String> {
         Ok(Location::object_from_keys(settings)?)
     }

@@ -87,7 +87,6 @@ impl Item {
     }
 
     /// The entries after this one need a connection with other extensions or settings.
-    #[doc(hidden)]
     pub fn reconnects(&self) -> bool {
         self.changes_extensions()
             || matches!(self, Item::Command(Command { action: Action::Configure(_), .. }))

@@ -19,7 +19,6 @@ use ferrolite_base::command::change::{Changes, ChunkHead};
 use raft::{Index, LogId};
 
 pub use crate::changes::cursor::{Cursor, ListedChange};
-#[doc(hidden)]
 pub use crate::released::changes::*;
 
 /// What the change list holds after a cursor.
@@ -89,7 +88,6 @@ impl ForkPoint {
 
 impl Writer {
     /// The state of delivery, or `None` if no changes are kept.
-    #[doc(hidden)]
     pub fn delivery(&self) -> Option<Delivery> {
         Some(match self.applier.observers.changes.setting()?.sent.0 {
             u64::MAX => Delivery::Never,
@@ -100,7 +98,6 @@ impl Writer {
 
     /// Starts a new history: durably advances the applied entry to `id`, and records the lost
     /// indexes.
-    #[doc(hidden)]
     pub fn skip_to(
         &mut self,
         id: LogId,
@@ -145,7 +142,6 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
 }
 
 /// The size of the changes that are kept.
-#[doc(hidden)]
 pub fn kept_bytes(readers: &Readers) -> Result<u64, ReadError> {
     Ok(readers.ask(Setting::read)?.map_or(0, |setting| setting.bytes))
 }

@@ -22,7 +22,6 @@ impl Writer {
     }
 
     /// Whether a recovery would lose commits. It reads the whole file.
-    #[doc(hidden)]
     pub fn is_wal_broken(&self) -> bool {
         // The remedy depends on which pages a checkpoint has copied.
         self.applier.observers.checkpoints.background.throttle.lift();
@@ -36,7 +35,6 @@ impl Writer {
 
     /// The last entry that the database would hold after a recovery. `None`: it would not be sound,
     /// because a checkpoint has copied later pages already, or that is not known.
-    #[doc(hidden)]
     pub fn applied_before_break(&self) -> Option<Index> {
         let wal = self.wal()?;
         let paths = Paths::of(self.path());
@@ -76,7 +74,6 @@ impl Writer {
 
     /// Copies the file. False: it cannot, or the copy has the same break already. Then an earlier
     /// start has made no recovery, because another program holds the database open.
-    #[doc(hidden)]
     pub fn keep_broken_wal(&self, copy: &Path) -> bool {
         let wal = Paths::of(self.path()).wal;
         let sound_part = |path| WalFile::open(path).map(|it| (it.header.salt, it.committed()));
@@ -85,7 +82,6 @@ impl Writer {
 
     /// Empties the `-wal` file. The page of a damaged frame keeps its checksum, so it fails in the
     /// database file too. Nobody may read meanwhile.
-    #[doc(hidden)]
     pub fn checkpoint_despite_damage(&mut self) -> Result<(), Fatal> {
         let earlier = self.applier.observers.checkpoints.background.finish();
         earlier.or_else(|fatal| if fatal.is_bad_page() { Ok(()) } else { Err(fatal) })?;

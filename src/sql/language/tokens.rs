@@ -16,7 +16,6 @@ pub enum Token<'a> {
 
 impl Token<'_> {
     /// Whether it is this keyword, in upper or lower case and without quotes.
-    #[doc(hidden)]
     #[inline]
     pub fn is(&self, keyword: &str) -> bool {
         matches!(self, Token::Word(word) if word.eq_ignore_ascii_case(keyword))

@@ -26,7 +26,6 @@ impl Writer {
     ///
     /// # Errors
     /// The file is no sound database, or the machine failed. It is removed then.
-    #[doc(hidden)]
     pub fn adopt(&mut self, warn: &dyn Fn(&str)) -> Result<Incoming, LoadError> {
         let dir = dir_of(self.path()).to_owned();
         self.prepare_adoption(&dir, warn).inspect_err(|_| drop(remove(&dir, FILE)))

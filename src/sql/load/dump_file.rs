@@ -46,7 +46,6 @@ impl LoadSource {
     ///
     /// # Errors
     /// The SQL fails, or the disk is full.
-    #[doc(hidden)]
     pub fn into_database(self, dir: &Path, used: &Extensions) -> Result<LoadSource, LoadError> {
         if !self.is_sql() {
             return Ok(self);

@@ -37,7 +37,6 @@ pub(crate) mod tests;
 mod unpack;
 pub mod upload;
 
-#[doc(hidden)]
 pub use crate::released::load::*;
 pub use adopt::adopted_file;
 pub use assemble::discard;

@@ -95,7 +95,6 @@ impl LoadSource {
     }
 
     /// Checks that the disk of the directory `dir` has space for running it as SQL.
-    #[doc(hidden)]
     pub fn check_space_for_sql(&self, dir: &Path) -> Result<(), SpaceError> {
         disk::check_room(
             loans::room_for_data(dir),
@@ -295,7 +294,6 @@ impl Upload {
 
     /// Checks that the disk of `dir` has enough free space to load it, if `carried_bytes` are
     /// carried over from the database that it replaces.
-    #[doc(hidden)]
     pub fn check_free_space(&self, dir: &Path, carried_bytes: u64) -> Result<(), SpaceError> {
         let bytes = self.bytes().saturating_mul(SPACE_FACTOR).saturating_add(carried_bytes);
         disk::check_room(loans::room_for_data(dir), bytes, "to load the database")

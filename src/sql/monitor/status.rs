@@ -67,7 +67,6 @@ pub(crate) fn read_pragmas(connection: &Connection) -> Result<Vec<(String, Strin
 impl Readers {
     /// What the database file leaves free, and what it will still take. Blocks for a connection of
     /// the pool.
-    #[doc(hidden)]
     pub fn file_space(&self) -> Result<FileSpace, ReadError> {
         let (reusable, needed) = self.ask(|connection| {
             let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
@@ -82,7 +81,6 @@ impl Readers {
     }
 
     /// The bytes of the pages that are in use. Blocks for a connection of the pool.
-    #[doc(hidden)]
     pub fn used_bytes(&self) -> Result<u64, ReadError> {
         self.ask(|connection| {
             let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);

@@ -37,7 +37,6 @@ pub(crate) fn add(connection: &Connection, more: &[Range<Index>]) -> Result<(), 
 
 impl Writer {
     /// The indexes of writes that were lost in a recovery or a restore.
-    #[doc(hidden)]
     pub fn lost_indexes(&self) -> Result<Vec<Range<Index>>, Fatal> {
         read(self.connection())
     }

@@ -216,7 +216,6 @@ impl Readers {
     }
 
     /// Shares the disk's space accounting with the writer, which may then end reads to free space.
-    #[doc(hidden)]
     pub fn use_disk_space(&self, disk_space: Arc<DiskSpace>) {
         let _ = self.disk_space.set(disk_space);
     }
@@ -236,7 +235,6 @@ impl Readers {
     }
 
     /// Whether the WAL has grown large because another process holds a snapshot.
-    #[doc(hidden)]
     pub fn is_wal_held_outside(&self) -> bool {
         self.is_wal_held_outside.load(Ordering::Relaxed)
     }
@@ -287,7 +285,6 @@ impl Readers {
     }
 
     /// Runs one read-only statement of a session. Without `response_bytes_max`, rows are discarded.
-    #[doc(hidden)]
     pub fn step(
         &self,
         statement: &Statement,
@@ -308,18 +305,15 @@ impl Readers {
     }
 
     /// Prepares a statement of a session without running it. The inner error is the statement's.
-    #[doc(hidden)]
     pub fn describe(&self, sql: &str) -> Result<Result<Description, SqlError>, ReadError> {
         Ok(self.acquire(self.deadline(None))?.reader().describe(sql))
     }
 
-    #[doc(hidden)]
     pub fn expected_digests(&self) -> &ExpectedDigests {
         &self.expected
     }
 
     /// The overlays of open transactions, which hold snapshots as reads do.
-    #[doc(hidden)]
     pub fn overlays(&self) -> &Overlays {
         &self.overlays
     }
@@ -370,7 +364,6 @@ impl Readers {
 
     /// Like [`Readers::only_reads`], but an invalid read counts as a read. An edge replica uses
     /// this to respond with the error itself.
-    #[doc(hidden)]
     pub fn only_reads_or_fails(&self, request: &Request) -> Result<bool, ReadError> {
         Ok(self.acquire(self.deadline(None))?.reader().only_reads_or_fails(request))
     }
@@ -501,7 +494,6 @@ impl Readers {
     }
 
     /// Reopens the pool if `is_readable`. Otherwise refuses reads, including those that wait.
-    #[doc(hidden)]
     pub fn reopen_if(&self, is_readable: bool) {
         // The database may have been replaced, so every table counts as written.
         self.written.note(TableSet::ALL);
@@ -513,7 +505,6 @@ impl Readers {
     }
 
     /// Whether reads are refused, or have been held for longer than `wait_max`.
-    #[doc(hidden)]
     pub fn is_unavailable(&self, wait_max: Duration) -> bool {
         let pool = self.pool.lock();
         pool.is_closed || pool.held_since.is_some_and(|since| clock::since(since) > wait_max)

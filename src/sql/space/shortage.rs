@@ -44,7 +44,6 @@ impl fmt::Display for SpaceShortage {
 
 impl Writer {
     /// Set if the last call has applied only some of its entries because of the disk.
-    #[doc(hidden)]
     pub fn take_shortage(&mut self) -> Option<SpaceShortage> {
         self.shortage.take()
     }
@@ -88,7 +87,6 @@ impl Writer {
     }
 
     /// False, with a shortage, if this entry makes a file of a load and the disk has no room.
-    #[doc(hidden)]
     pub fn has_space_for(&mut self, entry: Index, item: &Item) -> Result<bool, Fatal> {
         let Some(Action::LoadCommit(commit)) = item.command().map(|it| &it.action) else {
             return Ok(true);
@@ -115,13 +113,11 @@ impl Writer {
     }
 
     /// Empties the `-wal` file, and ends long reads if the disk needs that. False: it is in use.
-    #[doc(hidden)]
     pub fn truncate_wal(&mut self) -> Result<bool, Fatal> {
         self.applier.observers.checkpoints.truncate(&self.applier.connection)
     }
 
     /// Empties the `-wal` file, but only if it is long and the disk has little room.
-    #[doc(hidden)]
     pub fn trim_wal(&mut self) -> Result<(), Fatal> {
         self.applier.observers.checkpoints.trim(&self.applier.connection)
     }
@@ -130,7 +126,6 @@ impl Writer {
 impl Readers {
     /// The outcome of a request that is applied, for when the log has no room to ask for it. Blocks
     /// for a connection of the pool.
-    #[doc(hidden)]
     pub fn outcome_of(&self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
         let found = self.ask(|connection| {
             connection.execute("BEGIN")?;

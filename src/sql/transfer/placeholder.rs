@@ -13,12 +13,10 @@ use std::path::PathBuf;
 
 impl Incoming {
     /// Asks for a placeholder that ends at this entry. [`Writer::placeholder`] makes its file.
-    #[doc(hidden)]
     pub fn placeholder(applied: LogId) -> Incoming {
         Incoming { path: PathBuf::new(), applied }
     }
 
-    #[doc(hidden)]
     pub fn is_placeholder(&self) -> bool {
         self.path.as_os_str().is_empty()
     }
@@ -28,7 +26,6 @@ impl Writer {
     /// Makes a placeholder that counts as an installed snapshot up to `applied`. From then on the
     /// exchange counts as made: the caller or the next start must complete it. The replica must be
     /// in quarantine.
-    #[doc(hidden)]
     pub fn placeholder(
         &self,
         applied: LogId,

@@ -220,7 +220,6 @@ impl SnapshotReader {
     }
 
     /// Appends one page to `out`. The checksum does not see it.
-    #[doc(hidden)]
     pub fn read_page(&mut self, page: u64, out: &mut Vec<u8>) -> Result<(), Fatal> {
         let failed = |error| Fatal::sqlite("reading a page", &error);
         let number = i64::try_from(page + 1).expect("pages are numbered with 32 bits");

@@ -44,7 +44,6 @@ impl Writer {
     /// Like `replace_with`. `closed` is called when this process has closed the old database. That
     /// is one complete file, unless its WAL is not empty. Names that `closed` makes in the
     /// directory are durable before the files lose their own.
-    #[doc(hidden)]
     pub fn replace_after(
         self,
         incoming: Incoming,

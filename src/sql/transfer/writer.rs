@@ -86,7 +86,6 @@ impl SnapshotWriter {
 
     /// Continues this snapshot or begins it, and keeps whatever an interrupted snapshot has left
     /// behind that point. [`SnapshotWriter::leftover`] reads it until it is overwritten.
-    #[doc(hidden)]
     pub fn over_leftovers(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
         let path = dir.join(INCOMING_FILE);
         let Ok(mut file) = OpenOptions::new().read(true).write(true).open(&path) else {
@@ -105,7 +104,6 @@ impl SnapshotWriter {
     }
 
     /// Takes the file as it is, for a caller that has written all pages into it in any order.
-    #[doc(hidden)]
     pub fn of_whole_file(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
         let path = dir.join(INCOMING_FILE);
         remove_companions(&path)?;
@@ -122,13 +120,11 @@ impl SnapshotWriter {
     }
 
     /// The pages in the file, received or left over.
-    #[doc(hidden)]
     pub fn pages_in_file(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len() / u64::from(self.meta.page_bytes))
     }
 
     /// Reads what the file holds at the offset of a page. Returns whether there is something.
-    #[doc(hidden)]
     pub fn leftover(&self, page: u64, out: &mut [u8]) -> bool {
         self.file.read_exact_at(out, page * u64::from(self.meta.page_bytes)).is_ok()
     }
@@ -218,7 +214,6 @@ impl SnapshotWriter {
     }
 
     /// Like `finish`. [`Fatal::is_damage`] tells a bad snapshot from a failure of this machine.
-    #[doc(hidden)]
     pub fn finish_with_cause(self, checksum: [u8; 32]) -> Result<Incoming, Fatal> {
         let SnapshotWriter { dir, meta, file, hash, received, .. } = self;
         let path = dir.join(INCOMING_FILE);

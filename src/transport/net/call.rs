@@ -10,7 +10,6 @@ use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};
 use std::time::Duration;
 
 pub use super::session_call::{ANY_LOCK_HOLDER, ReadCall, StatementLockStep, WriteLockStep};
-#[doc(hidden)]
 pub use crate::released::call::*;
 
 /// A call, with the credentials of the users for whom it is made. The receiving node checks their
@@ -98,7 +97,6 @@ pub enum Call {
     /// `Stream` with an encoded `sql::Outcome`.
     Read(ReadCall),
     /// As `Remove`, even if that ends the quorum. Releases up to 0.5.0 refuse this call.
-    #[doc(hidden)]
     ForceRemove { id: String },
 }
 

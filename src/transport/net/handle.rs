@@ -221,13 +221,11 @@ impl NetHandle {
         fetch_out::open(&self.shared, address, &request, timeout)
     }
 
-    #[doc(hidden)]
     pub fn builds(&self) -> &Builds {
         &self.shared.builds
     }
 
     /// Connects to a member only to hear its profile.
-    #[doc(hidden)]
     pub fn ask_profile(&self, id: &NodeId, address: &str, timeout: Duration) -> Option<Profile> {
         let shared = &*self.shared;
         let deadline = Instant::now() + timeout;
@@ -249,7 +247,6 @@ impl NetHandle {
     }
 
     /// Ends the connection for entries to a peer, so that the next ones take a new connection.
-    #[doc(hidden)]
     pub fn reconnect(&self, peer: &NodeId) {
         if let Some(peer) = self.shared.peers.read().get(peer) {
             peer.reconnect_bulk();
@@ -257,30 +254,25 @@ impl NetHandle {
     }
 
     /// The figures of the link to a peer; `None`: it is none.
-    #[doc(hidden)]
     pub fn figures(&self, peer: &NodeId) -> Option<LinkFigures> {
         self.shared.peers.read().get(peer).map(|peer| peer.figures())
     }
 
     /// `-metered-link`. Call it before `identify`.
-    #[doc(hidden)]
     pub fn set_metered(&self, is_metered: bool) {
         self.shared.traffic.set_metered(is_metered);
     }
 
     /// A client reads with this `freshness`, and heartbeats should be frequent enough for it.
-    #[doc(hidden)]
     pub fn note_freshness(&self, freshness: Duration) {
         self.shared.traffic.note_freshness(freshness);
     }
 
     /// The pause between heartbeats that this node asks for while it is a read replica.
-    #[doc(hidden)]
     pub fn heartbeat_pause(&self) -> Duration {
         self.shared.traffic.pause()
     }
 
-    #[doc(hidden)]
     pub fn alarms(&self) -> &ferrolite_base::telemetry::alarms::AlarmRegistry {
         &self.shared.problems.alarms
     }

@@ -16,7 +16,6 @@ use raft::bytes::{Malformed, Reader};
 use raft::config::{ADDRESS_BYTES_MAX, NODE_ID_BYTES_MAX};
 use raft::{ClusterId, Incarnation, NodeId};
 
-#[doc(hidden)]
 pub use crate::released::handshake::*;
 
 /// Raise this number when nodes of the previous version can no longer take part.

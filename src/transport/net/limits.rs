@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-#[doc(hidden)]
 pub use crate::released::limits::*;
 
 /// The largest payload of one log entry, the same as in `raft::Limits` (a test compares them).

@@ -134,13 +134,11 @@ impl SnapshotSender {
     }
 
     /// Whether the receiver tells which pages it needs.
-    #[doc(hidden)]
     pub fn gets_replies(&self) -> bool {
         self.stream.has(DELTA)
     }
 
     /// Waits for what the receiver passes to `SnapshotSource::reply`.
-    #[doc(hidden)]
     pub fn reply(&mut self) -> Result<Vec<u8>, NetError> {
         let ReceiverFrame::Reply(bytes) = self.next_result()? else {
             return Err(unexpected_frame());

@@ -65,7 +65,6 @@ impl Task {
 }
 
 /// For `fuzz/`: checks that no decoder of `streams` panics, and that Hrana's accept only JSON.
-#[doc(hidden)]
 pub fn fuzz_hrana(bytes: &[u8]) {
     super::relay::fuzz(bytes);
     let Ok(text) = std::str::from_utf8(bytes) else { return };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use crate::released::sys::release_code;
 
 /// Sets the parameters of the allocator. Without them each thread keeps freed blocks in an arena of

@@ -123,13 +123,11 @@ impl Watch {
         Watch { own, ..Watch::before_start() }
     }
 
-    #[doc(hidden)]
     pub fn before_start() -> Watch {
         Watch { own: None, proven: Vec::new(), outdated_since: None }
     }
 
     /// As [`find`], with what this watch has learnt. It then watches the new address.
-    #[doc(hidden)]
     pub fn find(&mut self, asked: &Config, cancel: &Cancel) -> Result<Option<Config>, String> {
         let Some(found) = complete(asked, &self.proven, cancel)? else { return Ok(None) };
         *self = Watch { proven: std::mem::take(&mut self.proven), ..Watch::new(asked, &found) };
@@ -142,7 +140,6 @@ impl Watch {
     }
 
     /// Learns from the membership where the cluster reaches the node `id`, which is this one.
-    #[doc(hidden)]
     pub fn observe(&mut self, node: &NodeHandle, id: &str) {
         let member = node.members().into_iter().find(|member| *member.id.0 == *id);
         let Some(listed) = member.and_then(|member| host_of(&member.address)) else { return };

@@ -21,7 +21,6 @@ pub mod warnings;
 pub use discovery::Discovery;
 pub(crate) use discovery::DiscoveryError;
 
-#[doc(hidden)]
 pub use crate::released::cluster::disco::*;
 
 use ferrolite_base::config::{Config, DiscoConfig, DiscoMode, NodeProtection};

@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-#[doc(hidden)]
 pub use crate::released::cluster::registry::*;
 
 /// How long one question to the service may take.

@@ -174,7 +174,6 @@ fn cancel_on_all_replicas(node: &NodeHandle, running: &Running) -> CancelOutcome
 
 impl Coordinator {
     /// `done` runs on another thread, or at once.
-    #[doc(hidden)]
     pub fn cancel_activity(
         &self,
         wanted: CancelTarget,

@@ -68,7 +68,6 @@ struct Collector {
 
 impl Coordinator {
     /// The document of `GET /db/activity`. `done` runs after `timeout` at the latest.
-    #[doc(hidden)]
     pub fn activity(&self, callers: &Callers, timeout: Duration, done: Done<Value>) {
         let node = match self.replica.node() {
             Ok(node) => node,

@@ -11,7 +11,6 @@ const AGE_MIN: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// Cancels reads and transactions, and on the leader the write that is being applied.
-    #[doc(hidden)]
     pub fn cancel_revoked(&self) {
         let Ok(node) = self.replica.node() else { return };
         let registry = &node.shared().activity;

@@ -56,7 +56,6 @@ pub trait ServeAdmin {
     fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone);
 
     /// Removes a node even if that ends the quorum.
-    #[doc(hidden)]
     fn force_removal(&self, id: &str, options: &AdminOptions, done: AdminDone) {
         self.remove_node(id, options, done);
     }

@@ -86,14 +86,12 @@ impl Coordinator {
     }
 
     /// Demands a last backup before this node stops. Blocks.
-    #[doc(hidden)]
     pub fn demand_last_backup(&self, timeout: Duration) -> Result<u64, Error> {
         self.ask_leader(FetchRequest::LastBackup(timeout), &Callers::default(), timeout)
     }
 
     /// Completes the continuous backup of a leader that stops. It needs no quorum to send what it
     /// has applied. Blocks.
-    #[doc(hidden)]
     pub fn demand_last_entries(&self, timeout: Duration) -> Result<(), Error> {
         self.await_demand(clock::now() + timeout, true, || Ok(()))
     }

@@ -105,13 +105,11 @@ impl ServeLoads for Coordinator {
 
 impl Coordinator {
     /// Whether [`Self::load_script`] works. Otherwise SQL must fit into one log entry.
-    #[doc(hidden)]
     pub fn stages_scripts(&self) -> bool {
         self.replica.level().stages_scripts()
     }
 
     /// `/db/load` with SQL of any size, which is not compressed.
-    #[doc(hidden)]
     pub fn load_script(&self, source: LoadSource, options: RequestOptions, done: LoadDone) {
         let redirect = options.redirect.then_some(options.timeout);
         let Some(done) = self.admit_load(redirect, done) else { return };

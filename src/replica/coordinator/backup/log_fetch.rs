@@ -16,7 +16,6 @@ pub(crate) type LogServer = fn(&NodeHandle, &[u8]) -> Result<Vec<u8>, String>;
 
 impl Coordinator {
     /// The Raft addresses of the other members. Voters come first: a read replica may be far away.
-    #[doc(hidden)]
     pub fn log_sources(&self) -> Vec<String> {
         let members = self.replica.member().map(|node| node.shared().raft.members.lock().to_vec());
         let mut members = members.unwrap_or_default();
@@ -25,7 +24,6 @@ impl Coordinator {
         members.iter().map(|member| member.address.to_string()).collect()
     }
 
-    #[doc(hidden)]
     pub fn fetch_log(&self, address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
         let net = self.parts.net.get().ok_or(io::ErrorKind::NotConnected)?;
         let request = FetchRequest::Log(request).encode();

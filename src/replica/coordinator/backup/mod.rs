@@ -78,7 +78,6 @@ pub trait ServeBackups {
 
     /// `POST /backups`: waits until the destination of `-auto-backup` has the last write, and gives
     /// that write's index.
-    #[doc(hidden)]
     fn back_up_now(&self, _caller: Credentials, _timeout: Duration, done: Done<u64>) {
         done(Err(Error::Request("there is no -auto-backup".to_owned())));
     }

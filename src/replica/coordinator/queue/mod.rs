@@ -236,7 +236,6 @@ impl QueueHandle {
     }
 
     /// Whether no request waits or is being written.
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.admission.is_empty()
     }
@@ -247,7 +246,6 @@ impl QueueHandle {
     }
 
     /// As [`QueueHandle::stop`]. A batch that is stuck at `deadline` is given up with all others.
-    #[doc(hidden)]
     pub fn stop_by(&self, deadline: Instant) {
         self.stop_by.get_or_init(|| deadline);
         let _ = self.queue_tx.send(QueueInput::Stop);

@@ -148,7 +148,6 @@ impl Coordinator {
     }
 
     /// Connects to the leader anew, because the handshake tells its current build. Blocks.
-    #[doc(hidden)]
     pub fn greet_leader(&self, timeout: Duration) {
         if let (Some(net), Some((id, address))) = (self.parts.net.get(), self.leader())
             && id != self.settings.node_id

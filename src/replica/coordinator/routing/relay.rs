@@ -28,7 +28,6 @@ pub fn node_tag(id: &str) -> NodeTag {
 impl Coordinator {
     /// Sends `request` to the member `holder`. `done` runs on a thread of the network. A statement
     /// may run for long, so `timeout` limits only the probes that check that the holder is alive.
-    #[doc(hidden)]
     pub fn relay(
         &self,
         holder: NodeTag,

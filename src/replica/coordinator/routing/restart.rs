@@ -85,7 +85,6 @@ impl Restart {
 impl Coordinator {
     /// Whether a request should keep waiting after `waited`. A proxy without health checks sends
     /// requests as soon as the port is open. `is_driver`: the request is from a database driver.
-    #[doc(hidden)]
     pub fn should_hold(&self, needs_leader: bool, is_driver: bool, waited: Duration) -> bool {
         let is_leaderless = || self.restart.expects_leader() && self.leader().is_none();
         let awaits_store =

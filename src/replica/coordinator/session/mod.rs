@@ -83,26 +83,22 @@ impl Session {
         }
     }
 
-    #[doc(hidden)]
     pub fn with_response_limit(self, response_bytes_max: usize) -> Session {
         Session { response_bytes_max, ..self }
     }
 
     /// For a client that stays connected, so that a stop need not keep the port open for it.
-    #[doc(hidden)]
     pub fn with_connection(self) -> Session {
         Session { has_connection: true, ..self }
     }
 
     /// With false, neither `-transaction-mode` nor the user's mode applies to this session.
-    #[doc(hidden)]
     pub fn using_transaction_mode(self, uses_transaction_mode: bool) -> Session {
         Session { uses_transaction_mode, ..self }
     }
 
     /// For a session that repeats the COMMIT of a transaction which began after `index`. It can
     /// tell that nothing was committed only if no idempotency key since then has expired.
-    #[doc(hidden)]
     pub fn asking_since(self, index: Index) -> Session {
         Session { asks_since: Some(index), ..self }
     }
@@ -114,27 +110,23 @@ impl Session {
     }
 
     /// As [`Session::run`], but the results have no rows, so that no limit of their size applies.
-    #[doc(hidden)]
     pub fn run_script(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
         Job::new(self, steps, None, options).ignoring_rows().advance(None)
     }
 
     /// The large results of the next call keep their rows in a file, so that no limit of their size
     /// applies to its reads. [`Session::take_spool`] must follow that call.
-    #[doc(hidden)]
     pub fn spool_rows(&mut self) {
         self.spool = self.coordinator.replica.node().ok().map(|node| Spool::new(node.readers()));
     }
 
     /// The rows of the last call that went to the file instead of into its results.
-    #[doc(hidden)]
     pub fn take_spool(&mut self) -> Option<Box<Spool>> {
         self.spool.take().filter(|spool| spool.has_rows())
     }
 
     /// How long each step of the last call has taken, with its waits. The steps of one log entry
     /// have equal shares of its time.
-    #[doc(hidden)]
     pub fn take_durations(&mut self) -> Vec<Duration> {
         std::mem::take(&mut self.durations)
     }
@@ -145,7 +137,6 @@ impl Session {
     }
 
     /// Keeps an open transaction from being idle.
-    #[doc(hidden)]
     pub fn keep_alive(&mut self) {
         if let Stage::Open(transaction) = &mut self.stage {
             if transaction.activity.is_cancelled() {
@@ -163,7 +154,6 @@ impl Session {
     }
 
     /// The feature level, as far as this node knows it.
-    #[doc(hidden)]
     pub fn level(&self) -> FeatureLevel {
         self.coordinator.replica.node().map(|node| node.level()).unwrap_or_default()
     }

@@ -58,7 +58,6 @@ impl Progress {
 }
 
 impl Waiting {
-    #[doc(hidden)]
     pub fn is_for_lock(&self) -> bool {
         self.job.needs_lock()
     }

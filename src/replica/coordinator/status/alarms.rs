@@ -22,7 +22,6 @@ const LONG_WRITE: Duration = Duration::from_secs(5);
 
 impl Coordinator {
     /// The alarms that are on, in the order of their table.
-    #[doc(hidden)]
     pub fn raised(&self) -> Vec<ActiveAlarm> {
         let mut all = self.alarm_registry.raised();
         all.extend(self.replica.member().into_iter().flat_map(of_store));

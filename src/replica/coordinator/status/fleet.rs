@@ -18,7 +18,6 @@ pub(in crate::coordinator) fn own(coordinator: &Coordinator, order: Option<&str>
 
 impl Coordinator {
     /// The followers of all members. One that has changed its source is listed once.
-    #[doc(hidden)]
     pub fn gather_fleet(&self, order: Option<&str>, done: Box<dyn FnOnce(Value) + Send>) {
         let edges = own(self, order);
         let collector =

@@ -116,7 +116,6 @@ pub trait ReportStatus {
     fn leader(&self) -> Option<(String, String)>;
 
     /// Whether the leadership is being transferred, so that a new leader will soon be known.
-    #[doc(hidden)]
     fn expects_transfer(&self) -> bool {
         false
     }
@@ -136,7 +135,6 @@ pub trait ReportStatus {
 
     /// Whether clients should move to another node, because this one has had no leader for longer
     /// than an election takes. Never on a read replica or an edge replica.
-    #[doc(hidden)]
     fn has_lost_cluster(&self) -> bool {
         false
     }

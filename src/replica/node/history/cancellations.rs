@@ -8,7 +8,6 @@ use raft::{Index, LogRange};
 impl NodeHandle {
     /// The cancelled statements of these entries, which must be applied. Their decisions may lie
     /// anywhere behind them. The raft thread has seen all that follow the database of the start.
-    #[doc(hidden)]
     pub fn cancellations(&self, range: LogRange) -> Result<Vec<Decision>, LogReadError> {
         let mut searched = self.state.cancellations_from.lock();
         let mut next = range.first;

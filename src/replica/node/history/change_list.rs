@@ -64,7 +64,6 @@ pub fn wanted(config: &Config) -> Option<Wanted> {
 
 impl NodeHandle {
     /// Call it before anybody can write.
-    #[doc(hidden)]
     pub fn require_changes(&self, wanted: Wanted) {
         let _ = self.state.change_list.wanted.set(wanted);
     }
@@ -73,7 +72,6 @@ impl NodeHandle {
 impl Store {
     /// Skips all indexes that another history may have used. The whole log must be applied. Other
     /// members then need a snapshot of this store.
-    #[doc(hidden)]
     pub fn start_history(
         &mut self,
         wanted: Option<Wanted>,

@@ -42,7 +42,6 @@ impl NodeHandle {
     }
 
     /// Does not wait. The result is `None` if the entry is not applied here, or no longer known.
-    #[doc(hidden)]
     pub fn mark_at(&self, index: Index, done: Box<dyn FnOnce(Option<Mark>) + Send>) {
         if index == Index(0) || index > self.applied() {
             return done(None);
@@ -66,21 +65,18 @@ impl NodeHandle {
     }
 
     /// The destination has the log up to this entry, so a node that needs the space may drop it.
-    #[doc(hidden)]
     pub fn note_archived(&self, index: Index, time_us: i64) {
         let mut progress = self.state.space.unarchived.progress.lock();
         (progress.index, progress.time_us) = (index.0, time_us);
     }
 
     /// Counts the bytes of an upload while it runs. Those of a failed one are taken back.
-    #[doc(hidden)]
     pub fn note_uploaded(&self, bytes: i64) {
         let mut progress = self.state.space.unarchived.progress.lock();
         progress.moved = progress.moved.saturating_add_signed(bytes);
     }
 
     /// Gets a message when a member needs the space of the log that is not archived yet.
-    #[doc(hidden)]
     pub fn upload_wanted(&self) -> Receiver<()> {
         self.state.space.unarchived.hurry.1.clone()
     }

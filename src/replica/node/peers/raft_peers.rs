@@ -1,6 +1,5 @@
 //! The network as the raft thread sees it.
 
-#[doc(hidden)]
 pub use crate::released::node::raft_peers::*;
 
 use crate::node::consensus::Links;
@@ -21,7 +20,6 @@ pub trait PeerNetwork: Send {
     /// There is no thread for it. Then neither input follows.
     fn send_copy(&self, peer: NodeId, address: String) -> io::Result<()>;
     /// Replaces the connection that carries entries to a peer.
-    #[doc(hidden)]
     fn reconnect(&self, _peer: &NodeId) {}
     /// What is known of the link to a peer.
     fn figures(&self, _peer: &NodeId) -> LinkFigures {

@@ -37,7 +37,6 @@ pub(in crate::node) struct Permit {
 
 impl NodeHandle {
     /// Takes a snapshot of everything. It must end early for the same reasons as a backup.
-    #[doc(hidden)]
     pub fn open_snapshot(&self) -> Result<LocalSnapshot, SnapshotError> {
         if let Some(report) = self.state.damage_report() {
             return Err(SnapshotError::Damaged(report));
@@ -84,7 +83,6 @@ impl LocalSnapshot {
 
     /// A snapshot of a database that no node uses.
     #[cfg(feature = "testing")]
-    #[doc(hidden)]
     pub fn of_file(path: &std::path::Path) -> LocalSnapshot {
         LocalSnapshot { source: SnapshotReader::open(path).expect("a database"), permit: None }
     }

@@ -55,7 +55,6 @@ pub(crate) use disk_state::DiskState;
 pub use restart::{is_used_up, is_watched, restart_when_space_is_free, watch_for_end};
 pub(crate) use restart::{lacks_space, restart};
 
-#[doc(hidden)]
 pub use crate::released::node::space::*;
 
 /// A follower that is short of space says so every second. The leader believes it for this time.

@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-#[doc(hidden)]
 pub use crate::released::node::state::*;
 
 /// The progress of a node's threads. This type is released, so new fields go into `SharedState`.
@@ -152,7 +151,6 @@ impl Started {
 
 impl NodeState {
     /// The raft thread's status, raised to the applied index, which can be ahead on a sole voter.
-    #[doc(hidden)]
     pub fn raft_status(&self) -> RaftStatus {
         let mut status = self.raft.status.lock().clone();
         status.commit_index = status.commit_index.max(self.applier.applied.get().0);
@@ -160,13 +158,11 @@ impl NodeState {
         status
     }
 
-    #[doc(hidden)]
     pub fn is_stopping(&self) -> bool {
         self.signals.stopping.load(Ordering::Acquire)
     }
 
     /// [`Self::leader_heard`] as a duration. On an edge replica, it is the age of the data.
-    #[doc(hidden)]
     pub fn leader_silence(&self) -> Option<Duration> {
         self.leader_heard().map(Duration::from_millis)
     }

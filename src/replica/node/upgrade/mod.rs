@@ -122,13 +122,11 @@ impl UpgradeState {
 
 impl NodeHandle {
     /// The settings at the applied index.
-    #[doc(hidden)]
     pub fn settings(&self) -> Settings {
         *self.state.upgrade.in_force.lock()
     }
 
     /// The feature level at the applied index. It never falls.
-    #[doc(hidden)]
     pub fn level(&self) -> FeatureLevel {
         self.settings().level
     }

@@ -74,7 +74,6 @@ pub(crate) use settings::Settings;
 pub use undo::Undo;
 pub use verify::verify;
 
-#[doc(hidden)]
 pub use crate::released::backup::continuous::*;
 
 /// The largest clock skew between machines that counts as normal.

@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use crate::released::backup::continuous_replay::*;
 
 /// One transaction takes at most this many entries, and at most this many bytes.
@@ -123,7 +122,6 @@ impl Replay {
     }
 
     /// Applies what the segments have after the last entry in the database, up to the moment.
-    #[doc(hidden)]
     pub fn advance(
         &mut self,
         destination: &Destination,

@@ -27,5 +27,4 @@ pub(crate) use restore::{DOWNLOAD_TIME_MAX, DOWNLOADS_MAX, Purpose, download};
 pub use service::{Backups, Plan};
 pub use settings::{BackupSettings, Keep, RestoreSettings};
 
-#[doc(hidden)]
 pub use crate::released::backup::periodic::*;

@@ -12,7 +12,6 @@ use ferrolite_sql::LogicalHash;
 use ferrolite_sql::integrity::hash;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-#[doc(hidden)]
 pub use crate::released::backup::periodic_objects::*;
 
 /// Digits of the time in a name.

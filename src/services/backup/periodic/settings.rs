@@ -13,7 +13,6 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-#[doc(hidden)]
 pub use crate::released::settings::*;
 
 /// The newest version of these files that is known.

@@ -137,7 +137,6 @@ pub trait Storage: fmt::Debug + Send + Sync {
     }
 
     /// Adds to the metadata of an object that has some. A bucket cannot, and does nothing.
-    #[doc(hidden)]
     fn annotate(&self, _name: &str, _key: &str, _value: &str) -> Result<(), Error> {
         Ok(())
     }
@@ -145,7 +144,6 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// Removes what is no object from the folder `prefix`, and from those in it that `is_own`
     /// names: temporary files and empty folders, if they are unchanged since `before` by the
     /// storage's clock. A bucket has neither. It does not matter if it fails.
-    #[doc(hidden)]
     fn sweep(&self, _prefix: &str, _is_own: fn(&str) -> bool, _before: SystemTime) {}
 }
 

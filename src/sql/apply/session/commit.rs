@@ -133,7 +133,6 @@ impl SessionRun {
 impl Writer {
     /// The last entry since the previous call in which a write of a transaction had another result
     /// than its client has observed.
-    #[doc(hidden)]
     pub fn take_deviation(&mut self) -> Option<Index> {
         self.applier.deviation.take()
     }

@@ -72,7 +72,6 @@ impl Observer for CopiedNames {
 
 impl Writer {
     /// The tables and columns that commits have filled with their names since the previous call.
-    #[doc(hidden)]
     pub fn take_copied_names(&mut self) -> BTreeSet<(String, String)> {
         std::mem::take(&mut self.applier.observers.copied_names.stored)
     }

@@ -128,7 +128,6 @@ impl ResultEncoder {
     }
 
     /// An encoder for a client's response: errors at a limit name it.
-    #[doc(hidden)]
     pub fn for_client(options: EncodeOptions) -> Self {
         ResultEncoder { names_limits: true, ..ResultEncoder::new(options) }
     }
@@ -141,7 +140,6 @@ impl ResultEncoder {
     }
 
     /// The first limit that a statement has met, if its error does not name it.
-    #[doc(hidden)]
     pub fn take_limit(&mut self) -> Option<String> {
         self.limit.take()
     }

@@ -70,7 +70,6 @@ impl Cluster {
     }
 
     /// Runs a machine on this thread, until it has its result.
-    #[doc(hidden)]
     pub fn run<T>(&self, start: impl FnOnce(&Context) -> Step<T>) -> T {
         let mut step = start(&self.context());
         let mut lock = None;
@@ -224,7 +223,6 @@ impl Cluster {
     /// As [`Cluster::hand_over`], when no transaction holds the write lock. It stops waiting for
     /// that at `until`, or when `skip` is cancelled. From now on, this node is nobody's successor.
     /// If all other voters are stopping too, it hands over only to the `fallback`.
-    #[doc(hidden)]
     pub fn hand_over_between_transactions(
         &self,
         until: Instant,
@@ -244,26 +242,22 @@ impl Cluster {
 
     /// Returns whether a cluster calls this empty node as its member within `time`. The opener then
     /// joins that cluster.
-    #[doc(hidden)]
     pub fn listen_for_claim(&self, time: Duration) -> std::io::Result<bool> {
         self.run(|cx| Arc::clone(&self.jobs.claims).listen(cx, cx.now + time))
     }
 
     /// Creates the machine that opens the store of this node.
-    #[doc(hidden)]
     pub fn opener(&self, files: Box<dyn Files>, coordinator: Arc<Coordinator>) -> Opener {
         let _ = self.state.obstacles.set(Arc::clone(&coordinator.replica.obstacles));
         self.jobs.opener(files, coordinator)
     }
 
     /// Call it before [`Cluster::attach`].
-    #[doc(hidden)]
     pub fn watch_histories(&self, watched: crate::cluster::Watched) {
         self.state.watch_histories(watched);
     }
 
     /// Why the discovery service cannot be used. Members do without it, but new nodes cannot.
-    #[doc(hidden)]
     pub fn discovery_error(&self) -> Option<String> {
         self.jobs.lookup.error()
     }

@@ -54,7 +54,6 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-#[doc(hidden)]
 pub use crate::released::node::verify::*;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);

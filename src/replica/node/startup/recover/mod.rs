@@ -328,7 +328,6 @@ impl Store {
 
     /// Founds a cluster whose log starts as [`Store::start_history`] says, unless that is done.
     /// `replaced`: it is rebuilt from backups.
-    #[doc(hidden)]
     pub fn found(
         &mut self,
         members: &Membership,
@@ -365,14 +364,12 @@ impl Store {
     }
 
     /// Whether neither the database nor the log holds a write of a client. Applies nothing.
-    #[doc(hidden)]
     pub fn is_blank(&mut self) -> Result<bool, OpenError> {
         Ok(self.writer.applied().changed == Index(0) && self.inventory()?.is_blank())
     }
 
     /// Whether this node is the only member of its cluster, and has never run. So no backup and no
     /// edge replica expects its log to go on.
-    #[doc(hidden)]
     pub fn is_new_and_alone(&mut self) -> Result<bool, OpenError> {
         if self.found.first != self.found.last || self.writer.applied().created_us != 0 {
             return Ok(false);
@@ -384,7 +381,6 @@ impl Store {
 
     /// Replaces the database by the file of [`Writer::adopt`]. The log continues behind it, and
     /// after a crash the replica sees to that. Only if [`Store::is_new_and_alone`].
-    #[doc(hidden)]
     pub fn adopt(&mut self) -> Result<(), OpenError> {
         // The check has already written any warning to the node's log.
         let incoming =
@@ -431,7 +427,6 @@ impl Store {
     }
 
     /// The time of the last applied entry; 0: there is none.
-    #[doc(hidden)]
     pub fn last_write_us(&self) -> i64 {
         self.writer.applied().time_us
     }

@@ -128,7 +128,6 @@ impl Archive {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn last_backup(&self) -> LastBackup {
         let destination = self.destination.clone();
         let stored = Box::new(move |cluster: &str| {

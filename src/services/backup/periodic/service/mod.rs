@@ -98,7 +98,6 @@ impl Plan {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn last_backup(&self) -> LastBackup {
         let storage = Arc::clone(&self.destination.storage);
         let name = self.name.clone();
