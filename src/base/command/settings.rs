@@ -27,8 +27,10 @@ impl FeatureLevel {
     pub const SEVENTH: FeatureLevel = FeatureLevel(7);
     /// Strict requests, and savepoints that only memory limits.
     pub const EIGHTH: FeatureLevel = FeatureLevel(8);
+    /// A result describes its own statement, and foreign keys lose no rows unasked.
+    pub const NINTH: FeatureLevel = FeatureLevel(9);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: FeatureLevel = FeatureLevel::EIGHTH;
+    pub const NEWEST: FeatureLevel = FeatureLevel::NINTH;
 }
 
 impl Default for FeatureLevel {
