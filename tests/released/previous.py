@@ -4,7 +4,7 @@
     previous.py --release COMMIT --old BIN --server BIN [--reviewed FILE] [--only PAGE]
 
 Each difference in stdout, stderr or exit status must stand in the reviewed list, and each entry of the list must still occur.
-An entry either only adds output, or quotes the wrong result of the old program (see differences.txt).
+An entry only adds output, or quotes the wrong result of the old program, or the line of the changelog that announces a break (see differences.txt).
 It needs root: a page runs in namespaces of its own, where the default ports are free and no other host can be reached.
 
 This shows what 0.4.0 broke in the shell of 0.3.0, once `.ci/full upgrade` has built both:
@@ -155,7 +155,7 @@ def main() -> int:
     parser.add_argument("--reviewed", default=HERE / "differences.txt", type=Path, metavar="FILE")
     parser.add_argument("--only", metavar="PAGE", help="such as shell, flags or docs/using.md")
     options = parser.parse_args()
-    reviewed = parse(options.reviewed.read_text())
+    reviewed = parse(options.reviewed.read_text(), (ROOT / "CHANGELOG.md").read_text())
     with folder_in_memory() as folder, ThreadPoolExecutor(4) as pool:
         release = Path(folder)
         output("git", "archive", "-o", f"{release}/files.tar", options.release, "README.md", "docs", "packaging", "tests/inputs", cwd=ROOT)

@@ -16,15 +16,17 @@ ERROR_MESSAGE = re.compile(r'^std(out|err): (error\b|HTTP/\S+ [45])|"error": ?["
 @dataclass
 class Entry:
     digest: str
-    is_addition: bool
+    kind: str
     # The quoted lines of the old output.
     wrong: set[str] = field(default_factory=set)
 
     def objection(self, old: str, new: str) -> str | None:
         """Why the entry does not excuse this difference, or None if it does."""
+        if self.kind == "Broken":
+            return None
         if any(len(sign.findall(new)) > len(sign.findall(old)) for sign in (FAILED_STATUS, ERROR_MESSAGE)):
-            return "is a new refusal, which cannot be listed"
-        if self.is_addition:
+            return "is a new refusal, which can be listed only as broken"
+        if self.kind == "Added":
             return None if keeps_all(old, new) else "is listed as added, but old output is gone"
         old_lines = [line.rstrip() for line in old.splitlines()]
         new_lines = [line.rstrip() for line in new.splitlines()]
@@ -54,7 +56,15 @@ def keeps_all(old: str, new: str) -> bool:
     return all(it in remaining for it in fields(old))
 
 
-def parse(text: str) -> dict[str, Entry]:
+def check_announced(quote: str, changelog: str) -> None:
+    """Fails unless the newest section of the changelog has `quote` as whole lines or sentences."""
+    newest = "".join(re.split(r"^## .*", changelog, flags=re.MULTILINE)[1:2])
+    words = r"\s+".join(map(re.escape, quote.removeprefix("- ").split()))
+    if not re.search(rf"(^[-\s]*|[.:*] ){words}($|(?<=[.*]) )", newest, re.MULTILINE):
+        raise Failed(f"a break must quote a whole line or sentence of the newest section of CHANGELOG.md:\n{quote}")
+
+
+def parse(text: str, changelog: str) -> dict[str, Entry]:
     """The entries by the names of their examples."""
     entries: dict[str, Entry] = {}
     kind = None
@@ -62,14 +72,16 @@ def parse(text: str) -> dict[str, Entry]:
     for line in text.splitlines():
         if not line or line.startswith("#"):
             kind = entry = None
-        elif reason := re.match(r"(Added|Corrected): \S", line):
+        elif reason := re.match(r"(Added|Corrected|Broken): (\S.*)", line):
             kind = reason[1]
             entry = None
+            if kind == "Broken":
+                check_announced(reason[2], changelog)
         elif kind and (listed := re.fullmatch(r"  (\w{8}) (.+)", line)):
-            entry = Entry(listed[1], is_addition=kind == "Added")
+            entry = Entry(listed[1], kind)
             entries[listed[2]] = entry
-        elif entry and not entry.is_addition and line.startswith("    -"):
+        elif entry and kind == "Corrected" and line.startswith("    -"):
             entry.wrong.add(line.removeprefix("    -").rstrip())
         else:
-            raise Failed(f"expected `Added: REASON` or `Corrected: REASON`, its entries, or the old output of a corrected entry:\n{line}")
+            raise Failed(f"expected `Added: REASON`, `Corrected: REASON` or `Broken: QUOTE`, its entries, or the old output of a corrected entry:\n{line}")
     return entries
