@@ -1,8 +1,8 @@
 //! Ferrolite: SQLite, replicated with Raft and served over HTTP.
 //!
 //! **The interface to build on is the HTTP API and the command line**, which `docs/` describes.
-//! This crate holds the program, and is a facade over the inner crates. The items that a release
-//! has made public keep working, but no new ones are added: the private module `facade` lists them.
+//! This crate holds the program, and exports only [`cli::run`]. No Rust item of the inner crates
+//! is a promise.
 //!
 //! # Crates, from the highest to the lowest
 //!
@@ -10,7 +10,7 @@
 //!
 //! | directory | modules | what it does |
 //! |---|---|---|
-//! | `src` | [`cli`], [`server`] | the commands of the program; builds every part of a node, starts and stops its threads |
+//! | `src` | [`cli`], `server` | the commands of the program; builds every part of a node, starts and stops its threads |
 //! | `src/api` | `handlers`, `streams`, `engine` and others | the HTTP API, libSQL's protocol Hrana and the console |
 //! | `src/services` | `edge`, `changes`, `backup` | edge replicas, the change stream, backups and restores |
 //! | `src/import` | `read`, `plan`, `load` and others | reads CSV, JSON, workbooks and foreign dumps |
@@ -22,7 +22,7 @@
 //!
 //! An import names its crate, as in `ferrolite_sql::Writer`. Comments shorten that to `sql`.
 //!
-//! The way in is [`cli::run`]. Only this crate knows the Git commit, so a commit rebuilds no other.
+//! Only this crate knows the Git commit, so a commit rebuilds no other.
 //!
 //! # A write in short
 //!
@@ -31,7 +31,7 @@
 //! runs it in SQLite and responds. No HTTP worker waits meanwhile.
 //!
 //! `docs/design.md` follows it step by step, and describes reads, transactions and backups.
-//! [`server`] lists the threads, and `node` says which of them may wait for which.
+//! `server` lists the threads, and `node` says which of them may wait for which.
 //!
 //! # What is missing on purpose
 //!
@@ -43,11 +43,7 @@
 
 mod build_info;
 pub mod cli;
-mod facade;
-mod released;
 #[cfg(test)]
 #[path = "../tests/support/rng.rs"]
 mod rng;
-pub mod server;
-
-pub use facade::*;
+mod server;

@@ -2,7 +2,7 @@
 //! cause a panic, and every decoded value has exactly one encoding.
 #![no_main]
 
-use ferrolite::command::{
+use ferrolite_base::command::{
     Action, Batch, Command, Condition, Outcome, SessionState, Statement, Step, Told,
 };
 use libfuzzer_sys::arbitrary::{Result, Unstructured};

@@ -2,11 +2,11 @@
 //! value has exactly one encoding. The same holds for a batch from an outbox.
 #![no_main]
 
-use ferrolite::command::{
+use ferrolite_base::command::outbox::OutboxId;
+use ferrolite_base::command::{
     Action, Command, KeepChanges, LoadChunk, LoadCommit, Parameter, Request, RequestId, Statement,
     Value,
 };
-use ferrolite_base::command::outbox::OutboxId;
 use ferrolite_services::edge::outbox::batch::Batch;
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;

@@ -1,7 +1,7 @@
 //! The command line: the input has one argument per line.
 #![no_main]
 
-use ferrolite::config::{Config, parse};
+use ferrolite_base::config::{Config, parse};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

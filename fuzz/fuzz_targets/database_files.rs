@@ -2,8 +2,8 @@
 //! accepted file can be read completely.
 #![no_main]
 
-use ferrolite::db::load::{Source, Upload};
-use ferrolite::db::sqlite::{Access, Connection};
+use ferrolite_sql::load::{LoadSource, Upload};
+use ferrolite_sql::sqlite::{Access, Connection};
 use libfuzzer_sys::fuzz_target;
 use std::sync::OnceLock;
 
@@ -20,7 +20,7 @@ fuzz_target!(|bytes: &[u8]| {
 
 fn check(bytes: Vec<u8>) {
     let size = bytes.len() as u64;
-    let Ok(mut upload) = Upload::check(Source::Memory(bytes)) else { return };
+    let Ok(mut upload) = Upload::check(LoadSource::Memory(bytes)) else { return };
     let mut given = 0;
     while let Some(chunk) = upload.next_chunk().expect("it lies in memory") {
         given += chunk.len() as u64;

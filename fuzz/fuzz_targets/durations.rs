@@ -2,7 +2,7 @@
 //! same value.
 #![no_main]
 
-use ferrolite::text::duration::{format_ns, parse_ns};
+use ferrolite_base::text::duration::{format_ns, parse_ns};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

@@ -2,4 +2,4 @@
 //! panic, and nothing but JSON is accepted.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| ferrolite::http::fuzz_hrana(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| ferrolite_api::fuzz_hrana(bytes));

@@ -2,7 +2,7 @@
 //! decoded value has exactly one encoding.
 #![no_main]
 
-use ferrolite::net::codec::{
+use ferrolite_transport::net::codec::{
     decode_answer, decode_call, decode_fetch, encode_answer, encode_call, encode_fetch,
 };
 use libfuzzer_sys::fuzz_target;

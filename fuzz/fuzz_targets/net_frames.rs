@@ -2,7 +2,7 @@
 //! much larger than the input, and a written frame is read back unchanged.
 #![no_main]
 
-use ferrolite::net::frame::{self, FrameKind, FrameReader};
+use ferrolite_transport::net::frame::{self, FrameKind, FrameReader};
 use libfuzzer_sys::fuzz_target;
 use raft::ClusterId;
 use std::io::Read;

@@ -2,7 +2,7 @@
 //! exactly one encoding, and every refusal has a reason.
 #![no_main]
 
-use ferrolite::net::handshake::{Hello, Own, Welcome, refusal};
+use ferrolite_transport::net::handshake::{Hello, Own, Welcome, refusal};
 use libfuzzer_sys::fuzz_target;
 use raft::{ClusterId, NodeId};
 

@@ -2,7 +2,7 @@
 //! damaged bytes never cause a panic, and every decoded value has exactly one encoding.
 #![no_main]
 
-use ferrolite::command::{Column, Outcome, Repeat, StatementResult, Value};
+use ferrolite_base::command::{Column, Outcome, Repeat, StatementResult, Value};
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 use raft::{Index, LogId, Term};

@@ -1,7 +1,7 @@
 //! The query string and the path of a request.
 #![no_main]
 
-use ferrolite::http::params::{Params, decode_path};
+use ferrolite_api::params::{Params, decode_path};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

@@ -2,8 +2,8 @@
 //! indented, and never far larger than its limit.
 #![no_main]
 
-use ferrolite::command::{Column, StatementResult, Value};
-use ferrolite::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_base::command::{Column, StatementResult, Value};
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use libfuzzer_sys::{arbitrary::Unstructured, fuzz_target};
 
 const TYPES: [&str; 8] =

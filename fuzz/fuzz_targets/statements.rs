@@ -2,7 +2,7 @@
 //! and text that a strict JSON parser accepts is never called malformed.
 #![no_main]
 
-use ferrolite::http::statements::{BodyError, parse_statements};
+use ferrolite_api::statements::{BodyError, parse_statements};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|body: &[u8]| {

@@ -3,4 +3,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| ferrolite::tabular::fuzz_file(bytes));
+fuzz_target!(|bytes: &[u8]| ferrolite_import::fuzz_file(bytes));

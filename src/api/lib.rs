@@ -58,7 +58,6 @@ pub mod headers;
 pub mod https;
 pub mod params;
 pub mod program;
-mod released;
 pub mod reply;
 pub mod response_reader;
 mod results;

@@ -4,8 +4,6 @@
 //! of a node without the service. Hrana is libSQL's protocol, an *activity* is a running statement
 //! or transaction, and an *edge replica* is a node outside Raft, with an *outbox* for writes.
 
-pub use crate::released::router::{Route as ReleasedRoute, find as released_find};
-
 use crate::engine::HeadView;
 use crate::front::ApiCall;
 use crate::handlers::edge;

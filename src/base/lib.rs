@@ -47,7 +47,6 @@
 pub mod auth;
 pub mod command;
 pub mod config;
-mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;

@@ -22,11 +22,6 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("hash-password", main)
 };
 
-/// Runs the command. Returns the exit status.
-pub fn run(arguments: &[String]) -> i32 {
-    COMMAND.main(arguments)
-}
-
 fn main(args: &ParsedArgs) -> i32 {
     // It could be the password. Other users of the machine see it in the list of processes.
     if let Err(error) = args.operands::<0>() {

@@ -35,11 +35,6 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("import", main)
 };
 
-/// Runs the command with what follows `import` on the command line. Gives the exit status.
-pub fn run(arguments: &[String]) -> i32 {
-    COMMAND.main(arguments)
-}
-
 fn main(args: &ParsedArgs) -> i32 {
     args.run(options(args), |options| {
         import(&options).map_err(|error| anyhow!("{error:#}\nNothing was imported."))?;

@@ -5,23 +5,23 @@
 
 mod access;
 mod backup_now;
-pub(crate) mod backups;
-pub mod bench;
+mod backups;
+mod bench;
 mod check;
 pub(crate) mod command;
-pub(crate) mod hash_password;
+mod hash_password;
 mod help;
-pub(crate) mod import;
+mod import;
 mod init;
 mod key;
 mod log;
 mod recover;
-pub(crate) mod restore;
+mod restore;
 mod serve;
-pub mod shell;
+mod shell;
 mod status;
 mod undo;
-pub(crate) mod verify;
+mod verify;
 
 use anyhow::{Result, anyhow};
 use command::{Command, misused};

@@ -62,7 +62,6 @@ pub mod cluster;
 pub mod coordinator;
 mod legacy;
 pub mod node;
-mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;

@@ -82,7 +82,6 @@ pub(crate) mod startup;
 mod stop;
 mod warnings;
 
-pub use crate::released::server::*;
 pub(crate) use warnings::misuse;
 
 use crate::server::edge::EdgeServer;

@@ -45,7 +45,6 @@
 pub mod backup;
 pub mod changes;
 pub mod edge;
-mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;

@@ -105,7 +105,6 @@ pub mod monitor;
 mod own_table;
 pub mod policy;
 mod read;
-mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
@@ -119,7 +118,6 @@ pub mod transfer;
 pub mod undo;
 mod writer;
 
-pub use crate::released::*;
 pub use apply::item::Item;
 pub use apply::limits::large::{NoSpace, TEXT_NO_SPACE};
 pub use apply::limits::supervision::Supervised;

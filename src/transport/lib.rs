@@ -38,4 +38,3 @@
 pub mod client;
 pub mod net;
 pub mod otlp;
-mod released;

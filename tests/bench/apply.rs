@@ -5,9 +5,9 @@
 //! over short rounds. The best and the median round are mostly free of checkpoints; the mean
 //! includes them. It also prints the resident memory of the process.
 
-use ferrolite::command::{Action, Command, Parameter, Request, RequestId, Statement, Value};
-use ferrolite::db::sqlite::{Access, Connection};
-use ferrolite::db::{Item, Writer, WriterOptions};
+use ferrolite_base::command::{Action, Command, Parameter, Request, RequestId, Statement, Value};
+use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sql::{Item, Writer, WriterOptions};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 use std::time::Instant;

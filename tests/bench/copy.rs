@@ -5,8 +5,10 @@
 //! 1100, which is beyond SQLite's lock page at 1 GiB). The benchmark needs three times as much disk
 //! space.
 
-use ferrolite::command::{Action, Command, Request, Statement};
-use ferrolite::db::{CopySource, CopyTarget, HashSource, Item, Writer, WriterOptions};
+use ferrolite_base::command::{Action, Command, Request, Statement};
+use ferrolite_sql::transfer::reader::SnapshotReader;
+use ferrolite_sql::transfer::writer::SnapshotWriter;
+use ferrolite_sql::{HashSource, Item, Writer, WriterOptions};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,20 +65,20 @@ fn measure(path: &Path, to: &Path, stop: &AtomicBool) {
     println!("pinning a snapshot: {:.0} us", start.elapsed().as_secs_f64() * 1e6);
     let start = now();
     source.hash(&AtomicBool::new(false)).expect("the database can be read");
-    let bytes = CopySource::open(path).expect("the database can be read").meta().bytes();
+    let bytes = SnapshotReader::open(path).expect("the database can be read").meta().bytes();
     report("hashing", bytes, start);
 
     let mut chunk = Vec::new();
-    let mut source = CopySource::open(path).expect("the database can be read");
+    let mut source = SnapshotReader::open(path).expect("the database can be read");
     let (start, mut page) = (now(), 0);
     while page < source.meta().pages {
         page += source.read(page, &mut chunk).expect("the database can be read") as u64;
     }
     report("reading for a copy", source.meta().bytes(), start);
 
-    let mut source = CopySource::open(path).expect("the database can be read");
+    let mut source = SnapshotReader::open(path).expect("the database can be read");
     let start = now();
-    let mut target = CopyTarget::create(to, source.meta()).expect("the copy can be written");
+    let mut target = SnapshotWriter::create(to, source.meta()).expect("the copy can be written");
     while source.read(target.pages(), &mut chunk).expect("the database can be read") > 0 {
         target.write(&chunk).expect("the copy can be written");
     }

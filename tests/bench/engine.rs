@@ -5,7 +5,7 @@
 //! requests in bursts, like a group commit. `/sleep` blocks its worker for 5 ms. `/large` returns 1
 //! MB. At the end, the program prints the CPU time per request.
 
-use ferrolite::http::engine::{
+use ferrolite_api::engine::{
     Engine, EngineConfig, Handler, HttpRequest, Responder, Response, ResponseBody,
 };
 use std::net::TcpListener;

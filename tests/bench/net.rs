@@ -7,7 +7,7 @@
 #[path = "../support/net_kit.rs"]
 mod net_kit;
 
-use ferrolite::net::{CallError, NetHandle};
+use ferrolite_transport::net::{CallError, NetHandle};
 use net_kit::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

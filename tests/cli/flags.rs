@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use crate::support::TempDir;
-use ferrolite::config::{Config, flags};
+use ferrolite_base::config::{Config, flags};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ferrolite");
 /// Far longer than any case takes. Only a process that hangs reaches it.

@@ -1,6 +1,6 @@
 //! What the table of commands yields: help, "did you mean", the man page and completions.
 
-use ferrolite::config::flags::FLAGS;
+use ferrolite_base::config::flags::FLAGS;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -114,8 +114,10 @@ fn help_and_version_succeed_whatever_follows() {
 
 #[test]
 fn released_texts_stay() {
-    assert!(ferrolite::cli::bench::USAGE.contains("\nUsage: ferrolite bench [flags] [URL]\n"));
-    assert!(ferrolite::node::verify::BUSY.starts_with("another check is under way: "));
+    assert!(printed("bench -h").contains("\nUsage: ferrolite bench [flags] [URL]\n"));
+    assert!(
+        ferrolite_replica::node::repair::verify::BUSY.starts_with("another check is under way: ")
+    );
 }
 
 #[test]

@@ -171,7 +171,7 @@ fn the_last_backup_is_when_the_destination_last_had_all_writes() {
     node.execute(r#"["CREATE TABLE t(x)"]"#);
     let written_us = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_micros() as i64;
     wait_for(node.port(), "a time after the last write", |report| {
-        report["backups"][0]["time"].as_str().and_then(ferrolite::text::time::parse_us)
+        report["backups"][0]["time"].as_str().and_then(ferrolite_base::text::time::parse_us)
             > Some(written_us)
     });
 }

@@ -53,7 +53,7 @@ fn a_jump_raises_an_alarm_and_writes_follow_it() {
 #[test]
 fn a_leader_with_another_clock_is_reported_and_its_time_ends_with_it() {
     let dir = TempDir::new("clocks-key");
-    let key = ferrolite::tls::ClusterKey::generate().expect("random numbers");
+    let key = ferrolite_base::tls::ClusterKey::generate().expect("random numbers");
     std::fs::write(dir.path().join("key"), key.to_line()).expect("writable");
     let flag = format!("-cluster-key={}", dir.path().join("key").display());
     let mut group = Group::plan("clocks-peers");

@@ -3,7 +3,7 @@
 
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, status};
 use crate::support::{Client, poll};
-use ferrolite::net::limits::IDENTITY_WAIT_MAX;
+use ferrolite_transport::net::limits::IDENTITY_WAIT_MAX;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,7 @@ use crate::support::fault::delay_writes;
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::moments::{Seen, applied, compare, configure, look, place, wait_until_sent};
 use crate::support::{Launch, TempDir, poll};
-use ferrolite::backup::continuous::catalog::Catalog;
+use ferrolite_services::backup::continuous::catalog::Catalog;
 use raft::Index;
 use serde_json::json;
 

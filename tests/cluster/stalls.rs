@@ -4,8 +4,8 @@ use crate::support::group::LIMIT;
 use crate::support::net_kit::*;
 use crate::support::poll;
 use crate::support::relay::Relay;
-use ferrolite::auth::Callers;
-use ferrolite::net::CallAnswer;
+use ferrolite_base::auth::Callers;
+use ferrolite_transport::net::CallAnswer;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 

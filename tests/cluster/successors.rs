@@ -5,7 +5,7 @@ use super::old_objects::wait_for_lasting_base;
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::moments::{Seen, applied, compare, configure, look, place, wait_until_sent};
 use crate::support::{TempDir, poll};
-use ferrolite::backup::continuous::catalog::Catalog;
+use ferrolite_services::backup::continuous::catalog::Catalog;
 use raft::Index;
 use serde_json::json;
 

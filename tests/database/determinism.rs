@@ -6,10 +6,11 @@
 use crate::support::TempDir;
 use crate::support::rng::Rng;
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
-use ferrolite::command::{
+use ferrolite_base::command::{
     Action, Command, KeepChanges, Parameter, Request, RequestId, Statement, StatementResult, Value,
 };
-use ferrolite::db::{Item, Outcome, Writer, WriterOptions, dump};
+use ferrolite_sql::integrity::dump;
+use ferrolite_sql::{Item, Outcome, Writer, WriterOptions};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 
@@ -223,7 +224,7 @@ fn a_second_node_with_another_clock_batching_and_a_restart_has_the_same_database
     let reader = std::thread::spawn({
         let stop = stop.clone();
         move || {
-            use ferrolite::db::sqlite::{Access, Connection};
+            use ferrolite_sql::sqlite::{Access, Connection};
             let memory = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)
                 .expect("memory opens");
             while !stop.load(std::sync::atomic::Ordering::Relaxed) {

@@ -6,10 +6,10 @@
 //! `FERROLITE_BENCH_ROUNDS` sets the number of rounds.
 
 use crate::support::is_alone;
-use ferrolite::command::{Column, Parameter, Request, ResultSink, Statement, Value, ValueRef};
-use ferrolite::db::sqlite::{Access, Connection};
-use ferrolite::db::{ReaderOptions, Readers};
-use ferrolite::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_base::command::{Column, Parameter, Request, ResultSink, Statement, Value, ValueRef};
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sql::{ReaderOptions, Readers};
 use std::hint::black_box;
 use std::time::Instant;
 
@@ -104,7 +104,7 @@ struct Hold<'a>(&'a std::sync::Barrier);
 
 impl ResultSink for Hold<'_> {
     fn begin_rows(&mut self, _: &[Column]) {}
-    fn row(&mut self, _: &[ValueRef<'_>]) -> Result<(), ferrolite::command::SinkFull> {
+    fn row(&mut self, _: &[ValueRef<'_>]) -> Result<(), ferrolite_base::command::SinkFull> {
         Ok(())
     }
     fn end_rows(&mut self, _: f64) {

@@ -1,8 +1,8 @@
 //! `ferrolite restore`, `backups` and `verify`, as an operator uses them.
 
 use crate::support::{Launch, Node, TempDir, poll};
-use ferrolite::db::sqlite::{Access, Connection};
-use ferrolite::text::time::utc_us;
+use ferrolite_base::text::time::utc_us;
+use ferrolite_sql::sqlite::{Access, Connection};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;

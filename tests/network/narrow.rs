@@ -2,7 +2,7 @@
 
 use crate::support::net_kit::*;
 use crate::support::relay::{Relay, noise};
-use ferrolite::net::CallAnswer;
+use ferrolite_transport::net::CallAnswer;
 use raft::{Entry, EntryKind, Index, LogId, Message, Term};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

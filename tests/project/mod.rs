@@ -3,5 +3,4 @@
 mod dependencies;
 mod docs;
 mod reference;
-mod released_steps;
 mod tidy;

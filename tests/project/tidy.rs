@@ -188,9 +188,6 @@ const MAY_READ_VARIABLES: &[&str] = &[
     "src/transport/client/proxy",
 ];
 
-/// How a module offers again what a release had there. Nothing else may name `released`.
-const OLD_PATHS: &str = "#[doc(hidden)]\npub use crate::released::";
-
 struct Source {
     /// Path from the root of the project, with slashes.
     path: String,
@@ -563,21 +560,6 @@ fn no_crate_root_has_an_alias_for_another_crate() {
         |it: &Source| it.path.ends_with("/lib.rs") && it.text.contains("\nuse ferrolite_");
     let breach = |it: Source| format!("{}: name the crate in the file that needs it", it.path);
     report(&Vec::from_iter(sources(&["src"]).into_iter().filter(is_alias).map(breach)));
-}
-
-#[test]
-fn new_code_does_not_use_old_names() {
-    let mut breaches = Vec::new();
-    for source in sources(&["src"]) {
-        if !source.text.contains(OLD_PATHS) && !lives_in(&source.path, "src/facade") {
-            for (number, named) in modules_named(&source.code()) {
-                if named == "released" {
-                    breaches.push(format!("{}:{number}: use the current name", source.path));
-                }
-            }
-        }
-    }
-    report(&breaches);
 }
 
 #[test]

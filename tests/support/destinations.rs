@@ -3,8 +3,8 @@
 use crate::support::group::{Group, status};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, TempDir, poll};
-use ferrolite::db::sqlite::{Access, Connection};
-use ferrolite::text::time::utc_us;
+use ferrolite_base::text::time::utc_us;
+use ferrolite_sql::sqlite::{Access, Connection};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;

@@ -2,11 +2,14 @@
 
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::{TempDir, poll};
-use ferrolite::backup::continuous::catalog::{BadObjects, Catalog, Moment};
-use ferrolite::backup::continuous::{Place, Rules, replay};
-use ferrolite::backup::storage::Location;
-use ferrolite::db::{HashSource, hash};
-use ferrolite::sys::cancel::Cancel;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_services::backup::continuous::catalog::{BadObjects, Catalog, Moment};
+use ferrolite_services::backup::continuous::fingerprint::Fingerprint;
+use ferrolite_services::backup::continuous::replay;
+use ferrolite_services::backup::destination::Destination;
+use ferrolite_services::backup::storage::Location;
+use ferrolite_sql::HashSource;
+use ferrolite_sql::integrity::hash;
 use raft::Index;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -35,10 +38,14 @@ pub fn configure(dir: &Path, more: &Value) -> (String, PathBuf) {
     (format!("-auto-backup={}", path.display()), place)
 }
 
-pub fn place(dir: &Path) -> Place {
+pub fn place(dir: &Path) -> Destination {
     let cancel = Cancel::default();
     let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-    Place { storage: location.open_directory(&cancel).expect("a directory"), cancel }
+    Destination {
+        storage: location.open_directory(&cancel).expect("a directory"),
+        cancel,
+        keys: Default::default(),
+    }
 }
 
 /// Reads what the node holds now.
@@ -71,12 +78,14 @@ pub fn compare(dir: &Path, seen: &Seen, oldest: Index) -> usize {
     let place = place(dir);
     let catalog = Catalog::read(&*place.storage).expect("the place answers");
     let (_, backups) = catalog.clusters.first_key_value().expect("there is one cluster");
-    let rules = [false, true].map(|fk| Rules::now(fk).expect("SQLite tells its options").digest());
+    let rules =
+        [false, true].map(|fk| Fingerprint::now(fk).expect("SQLite tells its options").digest());
     let restored = |moment: Moment| {
         let scratch = TempDir::new("any-moment-restored");
         let plan = backups.plan(moment, &rules, &BadObjects::new());
         let plan = plan.unwrap_or_else(|why| panic!("{moment:?}: {why:?}"));
-        let replay = replay::restore(&place, &plan, moment, scratch.path(), &mut |_| {});
+        let replay =
+            replay::run(&place, &plan, moment, BTreeMap::new(), scratch.path(), &mut |_| {});
         let replay = replay.unwrap_or_else(|trouble| panic!("{moment:?}: {trouble}"));
         let found = hash::of_connection(replay.database.connection()).expect("it can be read");
         (replay.applied().index, replay.time_us, found)

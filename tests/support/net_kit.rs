@@ -3,15 +3,15 @@
 // Each test binary compiles this module anew and uses only the part of it that it needs.
 #![allow(dead_code)]
 
-use ferrolite::auth::Callers;
-use ferrolite::net::call::{
+use ferrolite_base::auth::Callers;
+use ferrolite_base::tls::{ClusterKey, NodeTls};
+use ferrolite_transport::net::call::{
     CallFailure, CallWithCredentials, FailureKind, NodeInfo, ReadLevel, ReadPurpose, WriteCall,
 };
-use ferrolite::net::{
+use ferrolite_transport::net::{
     AnswerSender, Call, CallAnswer, Feed, Net, NetHandle, NetIdentity, NetOptions, Service,
     SnapshotSource,
 };
-use ferrolite::tls::{ClusterKey, NodeTls};
 use raft::{
     ClusterId, Entry, EntryKind, Envelope, Incarnation, Index, LogId, Message, NodeId, Term,
 };

@@ -105,8 +105,8 @@ impl Pair {
         ["-http-cert", &self.certificate, "-http-key", &self.key]
     }
 
-    pub fn files(&self) -> ferrolite::tls::CertificateFiles {
-        ferrolite::tls::CertificateFiles {
+    pub fn files(&self) -> ferrolite_base::tls::CertificateFiles {
+        ferrolite_base::tls::CertificateFiles {
             certificate: PathBuf::from(&self.certificate),
             key: PathBuf::from(&self.key),
         }

@@ -16,7 +16,6 @@ mod pool;
 mod read;
 mod recover;
 mod scan;
-#[cfg(feature = "internal")]
 mod space;
 mod state;
 mod writer;

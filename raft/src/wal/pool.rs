@@ -80,7 +80,6 @@ impl Pool {
         self.spares.len()
     }
 
-    #[cfg(feature = "internal")]
     pub fn drop_spares(&mut self, kept: usize) -> Result<(), WalError> {
         while self.spares.len() > kept {
             // As in `retire`, one name changes at a time.

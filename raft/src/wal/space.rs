@@ -1,5 +1,4 @@
 //! What the log holds on the disk, and how it gives space back without a new entry.
-//! Only Ferrolite enables this, with the feature `internal`. It is no promise.
 
 use super::format::PAGE_BYTES;
 use super::{Wal, WalError};

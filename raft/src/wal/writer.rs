@@ -106,7 +106,6 @@ impl SegmentWriter {
     }
 
     /// Gives up the end of the file, which holds no record.
-    #[cfg(feature = "internal")]
     pub fn shorten(&mut self, len_bytes: u64) -> Result<(), WalError> {
         assert!(self.end() <= len_bytes && len_bytes <= self.len_bytes, "no record is cut off");
         if len_bytes < self.len_bytes {

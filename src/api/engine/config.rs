@@ -1,7 +1,5 @@
 //! The limits, the configuration and the counters of the engine.
 
-pub use crate::released::engine_config::*;
-
 use super::Encrypt;
 use std::fmt;
 use std::path::PathBuf;

@@ -31,7 +31,6 @@ mod roles;
 mod tests;
 mod users;
 
-pub use crate::released::auth::Permission as ReleasedPermission;
 pub use attempts::Origin;
 pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials, OwnUser};
 pub use file::{CredentialFile, FileError};

@@ -272,7 +272,7 @@ impl Command {
     pub fn from_payload(payload: Payload) -> Result<Command, DecodeError> {
         let (mut command, StepsView { summary, .. }) = Command::decode_apart(payload.bytes())?;
         if let Action::Commit(commit) = &mut command.action {
-            commit.steps = CommitSteps { payload, summary, decoded: Default::default() };
+            commit.steps = CommitSteps { payload, summary };
         }
         Ok(command)
     }

@@ -7,9 +7,8 @@
 use super::bytes::Input;
 use super::codec::{decode_statement, encode_statement, skip_statement};
 use super::commit::{decode_flags, encode_flags};
-use super::decoded_steps::{AsStep, Decoded};
 use super::{CommitStep, DecodeError, RowidRange};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 const STEP_BYTES_MIN: usize = 29;
 /// The initial capacity, which holds a short commit and its header without a reallocation.
@@ -56,18 +55,16 @@ pub(super) struct Summary {
     has_reads: bool,
 }
 
-/// Well-formed encoded steps. They are the last `summary.bytes` bytes of `payload`, unless
-/// a program has had them `decoded`.
+/// Well-formed encoded steps. They are the last `summary.bytes` bytes of `payload`.
 #[derive(Clone, Debug, Default)]
 pub struct CommitSteps {
     pub(super) payload: Payload,
     pub(super) summary: Summary,
-    pub(super) decoded: OnceLock<Box<Decoded>>,
 }
 
 impl CommitSteps {
     pub fn len(&self) -> usize {
-        self.decoded.get().map_or(self.summary.count, |it| it.steps.len())
+        self.summary.count
     }
 
     pub fn is_empty(&self) -> bool {
@@ -75,34 +72,20 @@ impl CommitSteps {
     }
 
     pub fn view(&self) -> StepsView<'_> {
-        let steps = self.decoded.get().map_or(self, |it| it.encoded());
-        StepsView { bytes: &steps.payload.bytes()[steps.start()..], summary: steps.summary }
+        StepsView { bytes: &self.payload.bytes()[self.start()..], summary: self.summary }
     }
 
     fn start(&self) -> usize {
         self.payload.bytes().len() - self.summary.bytes
     }
 
-    /// Decodes one step at a time. Going backwards decodes them all.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = CommitStep> + ExactSizeIterator {
-        let (mut input, mut next) = (Input::new(self.view().bytes), 0);
-        (0..self.len()).map(move |at| {
-            if at != next {
-                return self[at].clone();
-            }
-            next += 1;
-            decode(&mut input).expect(CHECKED)
-        })
+    /// Decodes one step at a time.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = CommitStep> {
+        let mut input = Input::new(self.view().bytes);
+        (0..self.len()).map(move |_| decode(&mut input).expect(CHECKED))
     }
 
-    pub fn push(&mut self, step: impl AsStep) {
-        match self.decoded.get() {
-            Some(_) => Vec::push(self, step.as_step().clone()),
-            None => self.push_encoded(step.as_step()),
-        }
-    }
-
-    fn push_encoded(&mut self, step: &CommitStep) {
+    pub fn push(&mut self, step: &CommitStep) {
         let start = self.start();
         let out = self.payload.to_mut();
         let needed = 2 * STEP_BYTES_MIN + step.statement.sql.len();
@@ -121,9 +104,6 @@ impl CommitSteps {
     }
 
     pub(super) fn remove_reads(&mut self) {
-        if self.decoded.get().is_some() {
-            return self.retain(|step| !step.is_read);
-        }
         if !self.summary.has_reads {
             return;
         }
@@ -149,9 +129,6 @@ impl CommitSteps {
     /// Turns the steps into a whole command, reusing their buffer. `empty` is the same command
     /// encoded without steps, and so ends with the step count.
     pub(super) fn into_payload(mut self, mut empty: Vec<u8>) -> Vec<u8> {
-        if let Some(decoded) = self.decoded.take() {
-            self = decoded.steps.into_iter().collect();
-        }
         let count = u32::try_from(self.len()).expect("the steps fit into a command");
         *empty.last_chunk_mut().expect("a command has a head") = count.to_le_bytes();
         let start = self.start();
@@ -170,7 +147,7 @@ impl PartialEq for CommitSteps {
 impl FromIterator<CommitStep> for CommitSteps {
     fn from_iter<I: IntoIterator<Item = CommitStep>>(steps: I) -> CommitSteps {
         let mut encoded = CommitSteps::default();
-        steps.into_iter().for_each(|step| encoded.push_encoded(&step));
+        steps.into_iter().for_each(|step| encoded.push(&step));
         encoded
     }
 }

@@ -14,7 +14,6 @@ pub mod codec;
 mod commit;
 mod commit_steps;
 mod decision;
-mod decoded_steps;
 pub mod extensions;
 mod features;
 mod grants;
@@ -33,7 +32,6 @@ mod tag;
 pub mod time;
 pub mod value;
 
-pub use crate::released::command::*;
 pub use batch::{
     Batch, BatchResult, Condition, Description, Observed, SessionState, Step, StepResult, StepRows,
 };

@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub use super::capacity::{Capacity, Reserved};
 pub(crate) use super::semaphore::Semaphore;
 pub use super::semaphore::{PERMIT_WAIT_MAX, Permit, reserved_bytes};
-pub use crate::released::sys::admission::*;
 
 /// A request body of this size or more is large. It is in memory three times: as text, as a log
 /// entry and as SQLite's copy.

@@ -127,7 +127,7 @@ mod tests {
         cancel.cancel();
         cancel.cancel();
         assert!(sleeper.join().expect("it does not panic"));
-        cancel.wait();
+        assert!(cancel.closed().recv().is_err());
         assert!(cancel.is_cancelled() && cancel.clone().sleep(Duration::from_secs(3600)));
     }
 }

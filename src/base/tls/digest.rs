@@ -5,8 +5,6 @@ use openssl::hash::{MessageDigest, hash};
 use openssl::pkey::{PKey, PKeyRef, Private};
 use openssl::sign::Signer;
 
-pub use crate::released::tls::digest::*;
-
 /// MD5, which finds damage but no attack. `None`: this machine permits no MD5.
 pub fn md5(bytes: &[u8]) -> Option<Vec<u8>> {
     hash(MessageDigest::md5(), bytes).ok().map(|sum| sum.to_vec())

@@ -142,7 +142,7 @@ mod tests {
         let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let path = std::env::temp_dir().join(format!("ferrolite-key-{}", std::process::id()));
         std::fs::write(&path, bytes).expect("writable");
-        let keys = ClusterKeys::read(&path);
+        let keys = ClusterKeys::load(&path).map_err(String::from);
         std::fs::remove_file(&path).expect("there is one");
         assert_eq!(keys.expect("valid").all(), [key]);
     }

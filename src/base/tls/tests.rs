@@ -319,13 +319,13 @@ fn a_new_certificate_is_used_and_a_bad_one_is_not() {
 fn a_certificate_that_an_editor_of_windows_has_saved_is_read() {
     let pki = Pki::create();
     let files = pki.issue("localhost");
-    let end = Certificate::read(&files).expect("valid").end;
+    let end = Certificate::load(&files).expect("valid").end;
     for path in [&files.certificate, &files.key] {
         let text = std::fs::read_to_string(path).expect("readable");
         std::fs::write(path, format!("\u{feff}{text}")).expect("writable");
     }
     // Without the first certificate, the key would not belong to the chain.
-    let found = Certificate::read(&files).map(|found| found.end);
+    let found = Certificate::load(&files).map_err(String::from).map(|found| found.end);
     assert_eq!(found, Ok(end));
 }
 

@@ -29,8 +29,6 @@ mod workload;
 
 pub(super) use options::COMMAND;
 
-pub use crate::released::cli::BENCH_USAGE as USAGE;
-
 use super::command::ParsedArgs;
 use anyhow::{Context, Result, bail};
 use chart::Line;
@@ -49,11 +47,6 @@ use workload::{OwnTable, Requests, Work};
 
 /// Exit status after a second Ctrl-C, as shells report it.
 const INTERRUPTED: i32 = 130;
-
-/// Runs the command with what follows its name on the command line. Gives the exit status.
-pub fn run(arguments: &[String]) -> i32 {
-    COMMAND.main(arguments)
-}
 
 fn main(args: &ParsedArgs) -> i32 {
     args.run(Options::new(args), |options| {

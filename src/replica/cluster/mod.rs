@@ -35,17 +35,12 @@ mod testing;
 pub use formation::form::{FormError, Formation};
 pub use formation::join::JoinError;
 pub(crate) use leadership::hand_over::before_stop;
-pub(crate) use membership::changes::step_down;
 pub use membership::leave::LEAVE_TIME_MAX;
-pub(crate) use membership::quorum::Removal;
 pub use recovery::survivors::SurvivorStanding;
-pub(crate) use recovery::survivors::{Epochs, survey};
 pub use runtime::ask::{Ask, Asked, NetAsk};
 pub use runtime::control::{CurrentMembership, NodeControl};
 pub use runtime::driver::Cluster;
 pub use runtime::state::Watched;
-
-pub use crate::released::cluster::place;
 
 use ferrolite_base::config::{ClusterConfig, Config};
 use raft::NodeId;

@@ -84,8 +84,6 @@ use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, SystemTime};
 use timer::TimerHandle;
 
-pub use crate::released::coordinator::*;
-
 /// A continuation: the callback for a result. Called exactly once, on any thread.
 pub type Done<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
 

@@ -72,5 +72,3 @@ pub use maintenance::{Maintenance, MaintenanceOptions, ReceiverOfChanges};
 pub use startup::open::{Node, NodeOptions, Origin};
 pub use startup::recover::{OpenError, Store, known_incarnation, set_aside};
 pub use state::status::{PeerContact, RaftStatus};
-
-pub use crate::released::node::{pending, replay};

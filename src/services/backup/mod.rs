@@ -44,5 +44,3 @@ mod task;
 mod wal_file;
 mod warnings;
 pub mod work_dir;
-
-pub use crate::released::backup::*;

@@ -143,8 +143,7 @@ impl RestoreTest {
 mod tests {
     use super::*;
     use crate::backup::continuous::testing::{Scratch, storage};
-    use crate::backup::storage::Metadata;
-    use crate::released::backup::periodic::trial::try_out as run;
+    use crate::backup::storage::{Metadata, Storage};
     use ferrolite_sql::sqlite::{Access, Connection};
     use flate2::Compression;
     use flate2::write::GzEncoder;
@@ -161,6 +160,11 @@ mod tests {
         let bytes = std::fs::read(&path).expect("the file");
         std::fs::remove_file(&path).expect("it can go");
         bytes
+    }
+
+    fn run(storage: &dyn Storage, dir: &Path, hash: Option<&LogicalHash>) -> Result<(), Failure> {
+        let fetched = crate::backup::periodic::fetch(storage, &Default::default(), "b", dir, LIMIT);
+        Restored::Load(fetched.map_err(|error| Failure::of(&error))?).test(hash)
     }
 
     fn compressed(bytes: &[u8]) -> Vec<u8> {
@@ -183,7 +187,7 @@ mod tests {
         let test = |bytes: &[u8]| {
             let (mut content, none) = (bytes, Metadata::new());
             storage.put("b", &mut content, None, &none, LIMIT).expect("it is stored");
-            run(&*storage, "b", dir, Some(&expected), LIMIT)
+            run(&*storage, dir, Some(&expected))
         };
         assert_eq!(test(&good), Ok(()));
         assert_eq!(test(&compressed(&good)), Ok(()));
@@ -204,7 +208,7 @@ mod tests {
             assert!(failure.is_final, "{what}: {failure:?}");
         }
         storage.delete("b", LIMIT).expect("it can go");
-        let missing = run(&*storage, "b", dir, None, LIMIT);
+        let missing = run(&*storage, dir, None);
         assert!(missing.expect_err("there is none").is_final);
     }
 }

@@ -19,7 +19,6 @@ use ferrolite_base::command::change::{Changes, ChunkHead};
 use raft::{Index, LogId};
 
 pub use crate::changes::cursor::{Cursor, ListedChange};
-pub use crate::released::changes::*;
 
 /// What the change list holds after a cursor.
 #[derive(Clone, Debug, PartialEq)]

@@ -37,7 +37,6 @@ pub(crate) mod tests;
 mod unpack;
 pub mod upload;
 
-pub use crate::released::load::*;
 pub use adopt::adopted_file;
 pub use assemble::discard;
 pub use curl_damage::{ADVICE as ADVICE_JOINED, is_joined_database, is_joined_text};

@@ -10,7 +10,6 @@ use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};
 use std::time::Duration;
 
 pub use super::session_call::{ANY_LOCK_HOLDER, ReadCall, StatementLockStep, WriteLockStep};
-pub use crate::released::call::*;
 
 /// A call, with the credentials of the users for whom it is made. The receiving node checks their
 /// permissions.

@@ -16,8 +16,6 @@ use raft::bytes::{Malformed, Reader};
 use raft::config::{ADDRESS_BYTES_MAX, NODE_ID_BYTES_MAX};
 use raft::{ClusterId, Incarnation, NodeId};
 
-pub use crate::released::handshake::*;
-
 /// Raise this number when nodes of the previous version can no longer take part.
 pub const PROTOCOL: u16 = 3;
 /// The longest fingerprint of a build, in bytes.

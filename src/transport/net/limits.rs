@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-pub use crate::released::limits::*;
-
 /// The largest payload of one log entry, the same as in `raft::Limits` (a test compares them).
 pub const ENTRY_BYTES_MAX: usize = 300 << 20;
 /// Space for everything besides the largest entry in a message: other entries of its batch,

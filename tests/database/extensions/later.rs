@@ -3,9 +3,10 @@
 
 use crate::support::net_kit::TestNode;
 use crate::support::{TempDir, poll};
-use ferrolite::command::{Action, Extension, Extensions};
-use ferrolite::config::{RaftTiming, SnapshotConfig};
-use ferrolite::node::{Node, NodeOptions, Origin, Store, extensions};
+use ferrolite_base::command::{Action, Extension, Extensions};
+use ferrolite_base::config::{RaftTiming, SnapshotConfig};
+use ferrolite_replica::node::upgrade::extensions;
+use ferrolite_replica::node::{Node, NodeOptions, Origin, Store};
 use raft::{ClusterId, Incarnation, Member, Membership, NodeId, Suffrage};
 use std::path::Path;
 use std::time::Duration;
@@ -53,7 +54,7 @@ fn nodes_agree_again_when_other_extensions_come_into_force_later() {
     let node = start(dir.path(), &net);
     let handle = node.handle();
     extensions::agree(handle.clone(), net.handle.clone(), "a".to_owned()).expect("a thread");
-    let since = || handle.state().applier.extensions.lock().since;
+    let since = || handle.shared().applier.extensions.lock().since;
     for _ in 0..2 {
         let library = Extension { name: "other.so".to_owned(), hash: [7; 32] };
         let others = Extensions { libraries: vec![library], trusted: Vec::new() };

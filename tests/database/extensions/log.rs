@@ -5,8 +5,9 @@
 
 use crate::support::extension::compile;
 use crate::support::{TempDir, is_alone};
-use ferrolite::command::{Action, Command, Extensions, Outcome, Request, Statement};
-use ferrolite::db::{Item, Writer, WriterOptions, dump, extensions};
+use ferrolite_base::command::{Action, Command, Extensions, Outcome, Request, Statement};
+use ferrolite_sql::integrity::dump;
+use ferrolite_sql::{Item, Writer, WriterOptions, extensions};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 
@@ -93,7 +94,7 @@ fn the_place_in_the_log_decides_which_extensions_an_entry_uses() {
 #[test]
 fn entries_are_not_applied_without_the_extensions_that_they_need() {
     let dir = TempDir::new("extension-lack");
-    let library = ferrolite::command::Extension { name: "gone.so".to_owned(), hash: [7; 32] };
+    let library = ferrolite_base::command::Extension { name: "gone.so".to_owned(), hash: [7; 32] };
     let lost = Extensions { libraries: vec![library], trusted: Vec::new() };
     let log = entries(vec![
         execute("CREATE TABLE t(x)"),

@@ -1,8 +1,8 @@
 //! Reads of the schema table give the same results as on a database without the internal table.
 
 use super::{Database, ENDLESS, answer, request};
-use ferrolite::command::StatementResult;
-use ferrolite::db::{ReadError, Readers};
+use ferrolite_base::command::StatementResult;
+use ferrolite_sql::{ReadError, Readers};
 use std::time::{Duration, Instant};
 
 /// The internal table, as a node creates it.

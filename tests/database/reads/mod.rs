@@ -5,11 +5,11 @@ mod pool;
 mod refusals;
 mod schema;
 
-use ferrolite::command::{Parameter, Request, ResultSink, Statement, StatementResult, Value};
-use ferrolite::db::sqlite::{Access, Connection};
-use ferrolite::db::{ReaderOptions, Readers};
-use ferrolite::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_base::command::{Parameter, Request, ResultSink, Statement, StatementResult, Value};
 use ferrolite_base::sys::testing::Scratch;
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sql::{ReaderOptions, Readers};
 use std::path::PathBuf;
 
 const WRITE_REFUSED: &str = "attempt to change database via query operation";
@@ -305,13 +305,13 @@ fn a_request_sees_one_snapshot_while_a_writer_commits() {
         results: Vec<StatementResult>,
     }
     impl ResultSink for Meddler<'_> {
-        fn begin_rows(&mut self, columns: &[ferrolite::command::Column]) {
+        fn begin_rows(&mut self, columns: &[ferrolite_base::command::Column]) {
             self.results.begin_rows(columns);
         }
         fn row(
             &mut self,
-            values: &[ferrolite::command::ValueRef<'_>],
-        ) -> Result<(), ferrolite::command::SinkFull> {
+            values: &[ferrolite_base::command::ValueRef<'_>],
+        ) -> Result<(), ferrolite_base::command::SinkFull> {
             self.results.row(values)
         }
         fn end_rows(&mut self, time: f64) {

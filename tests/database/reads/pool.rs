@@ -2,8 +2,8 @@
 //! threads.
 
 use super::*;
-use ferrolite::command::{Column, ResultSink, SinkFull, ValueRef};
-use ferrolite::db::ReadError;
+use ferrolite_base::command::{Column, ResultSink, SinkFull, ValueRef};
+use ferrolite_sql::ReadError;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};

@@ -1,7 +1,7 @@
 //! No read request writes, and none shows the internal table.
 
 use super::*;
-use ferrolite::db::ReadError;
+use ferrolite_sql::ReadError;
 
 /// Returns every row of every table, and the schema.
 fn contents(database: &Database) -> Vec<String> {

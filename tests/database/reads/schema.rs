@@ -2,7 +2,7 @@
 //! last read.
 
 use super::*;
-use ferrolite::db::Readers;
+use ferrolite_sql::Readers;
 
 /// Makes a pool with one connection, which reads the database before the schema changes.
 fn one_reader(database: &Database, first: &str) -> Readers {

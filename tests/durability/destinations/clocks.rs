@@ -5,7 +5,7 @@ use crate::support::destinations::{
 };
 use crate::support::fault::shift_clock;
 use crate::support::poll;
-use ferrolite::text::time::utc_us;
+use ferrolite_base::text::time::utc_us;
 use serde_json::json;
 
 const DAY_S: i64 = 24 * 3600;

@@ -5,7 +5,7 @@ use super::fake::{Answer, Node};
 use super::loopback::{Client, start};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ferrolite::auth::{AccessControl, Credentials};
+use ferrolite_base::auth::{AccessControl, Credentials};
 
 const JSON: Option<&str> = Some("application/json; charset=utf-8");
 
@@ -15,8 +15,9 @@ fn node(users: &str) -> Node {
     let user = |(name, perms): (&String, &serde_json::Value)| serde_json::json!({"username": name, "password": name, "perms": perms});
     let users: Vec<_> =
         users.as_object().expect("names and permissions").iter().map(user).collect();
-    let file =
-        ferrolite::auth::CredentialFile::parse(serde_json::json!(users).to_string().as_bytes());
+    let file = ferrolite_base::auth::CredentialFile::parse(
+        serde_json::json!(users).to_string().as_bytes(),
+    );
     Node::start_for(AccessControl::of(&file.expect("valid")).expect("random"), &[])
 }
 
@@ -144,7 +145,7 @@ fn the_node_receives_the_credentials_of_the_caller() {
 
 #[test]
 fn a_read_carries_the_permission_it_needs() {
-    use ferrolite::coordinator::ReadPurpose;
+    use ferrolite_replica::coordinator::ReadPurpose;
     let node = Node::start(&[]);
     for (method, target, body, purpose) in [
         ("GET", "/db/query?q=x", "", ReadPurpose::Query),

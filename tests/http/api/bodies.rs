@@ -2,8 +2,8 @@
 //! independently, and with the table of the API.
 
 use crate::support::Rng;
-use ferrolite::command::{Parameter, Statement, Value};
-use ferrolite::http::statements::{BodyError, parse_statements};
+use ferrolite_api::statements::{BodyError, parse_statements};
+use ferrolite_base::command::{Parameter, Statement, Value};
 use serde_json::Value as Json;
 
 fn text(body: &str) -> String {

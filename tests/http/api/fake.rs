@@ -1,23 +1,28 @@
 //! A fake node. The SQL text determines its answer, and it records the requests.
 
-use ferrolite::auth::{AccessControl, Callers, Credentials, Operation};
-use ferrolite::cluster::disco::Fixed;
-use ferrolite::command::{Code, Column, Request, ResultSink, Statement, StatementResult, ValueRef};
-use ferrolite::config::{Config, Launch};
-use ferrolite::coordinator::peers::{LeaderDone, NodeDone, NodeReport, NodesDone};
-use ferrolite::coordinator::queue::{QueueDone, QueueWrites};
-use ferrolite::coordinator::status::{DiskStatus, ExtensionsStatus, RaftStatus, StoreStatus};
-use ferrolite::coordinator::{
-    AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Done, Error,
-    Level as Consistency, LoadDone, LoadRequest, LoadSource, PermitDone,
-    ReadOptions as RequestOptions, ReadPermit, ReportNodes, ReportStatus, ServeAdmin, ServeBackups,
-    ServeChecks, ServeLoads, ServeReads, ServeWrites, VerifyDone, WriteDone, Written,
+use ferrolite_api::engine::{self, Body, Handler, Headers, Responder, Response, ResponseBody};
+use ferrolite_api::front::Api;
+use ferrolite_api::front::Front;
+use ferrolite_api::program::Program;
+use ferrolite_base::auth::{AccessControl, Callers, Credentials, Operation};
+use ferrolite_base::command::{
+    Code, Column, Request, ResultSink, Statement, StatementResult, ValueRef,
 };
-use ferrolite::db::DbStatus;
-use ferrolite::http::Front;
-use ferrolite::http::engine::{self, Body, Handler, Headers, Responder, Response, ResponseBody};
-use ferrolite::http::front::Api;
-use ferrolite::sys::reload::Reloader;
+use ferrolite_base::config::{Config, Launch};
+use ferrolite_base::sys::reload::Reloader;
+use ferrolite_replica::cluster::disco::Fixed;
+use ferrolite_replica::coordinator::queue::{QueueDone, QueueWrites};
+use ferrolite_replica::coordinator::routing::peers::{LeaderDone, NodeDone, NodeReport, NodesDone};
+use ferrolite_replica::coordinator::status::{
+    DiskStatus, ExtensionsStatus, RaftStatus, StoreStatus,
+};
+use ferrolite_replica::coordinator::{
+    AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Consistency, Done,
+    Error, LoadDone, LoadRequest, LoadSource, PermitDone, ReadPermit, ReportNodes, ReportStatus,
+    RequestOptions, ServeAdmin, ServeBackups, ServeChecks, ServeLoads, ServeReads, ServeWrites,
+    VerifyDone, WriteDone, Written,
+};
+use ferrolite_sql::DbStatus;
 use raft::{Incarnation, Member, NodeId, Suffrage};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -55,6 +60,14 @@ impl Answer {
     }
 }
 
+static PROGRAM: Program = Program {
+    commit: env!("FERROLITE_COMMIT"),
+    build_time: env!("FERROLITE_BUILD_TIME"),
+    toolchain: env!("FERROLITE_TOOLCHAIN"),
+    license: include_str!("../../../LICENSE"),
+    openapi: include_str!("../../../docs/openapi.json"),
+};
+
 /// The HTTP API with a fake node behind it.
 pub struct Node {
     pub front: Front,
@@ -74,17 +87,20 @@ impl Node {
         let launch = Launch::new("ferrolite", &["ferrolite".to_owned(), "serve".to_owned()], "3");
         let backend = Arc::new(Fake::new(&config));
         Node {
-            front: Front::new(Api {
-                backend: backend.clone(),
-                queue: backend.clone(),
-                config,
-                launch,
-                access: Arc::new(access),
-                changes: Arc::default(),
-                source: Arc::new(Fixed(Vec::new())),
-                reloader: Reloader::default(),
-                https: None,
-            }),
+            front: Front::new(
+                Api {
+                    backend: backend.clone(),
+                    queue: backend.clone(),
+                    config,
+                    launch,
+                    access: Arc::new(access),
+                    changes: Arc::default(),
+                    source: Arc::new(Fixed(Vec::new())),
+                    reloader: Reloader::default(),
+                    https: None,
+                },
+                &PROGRAM,
+            ),
             backend,
         }
     }

@@ -1,7 +1,7 @@
 //! The HTTP API with the real engine and a socket, for behaviour that only real connections show.
 
 use super::fake::Node;
-use ferrolite::http::engine::{Engine, EngineConfig};
+use ferrolite_api::engine::{Engine, EngineConfig};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;

@@ -9,8 +9,8 @@ mod load;
 mod loopback;
 
 use fake::{Answer, Node};
-use ferrolite::command::Code;
-use ferrolite::coordinator::Level as Consistency;
+use ferrolite_base::command::Code;
+use ferrolite_replica::coordinator::Consistency;
 use std::time::Duration;
 
 const JSON: Option<&str> = Some("application/json; charset=utf-8");

@@ -5,7 +5,7 @@ use super::kit::{Client, Server};
 use crate::http::https::tool::{Patient, patiently, settings};
 use crate::support::needs;
 use crate::support::pki::Pki;
-use ferrolite::tls::Connector;
+use ferrolite_base::tls::Connector;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

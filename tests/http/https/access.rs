@@ -4,7 +4,7 @@ use super::tool::{LIMIT, Patient, Server, client, curl, get, settings};
 use crate::support::group::STEADY;
 use crate::support::pki::{EC, Pki};
 use crate::support::{Launch, TempDir, needs, poll};
-use ferrolite::client::{Client, ErrorKind};
+use ferrolite_transport::client::{Client, ErrorKind};
 use std::io::{self, Read, Write};
 
 /// Every endpoint with a method that it knows. Those that change the node come last, and with a

@@ -3,7 +3,7 @@
 use super::tool::{LIMIT, Server, client, curl, get, run};
 use crate::support::pki::{EC, Pair, Pki, RSA};
 use crate::support::{needs, poll};
-use ferrolite::client::{Client, ClientSettings, Proxies, TlsSettings};
+use ferrolite_transport::client::{Client, ClientSettings, Proxies, TlsSettings};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

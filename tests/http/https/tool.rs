@@ -3,8 +3,8 @@
 use crate::support::node::READY_LIMIT;
 use crate::support::pki::{Pair, Pki};
 use crate::support::{Launch, Node, TempDir, poll};
-use ferrolite::client::{Client, ClientSettings, Proxies, TlsSettings};
-use ferrolite::tls::{Connector, Session};
+use ferrolite_base::tls::{Connector, Session};
+use ferrolite_transport::client::{Client, ClientSettings, Proxies, TlsSettings};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;

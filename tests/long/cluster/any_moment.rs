@@ -7,9 +7,9 @@ use crate::support::moments::{Seen, applied, compare, configure, look, place, wa
 use crate::support::rng::Rng;
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
 use crate::support::{TempDir, poll, seed};
-use ferrolite::backup::continuous::Rules;
-use ferrolite::backup::continuous::catalog::{BadObjects, Catalog, Moment};
-use ferrolite::db::sqlite::{Access, Connection};
+use ferrolite_services::backup::continuous::catalog::{BadObjects, Catalog, Moment};
+use ferrolite_services::backup::continuous::fingerprint::Fingerprint;
+use ferrolite_sql::sqlite::{Access, Connection};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -261,7 +261,7 @@ fn backups_begin_again_after_the_log_was_dropped() {
         let place = place(&dir);
         let catalog = Catalog::read(&*place.storage).expect("the place answers");
         let (_, backups) = catalog.clusters.first_key_value()?;
-        let rules = [Rules::now(false).expect("SQLite tells its options").digest()];
+        let rules = [Fingerprint::now(false).expect("SQLite tells its options").digest()];
         backups.plan(Moment::Index(last), &rules, &BadObjects::new()).ok()
     });
     assert_eq!(compare(&dir, &seen, last), 1);

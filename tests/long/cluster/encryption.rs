@@ -4,7 +4,7 @@ use crate::support::encryption::{assert_kept_out, assert_works, new_key, showing
 use crate::support::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::pki::{EC, Pair, Pki};
 use crate::support::{Node, TempDir, needs, poll};
-use ferrolite::tls::NodeTls;
+use ferrolite_base::tls::NodeTls;
 use serde_json::json;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -445,7 +445,7 @@ fn the_disk_of_the_log_is_watched_too() {
     assert!(!node.log().contains("cannot be written"), "{}", node.log());
 
     group.stop(0);
-    let aside = ferrolite::node::set_aside(&group.data(0), "damaged").expect("it is moved");
+    let aside = ferrolite_replica::node::set_aside(&group.data(0), "damaged").expect("it is moved");
     let has_segments = |dir: &Path| {
         let mut files = std::fs::read_dir(dir).expect("a directory").flatten();
         files.any(|file| file.path().extension().is_some_and(|it| it == "wal"))

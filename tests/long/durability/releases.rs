@@ -3,13 +3,13 @@
 
 use crate::support::fault::shift_clock;
 use crate::support::{Launch, Node, TempDir, poll};
-use ferrolite::backup::continuous::catalog::{BadObjects, Catalog, Moment};
-use ferrolite::backup::continuous::{Place, replay};
-use ferrolite::backup::storage::Location;
-use ferrolite::command::{self, DecodeError};
-use ferrolite::db::hash;
-use ferrolite::sys::cancel::Cancel;
+use ferrolite_base::command::{self, DecodeError};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_services::backup::continuous::catalog::{BadObjects, Catalog, Moment};
+use ferrolite_services::backup::continuous::replay;
 use ferrolite_services::backup::destination::Destination;
+use ferrolite_services::backup::storage::Location;
+use ferrolite_sql::integrity::hash;
 use raft::Index;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -384,10 +384,14 @@ fn assert_configuration_carries_over(release: &str) {
     }
 }
 
-fn place(dir: &Path) -> Place {
+fn place(dir: &Path) -> Destination {
     let cancel = Cancel::default();
     let location = Location::from_text(dir.to_str().unwrap()).unwrap();
-    Place { storage: location.open_directory(&cancel).unwrap(), cancel }
+    Destination {
+        storage: location.open_directory(&cancel).unwrap(),
+        cancel,
+        keys: Default::default(),
+    }
 }
 
 fn assert_log_gives_its_hashes(archive: &str) {
@@ -397,19 +401,16 @@ fn assert_log_gives_its_hashes(archive: &str) {
     // A later base would spare the replay the entries that it is here to apply.
     backups.bases.truncate(1);
     let rules: Vec<_> = backups.segments.iter().map(|segment| segment.name.rules).collect();
-    let Place { storage, cancel } = place.clone();
-    let destination = Destination { storage, cancel, keys: Default::default() };
     let (scratch, mut replay) = (TempDir::new("recorded"), None);
     for recorded in list(&frozen.expected["continuous.json"]["hashes"]) {
         let moment = Moment::Index(Index(recorded["index"].as_u64().unwrap()));
         let mut plan = backups.plan(moment, &rules, &BadObjects::new()).unwrap();
         let replay = replay.get_or_insert_with(|| {
-            replay::restore(&place, &plan, moment, scratch.path(), &mut |_| {}).unwrap()
+            replay::run(&place, &plan, moment, BTreeMap::new(), scratch.path(), &mut |_| {})
+                .unwrap()
         });
         plan.segments.retain(|segment| segment.name.last.index > replay.applied().index);
-        replay
-            .advance(&destination, &plan.segments, moment, &BTreeMap::new(), &mut |_| {})
-            .unwrap();
+        replay.advance(&place, &plan.segments, moment, &BTreeMap::new(), &mut |_| {}).unwrap();
         let found = hash::of_connection(replay.database.connection()).unwrap();
         assert_eq!(
             blake3::Hash::from(found).to_hex().as_str(),

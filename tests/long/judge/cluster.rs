@@ -32,7 +32,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn start(settings: Settings, level_max: Option<u8>) -> Cluster {
         // The replays need this allocator, which must precede the first connection.
-        assert!(ferrolite::db::sqlite::memory::install());
+        assert!(ferrolite_sql::sqlite::memory::install());
         let level = format!("-feature-level-max={}", level_max.unwrap_or(0));
         let mut flags = vec![
             &level,

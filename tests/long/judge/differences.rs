@@ -149,7 +149,8 @@ fn is_end(sql: &str) -> bool {
 
 /// The statement neither controls a transaction nor changes a setting.
 fn acts(sql: &str) -> bool {
-    ferrolite::db::tokens::has_effect(sql) || sql.starts_with("PRAGMA") && !sql.contains("= O")
+    ferrolite_sql::language::tokens::has_effect(sql)
+        || sql.starts_with("PRAGMA") && !sql.contains("= O")
 }
 
 /// Whether `sql` is meant to end the transaction that `first` has begun.
@@ -395,7 +396,7 @@ impl<'a> Request<'a> {
 
     fn statement(&mut self, sql: &'a str, all: &[&str], later: &[&str]) -> Answer {
         let has_effect =
-            |all: &[&str]| all.iter().any(|sql| ferrolite::db::tokens::has_effect(sql));
+            |all: &[&str]| all.iter().any(|sql| ferrolite_sql::language::tokens::has_effect(sql));
         // (4)
         if self.was_refused {
             return Answer::failed("not run");

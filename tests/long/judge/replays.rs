@@ -5,8 +5,8 @@
 use crate::judge::cluster::{Cluster, FOLLOWER, LEADER};
 use crate::judge::trial::{Check, Finding};
 use crate::support::Rng;
-use ferrolite::command::{Column, Outcome, StatementResult};
-use ferrolite::db::{Fatal, HashSource, Item, LogicalHash, Writer, WriterOptions};
+use ferrolite_base::command::{Column, Outcome, StatementResult};
+use ferrolite_sql::{Fatal, HashSource, Item, LogicalHash, Writer, WriterOptions};
 use raft::disk::FsDisk;
 use raft::wal::{Wal, WalOptions};
 use raft::{Index, LogId};
@@ -264,10 +264,10 @@ fn digest(path: &Path) -> Option<Vec<u8>> {
 }
 
 fn difference(reference: &Path, other: &Path) -> String {
-    use ferrolite::db::sqlite::Access;
+    use ferrolite_sql::sqlite::Access;
     let [reference, other] = [reference, other].map(|path| {
-        let connection = ferrolite::db::sqlite::Connection::open(path, Access::ReadOnly, None);
-        let dump = ferrolite::db::dump::logical_dump(&connection.expect("a database"));
+        let connection = ferrolite_sql::sqlite::Connection::open(path, Access::ReadOnly, None);
+        let dump = ferrolite_sql::integrity::dump::logical_dump(&connection.expect("a database"));
         // The first rows differ between nodes.
         let sql = "SELECT group_concat(id || ' ' || quote(value), char(10)) FROM sqlite_ferrolite WHERE id > 4";
         let reserved: String = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)

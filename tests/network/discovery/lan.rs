@@ -4,7 +4,7 @@ use super::tool::Tool;
 use crate::support::group::LIMIT;
 use crate::support::tools::ROOT;
 use crate::support::{Client, TempDir, needs, poll};
-use ferrolite::tls::ClusterKey;
+use ferrolite_base::tls::ClusterKey;
 use serde_json::Value;
 use std::fs::File;
 use std::net::SocketAddr;

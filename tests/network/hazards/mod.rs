@@ -6,12 +6,12 @@ mod strangers;
 
 use crate::support::Rng;
 use crate::support::net_kit::*;
-use ferrolite::auth::{Callers, Credentials};
-use ferrolite::net::call::{FailureKind, JoinRequest};
-use ferrolite::net::codec::encode_call;
-use ferrolite::net::frame::{self, FrameKind, FrameReader};
-use ferrolite::net::handshake::{Hello, Lane, Welcome};
-use ferrolite::net::{Call, CallAnswer, CallError, NetError, NetIdentity};
+use ferrolite_base::auth::{Callers, Credentials};
+use ferrolite_transport::net::call::{FailureKind, JoinRequest};
+use ferrolite_transport::net::codec::encode_call;
+use ferrolite_transport::net::frame::{self, FrameKind, FrameReader};
+use ferrolite_transport::net::handshake::{Hello, Lane, Welcome};
+use ferrolite_transport::net::{Call, CallAnswer, CallError, NetError, NetIdentity};
 use raft::{ClusterId, Envelope, Incarnation, Message, NodeId};
 use std::collections::{HashMap, HashSet};
 use std::io::{Read, Write};
@@ -58,7 +58,7 @@ fn messages_calls_and_snapshots_are_delivered() {
     };
     assert_eq!(
         failure.kind,
-        ferrolite::net::call::FailureKind::Unknown,
+        ferrolite_transport::net::call::FailureKind::Unknown,
         "dropped without an answer"
     );
 
@@ -71,7 +71,7 @@ fn messages_calls_and_snapshots_are_delivered() {
     assert_eq!(sender.finish(), Ok(b"20000000 bytes from a".to_vec()));
     assert!(*b.seen.snapshot.lock().expect("no panic") == bytes);
     let refused = a.handle.open_snapshot(&NodeId("b".into()), &b.address, b"unwanted").map(drop);
-    assert_eq!(refused, Err(ferrolite::net::NetError::Failed("not wanted".to_owned())));
+    assert_eq!(refused, Err(ferrolite_transport::net::NetError::Failed("not wanted".to_owned())));
 
     b.stop();
     assert!(matches!(
@@ -460,7 +460,7 @@ fn calls_not_yet_written_survive_a_restart_of_the_peer() {
     let a = TestNode::start("a");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
-    let before = ferrolite::telemetry::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get();
+    let before = ferrolite_base::telemetry::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get();
     let mut b = TestNode::start_at("b", listener, |_| {});
     b.handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
     for _ in 0..5 {
@@ -471,7 +471,9 @@ fn calls_not_yet_written_survive_a_restart_of_the_peer() {
         b.handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
     }
     assert_well(&a, &b);
-    assert!(ferrolite::telemetry::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get() >= before + 5);
+    assert!(
+        ferrolite_base::telemetry::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get() >= before + 5
+    );
     // The same for the Raft lanes.
     a.handle.set_peers(&[b.peer()]);
     until("a heartbeat", || {

@@ -10,13 +10,15 @@ use crate::support::net_kit::{
     CLUSTER, SOON, TestNode, envelope, new_key, node_id, read_index, until, write,
 };
 use crate::support::pki::{Pair, Pki};
-use ferrolite::auth::Callers;
-use ferrolite::net::call::{Candidate, JoinRequest, Readmission};
-use ferrolite::net::codec::{encode_call, encode_fetch};
-use ferrolite::net::frame::{self, FrameKind, HEADER_BYTES};
-use ferrolite::net::handshake::Lane;
-use ferrolite::net::{Call, NetIdentity};
-use ferrolite::tls::{ClientCheck, ClientSettings, Connector, NodeCertificates, NodeTls, Session};
+use ferrolite_base::auth::Callers;
+use ferrolite_base::tls::{
+    ClientCheck, ClientSettings, Connector, NodeCertificates, NodeTls, Session,
+};
+use ferrolite_transport::net::call::{Candidate, JoinRequest, Readmission};
+use ferrolite_transport::net::codec::{encode_call, encode_fetch};
+use ferrolite_transport::net::frame::{self, FrameKind, HEADER_BYTES};
+use ferrolite_transport::net::handshake::Lane;
+use ferrolite_transport::net::{Call, NetIdentity};
 use raft::{ClusterId, Incarnation, Index, LogId, Member, Membership, Message, Suffrage, Term};
 use std::io::{self, ErrorKind, Read, Write};
 use std::iter::successors;
@@ -161,7 +163,9 @@ fn calls() -> impl Iterator<Item = Call> {
             Call::Outvoted { .. } => Call::Fate { entry: Index(1) },
             Call::Fate { .. } => Call::Remind { entry: Index(1) },
             Call::Remind { .. } => Call::ShortOfSpace,
-            Call::ShortOfSpace => Call::Turn { id: 1, step: ferrolite::net::call::TurnStep::End },
+            Call::ShortOfSpace => {
+                Call::Turn { id: 1, step: ferrolite_transport::net::call::WriteLockStep::End }
+            }
             Call::Turn { .. } => Call::HoldWriteLock { id: 1 },
             Call::HoldWriteLock { .. } => Call::StatementLock { id: 1, step: Default::default() },
             Call::StatementLock { .. } => Call::Stream(b"a request".to_vec()),

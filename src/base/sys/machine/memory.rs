@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-pub use crate::released::sys::release_code;
-
 /// Sets the parameters of the allocator. Without them each thread keeps freed blocks in an arena of
 /// its own. Call it before other threads exist.
 pub(super) fn configure_allocator() {

@@ -237,9 +237,4 @@ alarms! {
         "A background thread has panicked. The node serves on, but that thread's work, such as \
          backups or maintenance, may have stopped."
         => "Restart the node, and report the panic in its log as a bug.";
-
-    Embedded("embedded", "service", None)
-        "A service of a program that embeds Ferrolite as a library reports a problem. The line \
-         begins with that service's name."
-        => "See that program's manual.";
 }

@@ -21,8 +21,6 @@ pub mod warnings;
 pub use discovery::Discovery;
 pub(crate) use discovery::DiscoveryError;
 
-pub use crate::released::cluster::disco::*;
-
 use ferrolite_base::config::{Config, DiscoConfig, DiscoMode, NodeProtection};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::reload::Reloader;

@@ -18,8 +18,6 @@ use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-pub use crate::released::cluster::registry::*;
-
 /// How long one question to the service may take.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long the callers of this module wait for a response.

@@ -95,12 +95,22 @@ impl Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::pending::Pending;
+    use crate::node::consensus::Effect;
     use crossbeam_channel::{Receiver, unbounded};
     use raft::Term;
 
     fn id(term: u64, index: u64) -> LogId {
         LogId { term: Term(term), index: Index(index) }
+    }
+
+    fn responding<T>(work: impl FnOnce(&mut Effects) -> T) -> T {
+        let mut effects = Effects::default();
+        let result = work(&mut effects);
+        for effect in effects.drain() {
+            let Effect::Respond(respond) = effect else { panic!("it only responds") };
+            respond();
+        }
+        result
     }
 
     fn waiting(ids: &[LogId]) -> (Pending, Receiver<(LogId, NodeError)>) {
@@ -112,7 +122,7 @@ mod tests {
                 let error = applied.err().expect("these tests apply nothing");
                 tx.send((id, error)).expect("the test listens");
             });
-            pending.push(id, done, Instant::now());
+            responding(|effects| pending.push(id, done, Instant::now(), effects));
         }
         (pending, rx)
     }
@@ -120,16 +130,16 @@ mod tests {
     #[test]
     fn only_what_another_entry_has_replaced_is_said_to_be_overwritten() {
         let (mut pending, responses) = waiting(&[id(2, 10), id(2, 11)]);
-        assert!(pending.take(id(3, 10), Instant::now()).is_none());
+        assert!(responding(|it| pending.take(id(3, 10), Instant::now(), it)).is_none());
         assert_eq!(responses.try_recv(), Ok((id(2, 10), NodeError::Overwritten)));
-        assert!(pending.take(id(2, 11), Instant::now()).is_some());
+        assert!(responding(|it| pending.take(id(2, 11), Instant::now(), it)).is_some());
     }
 
     #[test]
     fn an_entry_that_came_in_a_snapshot_of_the_database_is_not_said_to_be_overwritten() {
         let (mut pending, responses) = waiting(&[id(2, 10), id(2, 11), id(2, 12)]);
-        pending.pass(Index(11));
-        assert!(pending.take(id(2, 12), Instant::now()).is_some());
+        responding(|effects| pending.pass(Index(11), effects));
+        assert!(responding(|it| pending.take(id(2, 12), Instant::now(), it)).is_some());
         let responses: Vec<_> = responses.try_iter().collect();
         assert_eq!(
             responses,

@@ -126,9 +126,7 @@ impl Replay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::replay::Replay;
-    use crate::node::threads::inbox::{Inbox, inbox};
-    use crate::node::threads::outbox::Outbox;
+    use crate::node::consensus::Effect;
     use raft::{EntryKind, LogId, Term};
 
     const ENTRY_BYTES: u64 = 100_000;
@@ -143,54 +141,48 @@ mod tests {
         (range.first.0..range.first.0 + count).map(entry).collect()
     }
 
-    fn read_request(wal: &Inbox<WalInput>) -> Option<LogRange> {
-        match wal.try_recv()? {
-            WalInput::Read(range) => Some(range),
-            _ => panic!("only reads are asked for"),
-        }
-    }
-
     #[test]
     fn a_large_log_is_replayed_piece_by_piece_in_order_and_never_all_in_memory() {
-        let (wal_tx, wal) = inbox(8);
-        let (applier_tx, applier) = inbox(8);
-        let mut outbox = Outbox::new(wal_tx, applier_tx);
+        let mut effects = Effects::default();
         let mut replay = Replay::default();
         // 120 MB, in two ranges with something between them and behind.
         replay.read_back(LogRange { first: Index(1), last: Index(1000) });
-        replay.send(ApplierInput::CaughtUp, &mut outbox);
+        replay.send(ApplierInput::CaughtUp, &mut effects);
         replay.read_back(LogRange { first: Index(1001), last: Index(1200) });
-        replay.send(ApplierInput::CaughtUp, &mut outbox);
-        replay.go_on(Index(0), &mut outbox);
+        replay.send(ApplierInput::CaughtUp, &mut effects);
+        replay.go_on(Index(0), &mut effects);
         let (mut applied, mut most, mut held, mut marks) = (0, 0, VecDeque::new(), Vec::new());
         loop {
-            let asked = read_request(&wal);
-            if let Some(range) = asked {
-                replay.took(entries(range), &mut outbox);
-                replay.go_on(Index(applied), &mut outbox);
-            }
-            while let Some(input) = applier.try_recv() {
-                match input {
-                    ApplierInput::Committed(piece) => {
+            let mut asked = None;
+            for effect in effects.drain() {
+                match effect {
+                    Effect::Log(WalInput::Read(range)) => assert!(asked.replace(range).is_none()),
+                    Effect::Apply(ApplierInput::Committed(piece)) => {
                         held.extend(piece.into_iter().map(|c| c.entry.id.index.0))
                     }
-                    _ => marks.push(applied + held.len() as u64),
+                    Effect::Apply(_) => marks.push(applied + held.len() as u64),
+                    _ => panic!("it only reads and applies"),
                 }
             }
             most = most.max(held.len() as u64 * ENTRY_BYTES);
-            if asked.is_some() {
+            if let Some(range) = asked {
+                replay.took(entries(range), Instant::now(), &mut effects);
+                replay.go_on(Index(applied), &mut effects);
                 continue;
             }
             // The applier moves only when nothing more is asked for: the worst case.
             let Some(index) = held.pop_front() else { break };
             assert_eq!(index, applied + 1, "in order, each once");
             applied = index;
-            replay.go_on(Index(applied), &mut outbox);
+            replay.go_on(Index(applied), &mut effects);
         }
         assert_eq!((applied, marks), (1200, vec![1000, 1200]));
         assert!(most <= UNAPPLIED_BYTES_MAX + READ_BYTES_MAX, "{most} bytes were in memory");
         assert!(!replay.waits_for_applied());
-        replay.send(ApplierInput::CaughtUp, &mut outbox);
-        assert!(applier.try_recv().is_some(), "behind the replay everything goes straight on");
+        replay.send(ApplierInput::CaughtUp, &mut effects);
+        assert!(
+            matches!(effects.drain().next(), Some(Effect::Apply(_))),
+            "behind the replay everything goes straight on"
+        );
     }
 }

@@ -53,10 +53,10 @@ mod tests {
     fn a_corrected_clock_gives_the_right_time_again() {
         let future_us = now_us() + 3_600_000_000;
         let mut clock = EntryClock::new(future_us, 1);
-        assert!(clock.next_time_us() <= now_us());
+        assert!(clock.next_time_at(FeatureLevel::NEWEST, now_us()) <= now_us());
         let mut clock = EntryClock::new(0, 1);
-        let first_us = clock.next_time_us();
-        assert!(first_us > 0 && clock.next_time_us() >= first_us);
+        let first_us = clock.next_time_at(FeatureLevel::NEWEST, now_us());
+        assert!(first_us > 0 && clock.next_time_at(FeatureLevel::NEWEST, now_us()) >= first_us);
     }
 
     #[test]

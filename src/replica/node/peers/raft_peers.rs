@@ -1,7 +1,5 @@
 //! The network as the raft thread sees it.
 
-pub use crate::released::node::raft_peers::*;
-
 use crate::node::consensus::Links;
 use ferrolite_transport::net::LinkFigures;
 use raft::{Contact, Envelope, NodeId};

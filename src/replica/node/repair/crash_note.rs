@@ -367,14 +367,10 @@ mod tests {
     fn the_second_end_at_the_same_entry_names_it() {
         let scratch = Scratch::new();
         let first = CrashNote::open_in(scratch.dir(), Index(10), Index(10), 1).unwrap();
-        assert!(!first.is_careful(Index(11)) && first.suspect().is_none());
+        assert!(first.careful_to() < Index(11) && first.suspect().is_none());
         // It ended in the middle of a batch.
         let mut note = next(first, 20);
-        assert!(
-            note.is_careful(Index(21))
-                && note.is_careful(Index(1044))
-                && !note.is_careful(Index(1045))
-        );
+        assert_eq!(note.careful_to(), Index(1044));
         note.begin(id(21));
         note.begin(id(22));
         let mut note = next(note, 21);
@@ -444,6 +440,6 @@ mod tests {
         assert!(!scratch.dir().join(FILE).exists());
         std::fs::write(scratch.dir().join(FILE), [7; 30]).unwrap();
         let note = CrashNote::open(scratch.dir(), Index(1), Index(2)).unwrap();
-        assert!(note.suspect().is_none() && note.is_careful(Index(2)));
+        assert!(note.suspect().is_none() && note.careful_to() >= Index(2));
     }
 }

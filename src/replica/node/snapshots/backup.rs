@@ -8,8 +8,6 @@ use ferrolite_sql::{LogicalHash, LongRead};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-pub use crate::released::node::backup::*;
-
 /// A backup that is ready to be written. The order of the fields matters: the snapshot must be
 /// dropped first.
 pub struct OwnBackup {

@@ -52,10 +52,8 @@ use unarchived::Unarchived;
 
 pub use disk::Disk;
 pub(crate) use disk_state::DiskState;
+pub(crate) use restart::restart;
 pub use restart::{is_used_up, is_watched, restart_when_space_is_free, watch_for_end};
-pub(crate) use restart::{lacks_space, restart};
-
-pub use crate::released::node::space::*;
 
 /// A follower that is short of space says so every second. The leader believes it for this time.
 const REPORT_VALID: Duration = Duration::from_secs(4);

@@ -39,11 +39,6 @@ pub fn is_used_up() -> bool {
     DISK.get().is_some_and(|disk| disk.below(8).is_some())
 }
 
-/// Whether the disk has less space than a new start waits for.
-pub(crate) fn lacks_space() -> bool {
-    DISK.get().is_some_and(|disk| disk.below(1).is_some())
-}
-
 /// Whether this process waits for space, instead of ending.
 pub fn is_watched() -> bool {
     DISK.get().is_some_and(|disk| disk.min_bytes > 0)

@@ -25,8 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-pub use crate::released::node::state::*;
-
 /// The progress of a node's threads. This type is released, so new fields go into `SharedState`.
 #[derive(Default)]
 pub struct NodeState {

@@ -32,7 +32,6 @@ const ARCHIVE_READ_BYTES_MAX: u64 = 256 * 1024;
 /// The size of the log on disk, apart from entries that the database does not hold durably yet. A
 /// follower that needs older entries gets a snapshot of the database, which is quicker.
 pub const LOG_BYTES_KEPT: u64 = 64 * 1024 * 1024;
-pub use crate::released::node::LOG_BYTES_KEPT_TIGHT;
 
 /// The log is kept for continuous backups up to this size. If their destination cannot be reached
 /// for longer, the oldest entries are dropped, and the backups begin again with a snapshot of the

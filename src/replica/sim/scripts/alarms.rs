@@ -2,15 +2,13 @@
 //! are tested with their features.
 
 use super::kit::cluster;
-use crate::coordinator::{Consistency, Service};
+use crate::coordinator::Consistency;
 use crate::sim::client::options;
 use crate::sim::host::Host;
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
 use ferrolite_base::telemetry::alarms::{Alarm, TABLE};
-use parking_lot::Mutex;
 use raft::{Envelope, Index, LogId, Message, Term};
-use std::sync::Arc;
 
 impl World {
     pub(super) fn has_alarm(&mut self, at: usize, name: &str) -> bool {
@@ -126,28 +124,4 @@ fn alarms_about_events_end_after_their_time() {
             assert_eq!(world.has_alarm(at, row.name), is_on, "{}", row.name);
         }
     }
-}
-
-#[test]
-fn embedded_lasts_while_the_service_reports_it() {
-    struct Pump(Mutex<Vec<String>>);
-    impl Service for Pump {
-        fn name(&self) -> &'static str {
-            "pump"
-        }
-
-        fn status(&self) -> serde_json::Value {
-            serde_json::Value::Null
-        }
-
-        fn alarms(&self) -> Vec<String> {
-            self.0.lock().clone()
-        }
-    }
-    let (mut world, at, _) = cluster(Setup::voters(1));
-    let pump = Arc::new(Pump(Mutex::new(vec!["it is dry".to_owned()])));
-    world.process(at).coordinator.attach_service(Arc::clone(&pump) as _);
-    assert!(world.has_alarm(at, "embedded"));
-    pump.0.lock().clear();
-    assert!(!world.has_alarm(at, "embedded"));
 }

@@ -23,7 +23,7 @@ pub mod catalog;
 mod checks;
 mod clock_regression;
 mod data_dir;
-pub(crate) mod fingerprint;
+pub mod fingerprint;
 mod fork_detection;
 mod forks;
 mod idle_watch;
@@ -73,8 +73,6 @@ pub(crate) use segment::{OBJECT_BYTES_MAX as SEGMENT_BYTES_MAX, Segment};
 pub(crate) use settings::Settings;
 pub use undo::Undo;
 pub use verify::verify;
-
-pub use crate::released::backup::continuous::*;
 
 /// The largest clock skew between machines that counts as normal.
 const CLOCK_ERROR_MAX_US: i64 = 600 * 1_000_000;

@@ -22,8 +22,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-pub use crate::released::backup::continuous_replay::*;
-
 /// One transaction takes at most this many entries, and at most this many bytes.
 const BATCH_ENTRIES_MAX: usize = 1024;
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -54,7 +52,7 @@ pub struct Replay {
 ///
 /// # Errors
 /// An object is bad, or something else prevents it. What is in the directory then is useless.
-pub(crate) fn run(
+pub fn run(
     destination: &Destination,
     plan: &Plan,
     moment: Moment,

@@ -26,5 +26,3 @@ pub use restore::Restore;
 pub(crate) use restore::{DOWNLOAD_TIME_MAX, DOWNLOADS_MAX, Purpose, download};
 pub use service::{Backups, Plan};
 pub use settings::{BackupSettings, Keep, RestoreSettings};
-
-pub use crate::released::backup::periodic::*;

@@ -12,8 +12,6 @@ use ferrolite_sql::LogicalHash;
 use ferrolite_sql::integrity::hash;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use crate::released::backup::periodic_objects::*;
-
 /// Digits of the time in a name.
 const STAMP_DIGITS: usize = 14;
 
@@ -160,6 +158,7 @@ fn too_old(mut entries: Vec<Entry>, made: &str, keep: Keep, now: SystemTime) -> 
 mod tests {
     use super::*;
     use crate::backup::continuous::testing::{self, Scratch};
+    use crate::backup::storage::ASK_TIME_MAX;
     use std::fs::File;
     use std::time::Duration;
 
@@ -217,6 +216,10 @@ mod tests {
         storage.put(name, &mut &b"x"[..], None, &metadata, ASK_TIME_MAX).expect("it is stored");
     }
 
+    fn listing(storage: &dyn Storage) -> BackupListing {
+        BackupListing::take(storage, "b").expect("a list")
+    }
+
     /// Which of several backups is the newest, and which stay, whatever was wrong with the clocks.
     #[test]
     fn a_clock_that_was_wrong_does_not_cost_the_newest_backup() {
@@ -245,15 +248,22 @@ mod tests {
                 let stored = started + Duration::from_secs(24 * 3600) * *days;
                 file.set_modified(stored).expect("a time");
             }
-            assert_eq!(named(&*storage, "b".to_owned()).ok().as_deref(), Some(expected));
-            let found = newest(&*storage, "b", true).expect("the disk works");
-            assert_eq!(found.map(|found| found.name).as_deref(), Some(expected));
+            let all = listing(&*storage);
+            assert_eq!(all.newest().ok().flatten().map(|it| &it.entry.name[..]), Some(expected));
+            assert_eq!(all.backups.last().map(|it| &it.entry.name[..]), Some(expected));
             for staying in [&[before, expected][..], &[expected]] {
                 let keep = Keep::Newest(staying.len());
-                delete_old(&*storage, "b", expected, "a", keep, SystemTime::now())
-                    .expect("they can go");
-                let left = all_stamped(&*storage, "b").expect("a list");
-                assert_eq!(left.iter().map(|it| &it.name[..]).collect::<Vec<_>>(), staying);
+                delete_expired(
+                    &listing(&*storage),
+                    &*storage,
+                    expected,
+                    "a",
+                    keep,
+                    SystemTime::now(),
+                )
+                .expect("they can go");
+                let left = listing(&*storage).backups;
+                assert_eq!(left.iter().map(|it| &it.entry.name[..]).collect::<Vec<_>>(), staying);
             }
             storage.delete(expected, ASK_TIME_MAX).expect("it can go");
         }
@@ -271,7 +281,8 @@ mod tests {
         }
         let keep = Keep::Newest(1);
         let made = "20240105000000_b";
-        let deleted = delete_old(&*storage, "b", made, "a", keep, SystemTime::now());
+        let deleted =
+            delete_expired(&listing(&*storage), &*storage, made, "a", keep, SystemTime::now());
         assert_eq!(deleted.expect("they can go"), 2);
         let left = storage.list("", ASK_TIME_MAX).expect("a list");
         let days: Vec<_> = left.iter().map(|entry| &entry.name[6..8]).collect();

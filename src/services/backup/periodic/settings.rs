@@ -13,8 +13,6 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use crate::released::settings::*;
-
 /// The newest version of these files that is known.
 const VERSION_MAX: i64 = 1;
 

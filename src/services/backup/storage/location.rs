@@ -400,7 +400,7 @@ mod tests {
     use super::*;
 
     fn from_json(text: &str) -> Result<Location, String> {
-        Location::from_json(&serde_json::from_str(text).expect(text))
+        Ok(Location::from_keys(&serde_json::from_str(text).expect(text))?)
     }
 
     #[test]
@@ -496,7 +496,8 @@ mod tests {
             (r#"{"type": "s3", "sub": {"bucket": "b"}}"#, "\"path\""),
         ] {
             let settings = serde_json::from_str(text).expect(text);
-            let error = Location::object_from_json(&settings).expect_err("no object is named");
+            let error =
+                Location::object_from_keys(&settings).expect_err("no object is named").to_string();
             assert!(error.starts_with(&format!("{key} is missing")), "{error}");
         }
     }

@@ -4,11 +4,11 @@
 use super::client::WAIT_MAX;
 use crate::support::pki::Pair;
 use crate::support::poll;
-use ferrolite::http::engine::{
+use ferrolite_api::engine::{
     Body, Deadlines, Encrypt, Engine, EngineConfig, Handler, HeadView, HttpRequest, Responder,
     Response, ResponseBody,
 };
-use ferrolite::tls::{HttpsServer, Session};
+use ferrolite_base::tls::{HttpsServer, Session};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

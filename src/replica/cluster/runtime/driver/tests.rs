@@ -1,10 +1,10 @@
-//! Tests of the released blocking methods, on real threads and with the real clock.
+//! Tests of the driver, on real threads and with the real clock.
 
 use super::super::ask::RequestError;
 use super::*;
 use crate::cluster::disco::Fixed;
-use crate::cluster::identity;
 use crate::cluster::testing::{FakeNode, FakePeers, Nowhere, TempDir, settings};
+use crate::cluster::{FormError, identity};
 use crate::node::Origin;
 use ferrolite_transport::net::call::{JoinRequest, NodeInfo};
 use raft::{Incarnation, NodeId, Suffrage};
@@ -21,6 +21,10 @@ fn node_among(ask: Arc<dyn Ask>, dir: &Path, id: &str, flags: &[&str]) -> Arc<Cl
 
 fn node(dir: &Path, id: &str, flags: &[&str]) -> Arc<Cluster> {
     node_among(Arc::new(Nowhere), dir, id, flags)
+}
+
+fn form(cluster: &Cluster, exists: bool) -> Result<Formation, FormError> {
+    cluster.run(|cx| cluster.jobs.bootstrapper.form(cx, exists))
 }
 
 fn handle_call(cluster: &Cluster, call: Call) -> CallAnswer {
@@ -59,7 +63,7 @@ fn failures_have_the_expected_texts() {
     let dir = TempDir::new("form-texts");
     let text = |flags: &[&str]| {
         let cluster = node(dir.path(), "n1", flags);
-        cluster.form(false).expect_err("no cluster").to_string()
+        form(&cluster, false).expect_err("no cluster").to_string()
     };
     assert_eq!(
         text(&["-raft-non-voter"]),
@@ -97,7 +101,7 @@ fn failures_have_the_expected_texts() {
         let cancel = cluster.canceller();
         let waiting = Arc::clone(&cluster);
         let forming =
-            std::thread::spawn(move || waiting.form(false).expect_err("cancelled").to_string());
+            std::thread::spawn(move || form(&waiting, false).expect_err("cancelled").to_string());
         let until = Instant::now() + LIMIT;
         while !cluster.jobs.bootstrapper.is_bootstrapping() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
@@ -111,25 +115,24 @@ fn failures_have_the_expected_texts() {
 fn single_nodes_and_members_start_without_other_nodes() {
     let dir = TempDir::new("form-alone");
     let cluster = node(dir.path(), "n1", &[]);
-    let formation = cluster.form(false).expect("alone");
+    let formation = form(&cluster, false).expect("alone");
     let Origin::Formed { cluster: founded, membership } = &formation.origin else {
         panic!("{formation:?}")
     };
     assert_eq!((membership.members().len(), formation.incarnation.is_some()), (1, true));
     // A crash before the log was created, or before it had an entry.
     for exists in [false, true] {
-        let again = cluster.form(exists).expect("alone");
+        let again = form(&cluster, exists).expect("alone");
         assert!(
             matches!(&again.origin, Origin::Formed { cluster, .. } if cluster == founded),
             "{again:?}"
         );
     }
     identity::settle(dir.path(), &NodeId("n1".into()), *founded, None, false).expect("settles");
-    assert!(matches!(cluster.form(true).expect("has lived").origin, Origin::Existing));
+    assert!(matches!(form(&cluster, true).expect("has lived").origin, Origin::Existing));
     let stranger = node(dir.path(), "n2", &[]);
     assert!(
-        stranger
-            .form(true)
+        form(&stranger, true)
             .expect_err("another's directory")
             .to_string()
             .contains("belongs to node n1")
@@ -140,13 +143,14 @@ fn single_nodes_and_members_start_without_other_nodes() {
 fn an_interrupted_forming_continues_with_and_without_a_log() {
     let dir = TempDir::new("form-cut-short");
     let cluster = node(dir.path(), "n1", &["-join=127.0.0.1:9", "-bootstrap-expect=1"]);
-    let Origin::Formed { cluster: first, membership } = cluster.form(false).expect("alone").origin
+    let Origin::Formed { cluster: first, membership } =
+        form(&cluster, false).expect("alone").origin
     else {
         panic!("it is the founder");
     };
     for log_exists in [false, true] {
         let again = node(dir.path(), "n1", &["-join=127.0.0.1:9", "-bootstrap-expect=1"]);
-        match again.form(log_exists).expect("it has decided").origin {
+        match form(&again, log_exists).expect("it has decided").origin {
             Origin::Formed { cluster, membership: kept } => {
                 assert_eq!((cluster, kept), (first, membership.clone()))
             }
@@ -156,5 +160,5 @@ fn an_interrupted_forming_continues_with_and_without_a_log() {
         identity::settle(dir.path(), &NodeId("n1".into()), first, None, true).expect("settles");
     }
     identity::settle(dir.path(), &NodeId("n1".into()), first, None, false).expect("settles");
-    assert!(matches!(cluster.form(true).expect("it has lived").origin, Origin::Existing));
+    assert!(matches!(form(&cluster, true).expect("it has lived").origin, Origin::Existing));
 }

@@ -54,8 +54,6 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-pub use crate::released::node::verify::*;
-
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_VOTE: &str = "the replica is damaged or in quarantine";
 

@@ -23,7 +23,7 @@ fn gcs(server: &Server) -> Arc<dyn Storage> {
 }
 
 fn open(settings: &Value) -> Arc<dyn Storage> {
-    let location = Location::from_json(settings.as_object().expect("an object"));
+    let location = Location::from_keys(settings.as_object().expect("an object"));
     let location = location.expect("they are valid");
     location.open_directory(&Cancel::default()).expect("nothing is asked yet")
 }
