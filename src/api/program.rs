@@ -10,7 +10,6 @@ pub struct Program {
     pub openapi: &'static str,
 }
 
-/// Handlers get only released types, which cannot gain a field.
 static PROGRAM: OnceLock<&Program> = OnceLock::new();
 
 pub(crate) fn set(program: &'static Program) {

@@ -27,8 +27,6 @@ pub const BUFFERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Most bytes of all scratch files together. When they are used up, a body gets status 503 and a
 /// response is cut off. A body counts only until it has arrived completely.
 pub const SCRATCH_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
-/// No longer used: scratch files are loans, which follow `-disk-min-free`.
-pub const DISK_FREE_BYTES_MIN: u64 = 128 * 1024 * 1024;
 /// A body or a response of this size is never refused for the disk, so that deletes and reads work.
 pub(crate) const DISK_CHECK_BYTES: u64 = 8 * 1024 * 1024;
 /// Most workers that write to scratch files at the same time, so that a very slow disk does not
@@ -52,8 +50,6 @@ pub const REFUSALS_MAX: usize = 32;
 pub const ANSWER_COPY_BYTES_MAX: usize = 16 * 1024;
 /// Bytes of a worker's stack. SQLite and the JSON code run on it.
 pub const WORKER_STACK_BYTES: usize = ferrolite_sql::limits::WORKER_STACK_BYTES;
-/// File descriptors that clients' connections leave free at least, for the rest of the process.
-pub const DESCRIPTORS_RESERVED: usize = 48;
 
 const _: () = assert!(BODY_MEMORY_BYTES_MAX <= BUFFERS_BYTES_MAX);
 const _: () = assert!(HEAD_BYTES_MAX <= BUFFERS_BYTES_MAX);

@@ -103,12 +103,13 @@ fn outcome_of(steps: Vec<Option<StepResult>>) -> Outcome {
 }
 
 impl Commit {
-    /// The log entry of a transaction that commits.
+    /// As [`Commit::into_logged`], on a copy.
+    #[cfg(any(test, feature = "testing"))]
     pub fn without_reads(&self, follows: Option<Index>) -> Commit {
         self.clone().into_logged(follows)
     }
 
-    /// As [`Commit::without_reads`], but the steps are not copied.
+    /// The log entry of a transaction that commits.
     pub fn into_logged(mut self, follows: Option<Index>) -> Commit {
         self.steps.remove_reads();
         Commit { follows, witnesses: Vec::new(), ..self }

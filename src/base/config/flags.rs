@@ -106,7 +106,7 @@ const HTTPS: Status = if cfg!(feature = "tiny-http") {
 };
 const GO_PROFILE: Status = Status::NoEffect("there is no Go runtime to profile; use perf");
 
-/// A [`Flag`] with what its released fields cannot say.
+/// A [`Flag`] with what the help and the parser need besides.
 #[derive(Clone, Copy)]
 pub struct Row {
     pub flag: Flag,

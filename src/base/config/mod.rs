@@ -412,9 +412,10 @@ impl Config {
         })
     }
 
-    /// Parses and checks words such as `["-fk", "DIR"]`. For tests and tools. `main` calls
+    /// Parses and checks words such as `["-fk", "DIR"]`. For tests. `main` calls
     /// [`parse::parse`] and [`Config::from_flags`] itself, because their errors end the process
     /// with different exit statuses.
+    #[cfg(any(test, feature = "testing"))]
     pub fn from_words(words: &[&str]) -> Result<Config, String> {
         let words: Vec<String> = words.iter().map(ToString::to_string).collect();
         let raw = parse::parse(&words).map_err(|error| error.to_string())?;

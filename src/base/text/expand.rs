@@ -50,10 +50,6 @@ pub fn expand_env(text: &str) -> String {
 ///
 /// # Errors
 /// The first name that has none, for the operator.
-pub fn expand_known(text: &str) -> Result<String, String> {
-    Ok(expand_strictly(text)?)
-}
-
 pub fn expand_strictly(text: &str) -> Result<String, SettingsError> {
     expand_all(text, |name| std::env::var(name).ok())
 }

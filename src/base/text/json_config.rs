@@ -51,7 +51,7 @@ impl SettingsError {
     }
 }
 
-/// For released functions, whose errors are texts.
+/// For callers whose errors are texts.
 impl From<SettingsError> for String {
     fn from(error: SettingsError) -> String {
         error.to_string()

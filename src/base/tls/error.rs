@@ -25,7 +25,7 @@ impl SetupError {
     }
 }
 
-/// Released signatures have a text as their error.
+/// For callers whose errors are texts.
 impl From<SetupError> for String {
     fn from(error: SetupError) -> String {
         error.to_string()

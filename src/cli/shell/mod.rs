@@ -58,7 +58,7 @@ use session::{Flavor, Session};
 use std::io;
 
 pub(super) use flags::COMMAND;
-pub use flags::USAGE;
+use flags::USAGE;
 
 /// Runs the shell with what follows its name on the command line. `program`: the name under which
 /// the program was called. Gives the exit status.

@@ -394,7 +394,7 @@ impl Process {
             jobs.removals.remove(
                 cx,
                 NodeId(id.into()),
-                super::Removal::Checked,
+                super::membership::quorum::Removal::Checked,
                 cx.now + Process::CHANGE_TIME,
             )
         })

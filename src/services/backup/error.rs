@@ -65,7 +65,7 @@ fn is_key(error: &(dyn std::error::Error + 'static)) -> bool {
     }
 }
 
-/// Released functions return the text.
+/// For callers whose errors are texts.
 impl From<BackupError> for String {
     fn from(error: BackupError) -> String {
         error.to_string()

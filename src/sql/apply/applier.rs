@@ -280,9 +280,9 @@ impl Applier {
         if rules.is_reproducible {
             connection.authorize_all_reads();
             connection.make_reproducible(random::draw);
-            connection.set_write_hook_for_bytes(sequences::note_rowid);
+            connection.set_write_hook(sequences::note_rowid);
         } else {
-            connection.set_write_hook_for_bytes(rowids::on_write);
+            connection.set_write_hook(rowids::on_write);
         }
         if rules.digests_values {
             connection.hash_writes();

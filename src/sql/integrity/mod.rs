@@ -7,6 +7,7 @@
 
 pub mod checksums;
 pub mod digest;
+#[cfg(any(test, feature = "testing"))]
 pub mod dump;
 pub(crate) mod expected;
 pub mod hash;

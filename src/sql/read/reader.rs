@@ -347,7 +347,7 @@ impl Reader {
     }
 
     fn small_budget(&self) -> Budget {
-        Budget::begin_small_read_with_cache(self.options.cache_kib)
+        Budget::begin_small_read(self.options.cache_kib)
     }
 
     fn try_describe(&mut self, sql: &str) -> Result<Description, SqlError> {

@@ -212,20 +212,10 @@ impl Connection {
     }
 
     /// Sets a function that is called with (table, rowid) after each insert or update of a row in
-    /// an ordinary table.
-    pub fn set_write_hook(&self, hook: fn(table: &str, rowid: i64)) {
+    /// an ordinary table. The name comes as bytes, because most calls do not need it.
+    pub(crate) fn set_write_hook(&self, hook: fn(table: &[u8], rowid: i64)) {
         // SAFETY: as above.
-        unsafe {
-            ffi::sqlite3_update_hook(self.db, Some(update_hook::<true>), hook as *mut c_void)
-        };
-    }
-
-    /// Like `set_write_hook`, with the table's name as bytes, because most calls do not need it.
-    pub(crate) fn set_write_hook_for_bytes(&self, hook: fn(table: &[u8], rowid: i64)) {
-        // SAFETY: as above.
-        unsafe {
-            ffi::sqlite3_update_hook(self.db, Some(update_hook::<false>), hook as *mut c_void)
-        };
+        unsafe { ffi::sqlite3_update_hook(self.db, Some(update_hook), hook as *mut c_void) };
     }
 
     /// Sets a function that is called before each change of a row in an ordinary table; `None`
@@ -334,7 +324,7 @@ unsafe extern "C" fn authorizer(
     }
 }
 
-unsafe extern "C" fn update_hook<const TAKES_TEXT: bool>(
+unsafe extern "C" fn update_hook(
     data: *mut c_void,
     operation: c_int,
     _database: *const c_char,
@@ -346,14 +336,8 @@ unsafe extern "C" fn update_hook<const TAKES_TEXT: bool>(
     }
     // SAFETY: `data` is the function that was stored with this one; the name lives for the call.
     unsafe {
-        let table = CStr::from_ptr(table);
-        if TAKES_TEXT {
-            let hook: fn(&str, i64) = mem::transmute(data);
-            hook(&table.to_string_lossy(), rowid);
-        } else {
-            let hook: fn(&[u8], i64) = mem::transmute(data);
-            hook(table.to_bytes(), rowid);
-        }
+        let hook: fn(&[u8], i64) = mem::transmute(data);
+        hook(CStr::from_ptr(table).to_bytes(), rowid);
     }
 }
 

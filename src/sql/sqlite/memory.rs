@@ -197,12 +197,8 @@ impl Budget {
 
     /// Begins the budget of a small read. If it is exceeded, either the read needs more than small
     /// reads get, or other work is using the common share.
-    pub fn begin_small_read() -> Budget {
-        Budget::begin_small_read_with_cache(1024)
-    }
-
-    /// The same on a connection whose page cache may grow to this size.
-    pub(crate) fn begin_small_read_with_cache(cache_kib: u32) -> Budget {
+    /// The page cache of its connection may grow to `cache_kib`.
+    pub(crate) fn begin_small_read(cache_kib: u32) -> Budget {
         Budget::of(i64::from(cache_kib) * 1024 + PORTION_BYTES, Kind::SmallRead(0))
     }
 
@@ -333,7 +329,7 @@ mod tests {
     #[test]
     fn a_small_read_ends_at_its_share_and_a_large_one_at_its_limit() {
         let shares = budget::get();
-        let small = Budget::begin_small_read_with_cache(100);
+        let small = Budget::begin_small_read(100);
         assert!(take(100 * 1024 + PORTION_BYTES));
         assert!(!take(shares.common_bytes as i64 / 2 + 1) && is_budget_exceeded());
         drop(small);

@@ -6,13 +6,9 @@ use super::writeback::{self, PORTION_BYTES, Writeback};
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Write};
-use std::marker::PhantomData;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-
-/// Only for programs that use it. Scratch files follow `-disk-min-free`.
-pub const FREE_BYTES_MIN: u64 = 256 * 1024 * 1024;
 
 /// A file that is appended to, and disappears when it is closed. A recall closes it, whatever its
 /// owner waits for. Reads and writes fail from then on.
@@ -105,32 +101,4 @@ fn write_out(file: &File, bytes: u64, paced: Option<&mut (Writeback, u64)>) -> i
         *on_disk = bytes;
     }
     Ok(())
-}
-
-/// The released form of [`ScratchFile::paced`]. It is no loan, so a node does not use it.
-pub struct UnnamedFile<'a> {
-    pub file: File,
-    pub bytes: u64,
-    paced: (Writeback, u64),
-    dir: PhantomData<&'a Path>,
-}
-
-impl UnnamedFile<'_> {
-    /// # Errors
-    /// The file cannot be made.
-    pub fn new(dir: &Path) -> io::Result<UnnamedFile<'_>> {
-        let file = disk::unnamed_file(dir)?;
-        Ok(UnnamedFile { file, bytes: 0, paced: Default::default(), dir: PhantomData })
-    }
-}
-
-impl Write for UnnamedFile<'_> {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        write_out(&self.file, self.bytes, Some(&mut self.paced))?;
-        self.file.write(data).inspect(|count| self.bytes += *count as u64)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

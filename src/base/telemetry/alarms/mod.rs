@@ -20,7 +20,7 @@ impl Alarm {
     }
 
     pub fn with(self, detail: String) -> ActiveAlarm {
-        ActiveAlarm { alarm: self, part: self.row().part, detail }
+        ActiveAlarm { alarm: self, detail }
     }
 }
 
@@ -28,20 +28,19 @@ impl Alarm {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActiveAlarm {
     pub alarm: Alarm,
-    pub part: &'static str,
     pub detail: String,
 }
 
 impl ActiveAlarm {
     /// The alarm's line in `/readyz?alarms`.
     pub fn line(&self) -> String {
-        format!("{}: {}", self.part, self.detail)
+        format!("{}: {}", self.alarm.row().part, self.detail)
     }
 
     pub fn line_without_detail(&self) -> String {
         format!(
             "{}: alarm {}; details need the permission status",
-            self.part,
+            self.alarm.row().part,
             self.alarm.row().name
         )
     }

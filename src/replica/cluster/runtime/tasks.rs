@@ -105,6 +105,7 @@ impl Tasks {
     }
 
     /// `None`: no machine runs.
+    #[cfg(test)]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.tasks.iter().map(|task| task.deadline).min()
     }

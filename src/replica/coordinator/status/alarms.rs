@@ -41,8 +41,7 @@ impl Coordinator {
 
 /// The part `alarms` of `/status`.
 pub(in crate::coordinator) fn status(raised: Vec<ActiveAlarm>) -> Value {
-    let show =
-        |ActiveAlarm { alarm, detail, .. }| json!({"name": alarm.row().name, "detail": detail});
+    let show = |ActiveAlarm { alarm, detail }| json!({"name": alarm.row().name, "detail": detail});
     raised.into_iter().map(show).collect()
 }
 

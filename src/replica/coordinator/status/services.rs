@@ -32,9 +32,7 @@ impl Services {
     pub(super) fn raised(&self) -> Vec<ActiveAlarm> {
         let mut all = Vec::new();
         for (service, alarm) in self.0.lock().iter() {
-            let part = alarm.row().part;
-            let raised = |detail| ActiveAlarm { alarm: *alarm, part, detail };
-            all.extend(service.alarms().into_iter().map(raised));
+            all.extend(service.alarms().into_iter().map(|detail| alarm.with(detail)));
         }
         all
     }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The progress of a node's threads. This type is released, so new fields go into `SharedState`.
+/// The progress of a node's threads. New fields go into `SharedState`.
 #[derive(Default)]
 pub struct NodeState {
     pub facts: Facts,

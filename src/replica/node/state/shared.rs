@@ -78,8 +78,8 @@ pub struct SharedState {
     /// Hashes of recent write results, by which replicas are compared. The applier writes them.
     pub digests: Digests,
     pub agreement: Agreement,
-    /// The row hashes that belong to the validator's last verdicts. `RaftInput::Validated` is a
-    /// released item, so it cannot carry them. Only one group is validated at a time.
+    /// The row hashes that belong to the validator's last verdicts. Only one group is validated at
+    /// a time.
     pub(crate) validated_rows: Mutex<Vec<Option<u64>>>,
     /// The skipped entries that had committed some statements, and how many. The applier writes
     /// this before `applier.skipped`.

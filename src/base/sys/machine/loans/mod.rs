@@ -272,8 +272,8 @@ impl Loan {
         self.check()
     }
 
-    /// The loan lasts until this descriptor of a complete file is closed. This is for types whose
-    /// released form holds a plain `File`. Whoever reads it for long must call [`check`].
+    /// The loan lasts until this descriptor of a complete file is closed. This is for types that
+    /// hold a plain `File`. Whoever reads it for long must call [`check`].
     pub fn until_closed(self, file: &File) -> io::Result<()> {
         let Some(lender) = self.lender.clone() else { return Ok(()) };
         let status = file.metadata()?;
