@@ -84,11 +84,11 @@ groups:
         annotations:
           summary: "The cluster has rejected writes from devices of {{ $labels.instance }}. GET /edges names them. Fix the cause, then POST /edges/retry."
 
-      - alert: FerroliteKeysExpireEarly
-        expr: ferrolite_idempotency_retention_seconds < 86400 and ferrolite_idempotency_keys >= ferrolite_idempotency_keys_max
+      - alert: FerroliteKeysAtLimit
+        expr: ferrolite_idempotency_keys >= (ferrolite_idempotency_keys_max > 0)
         labels: {severity: warning}
         annotations:
-          summary: "Idempotency keys last {{ $value | humanizeDuration }}, so a later retry is applied again. Raise -idempotency-keys-max."
+          summary: "The limit of idempotency keys is reached, so writes with a new key are refused. Raise -idempotency-keys-max."
 
       - alert: FerroliteCertificateEnds
         expr: ferrolite_certificate_remaining_seconds < 14 * 86400

@@ -43,7 +43,11 @@ raft=$(given_value raft-addr || printenv RAFT_ADDR | grep . || file_value raft-a
 [ "$(setting disco-mode)" != lan ] || host=
 default http-adv-addr "${HTTP_ADV_ADDR-}" "${host:+$host:${http##*:}}"
 default raft-adv-addr "${RAFT_ADV_ADDR-}" "${host:+$host:${raft##*:}}"
-[ -z "${ENABLE_FK-}" ] || default fk true
+case ${ENABLE_FK-} in
+'') ;;
+0 | f | F | false | FALSE | False) default fk false ;;
+*) default fk true ;;
+esac
 
 for variable in SQLITE_EXTENSIONS CUSTOM_SQLITE_EXTENSIONS_PATH; do
     if [ -n "${!variable-}" ] && given_value extensions-path >/dev/null; then

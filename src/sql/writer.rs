@@ -301,9 +301,7 @@ impl Writer {
 
     /// The settings by which the next entry is applied.
     pub fn settings(&self) -> Settings {
-        let Applier { record, pragmas, observers, .. } = &self.applier;
-        let keys_max = observers.request_ids.keys_max();
-        Settings { level: record.level, foreign_keys: pragmas.foreign_keys_usually, keys_max }
+        self.applier.settings.clone()
     }
 
     /// How many idempotency keys of clients are kept, and for how long.
@@ -415,7 +413,7 @@ impl Writer {
             true => extensions::offered(),
             false => Arc::new(in_force.clone()),
         });
-        readers.use_foreign_keys(self.settings().foreign_keys);
+        readers.use_settings(&self.applier.settings);
         self.applier.observers.schema.attach_readers(Arc::clone(&readers));
         self.applier.observers.written.attach_readers(Arc::clone(&readers));
         self.applier.observers.checkpoints.attach_readers(readers);

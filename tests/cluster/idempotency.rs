@@ -3,9 +3,11 @@
 
 use crate::support::fault::{SmallDisk, shift_clock};
 use crate::support::group::{Group, LIMIT, execute_until_done, status};
+use crate::support::node::program;
 use crate::support::space::{DISK_BYTES, FLAG, accepts, free_bytes, take};
 use crate::support::tools::MOUNT;
 use crate::support::{Launch, Node, needs, poll};
+use std::process::Command;
 
 const SMALL: &str = "-idempotency-keys-max=1000";
 const LARGE: &str = "-idempotency-keys-max=5000";
@@ -30,8 +32,9 @@ fn insert(node: &Node, keys: impl Iterator<Item = u32>) {
 }
 
 #[test]
-fn a_budget_that_shortens_the_retention_raises_an_alarm_until_all_nodes_have_a_larger_one() {
-    let mut group = Group::start("idempotency-budget", 2, &[SMALL]);
+fn at_level_8_a_budget_that_evicts_raises_an_alarm_until_all_nodes_have_a_larger_one() {
+    const HOLD: &str = "-feature-level-max=8";
+    let mut group = Group::start("idempotency-budget", 2, &[SMALL, HOLD]);
     let leader = group.node(group.leader());
     execute_until_done(leader, "CREATE TABLE t(x)");
     insert(leader, 0..1);
@@ -50,7 +53,7 @@ fn a_budget_that_shortens_the_retention_raises_an_alarm_until_all_nodes_have_a_l
     }
     for at in [1, 0] {
         group.stop(at);
-        group.replan(at, &[LARGE]);
+        group.replan(at, &[LARGE, HOLD]);
         group.restart(at);
         if at == 1 {
             group.node(1).wait_for_alarms(&format!("follows the cluster's {SMALL}"));
@@ -69,9 +72,47 @@ fn a_budget_that_shortens_the_retention_raises_an_alarm_until_all_nodes_have_a_l
 }
 
 #[test]
-fn a_new_cluster_has_a_budget_of_ten_million_keys() {
-    let group = Group::start("idempotency-default", 1, &[]);
-    assert_eq!(metric(group.node(0), "keys_max"), 10_000_000);
+fn the_limit_refuses_a_new_key_until_it_is_lifted_and_no_retry_runs_twice() {
+    let mut group = Group::start("idempotency-limit", 1, &[SMALL]);
+    let node = group.node(0);
+    execute_until_done(node, "CREATE TABLE t(x)");
+    std::thread::scope(|scope| {
+        for first in 0..8 {
+            scope.spawn(move || insert(node, (first..1000).step_by(8)));
+        }
+    });
+    let send = |path: &str, headers: &[(&str, &str)], body: &str| {
+        node.client().call("POST", path, headers, body.as_bytes()).expect("an answer")
+    };
+    let (new, body) = (("Idempotency-Key", "1000"), r#"["INSERT INTO t VALUES(1)"]"#);
+    let refused = send("/db/execute", &[new], body);
+    assert_eq!(refused.status, 507);
+    assert!(refused.text().contains("-idempotency-keys-max"), "{}", refused.text());
+    node.wait_raised("idempotency_keys");
+    insert(node, 0..10);
+    assert_eq!(node.number("SELECT count(*) FROM t"), 1000);
+
+    // Short-lived keys, commits, the shell and deletes go on.
+    send("/db/execute", &[("Idempotency-Key", "a"), ("Idempotency-Key-Lifetime", "short")], body);
+    let begun = send("/db/transactions", &[], body).json();
+    let id = begun["transaction"].as_str().expect("a transaction");
+    assert_eq!(send(&format!("/db/transactions/{id}/commit"), &[], "").status, 200);
+    let port = node.port().to_string();
+    let shell =
+        Command::new(program()).args(["shell", "-p", &port, "INSERT INTO t VALUES(1)"]).output();
+    assert!(shell.as_ref().is_ok_and(|it| it.status.success()), "{shell:?}");
+    assert_eq!((node.number("SELECT count(*) FROM t"), metric(node, "keys")), (1003, 1000));
+    send("/db/execute", &[("Idempotency-Key", "b")], r#"["DELETE FROM t WHERE rowid > 1000"]"#);
+    assert_eq!(node.number("SELECT count(*) FROM t"), 1000);
+
+    group.stop(0);
+    group.replan(0, &[]);
+    group.restart(0);
+    let node = group.node(0);
+    poll("no limit", LIMIT, || (metric(node, "keys_max") == 0).then_some(()));
+    insert(node, 990..1001);
+    assert_eq!(node.number("SELECT count(*) FROM t"), 1001);
+    node.wait_cleared("idempotency_keys");
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod damage;
 mod deadly;
 mod divergence;
 mod encryption;
+mod first_settings;
 mod forming;
 mod gaps;
 mod histories;

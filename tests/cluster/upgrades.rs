@@ -58,15 +58,15 @@ fn wait_repaired(node: &Node) {
 }
 
 #[test]
-fn a_node_without_the_flag_follows_the_cluster_until_all_have_changed() {
+fn a_node_with_another_flag_follows_the_cluster_until_all_have_changed() {
     let mut group = Group::start("upgrade-fk", 2, &["-fk"]);
-    group.add(&[]);
+    group.add(&["-fk=false"]);
     group.wait_voters(3);
     assert_enforced(&group, true);
     group.node(2).wait_for_alarms("-fk=false");
-    restart_with(&mut group, 1, &[]);
+    restart_with(&mut group, 1, &["-fk=false"]);
     assert_enforced(&group, true);
-    restart_with(&mut group, 0, &[]);
+    restart_with(&mut group, 0, &["-fk=false"]);
     wait_status(group.node(0), "upgrade.foreign_keys", json!(false));
     assert_enforced(&group, false);
     group.node(2).wait_for_alarms("no alarms");
@@ -133,7 +133,7 @@ fn a_new_node_does_not_keep_what_it_replayed_at_level_1_with_another_flag() {
 
 #[test]
 fn a_single_node_takes_its_flag_at_the_start_and_keeps_it_through_a_load() {
-    let mut group = Group::start("upgrade-single", 1, &[]);
+    let mut group = Group::start("upgrade-single", 1, &["-fk=false"]);
     assert_enforced(&group, false);
     restart_with(&mut group, 0, &["-fk"]);
     assert_enforced(&group, true);

@@ -244,17 +244,17 @@ fn idempotency(text: &mut Text, status: &Value) {
     text.gauge("ferrolite_idempotency_keys", "Idempotency keys that are kept.", number("keys"));
     text.gauge(
         "ferrolite_idempotency_keys_max",
-        "The cluster's budget of idempotency keys.",
+        "The cluster's limit of idempotency keys, or 0 if it has none.",
         number("keys_max"),
     );
     text.counter(
         "ferrolite_idempotency_keys_evicted_total",
-        "Idempotency keys that the budget has removed before their 24 hours were over.",
+        "Idempotency keys that were evicted before their 24 hours were over, below feature level 9.",
         number("evicted"),
     );
     text.gauge(
         "ferrolite_idempotency_retention_seconds",
-        "Age up to which every idempotency key is known: 86400, unless the budget has shortened it.",
+        "Age up to which every idempotency key is known: 86400, unless keys were evicted.",
         number("retention_seconds"),
     );
 }

@@ -17,7 +17,7 @@ use crate::engine::Response;
 use crate::explain;
 use crate::params::{self, Flag};
 use crate::{headers, reply, router, statements};
-use ferrolite_base::command::request_id::commit_key;
+use ferrolite_base::command::request_id::{MARK_SHORT, commit_key};
 use ferrolite_base::command::{
     Code, Condition, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
 };
@@ -151,13 +151,18 @@ impl Exchange {
     /// The request's options, always with an idempotency key, so that any commit can be retried.
     fn options(&self) -> RequestOptions {
         let mut options = self.asked.options();
+        let lifetime = if self.has_short_lived_verdict() { MARK_SHORT } else { b"" };
         if self.ticket.has_own_verdict {
-            let of_client = options.idempotency_key.unwrap_or_default();
+            let of_client = options.idempotency_key.unwrap_or_else(|| lifetime.into());
             options.idempotency_key = Some(commit_key(&of_client, &self.ticket.id));
         }
         let key = || format!("transaction-{:032x}", u128::from_be_bytes(self.ticket.id));
-        options.idempotency_key.get_or_insert_with(|| key().into_bytes().into());
+        options.idempotency_key.get_or_insert_with(|| [key().as_bytes(), lifetime].concat().into());
         options
+    }
+
+    fn has_short_lived_verdict(&self) -> bool {
+        self.streams.coordinator.replica.level().has_short_lived_verdicts()
     }
 
     fn forward(self, steps: Vec<Step>, reply_to: ReplyTo) {
@@ -181,7 +186,12 @@ impl Exchange {
     /// Answers a COMMIT whose session is gone or unreachable, by looking up its outcome in the log.
     fn inquire(mut self, steps: Vec<Step>, reply_to: ReplyTo) {
         if self.ticket.has_own_verdict {
-            self.asked.key = self.asked.key.as_deref().map(without_own_part);
+            // The first attempt may have had no key. Its verdict must not be taken for one that
+            // lasts a day, or an expired one would read as "not committed".
+            self.asked.key = match self.has_short_lived_verdict() {
+                true => None,
+                false => self.asked.key.as_deref().map(without_own_part),
+            };
         }
         let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
         self.run(session, None, steps, reply_to);

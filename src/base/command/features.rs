@@ -113,4 +113,11 @@ features! {
 
     /// Replicas check the placeholders of a strict request.
     has_strict_requests: EIGHTH,
+
+    /// The time zone is a setting.
+    has_time_zone: NINTH,
+    /// No idempotency key is evicted. A write that would exceed their limit is refused.
+    keeps_all_keys: NINTH,
+    /// The verdict of a transaction of the native API is short-lived, unless its client has a key.
+    has_short_lived_verdicts: NINTH,
 }

@@ -31,6 +31,7 @@ pub mod strict;
 mod tag;
 pub mod time;
 pub mod value;
+mod zone;
 
 pub use batch::{
     Batch, BatchResult, Condition, Description, Observed, SessionState, Step, StepResult, StepRows,
@@ -55,3 +56,4 @@ pub use statement::{
 };
 pub use tag::Tag;
 pub use value::{VALUE_BYTES, Value, ValueRef};
+pub use zone::{UnknownZone, Zone};

@@ -1,7 +1,7 @@
 //! What decides how entries are applied. It belongs to the cluster and changes at one index.
 
-use super::DecodeError;
 use super::bytes::Input;
+use super::{DecodeError, Zone};
 use std::fmt;
 use std::ops::RangeInclusive;
 
@@ -46,31 +46,73 @@ impl fmt::Display for FeatureLevel {
 }
 
 /// The replicated settings. At level 1 they are not in the log, and each node uses its own flags.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub level: FeatureLevel,
-    /// `-fk`.
+    /// `-fk`: foreign keys are enforced.
     pub foreign_keys: bool,
+    /// Neither `-fk` nor `-fk=false` was ever given. See [`Settings::asks_about_keys`].
+    pub lacks_fk_choice: bool,
     /// `-idempotency-keys-max`. 0 below level 4, where it is not a setting.
     pub keys_max: u64,
+    /// `-time-zone`. UTC below level 9.
+    pub zone: Zone,
 }
 
 impl Settings {
-    pub const KEYS_DEFAULT: u64 = 10_000_000;
-    /// The values of `keys_max`. The index of keys tells their records apart by 32 bits.
+    /// The `keys_max` of levels 4 to 8 if no flag sets it.
+    pub const KEYS_EVICTED_AFTER: u64 = 10_000_000;
+    /// The values of the flag, besides 0.
     pub const KEYS_ALLOWED: RangeInclusive<u64> = 1000..=1_000_000_000;
+    /// The `keys_max` that stands for no limit. The index tells records apart by 32 bits.
+    pub const KEYS_UNLIMITED: u64 = 4_000_000_000;
+    const FK_UNCHOSEN: u8 = 2;
 
-    /// With the defaults of everything else.
+    /// With the defaults of everything else, as for a cluster that has chosen `foreign_keys`.
     pub fn new(level: FeatureLevel, foreign_keys: bool) -> Settings {
-        let keys_max = if level >= FeatureLevel::FOURTH { Settings::KEYS_DEFAULT } else { 0 };
-        Settings { level, foreign_keys, keys_max }
+        let keys_max = Settings::KEYS_UNLIMITED;
+        Settings { level, foreign_keys, keys_max, ..Settings::default() }.within_level()
     }
 
-    /// Level u8, foreign keys u8. The level says what follows it: from level 4 on, `keys_max` u64.
-    pub fn encode(self) -> Vec<u8> {
-        let mut bytes = vec![self.level.0, u8::from(self.foreign_keys)];
+    /// Replaces what the level does not have.
+    pub fn within_level(mut self) -> Settings {
+        if self.level < FeatureLevel::NINTH {
+            self.lacks_fk_choice = false;
+            self.zone = Zone::default();
+            if self.keys_max == Settings::KEYS_UNLIMITED {
+                self.keys_max = Settings::KEYS_EVICTED_AFTER;
+            }
+        }
+        if self.level < FeatureLevel::FOURTH {
+            self.keys_max = 0;
+        }
+        self
+    }
+
+    /// A `keys_max` as the flag has it.
+    pub fn shown_keys_max(keys_max: u64) -> u64 {
+        if keys_max == Settings::KEYS_UNLIMITED { 0 } else { keys_max }
+    }
+
+    /// Whether a write fails if its result depends on `-fk`. Foreign keys are otherwise off then.
+    pub fn asks_about_keys(&self) -> bool {
+        self.lacks_fk_choice
+    }
+
+    /// The value of `-fk`. `None`: the cluster asks.
+    pub fn fk_choice(&self) -> Option<bool> {
+        (!self.lacks_fk_choice).then_some(self.foreign_keys)
+    }
+
+    /// Level u8, foreign keys u8. The level says what follows it: from level 4 on, `keys_max` u64,
+    /// and from level 9 on, the zone.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![self.level.0, self.fk_choice().map_or(Self::FK_UNCHOSEN, u8::from)];
         if self.level >= FeatureLevel::FOURTH {
             bytes.extend_from_slice(&self.keys_max.to_le_bytes());
+        }
+        if self.level >= FeatureLevel::NINTH {
+            self.zone.encode(&mut bytes);
         }
         bytes
     }
@@ -81,16 +123,23 @@ impl Settings {
         if !(FeatureLevel::SECOND..=FeatureLevel::NEWEST).contains(&level) {
             return Err(DecodeError::Version(level.0));
         }
-        let foreign_keys = match input.u8()? {
-            flag @ 0..=1 => flag == 1,
+        let is_ninth = level >= FeatureLevel::NINTH;
+        let mut settings = match input.u8()? {
+            flag @ 0..=1 => Settings::new(level, flag == 1),
+            Self::FK_UNCHOSEN if is_ninth => {
+                Settings { lacks_fk_choice: true, ..Settings::new(level, false) }
+            }
             other => return Err(DecodeError::Tag(other)),
         };
-        let mut settings = Settings::new(level, foreign_keys);
         if level >= FeatureLevel::FOURTH {
             settings.keys_max = input.u64()?;
-            if !Settings::KEYS_ALLOWED.contains(&settings.keys_max) {
+            let is_unlimited = is_ninth && settings.keys_max == Settings::KEYS_UNLIMITED;
+            if !is_unlimited && !Settings::KEYS_ALLOWED.contains(&settings.keys_max) {
                 return Err(DecodeError::Length(settings.keys_max as usize));
             }
+        }
+        if is_ninth {
+            settings.zone = Zone::decode(&mut input)?;
         }
         input.end()?;
         Ok(settings)
@@ -116,10 +165,22 @@ mod tests {
         assert_eq!(Settings::new(FeatureLevel::THIRD, false).encode(), [3, 0]);
         let settings = Settings { keys_max: 1024, ..Settings::new(FeatureLevel::FOURTH, false) };
         assert_eq!(settings.encode(), [4, 0, 0, 4, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(Settings::decode(&settings.encode()), Ok(settings));
+        assert_eq!(Settings::decode(&settings.encode()), Ok(settings.clone()));
         assert!(Settings::decode(&[4, 0]).is_err());
-        for keys_max in [0, 999, 1_000_000_001] {
-            assert!(Settings::decode(&Settings { keys_max, ..settings }.encode()).is_err());
+        for keys_max in [0, 999, 1_000_000_001, Settings::KEYS_UNLIMITED] {
+            assert!(Settings::decode(&Settings { keys_max, ..settings.clone() }.encode()).is_err());
         }
+    }
+
+    #[test]
+    fn level_9_adds_the_missing_choice_and_the_zone() {
+        let zone = Zone::named("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let ninth =
+            Settings { lacks_fk_choice: true, zone, ..Settings::new(FeatureLevel::NINTH, false) };
+        let bytes = ninth.encode();
+        assert_eq!(Settings::decode(&bytes), Ok(ninth.clone()));
+        assert!((0..bytes.len()).all(|end| Settings::decode(&bytes[..end]).is_err()));
+        let eighth = Settings { level: FeatureLevel::EIGHTH, ..ninth }.within_level();
+        assert_eq!(eighth.encode(), [8, 0, 0x80, 0x96, 0x98, 0, 0, 0, 0, 0]);
     }
 }

@@ -245,7 +245,8 @@ pub const ROWS: &[Row] = &[
     ours("feature-level-max", Uint(0), Cluster,
         "Keep the cluster's feature level from rising above this, so that nodes can return to the previous release; 0 means no limit."),
     row("fk", Bool(false), Sqlite, Active,
-        "Enforce foreign keys on every connection. A setting of the cluster: it changes when all nodes run with the new value."),
+        "Enforce foreign keys on every connection, or with -fk=false do not. Until one is given, a new cluster refuses the writes that depend on it. \
+        A setting of the cluster: it changes when all nodes run with the new value, and stays without the flag."),
     ours("follow", List, Cluster,
         "Run as an edge replica of the nodes at these URLs, such as https://db1.example.com,https://db2.example.com. It only dials out, \
         and serves reads.").takes("URL,..."),
@@ -279,8 +280,8 @@ pub const ROWS: &[Row] = &[
     row("http-verify-common-name", Text(""), Http, HTTPS,
         "Common name that an HTTPS client's certificate must carry. Needs -http-verify-client.").takes("NAME"),
     ours("http-workers", Int(64), Http, "Largest number of threads that handle requests."),
-    ours("idempotency-keys-max", Uint(10_000_000), Sqlite,
-        "Largest number of idempotency keys that the cluster keeps; beyond it, the oldest are evicted before they are 24 hours old. \
+    ours("idempotency-keys-max", Uint(0), Sqlite,
+        "Largest number of idempotency keys that the cluster keeps; beyond it, a write with a new key is refused. 0 means no limit. \
         It changes when all nodes run with the new value."),
     row("join", List, Cluster, Active,
         "Comma-separated Raft addresses (host:port) of nodes through which to join a cluster.").takes("HOST:PORT,...").common(),
@@ -369,6 +370,9 @@ pub const ROWS: &[Row] = &[
     ours("strict-requests", Bool(false), Http,
         "Roll back a request to /db/execute or /db/request on any error, as with ?transaction. There and on /db/query, a placeholder \
         without a value, an unknown URL parameter and an unknown level are errors. The flag of the node that receives a request applies."),
+    ours("time-zone", Text(""), Sqlite,
+        "Time zone of SQLite's modifiers localtime and utc: a name such as Europe/Berlin, a zone file or a POSIX string. It changes when all nodes \
+        run with the new value. Empty: the cluster keeps its zone, and a new one takes that of its first leader.").takes("ZONE"),
     row("trace-profile", Text(""), General, GO_PROFILE, "Path of an execution trace to write.").takes(FILE),
     ours("transaction-idle", Duration(60 * SECOND), Sqlite,
         "How long an open transaction may wait for its client's next request. After that, it is rolled back."),
@@ -472,6 +476,7 @@ mod tests {
                 "skip-entry",
                 "slow-ms",
                 "strict-requests",
+                "time-zone",
                 "transaction-idle",
                 "transaction-mode",
                 "verify-int",

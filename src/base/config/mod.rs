@@ -33,7 +33,7 @@ pub mod warnings;
 pub use follow::Follow;
 pub use launch::Launch;
 pub use parse::{ParseError, RawFlags};
-pub use server::{ServerConfig, WriteLockTimes};
+pub use server::{ClusterFlags, ServerConfig, WriteLockTimes};
 pub use transaction_mode::TransactionMode;
 pub use validate::ConfigError;
 

@@ -1,6 +1,7 @@
 //! The whole configuration of a server process. New flags go here.
 
 use super::{Config, Follow, RawFlags, TransactionMode, duration, interval, unless_zero};
+use crate::command::{Settings, Zone};
 use crate::text::size;
 use raft::ClusterId;
 use std::ops::Deref;
@@ -22,8 +23,7 @@ pub struct ServerConfig {
     pub leader_priority: u8,
     /// `-busy-poll`.
     pub busy_poll: Duration,
-    /// `-idempotency-keys-max`.
-    pub idempotency_keys_max: u64,
+    pub cluster_flags: ClusterFlags,
     pub write_lock_times: WriteLockTimes,
     pub transaction_mode: TransactionMode,
     /// `-transaction-idle`.
@@ -57,7 +57,7 @@ impl ServerConfig {
             level_max: unless_zero(raw.uint("feature-level-max")),
             leader_priority: raw.uint("raft-leader-priority") as u8,
             busy_poll: duration(raw.duration_ns("busy-poll")),
-            idempotency_keys_max: raw.uint("idempotency-keys-max"),
+            cluster_flags: ClusterFlags::from_flags(raw),
             write_lock_times: WriteLockTimes::from_flags(raw),
             transaction_mode: TransactionMode::from_name(raw.text("transaction-mode"))
                 .unwrap_or_default(),
@@ -78,6 +78,29 @@ impl Deref for ServerConfig {
 
     fn deref(&self) -> &Config {
         &self.base
+    }
+}
+
+/// The flags that ask for [`Settings`] of the cluster. `None`: the flag is not given.
+#[derive(Debug, Clone)]
+pub struct ClusterFlags {
+    /// `-fk`.
+    pub foreign_keys: Option<bool>,
+    /// `-idempotency-keys-max`.
+    pub keys_max: u64,
+    /// `-time-zone`, with the rules that this machine has for it.
+    pub zone: Option<Zone>,
+}
+
+impl ClusterFlags {
+    fn from_flags(raw: &RawFlags) -> ClusterFlags {
+        let zone = Some(raw.text("time-zone")).filter(|name| !name.is_empty());
+        ClusterFlags {
+            foreign_keys: raw.is_given("fk").then(|| raw.bool("fk")),
+            keys_max: unless_zero(raw.uint("idempotency-keys-max"))
+                .unwrap_or(Settings::KEYS_UNLIMITED),
+            zone: zone.and_then(|name| Zone::named(name).ok()),
+        }
     }
 }
 

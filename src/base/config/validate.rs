@@ -2,6 +2,7 @@
 //! our own. Nothing here resolves a name, opens a port or prints. The disk is read only to check
 //! whether the paths of extensions exist.
 
+use crate::command::{Settings, Zone};
 use crate::text::url::without_secrets;
 use std::path::Path;
 
@@ -41,6 +42,9 @@ pub fn check(raw: &RawFlags) -> Check {
     positionals(raw)?;
     for path in raw.list("extensions-path") {
         refuse_if(!Path::new(path).exists(), format!("extension path does not exist: {path}"))?;
+    }
+    if let Err(error) = Zone::named(raw.text("time-zone")) {
+        return refuse_if(true, format!("-time-zone: {error}"));
     }
     check_words(raw)
 }
@@ -357,7 +361,6 @@ fn number_ranges(raw: &RawFlags) -> Check {
         ("db-max-ro-conns", raw.int("db-max-ro-conns") as u64, 0, 1 << 20),
         ("raft-leader-priority", raw.uint("raft-leader-priority"), 0, 100),
         ("raft-wal-segment-size", raw.uint("raft-wal-segment-size"), 1 << 16, 1 << 30),
-        ("idempotency-keys-max", raw.uint("idempotency-keys-max"), 1000, 1_000_000_000),
         ("join-attempts", raw.int("join-attempts") as u64, 0, 1 << 20),
         ("bootstrap-expect", raw.int("bootstrap-expect") as u64, 0, BOOTSTRAP_EXPECT_MAX),
         ("write-queue-capacity", raw.int("write-queue-capacity") as u64, 0, 1 << 24),
@@ -365,6 +368,12 @@ fn number_ranges(raw: &RawFlags) -> Check {
     ] {
         refuse_if(value < min || value > max, format!("-{name} must be between {min} and {max}"))?;
     }
+    let keys = raw.uint("idempotency-keys-max");
+    let (min, max) = Settings::KEYS_ALLOWED.into_inner();
+    refuse_if(
+        keys != 0 && !(min..=max).contains(&keys),
+        format!("-idempotency-keys-max must be between {min} and {max}, or 0"),
+    )?;
     refuse_if(raw.duration_ns("busy-poll") > 10_000_000, "-busy-poll must be at most 10ms")?;
     for (name, max_seconds) in
         [("transaction-idle", 3600), ("write-lock-idle", 300), ("write-lock-wait", 300)]

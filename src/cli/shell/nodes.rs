@@ -45,6 +45,8 @@ pub struct Call<'a> {
     content_type: &'static str,
     /// With it, a node runs the statements once, however often they arrive.
     key: Option<String>,
+    /// When the key was drawn. It is short-lived, so the node must know how late a retry is.
+    drawn_at: Option<Instant>,
     /// The key is only there to cancel the request.
     is_once: bool,
     timeout: Option<Duration>,
@@ -116,7 +118,12 @@ impl<'a> Call<'a> {
     pub fn statements(path: impl Into<String>, json: String) -> Call<'a> {
         let key = random::u128().ok().map(|key| format!("shell-{key:032x}"));
         // There is no limit for all rows, but one for the time in which no row arrives.
-        Call { key, timeout: Some(TRANSFER_MAX), ..Call::post(path, json) }
+        Call {
+            key,
+            drawn_at: Some(Instant::now()),
+            timeout: Some(TRANSFER_MAX),
+            ..Call::post(path, json)
+        }
     }
 }
 
@@ -397,6 +404,10 @@ impl Nodes {
         }
         if let Some(key) = &call.key {
             request = request.header("idempotency-key", key);
+        }
+        if let Some(age) = call.drawn_at.map(|at| at.elapsed().as_secs().to_string()) {
+            request = request.header("idempotency-key-lifetime", "short");
+            request = request.header("idempotency-key-age", &age);
         }
         match &call.body {
             Body::None => request.send(),

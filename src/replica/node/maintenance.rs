@@ -137,14 +137,20 @@ fn needs_trimming(node: &NodeHandle) -> bool {
     let state = node.shared();
     let readers = node.readers();
     let time_us = time::after(state.applier.last_entry_time_us.load(Ordering::Relaxed), now_us());
-    let has_ids =
-        || node.level().trims_ids_when_idle() && has_expired_ids(readers, time_us) == Ok(true);
+    let has_ids = || {
+        node.level().trims_ids_when_idle()
+            && has_expired_ids(readers, node.applied(), time_us) == Ok(true)
+    };
     let has_changes = || match (changes::kept(readers), changes::kept_bytes(readers)) {
         (Ok(Some(kept)), Ok(bytes)) => kept.sent.is_none() && bytes > kept.limits.bytes_max,
         _ => false,
     };
-    state.space.refusal().is_some()
-        && (has_ids() || has_changes() || has_abandoned_load(readers, time_us))
+    if state.space.refusal().is_some() {
+        return has_ids() || has_changes() || has_abandoned_load(readers, time_us);
+    }
+    // The alarm of the limit lasts until keys are removed.
+    let is_at_limit = state.key_retention.lock().is_full;
+    is_at_limit && node.level().keeps_all_keys() && has_ids()
 }
 
 /// Whether the list of changes is as the flags want it. If not, and if this node leads, proposes

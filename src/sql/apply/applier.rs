@@ -42,7 +42,7 @@ use crate::policy::settings::{FLAGS, PragmaSettings};
 use crate::policy::{change_counts, functions, random, shadow, work};
 use crate::sqlite::page_cache::PageCache;
 use crate::sqlite::{Connection, PreparedStatement};
-use ferrolite_base::command::{Command, KeepChanges, Outcome};
+use ferrolite_base::command::{Command, KeepChanges, Outcome, Settings};
 use ferrolite_base::sys::budget;
 use raft::{ClusterId, Index, LogId};
 
@@ -61,6 +61,8 @@ const CHECKS: &str =
 pub struct Applier {
     statements: TransactionStatements,
     pub(crate) rules: Rules,
+    /// The settings of the cluster. The connection is opened anew when they change.
+    pub(crate) settings: Settings,
     pub observers: Observers,
     /// The applied entry, as it will be written with the next commit.
     pub record: Record,
@@ -258,7 +260,8 @@ impl Applier {
             connection.forget_schema().map_err(failed)?;
         }
         let agreed = own_table::settings::read(&connection)?;
-        let foreign_keys = agreed.map_or(foreign_keys, |agreed| agreed.foreign_keys);
+        let settings = agreed.unwrap_or_else(|| Settings::new(record.level, foreign_keys));
+        let foreign_keys = settings.foreign_keys;
         // Our statements are prepared before foreign keys are enforced, or SQLite might refuse
         // them.
         let statements = TransactionStatements::prepare(&connection)?;
@@ -273,6 +276,7 @@ impl Applier {
         let partial_results = PartialResults::prepare(&connection)?;
         let load_parts = LoadParts::open(&connection)?;
         connection.harden(foreign_keys).map_err(failed)?;
+        connection.set_time_zone(&settings.zone).map_err(failed)?;
         connection.plan_without_values().map_err(failed)?;
         functions::install(&connection).map_err(failed)?;
         step_budget::calibrate(&connection)?;
@@ -310,6 +314,7 @@ impl Applier {
         Ok(Applier {
             statements,
             rules,
+            settings,
             observers: Observers {
                 counters: Counters::open(&connection)?,
                 sequences: Default::default(),

@@ -17,7 +17,8 @@ use crate::apply::observers::partial_results::Lost;
 use crate::apply::observers::schema::may_fail_partly;
 use crate::apply::request::{RequestRun, staged_script};
 use crate::apply::result::Applied;
-use crate::apply::retries::outbox;
+use crate::apply::retries::request_ids::SHORT_OUTCOME_BYTES_MAX;
+use crate::apply::retries::{key_limit, outbox};
 use crate::apply::rowids::sequences;
 use crate::apply::session::{batch, commit};
 use crate::fatal::Fatal;
@@ -26,7 +27,7 @@ use crate::own_table::record::{self, EntryProgress};
 use crate::own_table::settings;
 use crate::session::kind::{self, Determinism};
 use ferrolite_base::command::{
-    Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, time,
+    Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, codec, time,
 };
 use raft::LogId;
 
@@ -114,6 +115,9 @@ impl Entry<'_> {
         let id = self.id;
         let applied = match &command.action {
             _ if db.large.refuses_entry() => Some(large::refuse(db, command)?),
+            _ if key_limit::refuses(db, id.index, command)? => {
+                Some(key_limit::refuse(db, command)?)
+            }
             // Queued writes of several clients go alone if the disk may lack room. Otherwise the
             // refusal of one would drop all others.
             _ if db.large.mark.is_some() && db.large.is_queued() => None,
@@ -165,7 +169,7 @@ impl Entry<'_> {
                 db.record.digest.begin_anew(index, wanted.level);
                 db.with_foreign_keys_off(|db| {
                     db.record.add_digest_row(&db.connection)?;
-                    settings::write(&db.connection, *wanted)
+                    settings::write(&db.connection, wanted)
                 })?;
             }
             Action::Hash => db.record.digest.begin_anew(index, db.record.level),
@@ -256,6 +260,15 @@ impl Entry<'_> {
         {
             request = None;
         }
+        let result_bytes = request.map_or(0, |_| row_bytes(std::slice::from_ref(outcome)));
+        // When disks are nearly full, the stored rows of a delete must not get it refused.
+        let is_spared = result_bytes > 0
+            && self.db.record.level.keeps_all_keys()
+            && command.is_some_and(|it| {
+                codec::is_marked_seed(it.seed)
+                    && it.outbox().is_none()
+                    && key_limit::only_deletes(&it.action)
+            });
         let entry = EntryEnd {
             id,
             level: self.db.record.level,
@@ -265,13 +278,14 @@ impl Entry<'_> {
             request,
             is_incomplete: matches!(how, Disposition::Applied(lost) if lost != Lost::Nothing)
                 || applied.has_local_result
+                || is_spared && outcome.encode_timeless(SHORT_OUTCOME_BYTES_MAX).is_none()
                 || command.is_some_and(has_local_results),
             is_skipped: how == Disposition::Skipped,
         };
         let write = |db: &mut Applier| db.observers.entry_ended(&db.connection, &entry);
         // Result rows that are stored for repeats count as the client's use of disk space.
         // Otherwise `DELETE ... RETURNING` could fill the disk with them.
-        match request.is_some() && row_bytes(std::slice::from_ref(outcome)) > 0 {
+        match result_bytes > 0 && !is_spared {
             true => self.db.with_foreign_keys_off(write)?,
             false => marks::record(self.db, write)?,
         }
@@ -326,6 +340,10 @@ impl Entry<'_> {
             _ if db.large.refuses_entry() => {
                 db.begin()?;
                 large::refuse(db, command)?
+            }
+            _ if key_limit::refuses(db, id.index, command)? => {
+                db.begin()?;
+                key_limit::refuse(db, command)?
             }
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 RequestRun::new(db, id, command, request, true).run_alone()?

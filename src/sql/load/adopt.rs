@@ -8,7 +8,7 @@ use crate::sqlite::{Access, Connection};
 use crate::transfer::swap::{dir_of, settle};
 use crate::transfer::writer::Incoming;
 use crate::{Writer, extensions, own_table};
-use ferrolite_base::command::{Action, Command};
+use ferrolite_base::command::{Action, Command, Settings};
 use ferrolite_base::sys::clock;
 use raft::{LogId, Term};
 use std::fs::File;
@@ -23,18 +23,26 @@ pub fn adopted_file(dir: &Path) -> PathBuf {
 impl Writer {
     /// Prepares the [`adopted_file`], a database or a dump, for [`Writer::replace_with`]. It
     /// becomes a snapshot at the index after the applied one. `warn` is told of rebuilt indexes.
+    /// Also returns the settings that the file records.
     ///
     /// # Errors
     /// The file is no sound database, or the machine failed. It is removed then.
-    pub fn adopt(&mut self, warn: &dyn Fn(&str)) -> Result<Incoming, LoadError> {
+    pub fn adopt(
+        &mut self,
+        warn: &dyn Fn(&str),
+    ) -> Result<(Incoming, Option<Settings>), LoadError> {
         let dir = dir_of(self.path()).to_owned();
         self.prepare_adoption(&dir, warn).inspect_err(|_| drop(remove(&dir, FILE)))
     }
 
-    fn prepare_adoption(&mut self, dir: &Path, warn: &dyn Fn(&str)) -> Result<Incoming, LoadError> {
+    fn prepare_adoption(
+        &mut self,
+        dir: &Path,
+        warn: &dyn Fn(&str),
+    ) -> Result<(Incoming, Option<Settings>), LoadError> {
         let path = adopted_file(dir);
         dump_file::convert(&path, &extensions::offered())?;
-        check_in_place(&path, warn)?;
+        let source = check_in_place(&path, warn)?;
         let last = self.applied().id;
         let id = LogId { term: last.term.max(Term(1)), index: last.index.next() };
         let unix_time_us = clock::wall_us();
@@ -52,12 +60,13 @@ impl Writer {
         connection.checkpoint_truncate()?;
         drop(connection);
         settle(&path)?;
-        Ok(Incoming { path, applied: id })
+        Ok((Incoming { path, applied: id }, source))
     }
 }
 
-/// Checks the file, and writes back the pages that a load would send differently.
-fn check_in_place(path: &Path, warn: &dyn Fn(&str)) -> Result<(), LoadError> {
+/// Checks the file, and writes back the pages that a load would send differently. Returns
+/// [`Upload::settings`].
+fn check_in_place(path: &Path, warn: &dyn Fn(&str)) -> Result<Option<Settings>, LoadError> {
     let file = File::options().read(true).write(true).open(path)?;
     let source = LoadSource::File { file: file.try_clone()?, bytes: file.metadata()?.len() };
     let mut upload = Upload::check(source).map_err(LoadError::Invalid)?;
@@ -73,5 +82,6 @@ fn check_in_place(path: &Path, warn: &dyn Fn(&str)) -> Result<(), LoadError> {
         }
         offset += chunk.len() as u64;
     }
-    Ok(file.set_len(offset)?)
+    file.set_len(offset)?;
+    Ok(upload.settings.take())
 }

@@ -150,7 +150,7 @@ impl Writer {
             time_us,
         )?;
         self.applier.extensions.in_force.write(&connection)?;
-        own_table::settings::write(&connection, self.settings())?;
+        own_table::settings::write(&connection, &self.settings())?;
         for skipped in record::read_skipped(self.connection())? {
             record::write_skipped(&connection, skipped, record.level)?;
         }

@@ -8,7 +8,7 @@ use crate::language::tokens::begins_with;
 use crate::transfer::swap::remove_database;
 use crate::{Fatal, Item, Writer, WriterOptions};
 use ferrolite_base::command::{
-    Action, Command, Extensions, FeatureLevel, Settings, StatementResult,
+    Action, Command, Extensions, FeatureLevel, Settings, StatementResult, Zone,
 };
 use ferrolite_base::sys::machine::loans::Loan;
 use ferrolite_base::sys::machine::writeback::free;
@@ -46,7 +46,12 @@ impl LoadSource {
     ///
     /// # Errors
     /// The SQL fails, or the disk is full.
-    pub fn into_database(self, dir: &Path, used: &Extensions) -> Result<LoadSource, LoadError> {
+    pub fn into_database(
+        self,
+        dir: &Path,
+        used: &Extensions,
+        zone: &Zone,
+    ) -> Result<LoadSource, LoadError> {
         if !self.is_sql() {
             return Ok(self);
         }
@@ -55,7 +60,7 @@ impl LoadSource {
         let on_disk = |cause| LoadError::File { path: path.clone(), cause };
         remove_database(&path).map_err(on_disk)?;
         let made =
-            run(&self, &path, used, |_| ()).and_then(|()| File::open(&path).map_err(on_disk));
+            run(&self, &path, used, zone, |_| ()).and_then(|()| File::open(&path).map_err(on_disk));
         remove_database(&path).map_err(on_disk)?;
         let file = made?;
         Loan::new(dir).until_closed(&file).map_err(on_disk)?;
@@ -80,8 +85,10 @@ pub(super) fn convert(path: &Path, used: &Extensions) -> Result<(), LoadError> {
         }
     };
     remove_database(&made)?;
+    // No cluster exists yet. Unless a flag sets another zone, it will take this one.
+    let zone = Zone::of_machine().unwrap_or_default();
     let converted =
-        run(&source, &made, used, give_up).and_then(|()| Ok(std::fs::rename(&made, path)?));
+        run(&source, &made, used, &zone, give_up).and_then(|()| Ok(std::fs::rename(&made, path)?));
     remove_database(&made)?;
     converted
 }
@@ -91,11 +98,13 @@ fn run(
     source: &LoadSource,
     path: &Path,
     extensions: &Extensions,
+    zone: &Zone,
     mut has_read: impl FnMut(u64),
 ) -> Result<(), LoadError> {
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let mut writer = Writer::open(path, &options)?;
-    apply(&mut writer, Action::Configure(Settings::new(FeatureLevel::NEWEST, false)))?;
+    let settings = Settings { zone: zone.clone(), ..Settings::new(FeatureLevel::NEWEST, false) };
+    apply(&mut writer, Action::Configure(settings))?;
     apply(&mut writer, Action::UseExtensions(extensions.clone()))?;
     // The cache of the memory budget belongs to the node's own database.
     writer.applier.resize_cache(CACHE_BYTES)?;

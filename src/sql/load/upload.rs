@@ -21,6 +21,7 @@ use crate::sqlite::version::sqlite_version_number;
 use crate::sqlite::{Connection, SqliteError, code, temporary_dir};
 use crate::{backup, extensions, limits};
 use byteorder::{BE, ByteOrder};
+use ferrolite_base::command::Settings;
 use ferrolite_base::command::{Extensions, LOAD_CHUNK_BYTES};
 use ferrolite_base::sys::machine::loans;
 use raft::ClusterId;
@@ -181,6 +182,8 @@ pub struct Upload {
     extensions: Arc<Extensions>,
     /// Tells the operator which indexes were rebuilt, if any.
     pub(super) warning: Option<String>,
+    /// The settings of the cluster that the file comes from, if it is a node's own file.
+    pub settings: Option<Settings>,
 }
 
 impl Upload {
@@ -214,7 +217,8 @@ impl Upload {
         let dir = temporary_dir().map_or_else(std::env::temp_dir, Path::to_owned);
         let spill = Spill::on_disk(CHANGED_BYTES_MAX, &dir);
         let overlay = Arc::new(Overlay::spilling(&spill, page_bytes, pages, Box::new(read)));
-        let mut upload = Upload { overlay, page_bytes, given: 0, extensions, warning: None };
+        let mut upload =
+            Upload { overlay, page_bytes, given: 0, extensions, warning: None, settings: None };
         let _budget = Budget::begin();
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));
@@ -234,7 +238,7 @@ impl Upload {
     /// Checks the schema and every page, and rebuilds stale indexes in the overlay.
     /// `writer_version` is the version of SQLite that last wrote the file.
     fn check_content(&mut self, writer_version: i32) -> Result<(), LoadError> {
-        check_schema(&self.overlay, &self.extensions)?;
+        self.settings = check_schema(&self.overlay, &self.extensions)?;
         let finding = match self.rehearse(check_pages_and_first_use) {
             Err(LoadError::Invalid(finding)) => finding,
             other => return other,
@@ -337,16 +341,18 @@ fn connect(overlay: &Overlay, extensions: &Extensions) -> Result<Connection, Sql
 }
 
 /// Checks the schema, and removes our own table from the overlay. A copy of a node's database file
-/// has that table, but its content concerns only that node.
-fn check_schema(overlay: &Overlay, extensions: &Extensions) -> Result<(), LoadError> {
+/// has that table. Of its content, only the settings matter to another cluster.
+fn check_schema(overlay: &Overlay, extensions: &Extensions) -> Result<Option<Settings>, LoadError> {
     let connection = connect(overlay, extensions)?;
     connection.harden(false)?;
     if !schema::has_own_table(&connection)? {
-        return schema::check(&connection, extensions);
+        return schema::check(&connection, extensions).map(|()| None);
     }
+    // Settings that are damaged, or those of a newer release, must not keep the data out.
+    let settings = crate::own_table::settings::read(&connection).ok().flatten();
     drop(connection);
     backup::drop_own_table(overlay)?;
-    schema::check(&connect(overlay, extensions)?, extensions)
+    schema::check(&connect(overlay, extensions)?, extensions).map(|()| settings)
 }
 
 /// Checks every page. Then makes the first writes that each node will make to the database.

@@ -15,7 +15,7 @@ pub fn read(connection: &Connection) -> Result<Option<Settings>, Fatal> {
 }
 
 /// Writes the row inside the open transaction.
-pub fn write(connection: &Connection, settings: Settings) -> Result<(), Fatal> {
+pub fn write(connection: &Connection, settings: &Settings) -> Result<(), Fatal> {
     if !settings.level.logs_settings() {
         return Ok(());
     }

@@ -13,8 +13,8 @@ thread_local! {
     static NOW_US: RefCell<Option<i64>> = const { RefCell::new(None) };
 }
 
-/// Registers the clock with SQLite, and UTC as the meaning of `localtime`. May be called any number
-/// of times, from any thread.
+/// Registers the clock with SQLite, and hides the machine's time zone from it. May be called any
+/// number of times, from any thread.
 pub fn install() {
     sqlite::register_clock_vfs(|| NOW_US.with_borrow(|now| *now));
     sqlite::localtime_is_utc();

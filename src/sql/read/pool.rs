@@ -24,7 +24,7 @@ use crate::sqlite::files::disk_space::DiskSpace;
 use crate::sqlite::files::read_files;
 use crate::sqlite::{Connection, Interrupter, SqliteError};
 use ferrolite_base::command::{
-    Description, Extensions, Request, ResultSink, SqlError, Statement, StepResult,
+    Description, Extensions, Request, ResultSink, Settings, SqlError, Statement, StepResult,
 };
 use ferrolite_base::sys::descriptors::{self, Descriptors};
 use ferrolite_base::sys::{budget, clock};
@@ -129,7 +129,8 @@ pub struct Readers {
     options: ReaderOptions,
     /// The SQLite extensions that new connections load.
     extensions: Mutex<Arc<Extensions>>,
-    foreign_keys: AtomicBool,
+    /// The settings of the cluster, as far as the writer has told them.
+    settings: Mutex<Settings>,
     pool: Mutex<Pool>,
     /// Notified when a connection is returned or closed.
     freed: Condvar,
@@ -194,7 +195,10 @@ impl Readers {
         let pool = Mutex::new(Pool::default());
         Readers {
             path: path.to_owned(),
-            foreign_keys: AtomicBool::new(options.foreign_keys),
+            settings: Mutex::new(Settings {
+                foreign_keys: options.foreign_keys,
+                ..Settings::default()
+            }),
             options,
             extensions: Mutex::default(),
             pool,
@@ -343,7 +347,8 @@ impl Readers {
         pool.opening_overlays += 1;
         drop(pool);
         let _counted = Counted(self);
-        let opened = open(self.foreign_keys.load(Ordering::Acquire));
+        let foreign_keys = self.settings.lock().foreign_keys;
+        let opened = open(foreign_keys);
         self.expected.confirm_read().map(|_| opened)
     }
 
@@ -422,10 +427,16 @@ impl Readers {
         }
     }
 
-    /// Sets the value that `PRAGMA foreign_keys` returns to new reads.
-    pub(crate) fn use_foreign_keys(&self, on: bool) {
-        if self.foreign_keys.swap(on, Ordering::AcqRel) != on {
+    /// Sets the time zone of new reads, and the value that `PRAGMA foreign_keys` returns to them.
+    pub(crate) fn use_settings(&self, settings: &Settings) {
+        let before = std::mem::replace(&mut *self.settings.lock(), settings.clone());
+        let has_new_zone = before.zone != settings.zone;
+        if has_new_zone || before.fk_choice() != settings.fk_choice() {
             self.renew_connections();
+        }
+        if has_new_zone {
+            // Any watched query may have another result now.
+            self.written.note(TableSet::ALL);
         }
     }
 
@@ -676,9 +687,11 @@ impl Readers {
         let statistics = self.statistics.load(Ordering::Acquire);
         // Only a few connections have full caches, but there may be hundreds of others.
         let divisor = if cache_kib == self.options.cache_kib { 1 } else { 8 };
+        let Settings { foreign_keys, zone, .. } = self.settings.lock().clone();
         let options = ConnectionOptions {
             extensions: self.extensions(),
-            foreign_keys: self.foreign_keys.load(Ordering::Acquire),
+            foreign_keys,
+            zone,
             cache_kib,
             statement_bytes: budget::get().statement_cache_bytes() / divisor,
         };

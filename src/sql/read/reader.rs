@@ -30,7 +30,7 @@ use crate::sqlite::{
 };
 use ferrolite_base::command::{
     self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, StepResult,
-    ValueRef,
+    ValueRef, Zone,
 };
 use ferrolite_base::sys::admission::{LARGE_READS, PERMIT_WAIT_MAX, Permit};
 use ferrolite_base::sys::cancel;
@@ -74,6 +74,7 @@ const HOLD_SNAPSHOT: &str = "SELECT EXISTS (SELECT 1 FROM sqlite_schema)";
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
     pub foreign_keys: bool,
+    pub zone: Zone,
     /// Page cache, KiB.
     pub cache_kib: u32,
     /// The size of the cache of prepared statements.
@@ -205,6 +206,7 @@ impl Reader {
     pub fn on(connection: Connection, options: &ConnectionOptions) -> Result<Reader, SqliteError> {
         connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
         connection.harden(options.foreign_keys)?;
+        connection.set_time_zone(&options.zone)?;
         limits::set_all(&connection, 0);
         connection.keep_plans();
         let cache_kib = options.cache_kib;

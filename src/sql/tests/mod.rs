@@ -17,6 +17,7 @@ mod request_ids;
 mod settings;
 mod shared_cache;
 mod tables;
+mod time_zone;
 mod transactions;
 mod wal_squashing;
 

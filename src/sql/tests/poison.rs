@@ -88,6 +88,7 @@ fn survives_on_half_the_stack(mut node: Node, writes: &[String], reads: &[String
         let options = ConnectionOptions {
             statement_bytes: 1 << 20,
             foreign_keys: node.foreign_keys,
+            zone: Default::default(),
             cache_kib: 1000,
             extensions: Arc::default(),
         };
@@ -525,6 +526,7 @@ fn statements_that_need_gigabytes_fail_without_ending_the_process() {
     assert_eq!(node.integer("SELECT x FROM t"), 9);
     let options = ConnectionOptions {
         foreign_keys: false,
+        zone: Default::default(),
         cache_kib: 1000,
         statement_bytes: 1 << 20,
         extensions: Arc::default(),

@@ -84,7 +84,7 @@ fn a_request_with_only_the_pragma_succeeds_only_if_it_changes_nothing() {
             assert_eq!(has_error(&shown), on != foreign_keys, "{value}: {shown:?}");
             assert!(
                 on == foreign_keys
-                    || shown[0].contains(if on { " with -fk" } else { " without -fk" }),
+                    || shown[0].contains(if on { " with -fk" } else { " with -fk=false" }),
                 "it says what to do: {shown:?}"
             );
         }

@@ -44,7 +44,7 @@ impl Writer {
         record::write_membership(&new, membership_index, membership)?;
         record::write_installed(&new, applied)?;
         self.extensions().write(&new)?;
-        settings::write(&new, self.settings())?;
+        settings::write(&new, &self.settings())?;
         new.execute("COMMIT").map_err(failed)?;
         drop(new);
         let path = with_suffix(self.path(), NEXT_SUFFIX);

@@ -294,6 +294,10 @@ fn open(path: &Path, extensions: &Extensions) -> Result<Connection, SqliteError>
     connection.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
     connection.execute("PRAGMA cache_size = -16384")?;
     connection.harden(false)?;
+    // Views and triggers may use the time zone. A state without our table has UTC.
+    if let Ok(Some(settings)) = crate::own_table::settings::read(&connection) {
+        connection.set_time_zone(&settings.zone)?;
+    }
     limits::set_all(&connection, 1);
     extensions::add_for_reads(&connection, extensions)?;
     Ok(connection)

@@ -30,6 +30,10 @@ pub struct Profile {
     pub level_allowed: FeatureLevel,
     /// `-fk`. Release 0.1.0 does not tell it.
     pub foreign_keys: Option<bool>,
+    /// `-fk` is not given, so the node asks for no change. Up to release 0.7.0, that meant "off".
+    pub lacks_fk_flag: bool,
+    /// `-time-zone`, and the checksum of this node's rules for it.
+    pub zone: Option<(String, u32)>,
     /// `-idempotency-keys-max`. Builds below feature level 4 do not tell it.
     pub keys_max: Option<u64>,
     /// Another engine has applied a part of the log that may still be replayed or compared.
@@ -94,7 +98,10 @@ impl Profile {
             "level_newest": self.level_newest.0,
             "level_allowed": self.level_allowed.0,
             "foreign_keys": self.foreign_keys,
-            "idempotency_keys_max": self.keys_max,
+            "lacks_fk_flag": self.lacks_fk_flag,
+            "time_zone": self.zone.as_ref().map(|(name, _)| name),
+            "time_zone_crc": self.zone.as_ref().map(|(_, checksum)| checksum),
+            "idempotency_keys_max": self.keys_max.map(Settings::shown_keys_max),
             "new_engine": self.has_new_engine,
             "skips_entry": self.skips_entry,
         })
@@ -119,9 +126,12 @@ impl Profile {
             level_newest,
             level_allowed: FeatureLevel(reported["level_allowed"].as_u64()?.try_into().ok()?),
             foreign_keys: reported["foreign_keys"].as_bool(),
-            keys_max: reported["idempotency_keys_max"]
-                .as_u64()
-                .filter(|keys| Settings::KEYS_ALLOWED.contains(keys)),
+            lacks_fk_flag: reported["lacks_fk_flag"] == true,
+            zone: text("time_zone").zip(reported["time_zone_crc"].as_u64().map(|it| it as u32)),
+            keys_max: match reported["idempotency_keys_max"].as_u64() {
+                Some(0) => Some(Settings::KEYS_UNLIMITED),
+                keys => keys.filter(|keys| Settings::KEYS_ALLOWED.contains(keys)),
+            },
             has_new_engine: reported["new_engine"] == true,
             skips_entry: reported["skips_entry"] == true,
             clock: reported["clock_us"].as_i64().map(|clock_us| (clock_us, Instant::now())),
@@ -288,6 +298,9 @@ mod tests {
         );
         let (foreign_keys, keys_max) = (Some(true), Some(5000));
         let new = Profile { level_newest: FeatureLevel::NEWEST, foreign_keys, keys_max, ..old };
+        assert_eq!(heard(LEVEL_BITS, format!("x\n{}", new.to_json())), Some(new.clone()));
+        let (zone, keys_max) = (Some(("JST-9".to_owned(), 7)), Some(Settings::KEYS_UNLIMITED));
+        let new = Profile { lacks_fk_flag: true, zone, keys_max, ..new };
         assert_eq!(heard(LEVEL_BITS, format!("x\n{}", new.to_json())), Some(new));
         for starting_or_broken in ["x", "x\n[1]", "x\n{"] {
             assert_eq!(heard(LEVEL_BITS, starting_or_broken.to_owned()), None);

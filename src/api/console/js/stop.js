@@ -12,6 +12,7 @@ export const UNKNOWN =
 export function cancellable() {
   const headers = {
     "Idempotency-Key": `console-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`,
+    "Idempotency-Key-Lifetime": "short",
   };
   let hasEnded = false;
   return {

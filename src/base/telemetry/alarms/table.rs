@@ -143,9 +143,10 @@ alarms! {
          leadership, unless the disks of the others are slow too."
         => "Check the disk.";
     IdempotencyKeys("idempotency_keys", "idempotency", None)
-        "[Idempotency keys](using.md#idempotent-retries) are kept for less than 24 hours, so a \
-         late retry is applied again."
-        => "Raise `-idempotency-keys-max` on all nodes.";
+        "The limit of [idempotency keys](using.md#idempotent-retries) is reached, so writes with a \
+         new key are refused. Below feature level 9, old keys are evicted instead, and a late \
+         retry is applied again."
+        => "Raise or remove `-idempotency-keys-max` on all nodes.";
 
     NoLeader("no_leader", "cluster", None)
         "This node has known no leader, or has not found its cluster, for half a minute."

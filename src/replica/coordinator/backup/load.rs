@@ -41,7 +41,7 @@ pub struct LoadRequest {
     /// With a key (`Idempotency-Key`), a repeated load runs only once.
     pub idempotency_key: Option<Box<[u8]>>,
     /// The cluster begins with this database, perhaps before its nodes have agreed on the
-    /// extensions of SQLite that it needs.
+    /// extensions of SQLite that it needs. It inherits the settings that the file records.
     pub is_first: bool,
 }
 
@@ -75,7 +75,7 @@ impl ServeLoads for Coordinator {
             };
             let key = idempotency_key.as_deref();
             Load { coordinator: &coordinator, callers: &callers, timeout, key }
-                .file(source, extensions)
+                .file(source, extensions, is_first)
         })));
     }
 
@@ -95,7 +95,7 @@ impl ServeLoads for Coordinator {
             let callers = &callers;
             let timeout = BOOT_STEP_TIME_MAX;
             Load { coordinator: &coordinator, callers, timeout, key: None }
-                .file(source, extensions)?;
+                .file(source, extensions, false)?;
             log::info!(target: "store", "boot process installed {bytes} bytes");
             vars::store::NUM_BOOTS.add(1);
             Ok(())
@@ -170,17 +170,29 @@ impl Load<'_> {
         self.submit_and_wait(script, key, timeout)
     }
 
-    fn file(&self, source: LoadSource, extensions: Arc<Extensions>) -> Result<Written, Error> {
+    fn file(
+        &self,
+        source: LoadSource,
+        extensions: Arc<Extensions>,
+        is_first: bool,
+    ) -> Result<Written, Error> {
         let Load { coordinator, timeout, key, .. } = *self;
-        let is_remote = !coordinator.replica.node()?.is_leader();
+        let node = coordinator.replica.node()?;
+        let is_remote = !node.is_leader();
         let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX)?;
         let unfit = |text: String| Error::UnfitDatabase(text);
         let source = source.unpacked(&coordinator.settings.data_dir).map_err(unfit)?;
         let source = source
-            .into_database(&coordinator.settings.data_dir, &extensions)
+            .into_database(&coordinator.settings.data_dir, &extensions, &node.settings().zone)
             .map_err(|error| unfit(error.to_string()))?;
         let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
-        let keys_bytes = coordinator.replica.node()?.shared().key_retention.lock().bytes;
+        if is_first {
+            node.inherit_settings(&coordinator.settings.data_dir, upload.settings.as_ref())
+                .map_err(|error| {
+                    Error::Request(format!("the settings of the backup cannot be set: {error}"))
+                })?;
+        }
+        let keys_bytes = node.shared().key_retention.lock().bytes;
         upload
             .check_free_space(&coordinator.settings.data_dir, keys_bytes)
             .map_err(|error| Error::NoSpace(error.to_string()))?;

@@ -35,6 +35,8 @@ impl Service for UpgradeReport {
             "level_newest": FeatureLevel::NEWEST.0,
             "held_by": roster.holds(silent.as_ref().map(|id| &*id.0)),
             "foreign_keys": roster.in_force.foreign_keys,
+            "asks_about_foreign_keys": roster.in_force.asks_about_keys(),
+            "time_zone": roster.in_force.zone.name(),
             "mixed_engines": roster.has_mixed_engines(),
             "nodes": nodes.collect::<Map<_, _>>(),
         })

@@ -1,5 +1,5 @@
 //! The part `idempotency` of `/status`: how long the cluster keeps the `Idempotency-Key` of a
-//! write, by which it recognises a retry. An alarm is raised if keys are evicted early.
+//! write, by which it recognises a retry. An alarm is raised at the limit of keys.
 
 use crate::coordinator::Service;
 use crate::node::NodeHandle;
@@ -28,6 +28,12 @@ impl Service for IdempotencyReport {
 
     fn alarms(&self) -> Vec<String> {
         let retention = *self.0.shared().key_retention.lock();
+        if retention.is_full && self.0.level().keeps_all_keys() {
+            return vec![format!(
+                "writes with a new key are refused, because the limit of {} keys is reached. Raise -idempotency-keys-max on all nodes",
+                retention.keys_max
+            )];
+        }
         let now_us = now_us();
         if !retention.is_cut_short(now_us) {
             return Vec::new();

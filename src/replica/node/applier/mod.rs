@@ -253,7 +253,7 @@ impl Applier {
                     self.effects.push(Effect::Report(RaftInput::Applied));
                 }
                 Action::Skip { entry } => self.on_skip(*entry),
-                Action::Configure(settings) => self.on_settings(*settings, items),
+                Action::Configure(settings) => self.on_settings(settings, items),
                 _ => {}
             }
         }
@@ -315,10 +315,13 @@ impl Applier {
 
     /// At level 1 this node applies the log by its own `-fk`. If the cluster turns out to have the
     /// other value, the results may be wrong. Call it before the settings are applied.
-    fn on_settings(&mut self, agreed: Settings, batch: &[(LogId, Item)]) {
+    fn on_settings(&mut self, agreed: &Settings, batch: &[(LogId, Item)]) {
         let own = self.writer.settings();
-        let Settings { level, foreign_keys, .. } = agreed;
-        log::info!(target: "store", "the cluster is at feature level {level}, with -fk={foreign_keys}");
+        let Settings { level, foreign_keys, .. } = *agreed;
+        let keys =
+            agreed.fk_choice().map_or("no choice of -fk".to_owned(), |on| format!("-fk={on}"));
+        let zone = agreed.zone.name();
+        log::info!(target: "store", "the cluster is at feature level {level}, with {keys} and the time zone {zone}");
         let has_data = self.writer.applied().changed > Index(0)
             || batch.iter().any(|(_, item)| item.has_sql());
         // A sole voter could never leave the quarantine, because nobody can send it a snapshot.

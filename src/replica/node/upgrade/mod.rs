@@ -3,8 +3,9 @@
 //!
 //! Nodes exchange *profiles*, their builds and flags, when they connect (`net::builds`). When all
 //! profiles ask for a change (`roster`), the leader has each member confirm its own, and proposes
-//! the change. `transition` compares replicas while builds are mixed, `extensions` agrees on SQLite
-//! extensions, and `last_build` keeps a build that is too old out of the data directory.
+//! the change. `first_settings` has those of a new or restored cluster. `transition` compares
+//! replicas while builds are mixed, `extensions` agrees on SQLite extensions, and `last_build`
+//! keeps a build that is too old out of the data directory.
 //!
 //! What the manual leaves out about older nodes and levels:
 //!
@@ -23,11 +24,13 @@
 //!
 //! No flag may give replicas different results, so each one that matters travels in the log:
 //!
-//! - `-fk`, `-idempotency-keys-max` and the extensions change when all members agree.
+//! - `-fk`, `-time-zone`, `-idempotency-keys-max` and the extensions change when all members
+//!   agree.
 //! - `-changes-size` and `-changes-age` are the leader's, which also logs each scheduled vacuum.
 //! - `-write-steps-max` and `-write-queue-tx` are those of the node that receives the request.
 
 pub mod extensions;
+pub mod first_settings;
 mod last_build;
 mod roster;
 mod transition;
@@ -40,7 +43,7 @@ use super::repair::quarantine::Quarantine;
 use super::repair::verify;
 use super::{NodeHandle, Store};
 use ferrolite_base::command::{Action, FeatureLevel, Settings};
-use ferrolite_base::config::ServerConfig;
+use ferrolite_base::config::{ClusterFlags, ServerConfig};
 use ferrolite_base::sys::budget;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::build_check;
@@ -52,6 +55,7 @@ use roster::RosterEntry;
 use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -72,6 +76,7 @@ const REPLICA_PROFILE_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
 pub struct UpgradeState {
     in_force: Mutex<Settings>,
     woken: Condvar,
+    flags: OnceLock<ClusterFlags>,
     /// A new cluster waits for its first settings, so that no write is applied without them.
     is_founding: AtomicBool,
     /// A client has asked for the status, so a follower should refresh the members' profiles.
@@ -123,12 +128,12 @@ impl UpgradeState {
 impl NodeHandle {
     /// The settings at the applied index.
     pub fn settings(&self) -> Settings {
-        *self.state.upgrade.in_force.lock()
+        self.state.upgrade.in_force.lock().clone()
     }
 
     /// The feature level at the applied index. It never falls.
     pub fn level(&self) -> FeatureLevel {
-        self.settings().level
+        self.state.upgrade.level()
     }
 }
 
@@ -141,6 +146,9 @@ pub struct Upgrade {
     on_disk: Option<LastBuild>,
     asked: HashMap<NodeId, Instant>,
     warned: Vec<String>,
+    flags: ClusterFlags,
+    /// See `first_settings`. This node has led the cluster while it was new.
+    of_new_cluster: Option<Settings>,
 }
 
 impl Upgrade {
@@ -168,6 +176,7 @@ impl Upgrade {
             log::warn!(target: "store", "-feature-level-max {level_allowed} cannot lower the feature level, which is {level}");
         }
         let version = env!("CARGO_PKG_VERSION").to_owned();
+        let flags = config.cluster_flags.clone();
         net.builds().introduce(Profile {
             version: version.clone(),
             commit: commit.chars().take(64).collect(),
@@ -175,7 +184,9 @@ impl Upgrade {
             level_newest: FeatureLevel::NEWEST,
             level_allowed,
             foreign_keys: Some(store.options.foreign_keys),
-            keys_max: Some(config.idempotency_keys_max),
+            lacks_fk_flag: flags.foreign_keys.is_none(),
+            zone: flags.zone.as_ref().map(|zone| (zone.name().to_owned(), zone.checksum())),
+            keys_max: Some(flags.keys_max),
             has_new_engine: engine_after > Index(0)
                 && engine_after >= hashed.min(store.found.first.index),
             skips_entry: store.skip.is_some(),
@@ -188,15 +199,27 @@ impl Upgrade {
         net.builds().require(level);
         let build = LastBuild { version, level, engine, engine_after };
         let own_id = store.options.node_id.clone();
-        Ok(Upgrade { net, own_id, dir, build, on_disk, asked: HashMap::new(), warned: Vec::new() })
+        Ok(Upgrade {
+            net,
+            own_id,
+            dir,
+            build,
+            on_disk,
+            asked: HashMap::new(),
+            warned: Vec::new(),
+            flags,
+            of_new_cluster: None,
+        })
     }
 
     /// Starts the thread, which ends with the node. Call it before anybody can write. A cluster of
     /// one node has the settings of its flags when this returns.
     pub fn start(mut self, node: NodeHandle) -> io::Result<()> {
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        let zone = node.state.upgrade.flags.get_or_init(|| self.flags.clone()).zone.clone();
         let is_due = |roster: Roster| {
-            roster.entries.iter().all(|entry| entry.is_own) && roster.change().is_some()
+            roster.entries.iter().all(|entry| entry.is_own)
+                && roster.change(zone.as_ref(), None).is_some()
         };
         // The log may hold the settings already. A proposal would wait for all of its replay.
         let log_end = Index(node.state.raft_status().last_log_index);
@@ -254,6 +277,10 @@ impl Upgrade {
         let has_risen = self.build.level != roster.in_force.level;
         self.asked.retain(|id, _| is_member(id) && !has_risen);
         self.build.level = roster.in_force.level;
+        if self.build.level.logs_settings() && self.on_disk.as_ref() != Some(&self.build) {
+            // If it stays, it has no effect.
+            let _ = std::fs::remove_file(self.dir.join(first_settings::FILE));
+        }
         // On a full disk the node must go on. The next poll tries again.
         if self.on_disk.as_ref() != Some(&self.build) && self.build.write(&self.dir).is_ok() {
             self.on_disk = Some(self.build.clone());
@@ -269,9 +296,18 @@ impl Upgrade {
     fn lead(&mut self, node: &NodeHandle) -> bool {
         let mut roster = self.roster(node);
         let silent = &node.state.upgrade.silent;
-        if roster.change().is_none() || node.is_quarantined() {
+        if roster.change(self.flags.zone.as_ref(), None).is_none() || node.is_quarantined() {
             *silent.lock() = None;
             return false;
+        }
+        // What no flag chooses is carried over, so the settings in force must be the newest.
+        if !has_applied_log(node) {
+            return false;
+        }
+        if roster.profiles().any(|profile| !profile.level_allowed.logs_settings()) {
+            self.of_new_cluster = None;
+        } else if is_new(node) {
+            self.of_new_cluster.get_or_insert_with(first_settings::of_new_cluster);
         }
         // A member may just be going back to its old build. The one that was silent is asked first,
         // so that the others are not asked every second while it is away.
@@ -282,7 +318,15 @@ impl Upgrade {
         *silent.lock() = unconfirmed.map(|entry| entry.member.id.clone());
         let now = self.roster(node);
         let is_confirmed = unconfirmed.is_none() && now.profiles().count() == now.entries.len();
-        let Some(settings) = now.change().filter(|_| is_confirmed) else { return false };
+        if !is_confirmed {
+            return false;
+        }
+        let restored = first_settings::of_restore(&self.dir).unwrap_or_else(|error| {
+            log::warn!(target: "store", "{} cannot be read: {error}", first_settings::FILE);
+            None
+        });
+        let origin = restored.as_ref().or(self.of_new_cluster.as_ref());
+        let Some(settings) = now.change(self.flags.zone.as_ref(), origin) else { return false };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         verify::propose(node, Action::Configure(settings), deadline).is_ok()
     }
@@ -314,6 +358,16 @@ impl Upgrade {
         self.asked.insert(member.id.clone(), Instant::now());
         self.net.ask_profile(&member.id, &member.address, timeout).is_some()
     }
+}
+
+/// Waits briefly until the entries that are in the log now are applied.
+fn has_applied_log(node: &NodeHandle) -> bool {
+    let log_end = Index(node.state.raft_status().last_log_index);
+    let deadline = Instant::now() + POLL_INTERVAL;
+    while node.applied() < log_end && Instant::now() < deadline {
+        thread::sleep(FOUNDING_INTERVAL / 10);
+    }
+    node.applied() >= log_end
 }
 
 /// No settings and no write are applied yet.

@@ -2,10 +2,9 @@
 //! from [`Roster::read`].
 
 use crate::node::NodeHandle;
-use ferrolite_base::command::{FeatureLevel, Settings};
+use ferrolite_base::command::{FeatureLevel, Settings, Zone};
 use ferrolite_transport::net::{NetHandle, Profile};
 use raft::{Member, NodeId, Suffrage};
-use std::fmt::Display;
 
 pub(crate) struct RosterEntry {
     pub member: Member,
@@ -22,6 +21,11 @@ impl RosterEntry {
     fn foreign_keys(&self) -> Option<bool> {
         self.profile.as_ref()?.foreign_keys
     }
+}
+
+/// The value of `-fk`, if the flag is given.
+fn fk_choice(profile: &Profile) -> Option<bool> {
+    profile.foreign_keys.filter(|_| !profile.lacks_fk_flag)
 }
 
 pub(crate) struct Roster {
@@ -58,35 +62,64 @@ impl Roster {
     }
 
     /// The change that the known builds and flags ask for. Every member must confirm its profile
-    /// before it is proposed.
-    pub fn change(&self) -> Option<Settings> {
+    /// before it is proposed. `own_zone` is this node's `-time-zone`. `origin` has what no flag
+    /// chooses, for the first settings of a new or restored cluster.
+    pub fn change(&self, own_zone: Option<&Zone>, origin: Option<&Settings>) -> Option<Settings> {
         let allowed = self.profiles().map(|profile| profile.level_allowed).min()?;
         let level = allowed.max(self.in_force.level);
-        let current = self.in_force.foreign_keys;
-        let is_against = |entry: &&RosterEntry| entry.foreign_keys() == Some(!current);
-        let flips = if !self.in_force.level.logs_settings() {
-            // No value is agreed yet. In a tie this node's flag stays.
-            let voters = || self.entries.iter().filter(|entry| entry.votes());
-            2 * voters().filter(is_against).count() > voters().count()
-        } else {
-            self.entries.iter().filter(is_against).count() == self.profiles().count()
+        let origin = origin.filter(|_| !self.in_force.level.logs_settings());
+        let choice = match self.in_force.level.logs_settings() {
+            true => self.unanimous(fk_choice).or(self.in_force.fk_choice()),
+            false => self.first_fk_choice(origin),
         };
-        let mut wanted = Settings::new(level, current != flips);
-        if level.has_key_budget() {
-            wanted.keys_max = self.keys_max().unwrap_or(wanted.keys_max);
-        }
-        (level.logs_settings() && wanted != self.in_force).then_some(wanted)
+        let zone = match origin {
+            Some(origin) => own_zone.unwrap_or(&origin.zone),
+            None => own_zone.filter(|own| self.agree_on(own)).unwrap_or(&self.in_force.zone),
+        };
+        let wanted = Settings {
+            level,
+            foreign_keys: choice == Some(true),
+            lacks_fk_choice: choice.is_none(),
+            keys_max: self.keys_max(level),
+            zone: zone.clone(),
+        };
+        Some(wanted.within_level()).filter(|it| level.logs_settings() && *it != self.in_force)
     }
 
-    /// The budget of keys from level 4 on. The first is the largest that a member asks for, which
-    /// breaks no promise. It changes when all ask for the same.
-    fn keys_max(&self) -> Option<u64> {
-        let flags = || self.profiles().map(|profile| profile.keys_max);
-        let largest = flags().max().flatten();
-        if !self.in_force.level.has_key_budget() {
-            return largest;
+    /// The value that all members ask for, if there is one.
+    fn unanimous<'a, T: PartialEq>(&'a self, ask: impl Fn(&'a Profile) -> Option<T>) -> Option<T> {
+        let mut values = self.profiles().map(ask);
+        let first = values.next()?;
+        values.all(|value| value == first).then_some(first)?
+    }
+
+    /// At level 1, each node applies its own flag, so most voters decide. In a tie this node does.
+    fn first_fk_choice(&self, origin: Option<&Settings>) -> Option<bool> {
+        let own = self.in_force.foreign_keys;
+        let voters = || self.entries.iter().filter(|entry| entry.votes());
+        let against = voters().filter(|entry| entry.foreign_keys() == Some(!own)).count();
+        let value = own != (2 * against > voters().count());
+        let is_given = self.profiles().any(|profile| fk_choice(profile) == Some(value));
+        origin.filter(|_| !is_given).map_or(Some(value), Settings::fk_choice)
+    }
+
+    /// Whether all members ask for this zone. The one in force gets new rules only when all have
+    /// them, or it would change with each leader.
+    fn agree_on(&self, zone: &Zone) -> bool {
+        self.unanimous(|profile| Some(profile.zone.as_ref()?.0.as_str())) == Some(zone.name())
+            && (zone.name() != self.in_force.zone.name()
+                || self.unanimous(|profile| profile.zone.as_ref()).is_some())
+    }
+
+    /// The limit of keys at `level`. If that gives it a new meaning, it is the largest that a member
+    /// asks for, which breaks no promise. Otherwise it changes when all ask for the same.
+    fn keys_max(&self, level: FeatureLevel) -> u64 {
+        let now = self.in_force.level;
+        if now.has_key_budget() && now.keeps_all_keys() == level.keeps_all_keys() {
+            return self.unanimous(|profile| profile.keys_max).unwrap_or(self.in_force.keys_max);
         }
-        largest.filter(|_| flags().all(|flag| flag == largest)).or(Some(self.in_force.keys_max))
+        let largest = self.profiles().filter_map(|profile| profile.keys_max).max();
+        largest.unwrap_or(Settings::KEYS_UNLIMITED)
     }
 
     /// Why the level is below the newest one of this build. `silent`: who did not confirm.
@@ -121,14 +154,32 @@ impl Roster {
 
     /// What the operator of this node must know about the flags that are settings of the cluster.
     pub fn flag_warnings(&self) -> Vec<String> {
-        self.foreign_keys_warning().into_iter().chain(self.keys_max_warning()).collect()
+        let warnings = [self.foreign_keys_warning(), self.keys_max_warning(), self.zone_warning()];
+        warnings.into_iter().flatten().collect()
     }
 
     fn keys_max_warning(&self) -> Option<String> {
         let own = self.own()?.keys_max?;
         let in_force = self.in_force.keys_max;
-        (self.in_force.level.has_key_budget() && own != in_force)
-            .then(|| overruled("-idempotency-keys-max", own, in_force))
+        let here = Settings { keys_max: own, ..self.in_force.clone() }.within_level().keys_max;
+        let flag = |keys| format!("-idempotency-keys-max={}", Settings::shown_keys_max(keys));
+        (here != in_force).then(|| overruled(&flag(own), &flag(in_force)))
+    }
+
+    fn zone_warning(&self) -> Option<String> {
+        let (name, checksum) = self.own()?.zone.as_ref()?;
+        let in_force = &self.in_force.zone;
+        let flag = |name| format!("-time-zone={name}");
+        if name == in_force.name() {
+            let advice = "They change when all members run with the flag and the same zone files";
+            return (*checksum != in_force.checksum()).then(|| {
+                format!("this node has other rules for {name} than the cluster. {advice}")
+            });
+        }
+        Some(match self.in_force.level.has_time_zone() {
+            true => overruled(&flag(name.as_str()), &flag(in_force.name())),
+            false => format!("{} needs feature level 9, so the cluster uses UTC", flag(name)),
+        })
     }
 
     fn foreign_keys_warning(&self) -> Option<String> {
@@ -139,16 +190,18 @@ impl Roster {
                     .to_owned(),
             );
         }
-        let own = self.own()?.foreign_keys?;
-        let in_force = self.in_force.foreign_keys;
-        (own != in_force).then(|| overruled("-fk", own, in_force))
+        let own = fk_choice(self.own()?)?;
+        let in_force = self.in_force.fk_choice();
+        let flag = |value| format!("-fk={value}");
+        let shown = in_force.map_or("lack of a choice".to_owned(), flag);
+        (Some(own) != in_force).then(|| overruled(&flag(own), &shown))
     }
 }
 
-fn overruled<T: Display>(flag: &str, own: T, in_force: T) -> String {
+fn overruled(own: &str, in_force: &str) -> String {
     format!(
-        "this node was started with {flag}={own}, but follows the cluster's {flag}={in_force}. The setting changes when all members \
-         run with the new value"
+        "this node was started with {own}, but follows the cluster's {in_force}. The setting changes when all members run with the \
+         new value"
     )
 }
 
@@ -182,19 +235,19 @@ pub(super) mod tests {
     #[test]
     fn the_level_rises_with_the_last_member_and_never_falls() {
         let held = roster(1, false, &[(2, false), (1, false)]);
-        assert_eq!(held.change(), None);
+        assert_eq!(held.change(None, None), None);
         assert_eq!(held.holds(None), ["node 1 has -feature-level-max 1"]);
         let free = roster(1, false, &[(2, false), (3, false)]);
-        assert_eq!(free.change().unwrap().level, FeatureLevel(2));
+        assert_eq!(free.change(None, None).unwrap().level, FeatureLevel(2));
         assert_eq!(free.holds(Some("1")), ["node 1 has not answered"]);
-        assert_eq!(roster(2, false, &[(1, false), (1, false)]).change(), None);
+        assert_eq!(roster(2, false, &[(1, false), (1, false)]).change(None, None), None);
     }
 
     #[test]
     fn most_voters_choose_the_first_value_and_all_members_a_later_one() {
         let chosen = |level, flags: &[bool]| {
             let members: Vec<_> = flags.iter().map(|flag| (2, *flag)).collect();
-            roster(level, false, &members).change().map(|settings| settings.foreign_keys)
+            roster(level, false, &members).change(None, None).map(|settings| settings.foreign_keys)
         };
         assert_eq!(chosen(1, &[false, true, true]), Some(true));
         assert_eq!(chosen(1, &[false, true]), Some(false));
@@ -209,12 +262,73 @@ pub(super) mod tests {
             for (entry, flag) in roster.entries.iter_mut().zip(flags) {
                 entry.profile.as_mut().unwrap().keys_max = Some(flag);
             }
-            (roster.change().map(|settings| settings.keys_max), roster.flag_warnings().len())
+            (
+                roster.change(None, None).map(|settings| settings.keys_max),
+                roster.flag_warnings().len(),
+            )
         };
         assert_eq!(with(3, 3, [2000; 3]), (None, 0), "level 3 has no such setting");
         assert_eq!(with(3, 4, [2000, 3000, 2000]), (Some(3000), 0));
         assert_eq!(with(4, 4, [2000, 2000, 3000]), (None, 1));
         assert_eq!(with(4, 4, [2000; 3]), (Some(2000), 1));
-        assert_eq!(with(4, 4, [Settings::KEYS_DEFAULT; 3]), (None, 0));
+        assert_eq!(with(4, 4, [Settings::KEYS_UNLIMITED; 3]), (None, 0));
+        let unlimited = Settings::KEYS_UNLIMITED;
+        assert_eq!(with(8, 9, [unlimited, 2000, 2000]), (Some(unlimited), 0));
+    }
+
+    /// A cluster at `level` whose members allow level 9, and have these values of `-fk`.
+    fn with_choices(level: u8, in_force: Option<bool>, flags: &[Option<bool>]) -> Roster {
+        let members: Vec<_> = flags.iter().map(|flag| (9, *flag == Some(true))).collect();
+        let mut roster = roster(level, in_force == Some(true), &members);
+        roster.in_force.lacks_fk_choice = in_force.is_none();
+        for (entry, flag) in roster.entries.iter_mut().zip(flags) {
+            entry.profile.as_mut().unwrap().lacks_fk_flag = flag.is_none();
+        }
+        roster
+    }
+
+    #[test]
+    fn only_a_new_cluster_asks_and_a_missing_flag_changes_nothing() {
+        let (on, off) = (Some(true), Some(false));
+        let new = Settings { lacks_fk_choice: true, ..Settings::new(FeatureLevel::NEWEST, false) };
+        let restored = Settings::new(FeatureLevel::NEWEST, true);
+        for (level, in_force, flags, origin, expected) in [
+            (1, off, [None, None, None], Some(&new), None),
+            (1, off, [None, None, on], Some(&new), None),
+            (1, off, [None, on, on], Some(&new), on),
+            (1, off, [None, None, off], Some(&new), off),
+            (1, off, [None, None, None], Some(&restored), on),
+            (1, off, [off, off, off], Some(&restored), off),
+            (1, off, [None, None, None], None, off),
+            (8, off, [None, None, None], Some(&new), off),
+            (8, on, [None, None, None], None, on),
+            (9, on, [off, off, None], None, on),
+            (9, None, [off, off, None], None, None),
+            (9, None, [off, off, off], None, off),
+            (9, None, [on, on, on], None, on),
+        ] {
+            let roster = with_choices(level, in_force, &flags);
+            let next = roster.change(None, origin).unwrap_or(roster.in_force);
+            assert_eq!(next.fk_choice(), expected, "{level} {in_force:?} {flags:?}");
+        }
+        let held = roster(1, false, &[(8, false)]).change(None, Some(&new));
+        assert_eq!(held, Some(Settings::new(FeatureLevel::EIGHTH, false)));
+    }
+
+    #[test]
+    fn a_zone_changes_with_all_flags_and_its_rules_with_all_files() {
+        let zone = Zone::named("JST-9").unwrap();
+        let agrees = |in_force: &Zone, other: Option<(&str, u32)>| {
+            let mut roster = roster(9, false, &[(9, false); 2]);
+            roster.in_force.zone = in_force.clone();
+            for (entry, flag) in roster.entries.iter_mut().zip([Some(("JST-9", 1)), other]) {
+                entry.profile.as_mut().unwrap().zone = flag.map(|(name, sum)| (name.into(), sum));
+            }
+            roster.agree_on(&zone)
+        };
+        let utc = Zone::default();
+        assert!(!agrees(&utc, None) && !agrees(&utc, Some(("KST-9", 1))));
+        assert!(agrees(&utc, Some(("JST-9", 2))));
+        assert!(!agrees(&zone, Some(("JST-9", 2))) && agrees(&zone, Some(("JST-9", 1))));
     }
 }

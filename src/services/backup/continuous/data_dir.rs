@@ -13,6 +13,7 @@ use ferrolite_base::sys::random;
 use ferrolite_replica::node::database::Database;
 use ferrolite_replica::node::history::epoch::{Cause, Epoch, Forks};
 use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR, create_durably};
+use ferrolite_replica::node::upgrade::first_settings;
 use ferrolite_sql::{Writer, WriterOptions};
 use raft::disk::FsDisk;
 use raft::wal::{Batch, Wal, WalOptions};
@@ -46,7 +47,7 @@ impl Target {
         let existed = dir.exists();
         // A restore that was killed leaves these.
         let left: &[&str] = match dir.join(WORK_DIR).exists() {
-            true => &[WORK_DIR, DATABASE_FILE, WAL_DIR, ORIGIN_FILE],
+            true => &[WORK_DIR, DATABASE_FILE, WAL_DIR, ORIGIN_FILE, first_settings::FILE],
             false => &[],
         };
         if existed && !holds_only(dir, left).context(failed)? {
@@ -73,6 +74,7 @@ impl Target {
             return Ok(());
         }
         remove_if_there(&self.dir.join(ORIGIN_FILE))?;
+        remove_if_there(&self.dir.join(first_settings::FILE))?;
         remove_if_there(&self.dir.join(DATABASE_FILE))?;
         if_found(std::fs::remove_dir_all(self.dir.join(WAL_DIR)))?;
         if_found(std::fs::remove_dir_all(self.work_dir())).map(drop)
@@ -91,6 +93,7 @@ impl Target {
         let cluster = ClusterId(random::u128().context(on_disk)?);
         let applied = database.begin_cluster(cluster).map_err(fatal)?;
         database.checkpoint_for_stop().map_err(fatal)?;
+        let settings = database.settings();
         drop(database);
         let work = self.work_dir();
         create_log(&work.join(WAL_DIR), cluster, applied)
@@ -98,6 +101,13 @@ impl Target {
         let keep = || {
             File::open(work.join(DATABASE_FILE))?.sync_all()?;
             Epoch { forks, ..origin.epoch(cluster, Cause::Restore) }.write(&work)?;
+            if !settings.level.logs_settings() {
+                let name = first_settings::FILE;
+                // Without a note of `adopt`, a log was replayed, with the `-fk` that it records.
+                if if_found(std::fs::rename(work.join(name), self.dir.join(name)))?.is_none() {
+                    first_settings::note_restore(&self.dir, Some(&settings))?;
+                }
+            }
             for name in [ORIGIN_FILE, WAL_DIR, DATABASE_FILE] {
                 std::fs::rename(work.join(name), self.dir.join(name))?;
             }
@@ -143,7 +153,8 @@ pub fn adopt(dir: &Path, warn: &dyn Fn(&str)) -> Result<Database, BackupError> {
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(fatal)?;
     let mut database = Database::new(writer, options);
-    let incoming = database.adopt(warn).map_err(BackupError::other)?;
+    let (incoming, source) = database.adopt(warn).map_err(BackupError::other)?;
+    first_settings::note_restore(dir, source.as_ref()).context(dir.display())?;
     database.replace_with(incoming).map_err(fatal)?;
     Ok(database)
 }

@@ -9,6 +9,7 @@ use crate::backup::periodic::listing::{BackupListing, PeriodicBackup};
 use crate::backup::periodic::{self, objects};
 use crate::backup::restore_test::{Fetched, Restored};
 use crate::backup::storage::{Entry, Error, Kind, Location, Storage, TRANSFER_TIME_MAX};
+use ferrolite_base::command::Zone;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::text::size::friendly;
 use ferrolite_base::text::time::utc_us;
@@ -169,7 +170,11 @@ impl PeriodicBackups {
 }
 
 fn into_database(Fetched { file, bytes }: Fetched, work: &Path) -> Result<Fetched, BackupError> {
-    let database = LoadSource::File { file, bytes }.into_database(work, &extensions::offered());
+    let database = LoadSource::File { file, bytes }.into_database(
+        work,
+        &extensions::offered(),
+        &Zone::default(),
+    );
     match database.map_err(BackupError::other)? {
         LoadSource::File { file, bytes } => Ok(Fetched { file, bytes }),
         LoadSource::Memory(_) => unreachable!("a file stays a file"),

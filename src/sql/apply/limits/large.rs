@@ -239,16 +239,25 @@ fn statement(id: LogId, number: u64) -> StatementId {
 
 /// The outcome of an entry that is refused as a whole. A transaction must be open.
 pub(in crate::apply) fn refuse(db: &mut Applier, command: &Command) -> Result<Applied, Fatal> {
+    refuse_with(db, command, TEXT_NO_SPACE)
+}
+
+/// As [`refuse`], with another error.
+pub(in crate::apply) fn refuse_with(
+    db: &mut Applier,
+    command: &Command,
+    text: &'static str,
+) -> Result<Applied, Fatal> {
     match &command.action {
         Action::Commit(_) => {
-            return Ok(Commit::outcome(Err(SqlError::new(Code::FULL, TEXT_NO_SPACE))).into());
+            return Ok(Commit::outcome(Err(SqlError::new(Code::FULL, text))).into());
         }
         Action::LoadScript(LoadScript { parts, .. }) => {
             db.unobserved(|db| db.observers.load_parts.forget_load(parts.load))?
         }
         _ => {}
     }
-    Ok(Applied { is_refused: true, ..Outcome::error(TEXT_NO_SPACE, Repeat::First).into() })
+    Ok(Applied { is_refused: true, ..Outcome::error(text, Repeat::First).into() })
 }
 
 /// Call it when nothing but the COMMIT is left. A large transaction first takes all the space that

@@ -32,7 +32,7 @@ impl RequestRun<'_> {
         if !self.holds_other_statements() {
             let or = match (setting, value != 0) {
                 (PragmaSetting::ForeignKeys, true) => ", or start every node with -fk",
-                (PragmaSetting::ForeignKeys, false) => ", or start every node without -fk",
+                (PragmaSetting::ForeignKeys, false) => ", or start every node with -fk=false",
                 _ => "",
             };
             return Ok(StatementEnd::failed(&format!(

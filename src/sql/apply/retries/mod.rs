@@ -2,5 +2,6 @@
 //! key, or by its number in a device's outbox.
 
 pub(crate) mod client_keys;
+pub(crate) mod key_limit;
 pub(crate) mod outbox;
 pub mod request_ids;

@@ -12,8 +12,9 @@
 //!   after that index were already removed, the request is refused.
 //! - Ids that clients have chosen are kept for [`CLIENT_IDS_KEPT_US`] of entry time. There are at
 //!   most [`CLIENT_IDS_MAX`] of them; from feature level 4 on, as many as the settings of the
-//!   cluster say. If a client does not say since when its key exists (`issued_after` 0), it is
-//!   protected for that time only.
+//!   cluster say. From level 9 on, none goes early: `key_limit` refuses new ones instead. If a
+//!   client does not say since when its key exists (`issued_after` 0), it is protected for that
+//!   time only.
 //! - Short-lived ids of clients (feature level 6) are kept for [`SHORT_LIVED_IDS_KEPT_US`], and for
 //!   at least [`SERVER_IDS_KEPT_ENTRIES`] entries. Their number is not limited.
 //! - From feature level 7 on, every id goes after a day, however few entries have followed.
@@ -32,7 +33,7 @@
 //! removed.
 
 use crate::apply::observers::observer::{EntryEnd, Observer};
-use crate::apply::retries::client_keys::{self, ClientKeys, KeyRetention, Store};
+use crate::apply::retries::client_keys::{self, Budget, ClientKeys, KeyRetention, Store};
 use crate::apply::retries::outbox::Streams;
 use crate::fatal::Fatal;
 use crate::own_table;
@@ -43,7 +44,9 @@ use crate::sqlite::{Connection, PreparedStatement, Step};
 use crate::{ReadError, Readers};
 use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::request_id::TEXT_EXPIRED;
-use ferrolite_base::command::{Action, Commit, Outcome, Repeat, RequestId, ValueRef, time};
+use ferrolite_base::command::{
+    Action, Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time,
+};
 use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::collections::hash_map::{Entry, RandomState};
@@ -248,7 +251,7 @@ impl RequestIds {
         let mut ids = RequestIds::unread(connection)?;
         ids.read_all(connection)?;
         if let Some(settings) = own_table::settings::read(connection)? {
-            let open = |store| ClientKeys::open(connection, store, settings.keys_max);
+            let open = |store| ClientKeys::open(connection, store, Budget::of(&settings));
             if settings.level.has_key_budget() {
                 ids.on_disk.push(open(Store::Daily)?);
             }
@@ -306,11 +309,6 @@ impl RequestIds {
             self.in_memory.push_back(class, kept);
         }
         Ok(())
-    }
-
-    /// The most keys of clients that the cluster's settings allow; 0 below feature level 4.
-    pub(crate) fn keys_max(&self) -> u64 {
-        self.on_disk.first().map_or(0, ClientKeys::keys_max)
     }
 
     /// How many keys of clients are kept, and for how long. Call it between transactions.
@@ -394,6 +392,11 @@ impl RequestIds {
         Some(if id.is_short_lived { last } else { 0 })
     }
 
+    /// Whether this new id would exceed the limit of keys.
+    pub(in crate::apply) fn lacks_room(&mut self, id: &RequestId, now: Now) -> Result<bool, Fatal> {
+        self.store_of(id).map_or(Ok(false), |at| self.on_disk[at].lacks_room(now))
+    }
+
     /// Keeps the outcome of an entry inside its transaction. `outcome` is `None` if it is known to
     /// be too large. The connection's counters change.
     fn keep(
@@ -435,7 +438,7 @@ impl RequestIds {
         outcome: &Outcome,
     ) -> Result<(), Fatal> {
         if let Some(on_disk) = self.store_of(id).map(|at| &self.on_disk[at]) {
-            let mut copied = ClientKeys::open(other, on_disk.store, on_disk.keys_max())?;
+            let mut copied = ClientKeys::open(other, on_disk.store, on_disk.budget)?;
             copied.keep(id, entry, time_us, Some(outcome))?;
             return copied.committing();
         }
@@ -472,11 +475,12 @@ impl RequestIds {
         if !is_asked && !entry.id.index.0.is_multiple_of(TRIM_INTERVAL) {
             return Ok(());
         }
-        self.on_disk.iter_mut().try_for_each(|keys| keys.trim(entry))?;
+        let now = Now { index: entry.id.index, level: entry.level, time_us: entry.time_us };
+        self.on_disk.iter_mut().try_for_each(|keys| keys.trim(now))?;
         let has_lasted =
-            |kept: &IndexedId, kept_us| has_lasted(entry, kept.index, kept.time_us, kept_us);
+            |kept: &IndexedId, kept_us| has_lasted(now, kept.index, kept.time_us, kept_us);
         let is_old_server =
-            |kept: &IndexedId| is_past_retries(entry, kept.index, kept.time_us, SERVER_IDS_KEPT_US);
+            |kept: &IndexedId| is_past_retries(now, kept.index, kept.time_us, SERVER_IDS_KEPT_US);
         let mut any = false;
         for class in [Class::Server, Class::Client] {
             for _ in 0..TRIM_ROWS_MAX {
@@ -573,17 +577,20 @@ pub(in crate::apply) fn repeat_of(
     Ok(Outcome { repeat: Repeat::Of(first), ..outcome })
 }
 
-fn is_far(now: &EntryEnd<'_>, index: Index) -> bool {
-    now.id.index.0 - index.0 >= SERVER_IDS_KEPT_ENTRIES
+/// The entry at which the age of an id is judged.
+#[derive(Clone, Copy)]
+pub(in crate::apply) struct Now {
+    pub index: Index,
+    pub level: FeatureLevel,
+    pub time_us: i64,
+}
+
+fn is_far(now: Now, index: Index) -> bool {
+    now.index.0.saturating_sub(index.0) >= SERVER_IDS_KEPT_ENTRIES
 }
 
 /// Whether the id of the entry with this index and time has been kept for `kept_us`.
-pub(in crate::apply) fn has_lasted(
-    now: &EntryEnd<'_>,
-    index: Index,
-    time_us: i64,
-    kept_us: i64,
-) -> bool {
+pub(in crate::apply) fn has_lasted(now: Now, index: Index, time_us: i64, kept_us: i64) -> bool {
     if now.level.lets_time_go_back() && now.time_us.abs_diff(time_us) > time::JUMP_US {
         return is_far(now, index);
     }
@@ -593,7 +600,7 @@ pub(in crate::apply) fn has_lasted(
 /// Like [`has_lasted`], for an id that is needed only briefly. Many entries must have followed too,
 /// because the clock of a new leader may be hours ahead, just when requests are retried.
 pub(in crate::apply) fn is_past_retries(
-    now: &EntryEnd<'_>,
+    now: Now,
     index: Index,
     time_us: i64,
     kept_us: i64,
@@ -605,23 +612,29 @@ pub(in crate::apply) fn is_past_retries(
 
 /// Whether barriers (empty commands) at the time `now_us` would remove ids at feature level 7: at
 /// once, or after `SERVER_IDS_KEPT_ENTRIES` of them if the clock may have jumped. Any thread.
-pub fn has_expired_ids(readers: &Readers, now_us: i64) -> Result<bool, ReadError> {
+pub fn has_expired_ids(readers: &Readers, applied: Index, now_us: i64) -> Result<bool, ReadError> {
+    let now = Now { index: applied, level: FeatureLevel::NEWEST, time_us: now_us };
+    let kept_ages = -time::JUMP_US.cast_signed()..CLIENT_IDS_KEPT_US;
+    let is_old = |time_us| !kept_ages.contains(&now_us.saturating_sub(time_us));
     readers.ask(|connection| {
-        let oldest = |rows: Range<i64>, time_of: fn(&[u8]) -> Option<i64>| {
+        let oldest = |rows: Range<i64>, has_expired: &dyn Fn(&[u8]) -> bool| {
             let mut row = connection.prepare_internal(&format!(
                 "SELECT value FROM {RESERVED_TABLE} WHERE id >= {} AND id < {} ORDER BY id",
                 rows.start, rows.end
             ))?;
-            row.step()
-                .map(|step| if step == Step::Row { time_of(row.column_bytes(0)) } else { None })
+            row.step().map(|step| step == Step::Row && has_expired(row.column_bytes(0)))
         };
-        let times = [
-            oldest(ROW_FIRST..ROW_BEHIND, |value| Some(Row::decode(value)?.time_us))?,
-            oldest(Store::Daily.record_rows(), client_keys::time_of)?,
-            oldest(Store::ShortLived.record_rows(), client_keys::time_of)?,
-        ];
-        let kept_ages = -time::JUMP_US.cast_signed()..CLIENT_IDS_KEPT_US;
-        Ok(times.into_iter().flatten().any(|it| !kept_ages.contains(&now_us.saturating_sub(it))))
+        let of_store = |store: Store| {
+            oldest(store.record_rows(), &|value| {
+                client_keys::entry_of(value).is_some_and(|(index, time_us)| {
+                    is_old(time_us) || store.has_expired(now, index, time_us)
+                })
+            })
+        };
+        let is_old_row = |value: &[u8]| Row::decode(value).is_some_and(|row| is_old(row.time_us));
+        Ok(oldest(ROW_FIRST..ROW_BEHIND, &is_old_row)?
+            || of_store(Store::Daily)?
+            || of_store(Store::ShortLived)?)
     })
 }
 

@@ -213,8 +213,8 @@ fn assert_everything_but_the_data_survives(level: FeatureLevel) {
         Some(RequestId::from_client(key.as_bytes(), Index(0), action).unwrap())
     };
     let mut settings = Settings::new(level, false);
-    settings.keys_max /= 2;
-    node.apply(Action::Configure(settings));
+    settings.keys_max = settings.keys_max.min(5000);
+    node.apply(Action::Configure(settings.clone()));
     node.apply_as(key("w", &write), write.clone());
     // Enough to move the first key into the index on disk.
     for number in 0..200 {
@@ -233,7 +233,10 @@ fn assert_everything_but_the_data_survives(level: FeatureLevel) {
         assert!(after.time_us > before.time_us && after.changed == after.id.index);
         assert_eq!(node.writer().membership().unwrap(), b"a,b,c");
         assert_eq!(node.writer().membership_index(), Ok(Index(1)));
-        assert_eq!((node.writer().settings(), node.writer().key_retention().keys), (settings, 202));
+        assert_eq!(
+            (node.writer().settings(), node.writer().key_retention().keys),
+            (settings.clone(), 202)
+        );
         node.restart();
     }
     // A repeat of an earlier request is recognised. So is a repeat of the load, which then

@@ -202,7 +202,11 @@ fn sql_whose_parts_another_load_has_replaced_does_not_run() {
 fn only_a_whole_dump_becomes_a_database_file() {
     let scratch = Scratch::new();
     let made = |sql: &str| {
-        LoadSource::Memory(sql.into()).into_database(scratch.dir(), &Extensions::default())
+        LoadSource::Memory(sql.into()).into_database(
+            scratch.dir(),
+            &Extensions::default(),
+            &Default::default(),
+        )
     };
     let error = made(CASES[2].0).err().unwrap().to_string();
     assert!(error.ends_with("ends with ROLLBACK (line 5; nothing was kept)"), "{error}");

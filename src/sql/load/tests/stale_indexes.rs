@@ -85,7 +85,8 @@ fn a_restore_in_place_gets_the_rebuilt_index() {
         let file = foreign_file(&sql, "555", theirs);
         std::fs::write(adopted_file(node.scratch.dir()), file).unwrap();
         let warnings = std::cell::RefCell::new(String::new());
-        let incoming = node.writer().adopt(&|text| warnings.borrow_mut().push_str(text)).unwrap();
+        let (incoming, _) =
+            node.writer().adopt(&|text| warnings.borrow_mut().push_str(text)).unwrap();
         assert!(warnings.take().ends_with("rebuilt: i"));
         let adopted = Connection::open(&incoming.path, Access::ReadWrite, None).unwrap();
         assert_eq!(adopted.query_texts("PRAGMA integrity_check").unwrap(), ["ok"]);

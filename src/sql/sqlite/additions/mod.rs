@@ -7,5 +7,6 @@ pub(super) mod patched;
 pub(super) mod resets;
 pub(super) mod row_watch;
 pub(super) mod rowid_hook;
+mod time_zone;
 pub(super) mod transactions;
 pub(super) mod written;

@@ -514,8 +514,8 @@ unsafe extern "C" fn current_time(_vfs: *mut ffi::sqlite3_vfs, out: *mut f64) ->
     }
 }
 
-/// Makes SQLite's `localtime` modifier mean UTC in this process. The time zone of the machine must
-/// not influence the data.
+/// Hides the time zone of the machine from SQLite, because it must not influence the data. The
+/// modifier `localtime` then means UTC, unless the connection has a zone of its own.
 pub fn localtime_is_utc() {
     type LocalTime = unsafe extern "C" fn(*const c_void, *mut c_void) -> c_int;
     const USE_ALTERNATIVE: c_int = 2;

@@ -13,7 +13,7 @@ use crate::node::handle::AppliedEntry;
 use ferrolite_base::command::{Action, Command, Outcome, Repeat, RequestId, codec};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::NoSpace;
+use ferrolite_sql::{NoSpace, TEXT_NO_KEYS};
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{CallAnswer, FailureKind};
 use raft::{Index, LogId};
@@ -283,7 +283,9 @@ impl Write {
 pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
     match (outcome.request_error, outcome.repeat) {
         (Some(why), Repeat::Expired) => Err(Error::OutcomeUnknown { why, key: None }),
-        (Some(text), _) if NoSpace::of(&text).is_some() => Err(Error::NoSpace(text)),
+        (Some(text), _) if NoSpace::of(&text).is_some() || text == TEXT_NO_KEYS => {
+            Err(Error::NoSpace(text))
+        }
         (Some(text), _) => Err(Error::Request(text)),
         (None, repeat) => {
             // A repeat changed nothing. The write that it repeats has its own position in the log.

@@ -11,6 +11,7 @@ use crate::node::database::Database;
 use crate::node::history::epoch::{Cause, Epoch, Mark};
 use crate::node::repair::crash_note;
 use crate::node::space::Disk;
+use crate::node::upgrade::first_settings;
 use ferrolite_base::command::{Command, codec};
 use ferrolite_base::sys::random;
 use ferrolite_sql::Supervised;
@@ -383,8 +384,10 @@ impl Store {
     /// after a crash the replica sees to that. Only if [`Store::is_new_and_alone`].
     pub fn adopt(&mut self) -> Result<(), OpenError> {
         // The check has already written any warning to the node's log.
-        let incoming =
+        let (incoming, source) =
             self.writer.adopt(&|_| {}).map_err(|error| OpenError::Setup(error.to_string()))?;
+        first_settings::note_restore(&self.options.data_dir, source.as_ref())
+            .map_err(|error| OpenError::Setup(format!("{}: {error}", first_settings::FILE)))?;
         let id = incoming.applied();
         self.writer.replace_with(incoming)?;
         self.wal.reset_to(id)?;

@@ -7,7 +7,8 @@
 //! the same writes whatever the size of the index, and a lookup reads one chunk.
 //!
 //! The slots that wait are not stored: a start finds them in the records of the last round, which
-//! are about a sixtieth of all. What a step writes depends only on the log.
+//! are about a sixtieth of all. From feature level 9 on, where keys have no limit, the steps of a
+//! very large index grow, so that fewer slots wait. What a step writes depends only on the log.
 //!
 //! Chunks divide the hashes by content, so keys with similar hashes do not make one of them large.
 //! The rowid of a chunk is the first of its store plus the last hash that it covers. Its value is
@@ -29,6 +30,8 @@ pub(super) const ROWS: i64 = 1 << 32;
 pub(super) const STEP_KEYS: u64 = 128;
 /// Chunks that one step rewrites. More would cost more writes, fewer more memory.
 const STEP_CHUNKS: usize = 16;
+/// A growing step has one chunk for so many slots. That keeps about 300,000 slots (5 MB) waiting.
+const SLOTS_PER_STEP_CHUNK: u64 = 1 << 20;
 /// The slots of a chunk: as many as fit into a page of 4 KiB.
 const CHUNK_SLOTS: usize = 500;
 
@@ -61,6 +64,8 @@ pub(super) struct Sweep {
 
 pub(super) struct HashIndex {
     row_first: i64,
+    /// See [`step_chunks`].
+    pub has_growing_steps: bool,
     select: PreparedStatement,
     insert: PreparedStatement,
     delete: PreparedStatement,
@@ -76,6 +81,7 @@ impl HashIndex {
         let behind = row_first + ROWS;
         Ok(HashIndex {
             row_first,
+            has_growing_steps: false,
             select: prepare(format!(
                 "SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 AND id < {behind} ORDER BY id"
             ))?,
@@ -147,7 +153,8 @@ impl HashIndex {
         const DOING: &str = "writing the index of keys";
         let mut slots = Vec::new();
         let mut last_hash = u32::MAX;
-        self.read(sweep.hash, STEP_CHUNKS, |hash, _, chunk| {
+        let chunks = if self.has_growing_steps { step_chunks(sweep.slots) } else { STEP_CHUNKS };
+        self.read(sweep.hash, chunks, |hash, _, chunk| {
             last_hash = hash;
             slots.extend(chunk.iter().map(|slot| u64::from_le_bytes(*slot)));
         })?;
@@ -200,6 +207,11 @@ impl HashIndex {
     }
 }
 
+/// The chunks of a growing step. It writes at most a page for each key, as an index in place would.
+fn step_chunks(slots: u64) -> usize {
+    (slots / SLOTS_PER_STEP_CHUNK).clamp(STEP_CHUNKS as u64, STEP_KEYS) as usize
+}
+
 fn row_of(row_first: i64, hash: u32) -> ValueRef<'static> {
     ValueRef::Integer(row_first + i64::from(hash))
 }
@@ -226,6 +238,32 @@ fn divide(mut slots: &[Slot], last_hash: u32) -> Vec<(u32, &[Slot])> {
 mod tests {
     use super::*;
     use crate::tests::Node;
+
+    /// The index claims a size that no test could fill, which changes nothing but its steps.
+    #[test]
+    fn the_steps_of_a_very_large_index_leave_fewer_slots_in_memory() {
+        let [usual, grown] = [false, true].map(|has_growing_steps| {
+            let node = Node::new();
+            let connection = node.writer.connection();
+            connection.execute("BEGIN").unwrap();
+            let mut index = HashIndex::prepare(connection, super::super::ROW_FIRST).unwrap();
+            index.has_growing_steps = has_growing_steps;
+            let mut sweep = Sweep { hash: 0, slots: 64 * SLOTS_PER_STEP_CHUNK };
+            let hash = |number: u64| (number as u32).wrapping_mul(0x9e37_79b1);
+            let kept = 0..110_000;
+            for number in kept.clone() {
+                index.add(hash(number), number);
+                if number >= 100_000 && number.is_multiple_of(STEP_KEYS) {
+                    index.step(&mut sweep, &(0..number + 1)).unwrap();
+                }
+            }
+            assert!(
+                kept.clone().step_by(97).all(|it| index.find(hash(it), &kept).unwrap() == [it])
+            );
+            index.waiting()
+        });
+        assert!(2 * grown < usual, "{grown} and {usual}");
+    }
 
     /// As if a client had chosen its keys for their hashes.
     #[test]

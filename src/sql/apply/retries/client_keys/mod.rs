@@ -19,10 +19,9 @@ mod tests;
 
 pub use retention::KeyRetention;
 
-use crate::apply::observers::observer::EntryEnd;
 use crate::apply::retries::outbox;
 use crate::apply::retries::request_ids::{
-    CLIENT_IDS_KEPT_US, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_LIVED_IDS_KEPT_US,
+    CLIENT_IDS_KEPT_US, Now, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_LIVED_IDS_KEPT_US,
     SHORT_OUTCOME_BYTES_MAX, TRIM_ROWS_MAX, has_lasted, is_past_retries, repeat_of,
 };
 use crate::fatal::Fatal;
@@ -31,7 +30,7 @@ use crate::own_table::changes::ROW_CHUNK_FIRST;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use byteorder::{ByteOrder, LE};
-use ferrolite_base::command::{Outcome, Repeat, RequestId, ValueRef};
+use ferrolite_base::command::{Outcome, Repeat, RequestId, Settings, ValueRef};
 use index::{HashIndex, STEP_KEYS, Sweep};
 use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
@@ -71,13 +70,36 @@ impl Store {
         }
     }
 
-    fn has_expired(self, now: &EntryEnd<'_>, record: &KeyRecord<'_>) -> bool {
-        let index = record.entry.index;
-        let time_us = record.time_us;
+    /// Whether the key of the entry with this index and time is no longer kept.
+    pub fn has_expired(self, now: Now, index: Index, time_us: i64) -> bool {
         match self {
             Store::Daily => has_lasted(now, index, time_us, CLIENT_IDS_KEPT_US),
             Store::ShortLived => is_past_retries(now, index, time_us, SHORT_LIVED_IDS_KEPT_US),
         }
+    }
+}
+
+/// What the settings of the cluster say about keys.
+#[derive(Clone, Copy)]
+pub(in crate::apply) struct Budget {
+    /// `-idempotency-keys-max`.
+    keys_max: u64,
+    /// New keys are refused at the limit. Otherwise they evict the oldest.
+    keeps_all: bool,
+}
+
+impl Budget {
+    pub fn of(settings: &Settings) -> Budget {
+        Budget { keys_max: settings.keys_max, keeps_all: settings.level.keeps_all_keys() }
+    }
+
+    /// The space for long outcomes in a store of so many keys.
+    fn long_outcomes_bytes(self, count: u64) -> u64 {
+        let keys = match self.keys_max {
+            Settings::KEYS_UNLIMITED => count.max(Settings::KEYS_EVICTED_AFTER),
+            keys_max => keys_max,
+        };
+        OUTCOMES_BYTES_MAX.max(keys * LONG_OUTCOME_BYTES_PER_KEY)
     }
 }
 
@@ -88,7 +110,7 @@ const OWNER_FOLLOWS: u8 = 0xff;
 const HEAD_BYTES: usize = 48;
 /// What SQLite and the index add to each record, roughly.
 const OVERHEAD_BYTES: u64 = 25;
-/// The space for long outcomes is this many bytes for each key that `keys_max` allows.
+/// The space for long outcomes is this many bytes for each key of the budget.
 const LONG_OUTCOME_BYTES_PER_KEY: u64 = 100;
 
 const TEXT_OTHER_USER: &str =
@@ -204,9 +226,9 @@ impl<'a> KeyRecord<'a> {
     }
 }
 
-/// The entry time in the value of a record.
-pub(in crate::apply) fn time_of(record: &[u8]) -> Option<i64> {
-    Some(KeyRecord::decode(record)?.time_us)
+/// The index and the time of the entry in the value of a record.
+pub(in crate::apply) fn entry_of(record: &[u8]) -> Option<(Index, i64)> {
+    KeyRecord::decode(record).map(|record| (record.entry.index, record.time_us))
 }
 
 /// Reads the records of a store in order.
@@ -248,8 +270,7 @@ impl Records {
 
 pub(in crate::apply) struct ClientKeys {
     pub store: Store,
-    /// The budget: the setting `-idempotency-keys-max` of the cluster.
-    keys_max: u64,
+    pub budget: Budget,
     records: Records,
     put: PreparedStatement,
     delete: PreparedStatement,
@@ -261,7 +282,11 @@ pub(in crate::apply) struct ClientKeys {
 
 impl ClientKeys {
     /// Opens a store. Reads only the newest records, which the index on disk may lack.
-    pub fn open(connection: &Connection, store: Store, keys_max: u64) -> Result<ClientKeys, Fatal> {
+    pub fn open(
+        connection: &Connection,
+        store: Store,
+        budget: Budget,
+    ) -> Result<ClientKeys, Fatal> {
         let prepare = |sql: String| own_table::prepare(connection, &sql);
         let row =
             own_table::read_row(connection, store.state_row(), "reading the keys of clients")?;
@@ -279,9 +304,10 @@ impl ClientKeys {
             Ok(true)
         })?;
         index.committed();
+        index.has_growing_steps = budget.keeps_all;
         Ok(ClientKeys {
             store,
-            keys_max,
+            budget,
             records,
             put: own_table::prepare_put(connection)?,
             delete: prepare(format!("DELETE FROM {RESERVED_TABLE} WHERE id >= ?1 AND id < ?2"))?,
@@ -291,8 +317,19 @@ impl ClientKeys {
         })
     }
 
-    pub fn keys_max(&self) -> u64 {
-        self.keys_max
+    /// Whether a new key would exceed the limit. Keys that only await their removal do not count.
+    pub fn lacks_room(&mut self, now: Now) -> Result<bool, Fatal> {
+        let Budget { keys_max, keeps_all } = self.budget;
+        if !keeps_all || self.store == Store::ShortLived || self.state.count() < keys_max {
+            return Ok(false);
+        }
+        let decisive = self.state.kept.end - keys_max;
+        let mut has_expired = false;
+        self.records.read(decisive..decisive + 1, |_, record| {
+            has_expired = Store::Daily.has_expired(now, record.entry.index, record.time_us);
+            Ok(false)
+        })?;
+        Ok(!has_expired)
     }
 
     /// Keys of entries up to this index may have been removed.
@@ -305,8 +342,8 @@ impl ClientKeys {
         let keys = self.committed.count();
         KeyRetention {
             keys,
-            keys_max: self.keys_max,
-            is_full: keys >= self.keys_max,
+            keys_max: Settings::shown_keys_max(self.budget.keys_max),
+            is_full: keys >= self.budget.keys_max,
             bytes: keys * (HEAD_BYTES as u64 + OVERHEAD_BYTES) + state.outcomes_bytes,
             short_lived_bytes: 0,
             evicted: state.evicted,
@@ -347,8 +384,7 @@ impl ClientKeys {
         outcome: Option<&Outcome>,
     ) -> Result<(), Fatal> {
         let state = &mut self.state;
-        let allowed = OUTCOMES_BYTES_MAX.max(self.keys_max * LONG_OUTCOME_BYTES_PER_KEY);
-        let is_full = state.long_outcomes_bytes > allowed;
+        let is_full = state.long_outcomes_bytes > self.budget.long_outcomes_bytes(state.count());
         let bytes_max = if is_full { SHORT_OUTCOME_BYTES_MAX } else { OUTCOME_BYTES_MAX };
         let outcome = outcome.and_then(|it| it.encode_timeless(bytes_max)).unwrap_or_default();
         let digest = digest_of(id);
@@ -373,16 +409,17 @@ impl ClientKeys {
         Ok(())
     }
 
-    /// Removes the oldest keys inside the entry's transaction: those whose time is over, and those
-    /// beyond the budget.
-    pub fn trim(&mut self, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
+    /// Removes the oldest keys inside the entry's transaction: those whose time is over, and below
+    /// feature level 9 those beyond the budget.
+    pub fn trim(&mut self, now: Now) -> Result<(), Fatal> {
         let state = &mut self.state;
         let store = self.store;
+        let Budget { keys_max, keeps_all } = self.budget;
         let first = state.kept.start;
         let oldest = first..state.kept.end.min(first + TRIM_ROWS_MAX as u64);
         self.records.read(oldest, |_, record| {
-            if !store.has_expired(entry, &record) {
-                if store == Store::ShortLived || state.count() <= self.keys_max {
+            if !store.has_expired(now, record.entry.index, record.time_us) {
+                if keeps_all || store == Store::ShortLived || state.count() <= keys_max {
                     return Ok(false);
                 }
                 state.evicted += 1;

@@ -7,9 +7,9 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyRetention {
     pub keys: u64,
-    /// The budget: the most keys that are kept (`-idempotency-keys-max`).
+    /// The budget: the most keys that are kept (`-idempotency-keys-max`). 0: there is no limit.
     pub keys_max: u64,
-    /// Each new key displaces the oldest.
+    /// Each new key is refused. Below feature level 9, it displaces the oldest.
     pub is_full: bool,
     /// Roughly what the keys of feature level 4 take in the database.
     pub bytes: u64,

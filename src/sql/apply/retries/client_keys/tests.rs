@@ -91,7 +91,12 @@ fn a_retry_is_recognised_after_more_keys_than_level_3_keeps() {
     assert!((1..keys).step_by(23).chain(keys - 6000..keys).all(|key| is_known(&mut node, key)));
     let retention = node.writer.key_retention();
     assert_eq!((retention.keys, retention.evicted), (keys, 0));
-    let reopened = ClientKeys::open(node.writer.connection(), Store::Daily, keys).unwrap();
+    let reopened = ClientKeys::open(
+        node.writer.connection(),
+        Store::Daily,
+        Budget::of(&node.writer.settings()),
+    )
+    .unwrap();
     let read = reopened.index.waiting() as u64;
     assert!(read < keys / 50, "a start reads {read} records");
 }
@@ -294,4 +299,49 @@ fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
     let request = Some(RequestId::from_client(b"daily", Index(1), &action).unwrap());
     let dated = Command { request, ..plain(now_us, action) };
     assert_eq!(repeat(&mut node, dated), Repeat::First, "no key of its kind has expired");
+}
+
+#[test]
+fn at_level_9_the_limit_refuses_new_keys_and_every_key_lasts_its_day() {
+    let mut node = node_at(FeatureLevel::NINTH);
+    let settings = Settings { keys_max: 1000, ..node.writer.settings() };
+    apply(&mut node, [plain(TIME_US, Action::Configure(settings))]);
+    let refused = |node: &mut Node, keys: Range<u64>, time_us, action: Action| {
+        let outcomes = apply(node, keys.map(|key| keyed(key, time_us, action.clone())));
+        outcomes
+            .iter()
+            .filter(|it| it.request_error.as_deref() == Some(crate::TEXT_NO_KEYS))
+            .count()
+    };
+    assert_eq!(refused(&mut node, 0..1600, TIME_US, insert()), 600);
+    let mut node = node.restart();
+    let almost_us = TIME_US + CLIENT_IDS_KEPT_US - 1;
+    assert_eq!(refused(&mut node, 0..1000, almost_us, insert()), 0, "retries are answered");
+    assert_eq!(refused(&mut node, 1000..1001, almost_us, execute(&["CREATE TABLE u(x)"])), 1);
+    assert_eq!(node.integer("SELECT count(*) FROM t"), 1000);
+
+    let delete = execute(&["DELETE FROM t WHERE rowid = (SELECT max(rowid) FROM t)"]);
+    for _ in 0..2 {
+        assert_eq!(refused(&mut node, 2000..2001, almost_us, delete.clone()), 0);
+    }
+    assert_eq!(node.integer("SELECT count(*) FROM t"), 999, "a delete runs, and only once");
+
+    // The refusal has not used the key up, and old keys stop counting before they are removed.
+    assert_eq!(refused(&mut node, 1000..1001, almost_us + 1, insert()), 0);
+    assert_eq!(node.integer("SELECT count(*) FROM t"), 1000);
+    assert_eq!(node.writer.key_retention().evicted, 0);
+}
+
+#[test]
+fn barriers_are_due_as_soon_as_short_lived_keys_have_expired() {
+    use crate::{ReaderOptions, Readers, has_expired_ids};
+    let mut node = node_at(FeatureLevel::NINTH);
+    let mut command = keyed(0, TIME_US, insert());
+    command.request.as_mut().unwrap().is_short_lived = true;
+    apply(&mut node, [command]);
+    let readers = Readers::open(&node.scratch.file(), ReaderOptions::default());
+    let is_due = |entries, age_us| has_expired_ids(&readers, Index(3 + entries), TIME_US + age_us);
+    assert_eq!(is_due(SERVER_IDS_KEPT_ENTRIES, SHORT_LIVED_IDS_KEPT_US), Ok(true));
+    assert_eq!(is_due(SERVER_IDS_KEPT_ENTRIES, SHORT_LIVED_IDS_KEPT_US - 1), Ok(false));
+    assert_eq!(is_due(1, SHORT_LIVED_IDS_KEPT_US), Ok(false));
 }
