@@ -232,7 +232,8 @@ impl Upgrade {
         let may_rise = self.net.builds().own().is_some_and(|own| own.level_allowed.logs_settings());
         node.state.upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
         let work = move || self.run(&node);
-        Thread::new("upgrade", OnPanic::Abort).stack_size(256 * 1024).spawn(work).map(drop)
+        // The parser of zone files needs much stack in a debug build.
+        Thread::new("upgrade", OnPanic::Abort).stack_size(2 * 1024 * 1024).spawn(work).map(drop)
     }
 
     fn roster(&self, node: &NodeHandle) -> Roster {
