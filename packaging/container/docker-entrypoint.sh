@@ -43,9 +43,10 @@ raft=$(given_value raft-addr || printenv RAFT_ADDR | grep . || file_value raft-a
 [ "$(setting disco-mode)" != lan ] || host=
 default http-adv-addr "${HTTP_ADV_ADDR-}" "${host:+$host:${http##*:}}"
 default raft-adv-addr "${RAFT_ADV_ADDR-}" "${host:+$host:${raft##*:}}"
-case ${ENABLE_FK-} in
+enable_fk=${ENABLE_FK-}
+case ${enable_fk,,} in
 '') ;;
-0 | f | F | false | FALSE | False) default fk false ;;
+0 | f | false | n | no | off) default fk false ;;
 *) default fk true ;;
 esac
 

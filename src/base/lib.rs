@@ -10,8 +10,8 @@
 //! | module, from the highest | what it does |
 //! |---|---|
 //! | [`auth`] | the credentials file, and who may do what |
-//! | [`command`] | log entries and their results, as plain data and as bytes |
 //! | [`config`] | flags, and what the commands of the program share |
+//! | [`command`] | log entries and their results, as plain data and as bytes |
 //! | [`tls`] | TLS and mTLS: certificates, and the key of a cluster |
 //! | [`telemetry`] | log lines, the table of alarms, metrics, counters |
 //! | [`text`] | times, durations and sizes as text; files in any encoding |
@@ -33,6 +33,8 @@
 //! - `codec`: the payload of a log entry, version 2 (reads 1). Kinds 1 to 14 belong to level 1, 15
 //!   to level 2, 16 to level 3, and later ones to level 4.
 //! - `outcome` (results kept for retries) and `change` (the change stream): version 1.
+//! - `settings`: level 2. The limit of keys: level 4. A missing choice of `-fk`, and the `zone`:
+//!   level 9.
 //! - `batch_codec`: level 3. The flag that discards rows: level 4. An error after the last result:
 //!   level 5.
 //! - `commit`, `reservation`, `decision` and `script`: level 4. The row hash of a commit, and the

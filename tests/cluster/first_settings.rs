@@ -66,27 +66,30 @@ fn an_existing_cluster_keeps_its_foreign_keys_and_utc() {
 
 #[test]
 fn members_and_edge_replicas_use_the_zone_of_the_first_leader() {
-    let mut group = Group::plan("cluster-zone");
-    group.nodes.push(Some(group.launch(0, &[]).env("TZ", TOKYO).start()));
-    let join = format!("-join={}", group.raft_address(0));
-    group.nodes.push(Some(group.launch(1, &[&join]).env("TZ", LIMA).start()));
-    let dir = TempDir::new("edge-zone");
-    let follow = format!("-follow=http://127.0.0.1:{}", group.node(0).port());
-    let edge = Launch::new(dir.path(), &[&follow]).env("TZ", LIMA).start();
-    execute_until_done(group.node(1), &format!("CREATE TABLE t AS SELECT {MIDNIGHT} AS at"));
+    let dir = TempDir::new("cluster-zone");
+    let launch = |name, flags: &[&str], zone| {
+        let id = format!("-node-id={name}");
+        Launch::new(&dir.path().join(name), flags).flag(&id).env("TZ", zone)
+    };
+    let first = launch("first", &[], TOKYO).start();
+    let join = format!("-join=127.0.0.1:{}", first.launch().raft_port);
+    let second = launch("second", &[&join], LIMA).start();
+    let follow = format!("-follow=http://127.0.0.1:{}", first.port());
+    let edge = launch("edge", &[&follow], LIMA).start();
+    execute_until_done(&second, &format!("CREATE TABLE t AS SELECT {MIDNIGHT} AS at"));
     let both = format!("SELECT at, {MIDNIGHT} FROM t");
-    for node in [group.node(0), group.node(1), &edge] {
+    for node in [&first, &second, &edge] {
         wait_for_rows(node, &both, &json!([["09:00:00", "09:00:00"]]));
     }
-    let begun = group.node(1).client().post("/db/transactions", &json!([both]).to_string());
+    assert_eq!(status(&edge, "edge.time_zone"), TOKYO);
+    let begun = second.client().post("/db/transactions?mode=deferred", &json!([both]).to_string());
     let begun = begun.expect("an answer").json();
     assert_eq!(begun["results"][0]["values"][0][1], "09:00:00", "{begun}");
-    for at in [1, 0] {
-        group.stop(at);
-        group.replan(at, &["-time-zone", LIMA]);
-        group.restart(at);
-    }
-    for node in [group.node(0), group.node(1), &edge] {
+    let [second, first] = [second, first].map(|mut node| {
+        node.terminate();
+        node.launch().clone().flag("-time-zone").flag(LIMA).start()
+    });
+    for node in [&first, &second, &edge] {
         wait_for_rows(node, &both, &json!([["09:00:00", "19:00:00"]]));
     }
 }

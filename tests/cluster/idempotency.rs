@@ -140,3 +140,27 @@ fn short_lived_keys_leave_a_full_disk_after_a_day_without_any_write() {
     poll("the keys to expire", LIMIT, || (bytes(&node) == Some(0)).then_some(()));
     poll("room", LIMIT, || accepts(&node, r#"["INSERT INTO t VALUES(1)"]"#).then_some(()));
 }
+
+#[test]
+fn a_full_disk_refuses_no_delete_for_its_key() {
+    needs!(MOUNT);
+    let disk = SmallDisk::mount("keyed-deletes", DISK_BYTES);
+    let node = Node::start(&disk.path().join("n1"), &[FLAG]);
+    node.execute(r#"["CREATE TABLE t AS SELECT value FROM json_each('[1, 2, 3]')"]"#);
+    take(disk.path(), free_bytes(disk.path()) - (12 << 20));
+    let grow = r#"["CREATE TABLE IF NOT EXISTS u(x)", "INSERT INTO u VALUES(zeroblob(50000))"]"#;
+    poll("a refusal", LIMIT, || (!accepts(&node, grow)).then_some(()));
+    // Neither frees a page, and the rows of the second would take several.
+    for (key, returning) in [("plain", ""), ("rows", " RETURNING hex(zeroblob(20000))")] {
+        let body =
+            format!(r#"["DELETE FROM t WHERE value = (SELECT min(value) FROM t){returning}"]"#);
+        let send = || {
+            let headers = [("Idempotency-Key", key)];
+            node.client().call("POST", "/db/request", &headers, body.as_bytes()).expect("an answer")
+        };
+        let first = send();
+        assert!(first.status == 200 && !first.text().contains("error"), "{key}: {}", first.text());
+        send();
+    }
+    assert_eq!(node.number("SELECT count(*) FROM t"), 1);
+}

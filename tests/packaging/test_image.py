@@ -31,6 +31,11 @@ class Image(Case):
         run("podman", "stop", "-t60", node)
         self.assertEqual(run("podman", "wait", node), "0")
 
+    def test_enable_fk_can_turn_foreign_keys_off(self):
+        self.node("--env=ENABLE_FK=false", IMAGE)
+        settings = Api("http://127.0.0.1:4001").ready().json("/status?key=upgrade")
+        self.assertEqual([settings["foreign_keys"], settings["asks_about_foreign_keys"]], [False, False])
+
     def test_the_defaults_cover_ipv4_and_ipv6(self) -> None:
         self.assertRegex(run("podman", "run", "--rm", "--network=none", IMAGE, "check"), "0 errors")
         node = self.node("--hostname=localhost", IMAGE)

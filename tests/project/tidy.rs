@@ -120,7 +120,7 @@ const CONFINED: &[(&str, &[&str], &str)] = &[
 /// The modules of a crate, from the lowest to the highest. A module may name only those before it.
 /// `*` stands for all that are not listed. The compiler keeps the order between crates.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("src/base", &["sys", "text", "telemetry", "tls", "config", "command", "auth"]),
+    ("src/base", &["sys", "text", "telemetry", "tls", "command", "config", "auth"]),
     ("src/sql", &["*", "json"]),
     ("src/transport", &["net", "client", "otlp"]),
     ("src/replica", &["activity", "node", "coordinator", "cluster"]),
@@ -174,6 +174,7 @@ const MAY_NAME_ORDINALS: &[&str] = &[
 /// Where the production program reads its environment. All these variables are settings for users.
 const MAY_READ_VARIABLES: &[&str] = &[
     "src/api/handlers/status",
+    "src/base/command/zone",
     "src/base/sys/machine/systemd",
     "src/base/telemetry/logging/mod",
     "src/base/text/expand",

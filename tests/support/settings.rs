@@ -98,6 +98,8 @@ impl Settings {
             let (name, value) = flag[1..].split_once('=').expect("a flag with a value");
             values.insert(name.to_owned(), value.to_owned());
         }
+        // Oracles compare with SQLite, where foreign keys are either on or off.
+        values.entry("fk".to_owned()).or_insert_with(|| "false".to_owned());
         let is_own = |name: &str| own.iter().any(|start| name.starts_with(start));
         values.retain(|name, value| !value.is_empty() && !is_own(name));
         Ok(values.iter().map(|(name, value)| format!("-{name}={value}")).collect())

@@ -98,6 +98,7 @@ impl Service for Progress {
             },
             "error": state.alarm.as_ref().or(state.error.as_ref()),
             "applied_index": state.node.as_ref().map_or(0, |node| node.applied().0),
+            "time_zone": state.node.as_ref().map(|node| node.settings().zone.name().to_owned()),
             "source_index": state.source_index.0,
             "age_seconds": age_ms.map(|ms| ms as f64 / 1000.0),
             "received_bytes": state.received_bytes,

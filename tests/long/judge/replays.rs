@@ -139,7 +139,13 @@ fn read_log(cluster: &Cluster, after: Index, last: Index) -> (WriterOptions, Vec
     let (mut wal, _) = Wal::open(disk, &options).expect("a log");
     let entries = wal.read(after.next()..last.next(), u64::MAX).expect("entries");
     let log = entries.iter().map(|it| (it.id, Item::decode(it).expect("an entry"))).collect();
-    (WriterOptions { foreign_keys: cluster.group.has_drawn("-fk"), cluster: wal.cluster_id() }, log)
+    (
+        WriterOptions {
+            foreign_keys: cluster.group.has_drawn("-fk=true"),
+            cluster: wal.cluster_id(),
+        },
+        log,
+    )
 }
 
 struct Replica {

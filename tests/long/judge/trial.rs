@@ -165,7 +165,7 @@ impl Trial<'_> {
     }
 
     fn compare_answers(&mut self, call: &Call, answers: &[Answer]) -> Result<(), Finding> {
-        let foreign_keys = self.cluster.group.has_drawn("-fk");
+        let foreign_keys = self.cluster.group.has_drawn("-fk=true");
         let has_gone_on = |expected: &[Answer]| {
             self.cluster.level() >= 8
                 && differences::postpones_keys(call, expected)

@@ -96,7 +96,7 @@ class Bench:
         self.nodes += 1
         # Each test file loads an empty database, which would start a new base backup.
         flags = Settings(self.args.server, self.folder, [*HTTPS, "auto-backup", "fk"]).flags
-        flags += ["-fk"] if self.foreign_keys else []
+        flags += ["-fk" if self.foreign_keys else "-fk=false"]
         self.node = Node(self.args.server, "serve", os.path.join(self.folder, "node-%d" % self.nodes), flags)
         self.node.start()
         self.client = self.node.client(timeout=60)

@@ -111,8 +111,8 @@ impl Roster {
                 || self.unanimous(|profile| profile.zone.as_ref()).is_some())
     }
 
-    /// The limit of keys at `level`. If that gives it a new meaning, it is the largest that a member
-    /// asks for, which breaks no promise. Otherwise it changes when all ask for the same.
+    /// The limit of keys at `level`. If that gives it a new meaning, it is the largest that a
+    /// member asks for, which breaks no promise. Otherwise it changes when all ask for the same.
     fn keys_max(&self, level: FeatureLevel) -> u64 {
         let now = self.in_force.level;
         if now.has_key_budget() && now.keeps_all_keys() == level.keeps_all_keys() {

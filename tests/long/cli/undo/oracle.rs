@@ -414,7 +414,7 @@ fn no_later_write_is_reverted_silently() {
         };
         back_up();
         for &seed in seeds {
-            let mut play = Play::begin(seed, &group, group.has_drawn("-fk"));
+            let mut play = Play::begin(seed, &group, group.has_drawn("-fk=true"));
             let entries = play.make_history();
             back_up();
             for flag in ["", "-renumber", "-aside"] {
