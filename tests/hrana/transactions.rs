@@ -122,12 +122,12 @@ fn a_commit_whose_key_has_expired_is_called_unknown() {
     let committed = post(&server.node, &format!("{old}/commit?raft_index"), "").json();
     let index = committed["raft_index"].as_u64().expect("an index");
     server.node.terminate();
-    // What a day does to the request ids: their rows go, and row 5 tells up to which index.
+    // What time does to short-lived keys: their rows go, and row 15 tells up to which index.
     let path = server.dir.path().join("data/db.sqlite");
     let database = Connection::open(&path, Access::ReadWrite, None).expect("a database");
     let expire = format!(
-        "DELETE FROM sqlite_ferrolite WHERE id = 11 OR id BETWEEN 1 << 52 AND 1 << 53;
-         UPDATE sqlite_ferrolite SET value = x'{:016x}{:016x}' WHERE id = 5",
+        "DELETE FROM sqlite_ferrolite WHERE id BETWEEN 1 << 60 AND (1 << 60) + (1 << 33);
+         UPDATE sqlite_ferrolite SET value = x'01{0:064x}{1:016x}{0:064x}' WHERE id = 15",
         0,
         index.swap_bytes()
     );
@@ -135,8 +135,12 @@ fn a_commit_whose_key_has_expired_is_called_unknown() {
     drop(database);
     server.node = Node::launch(&server.node).clone().start();
     let node = &server.node;
-    let reply = post(node, &format!("{old}/commit"), "");
-    assert_eq!((reply.status, &reply.json()["code"]), (410, &json!("OUTCOME_UNKNOWN")));
+    // A key that only the retry has does not make the verdict one that lasts a day.
+    for headers in [&[("Idempotency-Key", "late")][..], &[]] {
+        let reply = node.client().call("POST", &format!("{old}/commit"), headers, b"");
+        let reply = reply.expect("an answer");
+        assert_eq!((reply.status, &reply.json()["code"]), (410, &json!("OUTCOME_UNKNOWN")));
+    }
     let new = begin(node, "", r#"["INSERT INTO t VALUES(2)"]"#);
     post(node, &format!("{new}/rollback"), "");
     assert_eq!((post(node, &format!("{new}/commit"), "").status, server.count()), (409, 1));
