@@ -1,16 +1,16 @@
 //! Turns errors of the coordinator into responses.
 //!
 //! A response has one of three forms: a line of text with an error status, a redirect, or status
-//! 200 with `error` in the JSON object. Errors of single statements are part of the results and are
-//! not handled here.
+//! 200 with `error` in the JSON object and in each result, where most clients look for it. Errors
+//! of single statements are not handled here.
 
 use crate::engine::Response;
 use crate::front::ApiCall;
-use crate::params::Flag;
-use crate::{headers, reply};
+use crate::{headers, reply, results};
+use ferrolite_base::command::StatementResult;
 use ferrolite_base::telemetry::vars;
 use ferrolite_replica::coordinator::Error;
-use ferrolite_sql::json::{ResponseTail, empty_response};
+use ferrolite_sql::json::ResponseTail;
 
 /// The form in which `/db/execute`, `/db/query` and `/db/request` report an error.
 enum Form<'a> {
@@ -62,7 +62,8 @@ pub fn data_endpoint(call: &ApiCall, error: &Error) -> Response {
             let text = error.to_string();
             let tail =
                 ResponseTail { error: Some(&text), time: call.time(), ..ResponseTail::default() };
-            reply::json(empty_response(&tail, call.params.has(Flag::Pretty)))
+            let result = StatementResult::Error { text: text.clone(), is_read: false };
+            results::list(call, std::iter::repeat_n(&result, call.statements.max(1)), &tail)
         }
     };
     response.headers.extend(limit_behind(error).map(|limit| (headers::REASON, limit.to_owned())));

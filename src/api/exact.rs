@@ -33,7 +33,11 @@ pub fn read(
     response.body = ResponseBody::Stream(Box::new(move |out| {
         let mut writer = Writer::new(out, call.params.has(Flag::Timings));
         let read = call.api.backend.read(&permit, &request, &options, &mut writer);
-        writer.finish(read.err().map(|error| error.to_string()))
+        let error = read.err().map(|error| error.to_string());
+        if let Some(text) = error.as_ref().filter(|_| writer.rows.is_none()) {
+            (writer.statements..call.statements).for_each(|_| writer.error(text, false));
+        }
+        writer.finish(error)
     }));
     response
 }

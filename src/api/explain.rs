@@ -1,5 +1,5 @@
-//! Tells a client what is wrong with its request. Statuses and bodies are those of rqlite, so the
-//! words go into headers, and only under `-strict-requests` into the body too.
+//! Tells a client what is wrong with its request. Statuses are those of rqlite, and so is the start
+//! of each body. Our words follow there, and stand in a header too.
 
 use crate::engine::{Response, ResponseBody};
 use crate::headers::{self, CONTENT_TYPE, REASON};
@@ -15,7 +15,6 @@ const NOT_A_LIST: &str = "the body must be a JSON list such as [\"SELECT 1\"]. /
 /// What is added to the response to one request, whoever makes it.
 #[derive(Default)]
 pub(crate) struct Notes {
-    pub is_strict: bool,
     pub warning: Option<String>,
 }
 
@@ -27,7 +26,7 @@ impl Notes {
         let reason = response.headers.iter().find(|(name, _)| *name == REASON);
         match (response.status, reason.map(|(_, reason)| reason.clone())) {
             (401 | 404 | 405, None) => response.headers.push((REASON, reason_in(response))),
-            (400 | 401 | 404 | 405, Some(reason)) if self.is_strict => append(response, &reason),
+            (400 | 401 | 404 | 405, Some(reason)) => append(response, &reason),
             _ => {}
         }
     }

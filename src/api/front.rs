@@ -26,11 +26,10 @@ use crate::router::{self, OnEdge, Route};
 use crate::sites;
 use crate::streams::{self, Streams};
 use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Origin, Permission};
-use ferrolite_base::config::warnings::TEXT_UNCHECKED;
+use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::{Config, Launch, build_info};
 use ferrolite_base::sys::admission::Permit;
 use ferrolite_base::sys::reload::Reloader;
-use ferrolite_base::telemetry::logging::Rarely;
 use ferrolite_base::telemetry::vars;
 use ferrolite_base::text::file::to_utf8;
 use ferrolite_replica::cluster::disco::Discovery;
@@ -76,6 +75,10 @@ pub struct ApiCall {
     pub started: Instant,
     /// The memory reserved for a large body, which is held until the response is made.
     pub turn: Option<Permit>,
+    /// The cluster's, as far as this node knows it.
+    pub feature_level: FeatureLevel,
+    /// The number of statements in the request, once it is known.
+    pub statements: usize,
 }
 
 impl ApiCall {
@@ -109,8 +112,6 @@ struct Services {
     outbox: Option<Arc<Outbox>>,
     /// `-strict-requests`.
     is_strict: bool,
-    /// Limits the log's warning that the feature level is too low for that flag.
-    low_level: Rarely,
 }
 
 /// The result of the checks for a request that passed them.
@@ -146,33 +147,13 @@ impl Front {
         outbox: Option<Arc<Outbox>>,
         is_strict: bool,
     ) -> Front {
-        let services =
-            Services { streams, source, outbox, is_strict, low_level: Rarely::default() };
+        let services = Services { streams, source, outbox, is_strict };
         Front { services: Some(Arc::new(services)), ..self }
     }
 
-    fn notes(&self, headers: &Headers) -> Notes {
+    fn is_strict(&self, headers: &Headers) -> bool {
         let has_flag = self.services.as_ref().is_some_and(|services| services.is_strict);
-        Notes { is_strict: has_flag && headers.get(headers::LENIENT).is_none(), warning: None }
-    }
-
-    /// Refuses a strict request with an unknown parameter or level. Another one gets a warning.
-    fn check_spelling(&self, route: &Route, query: &str, notes: &mut Notes) -> Option<Response> {
-        let unknown = params::unknown(query);
-        let Some(services) = self.services.as_ref().filter(|_| notes.is_strict) else {
-            notes.warning = unknown;
-            return None;
-        };
-        let node = services.streams.coordinator.replica.member();
-        if route.permissions.contains(&Permission::Execute)
-            && node.is_some_and(|node| !node.level().has_strict_requests())
-        {
-            notes.warning = Some(TEXT_UNCHECKED.to_owned());
-            if services.low_level.may(3600) {
-                log::warn!(target: "http", "{TEXT_UNCHECKED}");
-            }
-        }
-        unknown.map(|text| reply::text_error(400, text))
+        has_flag && headers.get(headers::LENIENT).is_none_or(|it| params::is_off(it.as_bytes()))
     }
 
     /// Runs the checks, and words a refusal for the route's clients. It may run twice for one
@@ -305,6 +286,7 @@ impl Front {
 fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
     let streams = &services.streams;
     let coordinator = &services.streams.coordinator;
+    call.feature_level = coordinator.replica.level();
     // An edge replica refuses what needs the leader, and reads locally by default.
     let refusal = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect));
     // It never gets a leader, so it holds no request for one.
@@ -317,7 +299,8 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
                 return reply.send(errors::admin_endpoint(&call, &refusal, ""));
             }
         }
-        let is_chosen = params::pairs(&call.request.query).any(|(name, _)| name == "level");
+        let is_chosen = params::pairs(&call.request.query)
+            .any(|(name, value)| name == "level" && !value.is_empty());
         if !is_chosen || call.params.level == Consistency::Auto {
             call.params.level = Consistency::None;
         }
@@ -432,23 +415,32 @@ impl Handler for Front {
             ));
         }
         let mut reply = ApiReply::new(responder, self.common.clone(), endpoint, started);
-        reply.notes = self.notes(headers);
         match admitted {
             Err(refused) => reply.send(self.refuse(refused)),
             Ok(Admitted { route, mut params, caller }) => {
                 self.count(route, true);
-                params.is_strict = reply.notes.is_strict;
-                if route.takes_statements()
-                    && let Some(refusal) = self.check_spelling(route, query, &mut reply.notes)
-                {
-                    return reply.send(refusal);
+                params.is_strict = self.is_strict(headers);
+                match route.checks_spelling().then(|| params::unknown(query)).flatten() {
+                    Some(text) if params.is_strict => {
+                        return reply.send(streams::readable(route, reply::text_error(400, text)));
+                    }
+                    unknown => reply.notes.warning = unknown,
                 }
                 if let Some(event) = audit::event(route, method) {
                     let origin = Origin::new(request.peer.ip());
                     reply.audit = audit::Pending::of(access.audit(event, &caller, origin));
                 }
                 let api = self.api.clone();
-                let mut call = ApiCall { api, request, params, caller, started, turn: None };
+                let mut call = ApiCall {
+                    api,
+                    request,
+                    params,
+                    caller,
+                    started,
+                    turn: None,
+                    feature_level: FeatureLevel::default(),
+                    statements: 0,
+                };
                 if let Some(refusal) = dry_run::refusal(route, &mut call) {
                     return reply.send(refusal);
                 }
@@ -468,7 +460,7 @@ impl Handler for Front {
             return None;
         }
         let mut response = self.refuse(self.admit(head).err()?);
-        self.notes(head.headers).add_to(&mut response);
+        Notes::default().add_to(&mut response);
         self.common.add_to(&mut response);
         Some(response)
     }

@@ -16,8 +16,10 @@ const LINEARIZABLE_TIMEOUT_DEFAULT: Duration =
 /// The meaning of a `linearizable_timeout` of 0 or less.
 const LINEARIZABLE_TIMEOUT_OF_ZERO: Duration = Duration::from_secs(1);
 
-/// Parameters without a value. They are set if they are in the query string, even as
-/// `pretty=false`.
+/// The values that turn a switch off.
+const OFF: [&str; 6] = ["false", "f", "no", "n", "off", "0"];
+
+/// Switches. They need no value, and any but those of [`OFF`] turns them on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Flag {
@@ -44,9 +46,11 @@ pub enum Flag {
     Split,
     Alarms,
     Exact,
+    Atomic,
+    KeepGoing,
 }
 
-const FLAGS: [(&str, Flag); 23] = [
+const FLAGS: [(&str, Flag); 25] = [
     ("pretty", Flag::Pretty),
     ("timings", Flag::Timings),
     ("transaction", Flag::Transaction),
@@ -70,13 +74,20 @@ const FLAGS: [(&str, Flag); 23] = [
     ("split", Flag::Split),
     ("alarms", Flag::Alarms),
     ("exact", Flag::Exact),
+    ("atomic", Flag::Atomic),
+    ("keep_going", Flag::KeepGoing),
 ];
+
+/// How some of rqlite's clients spell a switch.
+const ALIASES: [(&str, Flag); 2] =
+    [("timing", Flag::Timings), ("strict_freshness", Flag::FreshnessStrict)];
 
 /// The other parameters that rqlite or the routes for statements know.
 #[rustfmt::skip]
-const VALUES: [&str; 17] = [
+const VALUES: [&str; 21] = [
     "level", "freshness", "linearizable_timeout", "timeout", "db_timeout", "retries", "trailing_logs",
-    "min_index", "q", "key", "ver", "fmt", "tables", "since", "rows", "interval", "dry_run",
+    "min_index", "q", "key", "ver", "fmt", "tables", "since", "rows", "interval", "dry_run", "mode", "pragma",
+    "overridable", "after",
 ];
 
 const LEVELS: [(&str, Consistency); 5] = [
@@ -187,7 +198,9 @@ impl Params {
         let has = |flag: Flag| flags & (1 << flag as u32) != 0;
 
         let freshness_given = pairs.get("freshness").is_some();
-        if has(Flag::FreshnessStrict) && !freshness_given {
+        // The alias never was an error.
+        let is_spelt_out = || pairs.get("freshness_strict").is_some();
+        if has(Flag::FreshnessStrict) && !freshness_given && is_spelt_out() {
             return Err(ParamError::StrictWithoutFreshness);
         }
         let timeout_ns = pairs.duration_ns("timeout")?;
@@ -236,6 +249,11 @@ impl Params {
         self.flags & (1 << flag as u32) != 0
     }
 
+    /// Whether an error undoes all statements of the request, also without `transaction`.
+    pub(crate) fn is_atomic(&self) -> bool {
+        self.has(Flag::Atomic) || self.is_strict && !self.has(Flag::KeepGoing)
+    }
+
     /// How long to wait for the node that serves the request, if that is another one.
     pub(crate) fn leader_timeout(&self) -> Duration {
         if self.timeout.is_zero() { NO_TIMEOUT } else { self.timeout }
@@ -277,17 +295,21 @@ pub(crate) fn unknown(query: &str) -> Option<String> {
         let (name, value) = piece.split_once('=').unwrap_or((piece, ""));
         let name = unescape(name).ok()?;
         if *name == *b"level" {
-            let value = shown(&unescape(value).ok().filter(|value| level(value).is_none())?);
+            let value = unescape(value).ok().filter(|it| !it.is_empty() && level(it).is_none())?;
             let levels = LEVELS.map(|(name, _)| name).join(", ");
-            return Some(format!("unknown level {value:?}: the levels are {levels}"));
+            return Some(format!("unknown level {:?}: the levels are {levels}", shown(&value)));
         }
-        if names().any(|known| *name == *known.as_bytes()) {
+        if names().chain(ALIASES.map(|it| it.0)).any(|known| *name == *known.as_bytes()) {
             return None;
         }
         let name = shown(&name);
         let meant = suggest::closest(&name, names()).map(|it| format!(": did you mean {it}?"));
         Some(format!("unknown URL parameter {name:?}{}", meant.unwrap_or_default()))
     })
+}
+
+pub(crate) fn is_off(value: &[u8]) -> bool {
+    OFF.iter().any(|it| value.eq_ignore_ascii_case(it.as_bytes()))
 }
 
 /// With a negative freshness, all data is too old. The shortest positive duration has the same
@@ -327,8 +349,9 @@ impl<'a> Pairs<'a> {
 
     fn flags(&self) -> u32 {
         let mut flags = 0;
-        for (key, _) in &self.0 {
-            if let Some((_, flag)) = FLAGS.iter().find(|(name, _)| name.as_bytes() == &key[..]) {
+        for (key, _) in self.0.iter().filter(|(_, value)| !is_off(value)) {
+            let mut known = FLAGS.iter().chain(&ALIASES);
+            if let Some((_, flag)) = known.find(|(name, _)| name.as_bytes() == &key[..]) {
                 flags |= 1 << *flag as u32;
             }
         }
@@ -355,11 +378,9 @@ pub(crate) fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     pairs.map(move |(name, value)| (text(name), text(value)))
 }
 
-/// Whether the query string has this switch. Unlike a [`Flag`], it can be turned off by its value.
+/// Whether the query string turns on a switch that only one route has.
 pub(crate) fn is_on(query: &str, switch: &str) -> bool {
-    const OFF: [&str; 6] = ["false", "f", "no", "n", "off", "0"];
-    pairs(query)
-        .any(|(name, value)| name == switch && !OFF.iter().any(|it| value.eq_ignore_ascii_case(it)))
+    pairs(query).any(|(name, value)| name == switch && !is_off(value.as_bytes()))
 }
 
 /// Decodes the path of a request. In a path, `+` is an ordinary character. `None` if the path is
@@ -419,9 +440,12 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_set_by_its_name_with_any_value() {
-        for query in ["pretty", "pretty=", "pretty=false", "a=b&pretty=0", "%70retty"] {
+    fn a_flag_is_set_by_its_name_unless_its_value_turns_it_off() {
+        for query in ["pretty", "pretty=", "pretty=true", "a=b&pretty=y", "%70retty"] {
             assert!(Params::parse(query).expect(query).has(Flag::Pretty), "{query}");
+        }
+        for query in ["pretty=false", "pretty=False", "a=b&pretty=0", "freshness_strict=false"] {
+            assert_eq!(Params::parse(query).expect(query).flags, 0, "{query}");
         }
         assert!(
             !Params::parse("Pretty").expect("valid").has(Flag::Pretty),
@@ -439,6 +463,16 @@ mod tests {
             let named = format!("\"name\": \"{name}\"");
             assert!(crate::handlers::openapi::DOCUMENT.contains(&named), "{name}");
         }
+    }
+
+    #[test]
+    fn what_the_clients_of_rqlite_send_is_known() {
+        let query = "atomic=true&timing&strict_freshness&level=";
+        assert_eq!(unknown(query), None);
+        let params = Params::parse(query).expect("valid");
+        assert!(
+            params.is_atomic() && params.has(Flag::Timings) && params.has(Flag::FreshnessStrict)
+        );
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::headers;
 use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::returned_rows::{RETURNED_ROWS, Slot};
-use ferrolite_base::command::{Request, StatementResult};
+use ferrolite_base::command::{Request, ResponseLimit, StatementResult, strict};
 use ferrolite_base::sys::budget;
 use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
 use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
@@ -20,14 +20,24 @@ const TEXT_ROWS_DROPPED: &str = "the statement has run, but its rows were droppe
                                  return large results at once (-memory-budget)";
 
 /// Waits for a slot if the SQL has one of `keywords` and so may return rows. Slots limit the rows
-/// that await encoding. `Ok(None)`: the write needs no slot. The error is the response.
+/// that await encoding. Such a write also gets the limit of its response, so that replicas roll it
+/// back if its rows cannot be returned. `Ok(None)`: it needs no slot. The error is the response.
 pub(crate) fn admit_write(
     call: &ApiCall,
-    request: &Request,
+    request: &mut Request,
     keywords: &[&str],
 ) -> Result<Option<Slot>, Response> {
     if !request.statements.iter().any(|it| keywords.iter().any(|word| mentions(&it.sql, word))) {
         return Ok(None);
+    }
+    let params = &call.params;
+    if call.feature_level.logs_response_limits() && !params.has(Flag::Exact) {
+        request.response_limit = Some(ResponseLimit {
+            bytes_max: call.api.config.db.result_bytes_max,
+            associative: params.has(Flag::Associative),
+            blob_array: params.has(Flag::BlobArray),
+            pretty: params.has(Flag::Pretty),
+        });
     }
     // At most half of the workers wait, because the others must encode rows to free slots.
     let waiters_max = call.api.config.http.workers_max / 2;
@@ -37,8 +47,16 @@ pub(crate) fn admit_write(
 }
 
 /// Returns the callback that responds to a write. It may run on the applier, so it never blocks.
-pub(crate) fn when_written(call: ApiCall, reply: ApiReply, mut slot: Option<Slot>) -> WriteDone {
+pub(crate) fn when_written(
+    call: ApiCall,
+    reply: ApiReply,
+    request: &Request,
+    mut slot: Option<Slot>,
+) -> WriteDone {
+    let has_added_transaction = strict::has_added_transaction(request);
+    let is_limited = request.response_limit.is_some();
     Box::new(move |mut outcome| {
+        let is_undone = has_added_transaction && is_undone(&call, &outcome);
         if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome) {
             let bytes = results.iter().map(StatementResult::row_bytes).sum();
             let fits = slot.count(bytes, budget::get().work_bytes());
@@ -51,17 +69,45 @@ pub(crate) fn when_written(call: ApiCall, reply: ApiReply, mut slot: Option<Slot
         }
         reply.send_with(move || {
             let _slot = slot;
-            written(&call, outcome)
+            if let (true, Ok(Written { results, .. })) = (is_undone, &mut outcome) {
+                advise_on_vacuum(results);
+                strict::fail_all(results, call.statements);
+            }
+            // The logged limit has decided by an estimate, and the write is stored.
+            respond(&call, outcome, if is_limited { 2 } else { 1 })
         });
     })
 }
 
+/// Whether the results are those of a transaction that has failed.
+fn is_undone(call: &ApiCall, outcome: &Result<Written, Error>) -> bool {
+    let Ok(Written { results, is_repeat, .. }) = outcome else { return false };
+    // The first attempt may have reached a lenient node, where statements are independent.
+    let has_key = || call.request.headers.get("idempotency-key").is_some();
+    let may_be_lenient = *is_repeat && results.len() == call.statements && has_key();
+    results.last().is_some_and(StatementResult::is_error) && !may_be_lenient
+}
+
+/// The client has not asked for the transaction of which SQLite speaks.
+fn advise_on_vacuum(results: &mut [StatementResult]) {
+    if let Some(StatementResult::Error { text, .. }) = results.last_mut()
+        && text == "cannot VACUUM from within a transaction"
+    {
+        text.push_str(": a request is one, so send VACUUM alone");
+    }
+}
+
 /// The response to a request that was written into the log.
 pub fn written(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
+    respond(call, outcome, 1)
+}
+
+/// The response may be `slack` times as large as `-db-max-result-size`.
+fn respond(call: &ApiCall, outcome: Result<Written, Error>, slack: u64) -> Response {
     match outcome {
         Ok(written) if call.params.has(Flag::Exact) => exact::written(call, &written),
         Ok(written) => {
-            let mut encoder = encoder(call);
+            let mut encoder = encoder(call, slack);
             for result in &written.results {
                 encoder.push(result);
             }
@@ -78,7 +124,7 @@ pub fn read(
     request: &Request,
     options: &RequestOptions,
 ) -> Response {
-    let mut encoder = encoder(call);
+    let mut encoder = encoder(call, 1);
     let read = permit.and_then(|permit| {
         call.api.backend.read(&permit, request, options, &mut encoder)?;
         Ok(permit)
@@ -92,7 +138,19 @@ pub fn read(
     }
 }
 
-fn encoder(call: &ApiCall) -> ResultEncoder {
+/// A response with status 200 whose results have no rows.
+pub(crate) fn list<'a>(
+    call: &ApiCall,
+    results: impl IntoIterator<Item = &'a StatementResult>,
+    tail: &ResponseTail<'_>,
+) -> Response {
+    let mut encoder = encoder(call, 1);
+    results.into_iter().for_each(|result| encoder.push(result));
+    reply::json(encoder.finish(tail))
+}
+
+fn encoder(call: &ApiCall, slack: u64) -> ResultEncoder {
+    let bytes_max = call.api.config.db.result_bytes_max.saturating_mul(slack);
     let params = &call.params;
     ResultEncoder::for_client(EncodeOptions {
         associative: params.has(Flag::Associative),
@@ -100,7 +158,7 @@ fn encoder(call: &ApiCall) -> ResultEncoder {
         blob_array: params.has(Flag::BlobArray),
         exact: params.has(Flag::Exact),
         pretty: params.has(Flag::Pretty),
-        bytes_max: usize::try_from(call.api.config.db.result_bytes_max).unwrap_or(usize::MAX),
+        bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
     })
 }
 

@@ -80,9 +80,12 @@ impl Route {
         SESSION_ENDPOINTS.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
     }
 
-    /// Whether `-strict-requests` checks the requests of this route.
-    pub(crate) fn takes_statements(&self) -> bool {
-        [&EXECUTE, &QUERY, &REQUEST].iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
+    /// Whether a misspelt URL parameter could change what the route does with data. Monitors and
+    /// drivers add parameters of their own elsewhere, and an import checks its own.
+    pub(crate) fn checks_spelling(&self) -> bool {
+        let endpoints = [&EXECUTE, &QUERY, &REQUEST, &TRANSACTION, &BACKUP];
+        endpoints.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
+            || ["/", LOAD_PATH, CHANGES, OUTBOX].contains(&self.path) && !self.methods.is_empty()
     }
 
     /// Whether its clients are libSQL's drivers.
@@ -156,6 +159,7 @@ pub fn takes_database(path: &str) -> bool {
 /// The body of an import is a file that is never in memory as a whole.
 pub(crate) const IMPORT: &str = "/db/import";
 pub(crate) const LOAD_PATH: &str = "/db/load";
+const CHANGES: &str = "/db/changes";
 const BOOT_PATH: &str = "/boot";
 const BACKUPS: &str = "/backups";
 pub(crate) const READYZ: &str = "/readyz";
@@ -233,7 +237,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route("/db/query", Prefix, GET_POST, &[Query], query::handle).typed(JSON).counted(&vars::http::QUERIES).measured(&QUERY),
     route("/db/request", Prefix, POST, &[Query, Execute], request::handle).typed(JSON).counted(&vars::http::REQUESTS).measured(&REQUEST),
     route("/db/backup", Prefix, GET, &[Backup], backup::handle).counted(&vars::http::BACKUPS).measured(&BACKUP),
-    route("/db/changes", Exact, GET, &[Changes], changes::handle).typed(JSON),
+    route(CHANGES, Exact, GET, &[Changes], changes::handle).typed(JSON),
     route(LOAD_PATH, Prefix, POST, &[Load], load::handle).counted(&vars::http::LOADS).measured(&LOAD),
     route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
     route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),

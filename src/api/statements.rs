@@ -6,10 +6,9 @@
 //! is wrong with the element. Pure functions.
 
 use crate::scan::{Malformed, Scanner};
-use ferrolite_base::command::{Parameter, Statement, Value};
+use ferrolite_base::command::{FeatureLevel, Parameter, Statement, Value};
 use ferrolite_base::text;
-use ferrolite_base::text::blob_literal;
-use std::borrow::Cow;
+use ferrolite_sql::language::ADVICE_BYTES;
 
 /// The limit of statements and parameters in one body, together. A size limit is not enough: an
 /// item of two bytes needs about a hundred bytes of memory, and its result as much again.
@@ -103,6 +102,40 @@ pub fn plain_statement(body: Vec<u8>) -> Result<Statement, BodyError> {
     Ok(Statement { sql, parameters: Vec::new() })
 }
 
+/// Whether a parameter is a string such as `x'48'`.
+pub(crate) fn has_blob_literal(statements: &[Statement]) -> bool {
+    statements.iter().flat_map(|it| &it.parameters).any(|it| it.as_blob_literal().is_some())
+}
+
+/// Turns strings such as `x'48'` into BLOBs, as rqlite does.
+pub(crate) fn convert_blob_literals(statements: &mut [Statement]) {
+    for parameter in statements.iter_mut().flat_map(|it| &mut it.parameters) {
+        if let Some(bytes) = parameter.as_blob_literal() {
+            parameter.value = Value::Blob(bytes);
+        }
+    }
+}
+
+/// Makes a client's statements ready to run. The log has another use for empty strings, so these
+/// become empty statements, which have a result.
+pub(crate) fn prepare(statements: &mut [Statement], is_strict: bool) {
+    statements.iter_mut().filter(|it| it.sql.is_empty()).for_each(|it| it.sql.push(';'));
+    if !is_strict {
+        convert_blob_literals(statements);
+    }
+}
+
+/// Refuses a string such as `x'48'` while replicas would store it in a BLOB column as text.
+pub(crate) fn check_strings(statements: &[Statement], level: FeatureLevel) -> Result<(), String> {
+    if level.keeps_strings_as_text() || !has_blob_literal(statements) {
+        return Ok(());
+    }
+    Err(format!(
+        "a string such as x'48' can be written as text only when all nodes are upgraded: \
+         {ADVICE_BYTES}"
+    ))
+}
+
 struct Reader<'a> {
     scanner: Scanner<'a>,
     items_left: usize,
@@ -164,7 +197,7 @@ impl Reader<'_> {
 
     fn value(&mut self) -> Result<Value, BodyError> {
         match self.scanner.peek() {
-            Some(b'"') => Ok(text_or_blob(self.scanner.string()?)),
+            Some(b'"') => Ok(Value::Text(self.scanner.string()?.into_owned().into_bytes())),
             Some(b'-' | b'0'..=b'9') => number(self.scanner.number()?),
             Some(b't') => {
                 self.scanner.word("true").map(|()| Value::Integer(1)).map_err(BodyError::from)
@@ -229,15 +262,6 @@ fn number(spelling: &str) -> Result<Value, BodyError> {
     match spelling.parse::<f64>() {
         Ok(real) if real.is_finite() => Ok(Value::Real(real)),
         _ => Err(BodyError::InvalidNumber(shorten(spelling))),
-    }
-}
-
-/// A string such as `x'0102'` is a BLOB. `X` and white space around it are allowed. Other strings
-/// are TEXT.
-fn text_or_blob(text: Cow<'_, str>) -> Value {
-    match blob_literal(&text) {
-        Some(bytes) => Value::Blob(bytes),
-        None => Value::Text(text.into_owned().into_bytes()),
     }
 }
 

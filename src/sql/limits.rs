@@ -46,6 +46,14 @@ pub(crate) fn result_too_large(limit: usize) -> String {
     )
 }
 
+/// The error of a logged statement, so the text belongs to feature level 9.
+pub(crate) fn response_too_large(limit: u64) -> String {
+    format!(
+        "result larger than {limit} bytes (-db-max-result-size): the statement has changed nothing, \
+         so return fewer rows or columns"
+    )
+}
+
 /// Whether a result was over [`ENTRY_RESULT_BYTES_MAX`] or over the node's limit. Every error about
 /// the latter names its flag.
 pub fn is_result_too_large(error: &str) -> bool {

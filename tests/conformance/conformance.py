@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the answers of a server with those that were recorded from rqlite v10.2.7.
 
-    conformance.py [--server PATH] [--serve-args "..."] [--cases DIR] [--only REGEX] [--record] [-v]
+    conformance.py [--server PATH] [--serve-args "..."] [--cases DIR] [--only REGEX] [--mode MODE] [--record] [-v]
 
 Every group of a case file is an ordered list of steps against one database in a new directory.
 The runner starts the server itself, on free loopback ports, and stops it again.
@@ -21,6 +21,8 @@ from pyscript import Failed, wait  # noqa: E402
 BINARY = os.path.join(os.path.dirname(os.path.dirname(HERE)), "target", "release", "ferrolite")
 # Short election timeouts make a start take ~0.2 s instead of ~2 s; nothing else depends on them.
 FAST_SINGLE = "-raft-heartbeat-timeout=150ms -raft-election-timeout=150ms -raft-leader-lease-timeout=150ms"
+MODES = {"default": [], "lenient": ["-strict-requests=false"]}
+DEVIATIONS = os.path.join(HERE, "deviations.json")
 GIVE_UP = 3     # requests of one group that may run into their timeout before the rest of it is skipped
 
 
@@ -393,7 +395,7 @@ class World:
         self.nodes = []
         try:
             for i in range(1, count + 1):
-                flags = list(group.get("flags", [])) + list(group.get("node_flags", {}).get(str(i), []))
+                flags = MODES[opts.mode] + list(group.get("flags", [])) + list(group.get("node_flags", {}).get(str(i), []))
                 flags = [expand(f, self.vars) for f in flags]
                 node = Server(opts.server, opts.serve_args, os.path.join(self.dir, "data%d" % i), shlex.split(fast) + flags, name="n%d" % i)
                 if group.get("harness_auth"):
@@ -527,9 +529,19 @@ def content(resp, exp):
 BODY_KEYS = ("body", "json", "regex", "sqlite", "keys", "values")
 
 
+def without_reason(resp, exp):
+    """Ferrolite adds a line of text to the body of a refusal. What stands before it is compared."""
+    line = (resp.header("X-Ferrolite-Reason") or "").encode() + b"\n"
+    if resp.status not in (400, 401, 404, 405) or line == b"\n" or resp.body and not resp.body.endswith(line) or resp.body and exp.get("body") == resp.body.decode():
+        return resp, exp
+    headers = {name: want for name, want in exp.get("headers", {}).items() if name.lower() not in ("content-type", "content-length")}
+    return Response(resp.status, resp.headers, resp.body[:-len(line)]), {**exp, "headers": headers}
+
+
 def check(world, resp, exp, seconds):
     """Differences between a response and what a step expects."""
     names, out = world.vars, []
+    resp, exp = without_reason(resp, exp)
     if "status" in exp:
         out += match(exp["status"], Num(str(resp.status)), "status", names)
     for name, want in exp.get("headers", {}).items():
@@ -664,6 +676,9 @@ class Runner:
         self.lock = threading.Lock()
         self.passed = self.failed = 0
         self.notes = 0
+        with open(DEVIATIONS, encoding="utf-8") as f:
+            self.deviations = parse_json(f.read())
+        self.answers = {}       # of --record-deviations: step -> mode -> expectation
 
     def say(self, line):
         with self.lock:
@@ -673,7 +688,7 @@ class Runner:
         with self.lock:
             if problems:
                 self.failed += 1
-                print("FAIL %s: %s%s" % (where, "; ".join(problems[:3]), " (+%d more)" % (len(problems) - 3) if len(problems) > 3 else ""), flush=True)
+                print("FAIL %s (%s): %s%s" % (where, self.opts.mode, "; ".join(problems[:3]), " (+%d more)" % (len(problems) - 3) if len(problems) > 3 else ""), flush=True)
                 if self.opts.verbose and resp is not None:
                     print("     answer: %d %r" % (resp.status, resp.body[:600]), flush=True)
             else:
@@ -742,6 +757,9 @@ class Runner:
                 self.count(where, self.act(world, step), time.monotonic() - started)
                 return
             exp = step.setdefault("expect", {})
+            of_rqlite = exp
+            deviation = {} if self.opts.record or self.opts.record_deviations else self.deviations["steps"].get(where, {})
+            exp = deviation.get(self.opts.mode, deviation.get("both", exp))
             repeat = plain(step.get("repeat", 1))
             deadline = started + plain(step.get("retry_until", 0))
             recording = self.opts.record
@@ -762,6 +780,16 @@ class Runner:
                 notes = []
                 step["expect"] = record(world, resp, exp, notes)
                 problems = ["while recording: " + n for n in notes]
+            if self.opts.record_deviations and resp is not None:
+                answers = self.answers.setdefault(where, {})
+                if problems:
+                    answers[self.opts.mode] = self.deviation(world, resp, exp)
+                    problems = []
+            if exp is not of_rqlite and not problems:
+                if deviation["why"] not in self.deviations["reasons"]:
+                    problems = ["its deviation has no reason"]
+                elif not check(world, resp, of_rqlite, seconds):
+                    problems = ["it is listed as a deviation, but equals the answer of rqlite"]
             if resp is not None:
                 self.save(world, step, resp)
             self.count(where, problems, time.monotonic() - started, resp)
@@ -769,6 +797,31 @@ class Runner:
             self.count(where, [str(e)], time.monotonic() - started, resp)
         except Exception as e:                                      # a broken case must not stop the run
             self.count(where, ["%s: %s" % (type(e).__name__, e)], time.monotonic() - started, resp)
+
+    @staticmethod
+    def deviation(world, resp, exp):
+        """The status and the body of this answer, with the matchers of `exp` if they still fit."""
+        notes = []
+        try:
+            new = record(world, resp, {k: v for k, v in exp.items() if k != "headers"}, notes)
+        except ValueError:
+            notes = ["the body is of another kind"]
+        if notes:
+            new = record(world, resp, {}, [])
+        del new["headers"]
+        return new
+
+    def write_deviations(self):
+        steps = self.deviations["steps"]
+        for where, answers in self.answers.items():
+            why = steps.pop(where, {}).get("why", "")
+            if len(answers) == 2 and answers["default"] == answers["lenient"]:
+                answers = {"both": answers["default"]}
+            if answers:
+                steps[where] = {"why": why, **answers}
+        self.deviations["steps"] = dict(sorted(steps.items()))
+        with open(DEVIATIONS, "w", encoding="utf-8") as f:
+            f.write(pretty(self.deviations) + "\n")
 
     def save(self, world, step, resp):
         for name, src in step.get("save", {}).items():
@@ -867,6 +920,8 @@ def main():
     ap.add_argument("--cases", default=os.path.join(HERE, "cases"), metavar="DIR", help="case directory (default: cases/ beside this file)")
     ap.add_argument("--only", metavar="REGEX", help="only groups whose topic/group name matches")
     ap.add_argument("--record", action="store_true", help="write the answers of this server into the case files")
+    ap.add_argument("--mode", choices=MODES, help="only with the defaults, or only with -strict-requests=false (default: both)")
+    ap.add_argument("--record-deviations", action="store_true", help="write the answers that differ into deviations.json")
     ap.add_argument("--base-flags", metavar="FLAGS", help="flags given to every node instead of the short election timeouts")
     ap.add_argument("--jobs", type=int, default=4, metavar="N", help="server processes at work at the same time (default 4)")
     ap.add_argument("--start-timeout", type=float, default=20, metavar="S", help="seconds a node may take until /readyz is 200 (default 20)")
@@ -874,6 +929,8 @@ def main():
     ap.add_argument("-v", "--verbose", action="store_true", help="print every step, and the answer of a failing one")
     opts = ap.parse_args()
     opts.server = os.path.abspath(opts.server)
+    modes = [opts.mode] if opts.mode else ["default"] if opts.record else list(MODES)
+    opts.mode = modes[0]
     started = time.monotonic()
     runner = Runner(opts)
     try:
@@ -886,7 +943,11 @@ def main():
     except StartError as e:
         print("conformance: the server did not start: %s" % e, file=sys.stderr)
         return 2
-    groups = runner.run(files)
+    groups = 0
+    for opts.mode in modes:
+        groups += runner.run(files)
+    if opts.record_deviations:
+        runner.write_deviations()
     if opts.record:
         for topic, folder, doc in files:
             with open(os.path.join(folder, topic + ".json"), "w", encoding="utf-8") as f:

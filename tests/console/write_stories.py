@@ -93,23 +93,21 @@ def open_table(page: Page, node: Node, address: str) -> None:
 @story
 def stop_cancels_a_write_and_says_what_stays(page: Page, node: Node) -> None:
     delete, insert, results = f"DELETE FROM pets WHERE {ENDLESS}", "INSERT INTO pets VALUES ('d')", page.locator(".results")
-    nothing, one = "Cancelled. Nothing was changed.", "Cancelled, but 1 earlier write was already committed."
-    for sql, is_together, outcome, left in (
-        (delete, False, nothing, "abc"),
-        (f"UPDATE pets SET name = 'x' WHERE {ENDLESS}", False, nothing, "abc"),
-        (f"{insert}; {delete}", True, nothing, "abc"),
-        (f"BEGIN; {insert}; {delete}; COMMIT", False, nothing, "abc"),
-        (f"SAVEPOINT a; SAVEPOINT b; {insert}; RELEASE b; {delete}; RELEASE a", False, nothing, "abc"),
-        (f"{insert}; {delete}; {insert}", False, one, "abcd"),
-        (f"BEGIN; {insert}; COMMIT; BEGIN; {insert}; {delete}; COMMIT", False, one, "abcdd"),
+    nothing = "Cancelled. Nothing was changed."
+    for sql in (
+        delete,
+        f"UPDATE pets SET name = 'x' WHERE {ENDLESS}",
+        f"{insert}; {delete}; {insert}",
+        f"BEGIN; {insert}; {delete}; COMMIT",
+        f"SAVEPOINT a; SAVEPOINT b; {insert}; RELEASE b; {delete}; RELEASE a",
+        f"BEGIN; {insert}; COMMIT; BEGIN; {insert}; {delete}; COMMIT",
     ):
-        page.get_by_label("all or nothing").set_checked(is_together)
         start(page, node, sql)
         press(page, "Stop")
-        expect(results.locator(".remark")).to_have_text(outcome)
-        expect(results.get_by_text("1 row changed")).to_have_count(int(outcome == one))
-        expect(results.get_by_text("ferrolite undo")).to_have_count(int(outcome == one))
-        assert pets(node) == left, sql
+        expect(results.locator(".remark")).to_have_text(nothing)
+        expect(results.get_by_text("1 row changed")).to_have_count(0)
+        expect(results.get_by_text("ferrolite undo")).to_have_count(0)
+        assert pets(node) == "abc", sql
     start(page, node, f"SELECT {ENDLESS}", "reading")
     press(page, "Stop")
     expect(results).to_have_text(nothing)
@@ -117,18 +115,19 @@ def stop_cancels_a_write_and_says_what_stays(page: Page, node: Node) -> None:
 
 
 @story
-def an_error_in_a_transaction_keeps_nothing_of_it(page: Page, node: Node) -> None:
+def an_error_keeps_nothing_of_its_run(page: Page, node: Node) -> None:
     a, b, c = (f"INSERT INTO pets VALUES ('{name}')" for name in "abc")
     bad, results = "INTO customers (id) VALUES (1)", page.locator(".results:not([aria-busy])")
     for sql, left, shown in (
+        (f"{a}; INSERT {bad}; {b}", "", "UNIQUE"),
         (f"BEGIN; {a}; INSERT {bad}; {b}; COMMIT;", "", "UNIQUE"),
-        (f"{a}; begin; {b}; SELEC; {b}; end; BEGIN; {c} -- last\n; COMMIT", "ac", "syntax error"),
-        (f"BEGIN; {a}; INSERT OR ROLLBACK {bad}; {b}; COMMIT; {c}", "c", "UNIQUE"),
-        (f"SAVEPOINT s; SAVEPOINT t; {a}; RELEASE t; SELECT nope; RELEASE s; {b}", "b", "no such column"),
-        (f"BEGIN; PRAGMA defer_foreign_keys = 1; {a}; INSERT INTO reviews VALUES (9); COMMIT; {b}", "b", "FOREIGN KEY"),
+        (f"{a}; begin; {b}; SELEC; {b}; end; BEGIN; {c} -- last\n; COMMIT", "", "syntax error"),
+        (f"BEGIN; {a}; INSERT OR ROLLBACK {bad}; {b}; COMMIT; {c}", "", "UNIQUE"),
+        (f"SAVEPOINT s; SAVEPOINT t; {a}; RELEASE t; SELECT nope; RELEASE s; {b}", "", "no such column"),
+        (f"BEGIN; PRAGMA defer_foreign_keys = 1; {a}; INSERT INTO reviews VALUES (9); COMMIT; {b}", "", "FOREIGN KEY"),
         (f"BEGIN; {a}; SAVEPOINT s; {b} RETURNING 6 * 700; ROLLBACK TO s; CREATE TABLE x (y); COMMIT", "a", "4200"),
         (f"PRAGMA foreign_keys = 0; BEGIN; {a}; SELECT 6 * 800; PRAGMA foreign_keys = 1; COMMIT", "a", "4800"),
-        ("BEGIN; PRAGMA user_version = 4; SELECT nope; COMMIT", "", "not run"),
+        ("BEGIN; PRAGMA user_version = 4; SELECT nope; COMMIT", "", "rolled back"),
         (f"{a}; CREATE INDEX i ON x (y); ALTER TABLE x ADD z", "a", "Done"),
     ):
         node.execute(["DELETE FROM pets"])

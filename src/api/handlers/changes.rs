@@ -311,8 +311,8 @@ struct LiveQuery {
 }
 
 impl LiveQuery {
-    fn of(call: ApiCall, follower: Follower, sql: String) -> LiveQuery {
-        let request = to_request(&call, vec![Statement { sql, parameters: Vec::new() }]);
+    fn of(mut call: ApiCall, follower: Follower, sql: String) -> LiveQuery {
+        let request = to_request(&mut call, vec![Statement { sql, parameters: Vec::new() }]);
         // Every node responds from its own replica.
         let purpose = ReadPurpose::default();
         let options =

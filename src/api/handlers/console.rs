@@ -43,7 +43,6 @@ const MODULES: &[(&str, &str)] = modules![
     "api",
     "app",
     "backups",
-    "blocks",
     "builds",
     "cell",
     "chart",

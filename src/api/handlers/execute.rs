@@ -1,16 +1,18 @@
 //! `POST /db/execute`: passes writes to the backend, which commits them through the Raft log and
 //! calls back with the results. With the parameter `queue`, they are buffered and batched instead.
 
-use super::{json_or_plain_statements, json_statements, to_marked, to_write};
+use super::{json_or_plain_statements, json_statements, to_request};
 use crate::engine::Response;
 use crate::front::ApiCall;
 use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::statements::BodyError;
 use crate::{errors, explain, results, statements};
+use ferrolite_base::command::{Statement, StatementResult, strict};
 use ferrolite_base::telemetry::vars;
-use ferrolite_replica::coordinator::{Error, ReadPurpose};
-use ferrolite_sql::json::{ResponseTail, empty_response};
+use ferrolite_replica::coordinator::queue::Receipt;
+use ferrolite_replica::coordinator::{Backend, Error, ReadPurpose};
+use ferrolite_sql::json::ResponseTail;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     if call.params.has(Flag::Queue) {
@@ -21,21 +23,12 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Err(response) => return reply.send(response),
     };
     vars::http::EXECUTE_STMTS_RX.add(statements.len() as u64);
-    let request = to_write(&call, statements);
+    let request = to_request(&mut call, statements);
     // A user whose roles allow no write is served as a reader, and adds nothing to the log.
     if call.api.access.may_only_read(&call.caller) {
         return super::query::read(call, reply, request, ReadPurpose::Request);
     }
-    let options = match super::write_options(&call) {
-        Ok(options) => options,
-        Err(response) => return reply.send(response),
-    };
-    let backend = call.api.backend.clone();
-    let done = match results::admit_write(&call, &request, &["returning"]) {
-        Ok(slot) => results::when_written(call, reply, slot),
-        Err(response) => return reply.send(response),
-    };
-    backend.execute(request, &options, done);
+    super::write(call, reply, request, &["returning"], <dyn Backend>::execute);
 }
 
 /// Adds a write to the queue. It is acknowledged when it is in the queue, which is only in memory.
@@ -67,19 +60,22 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
     if wait {
         vars::http::QUEUED_EXECUTIONS_WAIT.add(1);
     }
-    let statements = to_marked(&call, statements).statements;
+    let mut request = to_request(&mut call, statements);
+    if let Err(response) = super::check_strings(&call, &request.statements) {
+        return reply.send(response);
+    }
+    if call.params.is_atomic() || request.transaction {
+        strict::mark(&mut request, false);
+    }
     let timeout = call.params.timeout;
     let caller = call.caller.clone();
     let done = Box::new(move |outcome| reply.send_with(move || queued(&call, outcome)));
-    queue.enqueue(caller, statements, wait, timeout, done);
+    queue.enqueue(caller, request.statements, wait, timeout, done);
 }
 
 /// Reads the statements of a queued write. An empty list is valid only with `wait`: the client then
 /// waits for all writes that are in the queue already.
-fn queued_statements(
-    call: &mut ApiCall,
-    wait: bool,
-) -> Result<Vec<ferrolite_base::command::Statement>, Response> {
+fn queued_statements(call: &mut ApiCall, wait: bool) -> Result<Vec<Statement>, Response> {
     if !wait {
         return json_statements(call);
     }
@@ -90,16 +86,17 @@ fn queued_statements(
     }
 }
 
-fn queued(call: &ApiCall, outcome: Result<u64, Error>) -> Response {
+fn queued(call: &ApiCall, outcome: Result<Receipt, Error>) -> Response {
     match outcome {
-        Ok(sequence_number) => {
-            let sequence_number = i64::try_from(sequence_number).unwrap_or(i64::MAX);
+        Ok(Receipt { sequence, results }) => {
+            let is_undone = results.iter().all(StatementResult::is_error);
             let tail = ResponseTail {
+                error: strict::cause(&results).filter(|_| is_undone),
                 time: call.time(),
-                sequence_number: Some(sequence_number),
+                sequence_number: Some(i64::try_from(sequence).unwrap_or(i64::MAX)),
                 ..ResponseTail::default()
             };
-            reply::json(empty_response(&tail, call.params.has(Flag::Pretty)))
+            results::list(call, &results, &tail)
         }
         Err(error) => {
             if error == Error::QueueWaitTimeout {

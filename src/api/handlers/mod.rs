@@ -35,17 +35,18 @@ use crate::engine::{BODY_START_BYTES, Body, Response};
 use crate::explain;
 use crate::front::ApiCall;
 use crate::params::Flag;
-use crate::reply;
+use crate::reply::{self, ApiReply};
 use crate::router;
 use crate::statements::{self, BodyError};
-use crate::streams;
-use ferrolite_base::command::{Request, Statement, request_id, strict};
+use crate::{errors, results, streams};
+use ferrolite_base::command::{Request, Statement, request_id};
 use ferrolite_base::sys::{admission, budget};
 use ferrolite_base::text::script;
 use ferrolite_import::dump_refusal;
 use ferrolite_replica::coordinator::write::strict::make_strict;
 use ferrolite_replica::coordinator::{
-    AdminOptions, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions, unpacked_start,
+    AdminOptions, Backend, Error, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions,
+    WriteDone, unpacked_start,
 };
 use std::io::{self, Seek};
 use std::os::unix::fs::FileExt;
@@ -70,7 +71,8 @@ fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Respon
     }
     let mut body = body(call)?;
     script::normalize_line_ends(&mut body);
-    statements::plain_statement(body).map(|statement| vec![statement]).map_err(bad_body)
+    let statement = statements::plain_statement(body).map_err(bad_body)?;
+    Ok(Vec::from_iter(Some(statement).filter(|it| !it.sql.is_empty())))
 }
 
 fn is_plain_text(call: &ApiCall) -> bool {
@@ -211,31 +213,42 @@ fn admin_options(call: &ApiCall) -> AdminOptions {
     }
 }
 
-/// As [`to_request`], for statements that may write.
-fn to_write(call: &ApiCall, statements: Vec<Statement>) -> Request {
-    let mut request = to_request(call, statements);
-    if call.params.is_strict {
-        make_strict(&mut request);
-    }
-    request
-}
-
-/// As [`to_request`], for statements that need no transaction of their own.
-fn to_marked(call: &ApiCall, statements: Vec<Statement>) -> Request {
-    let mut request = to_request(call, statements);
-    if call.params.is_strict {
-        strict::mark(&mut request, false);
-    }
-    request
-}
-
-/// The request for the node. Empty statements are removed, because they have no result.
-fn to_request(call: &ApiCall, mut statements: Vec<Statement>) -> Request {
-    statements.retain(|statement| !statement.sql.is_empty());
+/// The request for the node.
+fn to_request(call: &mut ApiCall, mut statements: Vec<Statement>) -> Request {
+    statements::prepare(&mut statements, call.params.is_strict);
+    call.statements = statements.len();
     Request {
         statements,
         transaction: call.params.has(Flag::Transaction),
         qualify_columns: call.params.has(Flag::QualifyColumns),
         ..Request::default()
     }
+}
+
+/// Sends a request through the log. It may return rows if its SQL has one of `keywords`.
+fn write(
+    call: ApiCall,
+    reply: ApiReply,
+    mut request: Request,
+    keywords: &[&str],
+    send: fn(&dyn Backend, Request, &RequestOptions, WriteDone),
+) {
+    let admitted = check_strings(&call, &request.statements).and_then(|()| {
+        Ok((write_options(&call)?, results::admit_write(&call, &mut request, keywords)?))
+    });
+    let (options, slot) = match admitted {
+        Ok(admitted) => admitted,
+        Err(response) => return reply.send(response),
+    };
+    if call.params.is_atomic() {
+        make_strict(&mut request);
+    }
+    let backend = call.api.backend.clone();
+    let done = results::when_written(call, reply, &request, slot);
+    send(&*backend, request, &options, done);
+}
+
+fn check_strings(call: &ApiCall, statements: &[Statement]) -> Result<(), Response> {
+    let checked = statements::check_strings(statements, call.feature_level);
+    checked.map_err(|text| errors::data_endpoint(call, &Error::Request(text)))
 }

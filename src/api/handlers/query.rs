@@ -1,7 +1,7 @@
 //! `GET` and `POST /db/query`: reads at the chosen consistency level, on a read-only connection.
 //! The backend grants a *permit* once this replica is current enough for that level.
 
-use super::{json_or_plain_statements, read_options, to_marked};
+use super::{json_or_plain_statements, read_options, to_request};
 use crate::front::ApiCall;
 use crate::params::Flag;
 use crate::reply::ApiReply;
@@ -12,8 +12,7 @@ use ferrolite_replica::coordinator::{ReadPurpose, RequestOptions};
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = if call.request.method == "GET" {
-        let sql = call.params.q.take().unwrap_or_default();
-        vec![Statement { sql, parameters: Vec::new() }]
+        Vec::from_iter(call.params.q.take().map(|sql| Statement { sql, parameters: Vec::new() }))
     } else {
         match json_or_plain_statements(&mut call) {
             Ok(statements) => statements,
@@ -21,7 +20,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         }
     };
     vars::http::QUERY_STMTS_RX.add(statements.len() as u64);
-    let request = to_marked(&call, statements);
+    let request = to_request(&mut call, statements);
     read(call, reply, request, ReadPurpose::Query);
 }
 

@@ -1,12 +1,12 @@
 //! `POST /db/request`: reads and writes in one request. If there are only reads, it is handled like
 //! a query, except at level `strong`. Otherwise all of it goes through the Raft log.
 
-use super::{json_statements, query, to_write};
+use super::{json_statements, query, to_request};
+use crate::errors;
 use crate::front::ApiCall;
 use crate::reply::ApiReply;
-use crate::{errors, results};
 use ferrolite_base::telemetry::vars;
-use ferrolite_replica::coordinator::{Consistency, ReadPurpose};
+use ferrolite_replica::coordinator::{Backend, Consistency, ReadPurpose};
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = match json_statements(&mut call) {
@@ -14,26 +14,17 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Err(response) => return reply.send(response),
     };
     vars::http::REQUEST_STMTS_RX.add(statements.len() as u64);
-    let request = to_write(&call, statements);
+    let request = to_request(&mut call, statements);
     // A user whose roles allow no write is served as a reader, and adds nothing to the log.
     if call.api.access.may_only_read(&call.caller) {
         return query::read(call, reply, request, ReadPurpose::Request);
     }
-    let backend = call.api.backend.clone();
     if call.params.level != Consistency::Strong {
-        match backend.only_reads(&request) {
+        match call.api.backend.only_reads(&request) {
             Ok(true) => return query::read(call, reply, request, ReadPurpose::Request),
             Ok(false) => {}
             Err(error) => return reply.send(errors::data_endpoint(&call, &error)),
         }
     }
-    let options = match super::write_options(&call) {
-        Ok(options) => options,
-        Err(response) => return reply.send(response),
-    };
-    let done = match results::admit_write(&call, &request, &["returning", "select"]) {
-        Ok(slot) => results::when_written(call, reply, slot),
-        Err(response) => return reply.send(response),
-    };
-    backend.request(request, &options, done);
+    super::write(call, reply, request, &["returning", "select"], <dyn Backend>::request);
 }

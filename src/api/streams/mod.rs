@@ -8,6 +8,7 @@
 //!
 //! No worker waits for the log, for the write lock or for another node: see [`when_done`].
 
+mod atomic;
 mod hrana;
 mod parts;
 mod registry;
@@ -147,7 +148,9 @@ impl Streams {
         let key =
             key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
         let ApiCall { request, params, caller, turn: permit, .. } = call;
-        let asked = StreamRequest { path, query: request.query, params, caller, key, body };
+        let query =
+            if params.is_strict { request.query } else { request.query + "&" + relay::LENIENT };
+        let asked = StreamRequest { path, query, params, caller, key, body };
         self.serve(asked, ReplyTo::Client(reply, permit));
     }
 

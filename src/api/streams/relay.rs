@@ -22,7 +22,7 @@ use super::registry::Owner;
 use super::ticket::{Kind, StreamId, Ticket};
 use super::{ReplyTo, StreamRequest, Streams, parts};
 use crate::engine::{Response, ResponseBody};
-use crate::params::Params;
+use crate::params::{self, Params};
 use crate::{headers, reply, router};
 use ferrolite_base::auth::Credentials;
 use ferrolite_transport::net::{AnswerSender, CallAnswer, CallError};
@@ -31,6 +31,9 @@ use std::time::Duration;
 
 /// Marks the second form of a request or response. No path or status begins with this byte.
 const VOUCHED: u8 = b'@';
+
+/// The query of a request that is not strict ends with this switch.
+pub(super) const LENIENT: &str = "lenient";
 
 /// Why the holder has not served a request.
 pub(super) enum RelayError {
@@ -204,7 +207,9 @@ fn encode(asked: &StreamRequest) -> Vec<u8> {
 fn decode(caller: Credentials, bytes: Vec<u8>) -> Option<StreamRequest> {
     let ([path, query, key], body) = split(bytes)?;
     let key = (!key.is_empty()).then(|| key.replace('\r', "\n").into_bytes().into());
-    Some(StreamRequest { path, params: Params::parse(&query).ok()?, query, caller, key, body })
+    let mut params = Params::parse(&query).ok()?;
+    params.is_strict = !params::is_on(&query, LENIENT);
+    Some(StreamRequest { path, params, query, caller, key, body })
 }
 
 fn response(bytes: Vec<u8>) -> Option<Response> {

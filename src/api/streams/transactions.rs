@@ -8,6 +8,7 @@
 //! These are paths of their own and not a parameter of `/db/execute`, which an older node would
 //! ignore: it would commit the statement at once.
 
+use super::atomic::{self, Brackets, Plan, in_transaction};
 use super::hrana::SqlStore;
 use super::registry::{Lease, Refusal, Stream};
 use super::relay::RelayError;
@@ -19,17 +20,26 @@ use crate::params::{self, Flag};
 use crate::{headers, reply, router, statements};
 use ferrolite_base::command::request_id::{MARK_SHORT, commit_key};
 use ferrolite_base::command::{
-    Code, Condition, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
+    Code, Condition, SessionState, SqlError, Statement, StatementResult, Step, StepResult, StepRows,
 };
 use ferrolite_base::sys::random;
 use ferrolite_base::text::script;
 use ferrolite_replica::coordinator::{Answer, RequestOptions, Session, split_statements};
 use ferrolite_sql::json::{self, EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_sql::language::tokens;
 use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::{PragmaSetting, PragmaSettings};
+use ferrolite_sql::session::kind::{self, Control};
 use ferrolite_transport::net::CallError;
 use std::sync::Arc;
 use std::time::Instant;
+
+/// An error undoes its request, and leaves the transaction open.
+const SAVEPOINT: Brackets = Brackets {
+    open: "SAVEPOINT ferrolite_request",
+    close: "RELEASE ferrolite_request",
+    undo: &["ROLLBACK TO ferrolite_request", "RELEASE ferrolite_request"],
+};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -46,6 +56,10 @@ struct Exchange {
     verb: Verb,
     ticket: Ticket,
     started: Instant,
+    /// `None`: the statements are independent.
+    plan: Option<Plan>,
+    /// For each string of the request, whether it has no statement, and so no step.
+    empty: Vec<bool>,
 }
 
 /// Converts an SQL script (`text/plain`) into a JSON list of statements.
@@ -69,7 +83,15 @@ pub(super) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: Repl
         Err(response) => return reply_to.send(response),
     };
     let started = Instant::now();
-    let exchange = Exchange { streams: Arc::clone(streams), asked, verb, ticket, started };
+    let mut exchange = Exchange {
+        streams: Arc::clone(streams),
+        asked,
+        verb,
+        ticket,
+        started,
+        plan: None,
+        empty: Vec::new(),
+    };
     let steps = match exchange.steps() {
         Ok(steps) => steps,
         Err(response) => return reply_to.send(response),
@@ -125,10 +147,15 @@ fn target(streams: &Streams, asked: &StreamRequest) -> Result<(Verb, Ticket), Re
 }
 
 impl Exchange {
-    fn steps(&self) -> Result<Vec<Step>, Response> {
+    fn steps(&mut self) -> Result<Vec<Step>, Response> {
         let refusal = |error| explain::bad_list(bad_request(error), &self.asked.body);
         let mut statements = self.asked.statements().map_err(refusal)?;
-        statements.retain(|statement| !statement.sql.is_empty());
+        statements::prepare(&mut statements, self.asked.params.is_strict);
+        let is_empty = |it: &Statement| it.parameters.is_empty() && !tokens::has_statement(&it.sql);
+        self.empty = statements.iter().map(is_empty).collect();
+        statements.retain(|it| !is_empty(it));
+        let level = self.streams.coordinator.replica.level();
+        statements::check_strings(&statements, level).map_err(bad_request)?;
         let first = match self.verb {
             Verb::Commit | Verb::Rollback if !statements.is_empty() => {
                 let text = "commit and rollback take no statements: send them before";
@@ -139,13 +166,13 @@ impl Exchange {
             Verb::Commit => Some("COMMIT"),
             Verb::Rollback => Some("ROLLBACK"),
         };
-        let first = first.map(|sql| Statement { sql: sql.to_owned(), parameters: Vec::new() });
-        // A statement can end the transaction. Those after it must not run on their own.
-        let guarded = statements.into_iter().map(|statement| Step {
-            condition: Some(Condition::Not(Box::new(Condition::IsAutocommit))),
-            statement,
-        });
-        Ok(first.map(Step::new).into_iter().chain(guarded).collect())
+        let mut steps = Vec::from_iter(first.map(atomic::own).map(Step::new));
+        if self.asked.params.is_atomic() {
+            self.plan = Some(append_atomic(&mut steps, statements));
+        } else {
+            append_independent(&mut steps, statements);
+        }
+        Ok(steps)
     }
 
     /// The request's options, always with an idempotency key, so that any commit can be retried.
@@ -229,6 +256,15 @@ impl Exchange {
                 return failure(503, Code::LIMIT.name(), &full.text());
             }
         }
+        let mut results = match &self.plan {
+            Some(plan) => plan.results(results.collect()).into_iter(),
+            None => results,
+        };
+        let result = |is_empty: &bool| match is_empty {
+            true => Some(Ok(StepRows::default())),
+            false => results.next().flatten(),
+        };
+        let results = self.empty.iter().map(result);
         self.results_response(results, raft_index.map_or(0, |index| index.0), is_open)
     }
 
@@ -250,7 +286,7 @@ impl Exchange {
             bytes_max: self.streams.result_bytes_max,
         });
         for result in results {
-            encoder.push(&statement_result(result, time.unwrap_or_default()));
+            encoder.push(&statement_result(result, time.unwrap_or_default(), is_open));
         }
         let mut body =
             encoder.finish(&ResponseTail { time, raft_index, ..ResponseTail::default() });
@@ -261,6 +297,41 @@ impl Exchange {
             body.push(b'}');
         }
         reply::json(if params.has(Flag::Pretty) { json::indent(&body) } else { body })
+    }
+}
+
+// A statement can end the transaction. Those after it must not run on their own, so each of these
+// two functions gives all steps the condition that it is open.
+
+/// The statements end at an error, except for ROLLBACK. Those before the first one that controls
+/// the transaction are undone then.
+fn append_atomic(steps: &mut Vec<Step>, statements: Vec<Statement>) -> Plan {
+    let kinds = statements.iter().map(|it| kind::Kind::of(&it.sql));
+    let kinds = Vec::from_iter(kinds.take_while(|it| !matches!(it, kind::Kind::Control(_))));
+    let has_undo = kinds.iter().rev().skip(1).any(kind::Kind::writes);
+    let inside = if has_undo { 0..kinds.len() } else { 0..0 };
+    Plan::append(steps, statements, inside, &SAVEPOINT, |statement, before| {
+        let is_rollback =
+            || kind::Kind::of(&statement.sql) == kind::Kind::Control(Control::Rollback);
+        Some(match before.filter(|_| !is_rollback()) {
+            Some(before) => Condition::And(vec![Condition::Ok(before), in_transaction()]),
+            None => in_transaction(),
+        })
+    })
+}
+
+/// The statements go on after an error, except for COMMIT.
+fn append_independent(steps: &mut Vec<Step>, statements: Vec<Statement>) {
+    let mut unchecked = 0;
+    for statement in statements {
+        let mut condition = in_transaction();
+        if kind::Kind::of(&statement.sql) == kind::Kind::Control(Control::Commit) {
+            let count = atomic::last(steps).map_or(0, |last| last + 1);
+            condition =
+                Condition::And((unchecked..count).map(Condition::Ok).chain([condition]).collect());
+            unchecked = count;
+        }
+        steps.push(Step { condition: Some(condition), statement });
     }
 }
 
@@ -293,8 +364,7 @@ fn mode(query: &str) -> Option<&str> {
 /// Whether `-transaction-mode` may override the mode. The shell sends both `overridable` and a
 /// `mode`, because an older node reads only the latter.
 fn is_overridable(query: &str) -> bool {
-    mode(query).is_none()
-        || query.split('&').any(|pair| pair.split('=').next() == Some("overridable"))
+    mode(query).is_none() || params::is_on(query, "overridable")
 }
 
 fn bad_request(why: impl ToString) -> Response {
@@ -312,7 +382,7 @@ fn begin(query: &str) -> Result<&'static str, Response> {
     }
 }
 
-fn statement_result(result: Option<StepResult>, time: f64) -> StatementResult {
+fn statement_result(result: Option<StepResult>, time: f64, is_open: bool) -> StatementResult {
     match result {
         Some(Ok(rows)) if rows.columns.is_empty() => StatementResult::Write {
             last_insert_id: rows.last_insert_rowid.unwrap_or(0),
@@ -325,8 +395,12 @@ fn statement_result(result: Option<StepResult>, time: f64) -> StatementResult {
         }
         Some(Err(error)) => StatementResult::Error { text: error.message, is_read: false },
         None => {
-            let text = "not run: the transaction has ended".to_owned();
-            StatementResult::Error { text, is_read: false }
+            let why = if is_open {
+                "an earlier statement has failed"
+            } else {
+                "the transaction has ended"
+            };
+            StatementResult::Error { text: format!("not run: {why}"), is_read: false }
         }
     }
 }
@@ -350,8 +424,7 @@ fn not_open(streams: &Streams) -> Response {
 }
 
 fn failure(status: u16, code: &str, text: &str) -> Response {
-    let mut body = b"{\"results\":[],\"error\":".to_vec();
-    json::write_string(&mut body, text.as_bytes());
-    body.extend_from_slice(format!(",\"code\":\"{code}\"}}").as_bytes());
+    let text = serde_json::Value::from(text);
+    let body = format!(r#"{{"results":[{{"error":{text}}}],"error":{text},"code":"{code}"}}"#);
     reply::body(status, headers::JSON, body)
 }

@@ -11,6 +11,7 @@
 //! - execute, request, script: flags u8 (1 transaction, 2 qualify columns, 4 queued), vm_steps_max
 //!   u64, statements len, each: sql len + UTF-8, parameters len, each: kind u8 (value kind, plus 16
 //!   when a name follows), name len + UTF-8, value
+//! - since feature level 9, with flag 8 a [`ResponseLimit`] follows the statements
 //! - values: null nothing; integer i64; real f64 bits; text and blob len + bytes
 //! - barrier, vacuum, hash: nothing; optimize: mask u32; verdict: index u64, hash 32 bytes; skip:
 //!   index u64, term u64
@@ -37,7 +38,7 @@ use super::tag::Tag;
 use super::{
     Action, Batch, Command, Commit, CommitSteps, Decision, Extensions, KeepChanges,
     LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, LoadScript, Parameter, Payload, Request, RequestId,
-    Reservation, RowidRange, Settings, Statement, StepsView, Value,
+    Reservation, ResponseLimit, RowidRange, Settings, Statement, StepsView, Value,
 };
 use byteorder::{ByteOrder, LE};
 use raft::{Entry, EntryKind, Index, LogId, Term};
@@ -49,6 +50,7 @@ const VERSION_WITHOUT_IDS: u8 = 1;
 const FLAG_TRANSACTION: u8 = 1;
 const FLAG_QUALIFY: u8 = 2;
 const FLAG_QUEUED: u8 = 4;
+const FLAG_RESPONSE_LIMIT: u8 = 8;
 
 /// The positions of time and seed in the encoded command, behind version and action.
 const TIME_RANGE: std::ops::Range<usize> = 2..10;
@@ -301,12 +303,13 @@ impl Command {
     }
 }
 
-/// As [`action_bytes`] for the request in `action`, without its step limit and its strictness.
+/// As [`action_bytes`] for the request in `action`, without its limits and its strictness.
 pub(super) fn request_bytes(action: &Action, request: &Request) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + action_bytes_guess(action));
     out.push(Tag::of(action) as u8);
     let (statements, transaction) = super::strict::as_sent(request);
-    let head = Request { statements: Vec::new(), transaction, vm_steps_max: 0, ..*request };
+    let Request { queued, qualify_columns, .. } = *request;
+    let head = Request { transaction, queued, qualify_columns, ..Request::default() };
     encode_request(&mut out, &head, statements);
     out
 }
@@ -442,10 +445,12 @@ fn encode_request(out: &mut Vec<u8>, request: &Request, statements: &[Statement]
     let transaction = if request.transaction { FLAG_TRANSACTION } else { 0 };
     let qualify = if request.qualify_columns { FLAG_QUALIFY } else { 0 };
     let queued = if request.queued { FLAG_QUEUED } else { 0 };
-    out.push(transaction | qualify | queued);
+    let limited = if request.response_limit.is_some() { FLAG_RESPONSE_LIMIT } else { 0 };
+    out.push(transaction | qualify | queued | limited);
     out.extend_from_slice(&request.vm_steps_max.to_le_bytes());
     encode_length(out, statements.len());
     statements.iter().for_each(|statement| encode_statement(out, statement));
+    request.response_limit.iter().for_each(|limit| limit.encode(out));
 }
 
 pub(super) fn encode_statement(out: &mut Vec<u8>, statement: &Statement) {
@@ -467,7 +472,7 @@ pub(super) fn encode_statement(out: &mut Vec<u8>, statement: &Statement) {
 
 fn decode_request(input: &mut Input<'_>) -> Result<Request, DecodeError> {
     let flags = input.u8()?;
-    if flags & !(FLAG_TRANSACTION | FLAG_QUALIFY | FLAG_QUEUED) != 0 {
+    if flags & !(FLAG_TRANSACTION | FLAG_QUALIFY | FLAG_QUEUED | FLAG_RESPONSE_LIMIT) != 0 {
         return Err(DecodeError::Tag(flags));
     }
     let vm_steps_max = input.u64()?;
@@ -476,8 +481,10 @@ fn decode_request(input: &mut Input<'_>) -> Result<Request, DecodeError> {
     for _ in 0..count {
         statements.push(decode_statement(input)?);
     }
+    let is_limited = flags & FLAG_RESPONSE_LIMIT != 0;
     Ok(Request {
         statements,
+        response_limit: is_limited.then(|| ResponseLimit::decode(input)).transpose()?,
         transaction: flags & FLAG_TRANSACTION != 0,
         queued: flags & FLAG_QUEUED != 0,
         qualify_columns: flags & FLAG_QUALIFY != 0,
@@ -542,8 +549,11 @@ mod tests {
             queued: true,
             qualify_columns: false,
             vm_steps_max: 12345,
+            response_limit: None,
         };
-        let other = Request { qualify_columns: true, ..Request::default() };
+        let response_limit =
+            Some(ResponseLimit { bytes_max: 7, pretty: true, ..Default::default() });
+        let other = Request { qualify_columns: true, response_limit, ..Request::default() };
         let step = |(statement, number): (&Statement, u32)| crate::command::CommitStep {
             statement: statement.clone(),
             number,

@@ -111,13 +111,14 @@ features! {
     /// The leader knows `Call::ForceRemove`.
     removes_by_force: SEVENTH,
 
-    /// Replicas check the placeholders of a strict request.
-    has_strict_requests: EIGHTH,
-
     /// The time zone is a setting.
     has_time_zone: NINTH,
     /// No idempotency key is evicted. A write that would exceed their limit is refused.
     keeps_all_keys: NINTH,
     /// The verdict of a transaction of the native API is short-lived, unless its client has a key.
     has_short_lived_verdicts: NINTH,
+    /// Replicas refuse a string such as `x'48'` beside a BLOB column, so it can be text elsewhere.
+    keeps_strings_as_text: NINTH,
+    /// A request can have a `ResponseLimit`.
+    logs_response_limits: NINTH,
 }

@@ -17,8 +17,7 @@ pub struct Column {
 pub enum StatementResult {
     /// The rows of a statement. An empty SQL string that is read has no columns.
     Rows { columns: Vec<Column>, rows: Vec<Vec<Value>>, time: f64 },
-    /// A write, or any statement sent to `/db/execute`. The numbers are those that SQLite reports
-    /// after the statement.
+    /// A write, or any statement sent to `/db/execute`. The numbers are its own, or 0.
     Write { last_insert_id: i64, rows_affected: i64, time: f64 },
     /// SQLite's error text. With `is_read`, the associative form of the response has an empty
     /// `rows`.

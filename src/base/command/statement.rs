@@ -3,7 +3,9 @@
 //! `codec` encodes it, and every node's applier runs it.
 
 use super::outbox::OutboxId;
-use super::{Batch, Commit, Extensions, Grants, LoadScript, RequestId, Settings, Value};
+use super::{
+    Batch, Commit, Extensions, Grants, LoadScript, RequestId, ResponseLimit, Settings, Value,
+};
 use raft::{Index, LogId};
 use std::sync::Arc;
 
@@ -17,6 +19,16 @@ pub struct Parameter {
 }
 
 impl Parameter {
+    /// The bytes of a string such as `x'48'`, which rqlite takes for a BLOB.
+    pub fn as_blob_literal(&self) -> Option<Vec<u8>> {
+        match &self.value {
+            Value::Text(text) if memchr::memchr(b'\'', text).is_some() => {
+                crate::text::blob_literal(str::from_utf8(text).ok()?)
+            }
+            _ => None,
+        }
+    }
+
     /// The memory of one copy. The allocator takes at least 32 bytes for a block.
     pub fn memory_bytes(&self) -> usize {
         let block = |bytes: usize| if bytes == 0 { 0 } else { (bytes + 16).max(32) };
@@ -56,6 +68,8 @@ pub struct Request {
     /// client's `db_timeout` is converted into this number before the entry is proposed, so that
     /// every node stops at the same step.
     pub vm_steps_max: u64,
+    /// A write whose rows exceed it fails.
+    pub response_limit: Option<ResponseLimit>,
 }
 
 impl Request {

@@ -1,13 +1,17 @@
-//! How a [`Request`] says that it is *strict* (`-strict-requests`). Its first statement is then a
-//! *mark*: an empty SQL string, which no client can send, with one parameter.
+//! How a [`Request`] says that it is *strict* (`-strict-requests`), and what its client gets after
+//! a rollback. Its first statement is a *mark*: an empty SQL string, which no client can send, with
+//! one parameter.
 //!
-//! Every release skips an empty string, so a mark may enter the log at any feature level. From
-//! level 8 on, it makes a placeholder without a value an error. Its value says whether the node has
+//! Every release skips an empty string, so a mark may enter the log at any feature level. At
+//! level 8, it makes a placeholder without a value an error. Its value says whether the node has
 //! set `transaction`, so that a retry is recognised on a node with another setting.
 
-use super::{Parameter, Request, Statement, Value};
+use super::{Parameter, Request, Statement, StatementResult, Value};
 
 const NAME: &str = "strict";
+const NOT_STORED: &str = "not stored, because another statement failed: ";
+/// A request may have 250,000 statements, and each quotes the cause.
+const CAUSE_CHARS_MAX: usize = 160;
 
 /// Makes the request strict, and with `as_transaction` one transaction.
 pub fn mark(request: &mut Request, as_transaction: bool) {
@@ -19,6 +23,39 @@ pub fn mark(request: &mut Request, as_transaction: bool) {
 
 pub fn is_marked(statements: &[Statement]) -> bool {
     value_of_mark(statements).is_some()
+}
+
+/// Whether the request is a transaction although its client has not asked for one.
+pub fn has_added_transaction(request: &Request) -> bool {
+    value_of_mark(&request.statements) == Some(1)
+}
+
+/// The error of a statement that is undone or skipped because another one has failed.
+pub fn not_stored(cause: &str) -> String {
+    format!("{NOT_STORED}{cause:.CAUSE_CHARS_MAX$}")
+}
+
+/// Whether an error comes from [`not_stored`].
+pub fn is_consequence(error: &str) -> bool {
+    error.starts_with(NOT_STORED)
+}
+
+/// The first error that is not the consequence of another.
+pub fn cause(results: &[StatementResult]) -> Option<&str> {
+    results.iter().find_map(|result| match result {
+        StatementResult::Error { text, .. } if !is_consequence(text) => Some(&**text),
+        _ => None,
+    })
+}
+
+/// The results of a transaction end at its first error. This gives each of its `count` statements
+/// an error then, because most clients take any other result for a stored write.
+pub fn fail_all(results: &mut Vec<StatementResult>, count: usize) {
+    let Some(StatementResult::Error { text, .. }) = results.last() else { return };
+    let other = StatementResult::Error { text: not_stored(text), is_read: false };
+    let failed = results.len() - 1;
+    results[..failed].fill(other.clone());
+    results.resize(count.max(failed + 1), other);
 }
 
 /// The statements and `transaction`, as the client has sent them.

@@ -367,9 +367,9 @@ pub const ROWS: &[Row] = &[
     ours("slow-ms", Uint(0), Sqlite,
         "Log statements that run at least this many milliseconds, with their query plan but without literals or parameter values; 0 turns this off.")
         .takes(MILLISECONDS),
-    ours("strict-requests", Bool(false), Http,
-        "Roll back a request to /db/execute or /db/request on any error, as with ?transaction. There and on /db/query, a placeholder \
-        without a value, an unknown URL parameter and an unknown level are errors. The flag of the node that receives a request applies."),
+    ours("strict-requests", Bool(true), Http,
+        "Make each request atomic, and refuse unknown URL parameters. With false, as in rqlite, the statements of a request are independent, \
+        a string such as x'48' is a BLOB, and associative drops a column whose name repeats. The flag of the node that receives a request applies."),
     ours("time-zone", Text(""), Sqlite,
         "Time zone of SQLite's modifiers localtime and utc: a name such as Europe/Berlin, a zone file or a POSIX string. It changes when all nodes \
         run with the new value. Empty: the cluster keeps its zone, and a new one takes that of its first leader.").takes("ZONE"),

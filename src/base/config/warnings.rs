@@ -8,9 +8,6 @@ use crate::text::lint::is_padded;
 
 const LOG_LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "OFF"];
 
-pub const TEXT_UNCHECKED: &str =
-    "-strict-requests: the placeholders of writes go unchecked below feature level 8";
-
 /// One warning for each likely mistake.
 pub fn find(raw: &RawFlags) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -31,9 +28,6 @@ pub fn find(raw: &RawFlags) -> Vec<String> {
         if flags::find(name).is_some_and(|at| raw.is_changed(&FLAGS[at])) && !is_set(needs) {
             warnings.push(format!("-{name} has no effect without -{needs}"));
         }
-    }
-    if raw.bool("strict-requests") && (1..8).contains(&raw.uint("feature-level-max")) {
-        warnings.push(TEXT_UNCHECKED.to_owned());
     }
     let level = raw.text("raft-log-level");
     if !LOG_LEVELS.iter().any(|known| known.eq_ignore_ascii_case(level)) {

@@ -396,8 +396,6 @@ impl Nodes {
             client = &own_client;
         }
         let mut request = client.request(call.method, url).attempts(1);
-        // Scripts go on after an error as in SQLite, even under `-strict-requests`.
-        request = request.header("x-ferrolite-lenient", "1");
         request = request.answer_bytes_max(u64::MAX).timeout(call.timeout.unwrap_or(self.timeout));
         if let Some((name, password)) = &self.user {
             request = request.basic(name, password);

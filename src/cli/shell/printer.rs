@@ -4,6 +4,7 @@ use super::format::{Format, Style};
 use super::output::Output;
 use super::results::{Done, Results, Value};
 use super::session::Flavor;
+use ferrolite_base::command::strict;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_sql::language::tokens::begins_with;
 use std::io::{self, Write};
@@ -101,7 +102,8 @@ impl Results for Printer<'_> {
     fn end(&mut self, mut done: Done) -> io::Result<()> {
         // Of the statements that the shell has added, only errors are shown.
         if std::mem::take(&mut self.is_at_prelude) || self.at == self.statements.len() {
-            self.error = self.error.take().or(done.error.map(|error| (self.at, error)));
+            let own = done.error.filter(|error| !strict::is_consequence(error));
+            self.error = self.error.take().or(own.map(|error| (self.at, error)));
             return Ok(());
         }
         if let Some(mut format) = self.format.take() {

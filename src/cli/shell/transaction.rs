@@ -60,7 +60,7 @@ impl Transaction {
     /// Like `send`, but returns the response whatever its HTTP status is.
     pub fn ask(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer> {
         let _in_use = self.in_use.lock();
-        nodes.ask(&Call::once(format!("{}?{options}", self.path), json))
+        nodes.ask(&Call::once(format!("{}?keep_going&{options}", self.path), json))
     }
 
     pub fn commit(self, nodes: &mut Nodes) -> Result<()> {
@@ -93,7 +93,7 @@ pub fn rehearse(
     options: &str,
     pragmas: &Pragmas,
 ) -> Result<Answer> {
-    let path = format!("{PATH}?mode=deferred&{options}{}", pragmas.parameters());
+    let path = format!("{PATH}?mode=deferred&keep_going&{options}{}", pragmas.parameters());
     nodes.ask(&Call::once(path, json(&[texts, &["ROLLBACK"]].concat())))
 }
 

@@ -27,7 +27,7 @@ use crate::own_table::record::{self, EntryProgress};
 use crate::own_table::settings;
 use crate::session::kind::{self, Determinism};
 use ferrolite_base::command::{
-    Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, codec, time,
+    Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, codec, strict, time,
 };
 use raft::LogId;
 
@@ -221,6 +221,12 @@ impl Entry<'_> {
         }
         if matches!(command.action, Action::LoadScript(_)) && outcome.request_error.is_some() {
             return Ok(true);
+        }
+        if self.db.rules.releases_key_after_rollback
+            && command.action.request().is_some_and(strict::has_added_transaction)
+        {
+            let is_undone = outcome.results.last().is_some_and(StatementResult::is_error);
+            return Ok(is_undone || outcome.request_error.is_some());
         }
         let has_failed = !outcome.results.is_empty() || lost == Lost::Errors;
         if lost == Lost::Results

@@ -96,6 +96,17 @@ pub(crate) struct Rules {
     pub checks_placeholders: bool,
     /// A load may insert children before their parents (`request::postponed_keys`).
     pub postpones_keys: bool,
+
+    /// Placeholders and positional values must match, in every request (`bind::Checks::All`).
+    pub binds_exactly: bool,
+    /// `last_insert_id` and `rows_affected` never repeat those of an earlier statement.
+    pub has_own_counters: bool,
+    /// Any error ends the transaction that its request has begun, so no COMMIT keeps a part.
+    pub errors_end_transactions: bool,
+    /// A strict request that was rolled back leaves its idempotency key unused.
+    pub releases_key_after_rollback: bool,
+    /// A request may have a `ResponseLimit`, so its progress records how much of that is used.
+    pub limits_responses: bool,
 }
 
 impl Rules {
@@ -105,6 +116,7 @@ impl Rules {
         let sixth = level >= FeatureLevel::SIXTH;
         let seventh = level >= FeatureLevel::SEVENTH;
         let eighth = level >= FeatureLevel::EIGHTH;
+        let ninth = level >= FeatureLevel::NINTH;
         Rules {
             level,
             counts_maintenance: !seventh,
@@ -145,6 +157,11 @@ impl Rules {
             resets_sequences: eighth,
             checks_placeholders: eighth,
             postpones_keys: eighth,
+            binds_exactly: ninth,
+            has_own_counters: ninth,
+            errors_end_transactions: ninth,
+            releases_key_after_rollback: ninth,
+            limits_responses: ninth,
         }
     }
 }

@@ -3,9 +3,14 @@
 //!
 //! Any thread.
 
+use crate::language::tokens::{self, Token};
 use crate::sqlite::{PreparedStatement, SqliteError};
 use ferrolite_base::command::Parameter;
 use std::collections::HashMap;
+
+/// What a client can do that sends bytes as a string.
+pub const ADVICE_BYTES: &str = "send bytes as a list such as [72], or have such strings converted \
+                                with -strict-requests=false or the header X-Ferrolite-Lenient";
 
 /// Distributes the values of one SQL string to its statements, in order.
 pub struct Binder<'a> {
@@ -15,8 +20,19 @@ pub struct Binder<'a> {
     names: HashMap<&'a str, [Option<usize>; 2]>,
     /// Values that earlier statements of the string have used up.
     consumed: usize,
-    /// A placeholder without a value is an error, instead of NULL.
-    pub is_strict: bool,
+    checks: Checks,
+    /// The offset behind the string's last placeholder, once it was needed.
+    placeholders_end: Option<usize>,
+}
+
+/// Which mistakes are errors. Too few values always are. Only old log entries need less than all.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Checks {
+    Count,
+    /// Also a placeholder without a value.
+    Placeholders,
+    /// Also a positional value without a placeholder, and a string that may be meant as a BLOB.
+    All,
 }
 
 /// Why a statement's values cannot be bound.
@@ -33,7 +49,7 @@ pub enum BindError {
 pub struct MalformedName(String);
 
 impl<'a> Binder<'a> {
-    pub fn new(parameters: &'a [Parameter]) -> Result<Binder<'a>, MalformedName> {
+    pub fn new(parameters: &'a [Parameter], checks: Checks) -> Result<Binder<'a>, MalformedName> {
         let mut names = HashMap::new();
         let bytes = |at: &Option<usize>| at.map(|at| parameters[at].value.bytes());
         for (at, name) in (0..).zip(parameters).filter_map(|(at, it)| Some((at, name_of(it)?))) {
@@ -43,7 +59,7 @@ impl<'a> Binder<'a> {
             let [last, largest] = names.entry(name).or_insert([None; 2]);
             *largest = std::cmp::max_by_key(*largest, last.replace(at), bytes);
         }
-        Ok(Binder { parameters, names, consumed: 0, is_strict: false })
+        Ok(Binder { parameters, names, consumed: 0, checks, placeholders_end: None })
     }
 
     /// How many values the statements so far have used up.
@@ -62,7 +78,7 @@ impl<'a> Binder<'a> {
     /// Later values win.
     ///
     /// # Errors
-    /// Too few values, one that SQLite refuses, or none for a placeholder of a strict request.
+    /// SQLite refuses a value, or one of the [`Checks`] fails.
     pub fn bind(&mut self, statement: &mut PreparedStatement) -> Result<(), BindError> {
         let wanted = statement.parameter_count();
         if wanted == 0 {
@@ -80,6 +96,7 @@ impl<'a> Binder<'a> {
             named.extend(statement.parameter_names().map(|name| name.and_then(find)));
         }
         let mut missing = None;
+        let mut has_blob_literal = false;
         for at in 0..wanted {
             let own = left.get(at).filter(|it| name_of(it).is_none()).map(|_| self.consumed + at);
             let [last, largest] = named.get(at).copied().flatten().unwrap_or_default();
@@ -87,21 +104,55 @@ impl<'a> Binder<'a> {
                 let value = self.parameters[position].value.as_ref();
                 statement.bind(at + 1, value).map_err(BindError::Sqlite)?;
             }
+            has_blob_literal |= self.checks == Checks::All
+                && own.max(last).is_some_and(|it| self.parameters[it].as_blob_literal().is_some());
             missing = missing.or(own.or(last).is_none().then_some(at + 1));
         }
-        if let Some(index) = missing.filter(|_| self.is_strict) {
+        if let Some(index) = missing.filter(|_| self.checks >= Checks::Placeholders) {
             let name = statement.parameter_name(index);
             let name = name.map_or_else(|| format!("?{index}"), str::to_owned);
             return Err(BindError::Client(format!("the placeholder {name} has no value")));
         }
+        if has_blob_literal && let Some(column) = statement.blob_column() {
+            return Err(BindError::Client(format!(
+                "a string such as x'48' is text, but the statement uses the BLOB column {column}: \
+                 {ADVICE_BYTES}"
+            )));
+        }
         self.consumed = (self.consumed + wanted).min(self.parameters.len());
         Ok(())
+    }
+
+    /// Fails if a positional value is left that no placeholder of `sql` behind the offset `done`
+    /// can take. Call it before a bound statement runs, which would otherwise lack that value.
+    pub fn check_surplus(&mut self, sql: &str, done: usize) -> Result<(), BindError> {
+        let is_positional = |it: &Parameter| name_of(it).is_none();
+        if self.checks < Checks::All
+            || self.consumed >= self.parameters.len()
+            || done < *self.placeholders_end.get_or_insert_with(|| placeholders_end(sql))
+            || !self.parameters[self.consumed..].iter().any(is_positional)
+        {
+            return Ok(());
+        }
+        let (want, got) = (self.consumed, self.parameters.len());
+        Err(BindError::Client(format!("too many args to execute query: want {want} got {got}")))
     }
 
     fn names_suffice(&self, statement: &PreparedStatement) -> bool {
         let has_value = |name: &str| name.get(1..).is_some_and(|it| self.names.contains_key(it));
         statement.parameter_names().all(|name| name.is_some_and(has_value))
     }
+}
+
+fn placeholders_end(sql: &str) -> usize {
+    let mut at = 0;
+    let ends = tokens::pieces(sql).filter_map(|(token, text)| {
+        at += text.len();
+        let is_placeholder = matches!(token, Some(Token::Symbol('?' | ':' | '@')))
+            || matches!(token, Some(Token::Word(word)) if word.starts_with('$'));
+        is_placeholder.then_some(at)
+    });
+    ends.last().unwrap_or(0)
 }
 
 /// The name, where there is one: an empty name counts as none.
@@ -127,7 +178,8 @@ mod tests {
     /// Runs every statement of `sql` and gives the values of all rows.
     fn run(sql: &str, parameters: &[Parameter]) -> Result<Vec<Option<i64>>, String> {
         let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();
-        let mut binder = Binder::new(parameters).map_err(|error| error.to_string())?;
+        let mut binder =
+            Binder::new(parameters, Checks::Count).map_err(|error| error.to_string())?;
         let (mut rest, mut values) = (sql, Vec::new());
         while let (Some(mut statement), used) = connection.prepare(rest).unwrap() {
             binder.bind(&mut statement).map_err(|e| format!("{e:?}"))?;

@@ -3,6 +3,7 @@
 //! `definition` parses the head of CREATE, DROP and ALTER, and `pragma` parses a PRAGMA.
 
 pub(crate) mod bind;
+pub use bind::ADVICE_BYTES;
 pub mod definition;
 pub mod pragma;
 pub mod quote;

@@ -232,7 +232,7 @@ pub fn leading(sql: &str) -> Leading {
 }
 
 /// Whether the text has more than blanks, comments and semicolons.
-pub(crate) fn has_statement(sql: &str) -> bool {
+pub fn has_statement(sql: &str) -> bool {
     statement_tokens(sql).next().is_some()
 }
 

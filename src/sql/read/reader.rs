@@ -11,7 +11,7 @@
 
 use crate::changes::tables::TableSet;
 use crate::extensions;
-use crate::language::bind::{BindError, Binder};
+use crate::language::bind::{BindError, Binder, Checks};
 use crate::language::tokens::{self, Leading};
 use crate::limits;
 use crate::monitor::slow;
@@ -93,8 +93,6 @@ pub struct Reader {
     /// Buffers that are empty between requests but keep their memory.
     parts: Vec<Cached<Meta>>,
     row: Vec<ValueRef<'static>>,
-    /// The request that runs is strict (`command::strict`).
-    is_strict: bool,
     /// Our own table is in the catalogue. So statements that read the catalogue must run on
     /// `overlay`, which is made when it is first needed.
     pub lists_own_table: bool,
@@ -226,7 +224,6 @@ impl Reader {
             schemas_seen: 0,
             statistics: 0,
             parts: Vec::new(),
-            is_strict: false,
             row: Vec::new(),
             lists_own_table: true,
             overlay: None,
@@ -285,7 +282,6 @@ impl Reader {
             request.statements.iter().filter(|statement| !statement.sql.is_empty());
         let _deadline = Deadline::set(deadline);
         let form = if request.qualify_columns { Form::Qualified } else { Form::Plain };
-        self.is_strict = command::strict::is_marked(&request.statements);
         // All statements see one snapshot in any case, so BEGIN and COMMIT around them need not do
         // anything.
         let mut texts = statements.clone().map(|statement| statement.sql.as_str());
@@ -318,7 +314,6 @@ impl Reader {
     ) -> Result<StepResult, ReadError> {
         let _deadline = Deadline::set(deadline);
         HOLDS_TRANSACTIONS.set(false);
-        self.is_strict = false;
         let mut sink = StepSink::new(response_bytes_max);
         let begun = match of_session::check_single(&statement.sql) {
             Ok(()) => self.begin().map_err(Failure::Sqlite),
@@ -602,15 +597,13 @@ impl Reader {
         if let (Form::Session, [part]) = (form, &mut *parts) {
             of_session::bind(&mut part.statement, parameters).map_err(Failure::Coded)?;
         } else {
-            let mut binder =
-                Binder::new(parameters).map_err(|error| Failure::Client(error.to_string()))?;
-            binder.is_strict = self.is_strict;
-            for part in parts.iter_mut() {
-                binder.bind(&mut part.statement).map_err(|error| match error {
-                    BindError::Client(text) => Failure::Client(text),
-                    BindError::Sqlite(error) => Failure::Sqlite(error),
-                })?;
-            }
+            let mut binder = Binder::new(parameters, Checks::All)
+                .map_err(|error| Failure::Client(error.to_string()))?;
+            let bound = parts.iter_mut().try_for_each(|part| binder.bind(&mut part.statement));
+            bound.and_then(|()| binder.check_surplus("", 0)).map_err(|error| match error {
+                BindError::Client(text) => Failure::Client(text),
+                BindError::Sqlite(error) => Failure::Sqlite(error),
+            })?;
         }
         if is_deadline_passed() || cancel::is_cancelled() {
             return Err(Failure::TimedOut);

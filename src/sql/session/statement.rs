@@ -4,7 +4,7 @@
 //! A *digest* is the hash of a step's result. A transaction conflicts if a rerun gives another one.
 
 use super::kind::{self, Control, Determinism};
-use crate::language::bind::{BindError, Binder};
+use crate::language::bind::{BindError, Binder, Checks};
 use crate::language::split;
 use crate::language::tokens::{self, Token, Tokens};
 use crate::sqlite::{PreparedStatement, SqliteError};
@@ -128,10 +128,12 @@ fn bind_values(
 pub fn bind_natively(
     statement: &mut PreparedStatement,
     parameters: &[Parameter],
+    checks: Checks,
 ) -> Result<(), SqlError> {
     let invalid = |text: String| SqlError::new(Code::ARGUMENTS, text);
-    let mut binder = Binder::new(parameters).map_err(|error| invalid(error.to_string()))?;
-    binder.bind(statement).map_err(|error| match error {
+    let mut binder = Binder::new(parameters, checks).map_err(|error| invalid(error.to_string()))?;
+    // A step is one statement, so no placeholder follows it.
+    binder.bind(statement).and_then(|()| binder.check_surplus("", 0)).map_err(|error| match error {
         BindError::Client(text) => invalid(text),
         BindError::Sqlite(error) => error.into(),
     })

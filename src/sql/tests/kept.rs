@@ -44,12 +44,15 @@ impl Cache {
         let mut cached = next.unwrap().unwrap();
         let statement = &mut cached.statement;
         let before = statement.times_reprepared();
-        let row = Binder::new(values).unwrap().bind(statement).map(|()| match statement.step() {
-            Ok(Step::Row) => (0..statement.column_count())
-                .map(|at| statement.column_integer(at).map_or(Value::Null, Value::Integer))
-                .collect(),
-            _ => Vec::new(),
-        });
+        let row = Binder::new(values, crate::language::bind::Checks::Count)
+            .unwrap()
+            .bind(statement)
+            .map(|()| match statement.step() {
+                Ok(Step::Row) => (0..statement.column_count())
+                    .map(|at| statement.column_integer(at).map_or(Value::Null, Value::Integer))
+                    .collect(),
+                _ => Vec::new(),
+            });
         let compiled = new + statement.times_reprepared() - before;
         self.statements.put(cached);
         assert!(self.statements.bytes() <= CACHE_BYTES);

@@ -287,7 +287,12 @@ impl Fake {
                 let result =
                     StatementResult::Write { last_insert_id: 7, rows_affected: 1, time: 0.5 };
                 let results = vec![result; request.statements.len()];
-                Ok(Written { results, raft_index: raft::Index(42), served_by: None })
+                Ok(Written {
+                    results,
+                    raft_index: raft::Index(42),
+                    served_by: None,
+                    is_repeat: false,
+                })
             }
         };
         if self.holds.load(Ordering::SeqCst) {
@@ -338,6 +343,7 @@ impl ServeLoads for Fake {
                 return Err(Error::UnfitDatabase("no room".to_owned()));
             }
             Ok(Written {
+                is_repeat: false,
                 results: Vec::new(),
                 raft_index: raft::Index(42),
                 served_by: Some("leader:4002".to_owned()),
@@ -410,7 +416,7 @@ impl QueueWrites for Fake {
         if fails && wait && timeout < Duration::from_secs(1) {
             return done(Err(Error::QueueWaitTimeout));
         }
-        done(Ok(1001));
+        done(Ok(1001.into()));
     }
 
     fn written_sequence(&self) -> u64 {

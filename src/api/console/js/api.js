@@ -42,8 +42,7 @@ export function signOut() {
 }
 
 function send(path, options) {
-  // The user chooses whether statements are one transaction, even under `-strict-requests`.
-  const headers = { "X-Ferrolite-Lenient": "1", ...options.headers };
+  const headers = { ...options.headers };
   if (access.header) headers.Authorization = access.header;
   return fetch(`../${path}`, {
     ...options,

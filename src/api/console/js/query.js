@@ -3,7 +3,6 @@
 
 import { queryAddress } from "./address.js";
 import { ApiError, query, request, split } from "./api.js";
-import { guarded } from "./blocks.js";
 import { chartPanel, isChartable } from "./chart.js";
 import { failure, h, menu, say, select } from "./dom.js";
 import { editor } from "./editor.js";
@@ -13,7 +12,7 @@ import { remember, showHistory } from "./history.js";
 import { parameterFields } from "./parameters.js";
 import { planTree } from "./plan.js";
 import { schemaChanged } from "./schema.js";
-import { isOpenSelect, isRead, lifetimeNote, limited } from "./sql.js";
+import { isOpenSelect, isRead, lifetimeNote, limited, verbOf } from "./sql.js";
 import { committedOf, countsRows, isChange, targetsOf } from "./statements.js";
 import { UNKNOWN, cancellable, isCancelled, isUnknown, outcomeOf } from "./stop.js";
 import { count, duration, rows as rowsText } from "./values.js";
@@ -43,7 +42,6 @@ export async function showQuery(container, _, parameters) {
   const fields = parameterFields();
   const results = h("div", { class: "results", "aria-live": "polite" });
   const level = select({ "aria-label": "Consistency level" }, LEVELS, "");
-  const together = h("input", { type: "checkbox" });
   const text = editor(
     "SQL",
     parameters.get("sql") ?? localStorage.getItem(DRAFT) ?? "",
@@ -94,20 +92,14 @@ export async function showQuery(container, _, parameters) {
   /** Returns what to show, or `null` if the reader has thought better of it. */
   async function perform(own, sql, isPlan, isOnlyRead) {
     const { signal } = own.abort;
-    const [bind, isTransaction] = [fields.binder(), together.checked];
+    const bind = fields.binder();
     const statements = await split(sql);
     if (statements.length === 0) return [h("p", { class: "note" }, "There is no statement.")];
-    const options = {
-      signal,
-      parameters: {
-        // The default of an edge replica is not that of a member.
-        ...(level.value ? { level: level.value } : {}),
-        ...(isTransaction ? { transaction: "" } : {}),
-      },
-    };
+    // The default of an edge replica is not that of a member.
+    const options = { signal, parameters: level.value ? { level: level.value } : {} };
     const isWrite = !isPlan && !isOnlyRead && !statements.every(isRead);
     // An edge replica refuses every write.
-    const targets = isWrite && !lastEdge() ? targetsOf(statements, isTransaction) : [];
+    const targets = isWrite && !lastEdge() ? targetsOf(statements) : [];
     if (targets.length > 0 && !(await confirmLoss(QUESTION, "Run", targets, signal))) return null;
     signal.throwIfAborted();
     if (results.isConnected)
@@ -121,15 +113,17 @@ export async function showQuery(container, _, parameters) {
 
     [own.isWrite, writing] = [true, page];
     const hasRows = statements.some((one) => isRead(one) || /returning/i.test(one));
-    const { texts, restore } = guarded(sent, isTransaction);
+    // VACUUM cannot run in a transaction.
+    const isTransaction = !statements.some((one) => verbOf(one) === "VACUUM");
+    if (isTransaction) options.parameters.transaction = "";
     // The request stays open after Stop, because only its answer says what was committed.
-    const answer = request(texts.map(bind), { ...options, headers, hasRows, signal: null }).finally(
+    const answer = request(sent.map(bind), { ...options, headers, hasRows, signal: null }).finally(
       end,
     );
     const given = new Promise((_, reject) =>
       signal.addEventListener("abort", () => reject(signal.reason)),
     );
-    const answers = restore(await Promise.race([answer, given]));
+    const answers = await Promise.race([answer, given]);
     const committed = committedOf(statements, answers, isTransaction);
     const wasCancelled = answers.some(isCancelled);
     const outcome = own.isStopped || wasCancelled ? outcomeOf(answers, committed.length) : "";
@@ -201,12 +195,6 @@ export async function showQuery(container, _, parameters) {
         ),
         h("button", { onclick: copyLink }, "Link"),
         h("span", { class: "space" }),
-        h(
-          "label",
-          { class: "inline", title: "All statements succeed or none has an effect" },
-          together,
-          "all or nothing",
-        ),
         h("label", { class: "inline" }, "Consistency level", level),
       ),
     ),

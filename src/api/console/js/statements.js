@@ -52,17 +52,16 @@ function targetOf(statement) {
 /**
  * The targets of all statements that need a question.
  * @param {string[]} statements
- * @param {boolean} isTransaction
  * @returns {Target[]}
  */
-export function targetsOf(statements, isTransaction) {
+export function targetsOf(statements) {
   /** @type {boolean | undefined} */
   let isEnforced;
-  let isOpen = isTransaction;
+  let isOpen = false;
   return statements.flatMap((statement) => {
     const verb = verbOf(statement);
-    if (["BEGIN", "SAVEPOINT"].includes(verb)) isOpen = true;
-    if (["COMMIT", "END"].includes(verb)) isOpen = isTransaction;
+    // A run is one transaction, which only PRAGMAs can precede.
+    isOpen ||= verb !== "PRAGMA";
     const text = verb === "PRAGMA" ? wordsOf(statement).map(({ name }) => name) : [];
     const value = /\bforeign_keys [=(] (\w+)/i.exec(text.join(" "))?.[1];
     // SQLite ignores this PRAGMA in a transaction. If in doubt, cascades are counted.
@@ -77,7 +76,7 @@ export function targetsOf(statements, isTransaction) {
 export const isChange = (/** @type {string} */ statement) =>
   !isRead(statement) && !/^(BEGIN|COMMIT|END|SAVEPOINT|RELEASE|ROLLBACK)$/.test(verbOf(statement));
 
-/** Whether its answer is a number of changed rows. Other statements repeat an earlier number. */
+/** Whether its answer is a number of changed rows. */
 export const countsRows = (/** @type {string} */ statement) =>
   /^(INSERT|REPLACE|UPDATE|DELETE)$/.test(verbOf(statement)) &&
   !wordsOf(statement).some(({ word }) => word === "RETURNING");
@@ -85,7 +84,7 @@ export const countsRows = (/** @type {string} */ statement) =>
 /**
  * The positions of the writes that were committed.
  * @param {string[]} statements
- * @param {{ error?: string, isUndone?: boolean }[]} answers
+ * @param {{ error?: string }[]} answers
  * @param {boolean} isTransaction
  */
 export function committedOf(statements, answers, isTransaction) {
@@ -95,7 +94,7 @@ export function committedOf(statements, answers, isTransaction) {
   /** @type {{ name: string, start: number }[]} */
   const open = [];
   for (const [at, statement] of statements.entries()) {
-    if (!answers[at] || answers[at].error || answers[at].isUndone || isRead(statement)) continue;
+    if (!answers[at] || answers[at].error || isRead(statement)) continue;
     const verb = verbOf(statement);
     const names = /^(SAVEPOINT|RELEASE|ROLLBACK)$/.test(verb) ? wordsOf(statement) : [];
     const name = names.at(-1)?.name.toLowerCase() ?? "";

@@ -83,7 +83,9 @@ impl Cluster {
             _ if failure.may_have_run => (503, true),
             _ => (400, false),
         };
-        self.failure_status = Some(status);
+        // Clients send a request again after 503.
+        let has_written = may_have_run || self.last_index > 0;
+        self.failure_status = Some(if status == 503 && has_written { 502 } else { status });
         WriteError { may_have_run, ..failure }
     }
 }

@@ -1,14 +1,18 @@
 //! Reads the body of one write. Devices and members share this, so that a device accepts nothing
 //! that a member would refuse before the log.
 
-use crate::statements::{BodyError, parse_statements};
-use ferrolite_base::command::Statement;
+use crate::statements::{self, BodyError, parse_statements};
+use ferrolite_base::command::{FeatureLevel, Statement};
 use ferrolite_services::edge::outbox::batch::BODY_BYTES_MAX;
 use ferrolite_sql::language::{split, tokens};
 
 /// Other statements change the schema or the connection, or end the transaction.
 const FIRST_WORDS: [&str; 7] =
     ["insert", "replace", "update", "delete", "select", "values", "with"];
+
+/// The start of a stored body in which a string such as `x'48'` is text. In all others, such as
+/// those of earlier releases, it is a BLOB. The mark is a comment, which every release skips.
+const TEXT_MARK: &[u8] = b"[\"-- strings are text\",";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadBody {
@@ -18,6 +22,25 @@ pub(crate) enum BadBody {
     TooLarge,
     #[error("an outbox takes only INSERT, REPLACE, UPDATE, DELETE and SELECT, not: {0:.60}")]
     NotAllowed(String),
+}
+
+/// The valid list `json`, as a strict device stores it.
+pub(crate) fn marked(json: &[u8]) -> Vec<u8> {
+    [TEXT_MARK, &json.trim_ascii_start()[1..]].concat()
+}
+
+/// A stored body as its client has sent it.
+pub(crate) fn as_sent(body: &[u8]) -> Vec<u8> {
+    body.strip_prefix(TEXT_MARK).map_or_else(|| body.to_vec(), |rest| [b"[", rest].concat())
+}
+
+/// The statements of a stored body, for a cluster at this level.
+pub(crate) fn statements(body: &[u8], level: FeatureLevel) -> Result<Vec<Statement>, BadBody> {
+    let mut statements = parse(body)?;
+    if !body.starts_with(TEXT_MARK) || !level.keeps_strings_as_text() {
+        statements::convert_blob_literals(&mut statements);
+    }
+    Ok(statements)
 }
 
 pub(crate) fn parse(body: &[u8]) -> Result<Vec<Statement>, BadBody> {

@@ -6,6 +6,7 @@ use crate::front::ApiCall;
 use crate::params::{self, Flag};
 use crate::reply::{self, ApiReply};
 use crate::router::{OUTBOX, OUTBOX_ID, OUTBOX_RETRY};
+use crate::statements::has_blob_literal;
 use crate::{handlers, headers};
 use ferrolite_base::auth::Operation;
 use ferrolite_base::telemetry::metrics::text::Text;
@@ -70,6 +71,11 @@ fn accept(outbox: &Outbox, call: &mut ApiCall) -> Result<Response, Response> {
     let key = call.request.headers.get("idempotency-key").map(|name| {
         IdempotencyKey::new(name, call.api.access.key_owner(&call.caller.clone().into()), &json)
     });
+    let is_text = call.params.is_strict && has_blob_literal(&statements);
+    let json = if is_text { body::marked(&json) } else { json };
+    if json.len() > BODY_BYTES_MAX {
+        return Err(reply::text_error(413, body::BadBody::TooLarge));
+    }
     let id = outbox.accept(&json, &statements, key.as_ref()).map_err(refusal)?;
     Ok(respond(call, 202, &json!({"id": id})))
 }
@@ -90,7 +96,7 @@ fn listed(write: StoredWrite) -> Value {
         "id": write.id,
         "state": if write.error.is_some() { "rejected" } else { "waiting" },
         "time": time::utc_us(write.time_us),
-        "body": String::from_utf8_lossy(&write.body),
+        "body": String::from_utf8_lossy(&body::as_sent(&write.body)),
     });
     if let Some(error) = write.error {
         item["error"] = error.into();

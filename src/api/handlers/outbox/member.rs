@@ -123,7 +123,8 @@ impl Delivery {
             let id = OutboxId { stream, number: record.number, after, time_us: record.time_us };
             // A bad body is logged without statements. Only the applier may reject it, because a
             // member of another release may have run it.
-            writes.push((id, body::parse(&record.body).unwrap_or_default()));
+            let statements = body::statements(&record.body, self.call.feature_level);
+            writes.push((id, statements.unwrap_or_default()));
             after = record.number;
         }
         IN_FLIGHT.fetch_add(writes.len(), Ordering::Relaxed);

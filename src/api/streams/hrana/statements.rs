@@ -1,6 +1,7 @@
 //! The JSON of `POST /`, the API that libSQL's server had before its protocol Hrana. DBeaver's JDBC
 //! driver uses it. `decode` and `encode` call these methods, named *plain* because values have no
-//! type tags. In the response, `null` is a statement that was skipped after an error.
+//! type tags. In the response to a lenient request, `null` is a statement that was skipped after
+//! an error.
 //!
 //! ```text
 //! {"statements": ["SQL", {"q": "SQL", "params": [1, "a"]}, {"q": "SQL", "params": {"a": 1}}]}
@@ -9,10 +10,50 @@
 
 use super::decode::{Batch, Read, Reader, blob, fault, needed};
 use super::encode::{Encoder, HranaError, write_base64, write_real};
+use crate::streams::atomic::{Brackets, Plan};
 use ferrolite_base::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
 use ferrolite_sql::json::{write_array, write_i64, write_string};
+use ferrolite_sql::language::tokens::{self, Tokens};
+use ferrolite_sql::session::kind::{Control, Kind};
 use ferrolite_sql::session::nesting::leaves_transaction_open;
 use std::time::Duration;
+
+const TRANSACTION: Brackets =
+    Brackets { open: "BEGIN IMMEDIATE", close: "COMMIT", undo: &["ROLLBACK"] };
+
+/// Makes the steps one transaction, in which the client's own become savepoints. It begins at the
+/// first write, because PRAGMAs such as `foreign_keys` work only before it.
+pub(super) fn make_atomic(steps: &mut Vec<Step>) -> Result<Plan, HranaError> {
+    let mut statements = Vec::from_iter(steps.drain(..).map(|step| step.statement));
+    let kinds = Vec::from_iter(statements.iter().map(|it| Kind::of(&it.sql)));
+    let first = kinds.iter().position(|it| matches!(it, Kind::Write | Kind::Control(_)));
+    let last_write = kinds.iter().rposition(|it| *it == Kind::Write);
+    let inside = first.filter(|_| last_write.is_some()).map_or(0..0, |first| first..kinds.len());
+    let mut has_begun = false;
+    for at in inside.clone() {
+        let sql = &mut statements[at].sql;
+        let verb = match kinds[at] {
+            Kind::Control(Control::Begin(_)) => "SAVEPOINT",
+            Kind::Control(Control::Commit) => "RELEASE",
+            Kind::Control(Control::Rollback) => "ROLLBACK TO",
+            _ if !has_begun && Some(at) < last_write && sets_foreign_keys(sql) => {
+                let text = "a request is one transaction, so PRAGMA foreign_keys must come before \
+                            its first write: nothing has run";
+                return Err(HranaError::protocol(text));
+            }
+            _ => continue,
+        };
+        has_begun = verb == "SAVEPOINT";
+        *sql = format!("{verb} ferrolite_client");
+    }
+    Ok(Plan::append(steps, statements, inside, &TRANSACTION, |_, before| before.map(Condition::Ok)))
+}
+
+fn sets_foreign_keys(sql: &str) -> bool {
+    tokens::begins_with(sql, &["pragma"])
+        && Tokens::new(sql).any(|token| token.is("foreign_keys"))
+        && sql.contains(['=', '('])
+}
 
 impl Reader<'_> {
     /// Reads the statements as a batch, in which each runs only if the one before has succeeded.

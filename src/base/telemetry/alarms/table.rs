@@ -107,7 +107,7 @@ alarms! {
         => "[Choose a mode](transactions.md#choose-a-mode): `concurrent` lets transactions \
             overlap, and `exclusive` keeps the queue without the alarm.";
     QueueDropped("queue_dropped", "queue", DAY)
-        "Queued writes were accepted and then dropped, or their outcome is unknown."
+        "Queued writes were accepted and then failed or were dropped, or their outcome is unknown."
         => "Remove the cause that the alarm names, check the data, and send the writes again.";
     CopiedName("copied_name", "store", DAY)
         "An `INSERT ... SELECT` has filled a column with its own name, because its source has no \

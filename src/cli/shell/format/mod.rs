@@ -133,8 +133,8 @@ fn list(bytes: &[u8]) -> String {
     format!("[{}]", bytes.join(","))
 }
 
-/// Formats bytes as `x'00ff'`, which SQL and the HTTP API accept.
-pub fn hexadecimal(bytes: &[u8]) -> String {
+/// Formats bytes as `x'00ff'`, which SQL accepts.
+fn hexadecimal(bytes: &[u8]) -> String {
     format!("x'{}'", hex::encode(bytes))
 }
 

@@ -1,6 +1,5 @@
 //! Sends the batches of an import to `/db/execute`, or into a script's transaction.
 
-use crate::cli::shell::format::hexadecimal;
 use crate::cli::shell::nodes::{Call, Refused, Unauthorized};
 use crate::cli::shell::results::{self, Done, Failure, Results, SqlError};
 use crate::cli::shell::session::{Session, json};
@@ -47,7 +46,7 @@ impl Target for Destination<'_> {
                     // JSON has no infinity. A column of numbers makes it of this text.
                     Value::Real(real) => append(&mut body, &format!("{}e999", 9.0 * real.signum())),
                     Value::Text(text) => append_text(&mut body, text),
-                    Value::Blob(bytes) => append_text(&mut body, hexadecimal(bytes).as_bytes()),
+                    Value::Blob(bytes) => append(&mut body, bytes),
                 }
             }
             body.push(b']');
@@ -120,7 +119,7 @@ impl<'a> Destination<'a> {
     }
 
     fn execute(&mut self, body: String, is_transaction: bool, is_long: bool) -> WriteResult {
-        let transaction = if is_transaction { "&transaction" } else { "" };
+        let transaction = if is_transaction { "&transaction" } else { "&keep_going" };
         let path = format!("db/execute?raft_index{transaction}");
         let response = if is_long {
             let path = format!("{path}&timeout={}s", LONG_WRITE_TIMEOUT.as_secs());

@@ -143,7 +143,7 @@ impl Admission {
                     line.sequence = sequence;
                     drop(line);
                     if let Some(done) = arrival.done {
-                        done(Ok(sequence));
+                        done(Ok(sequence.into()));
                     }
                 }
                 Err(TrySendError::Full(QueueInput::Push(queued))) => {

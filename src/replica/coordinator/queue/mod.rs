@@ -23,7 +23,7 @@ use crate::node::threads::spawn::spawn_critical;
 use admission::{Admission, Arrival};
 use crossbeam_channel::{Sender, bounded};
 use ferrolite_base::auth::{Credentials, Operation};
-use ferrolite_base::command::{Parameter, Statement, Value, strict};
+use ferrolite_base::command::{Parameter, Statement, StatementResult, Value, strict};
 use ferrolite_base::sys::admission::Reserved;
 use ferrolite_base::sys::budget;
 use ferrolite_base::telemetry::vars;
@@ -37,8 +37,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thread::{QueueInput, QueueThread};
 use waiter::Waiter;
 
-/// Gets the sequence number of a queued request.
-pub type QueueDone = Done<u64>;
+/// The response to a queued request.
+pub struct Receipt {
+    pub sequence: u64,
+    /// One for each statement, if the client has waited and a statement has failed.
+    pub results: Vec<StatementResult>,
+}
+
+impl From<u64> for Receipt {
+    fn from(sequence: u64) -> Receipt {
+        Receipt { sequence, results: Vec::new() }
+    }
+}
+
+pub type QueueDone = Done<Receipt>;
 
 /// What the HTTP API asks about queued writes.
 pub trait QueueWrites: Send + Sync + 'static {
@@ -82,8 +94,8 @@ struct Queued {
     caller: Credentials,
     statements: Vec<Statement>,
     company: Company,
-    /// The SQL error that has undone a strict request.
-    failure: Option<String>,
+    /// The results of its statements, if one has failed.
+    failure: Vec<StatementResult>,
     waiter: Option<Waiter>,
     /// The request's share of the queue's memory, which is freed when the request is dropped.
     _capacity: Reserved,
@@ -191,7 +203,7 @@ impl QueueWrites for QueueHandle {
             caller,
             statements,
             company,
-            failure: None,
+            failure: Vec::new(),
             waiter,
             _capacity: capacity,
         };

@@ -1,14 +1,15 @@
 //! The queue thread: collects requests into batches and writes one batch at a time.
 
 use super::admission::Admission;
-use super::{Company, QueueHandle, QueueOptions, Queued, Waiter};
+use super::{Company, QueueHandle, QueueOptions, Queued, Receipt, Waiter};
 use crate::coordinator::write::strict::make_strict;
 use crate::coordinator::{Coordinator, Error, ReportStatus, RequestOptions, ServeWrites, Written};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
 use ferrolite_base::auth::{Callers, Operation};
 use ferrolite_base::command::outcome::is_foreign_key_failure;
-use ferrolite_base::command::{Request, StatementResult};
+use ferrolite_base::command::{Request, StatementResult, strict};
 use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::logging::Rarely;
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::language::tokens::mentions;
 use ferrolite_sql::{NoSpace, TEXT_NO_SPACE};
@@ -68,6 +69,7 @@ pub struct QueueThread {
     stage: Stage,
     /// Whether the batch holds the last requests.
     is_last_batch: bool,
+    failures_logged: Rarely,
     /// A stop sets this deadline. It bypasses the inbox, which is not read while a batch is stuck.
     pub(super) stop_by: Arc<OnceLock<Instant>>,
 }
@@ -94,6 +96,7 @@ impl QueueThread {
             requests_max: usize::MAX,
             stage: Stage::Collect { deadline: None },
             is_last_batch: false,
+            failures_logged: Rarely::default(),
             stop_by: Arc::default(),
         }
     }
@@ -277,6 +280,7 @@ impl QueueThread {
                     return;
                 }
                 self.report_refused(&written.results);
+                self.note_failures(&written.results);
                 vars::http::QUEUED_EXECUTIONS_OK.add(self.under_way as u64);
                 self.finish();
             }
@@ -323,10 +327,21 @@ impl QueueThread {
             seen += result_count(queued);
             seen > failed
         })?;
-        if let StatementResult::Error { text, .. } = &results[failed] {
-            cause.failure = (cause.company != Company::Lenient).then(|| text.clone());
-        }
+        let count = result_count(cause);
+        cause.failure = results[seen - count..=failed].to_vec();
+        strict::fail_all(&mut cause.failure, count);
         Some(cause)
+    }
+
+    /// Outside of a transaction: keeps the results of each request that has an SQL error.
+    fn note_failures(&mut self, mut results: &[StatementResult]) {
+        for queued in &mut self.batch[..self.under_way] {
+            let Some((own, rest)) = results.split_at_checked(result_count(queued)) else { return };
+            if own.iter().any(StatementResult::is_error) && !own.iter().any(is_refusal) {
+                queued.failure = own.to_vec();
+            }
+            results = rest;
+        }
     }
 
     /// Tells of the requests for which the disks had no room. They must not be tried again: that
@@ -362,8 +377,15 @@ impl QueueThread {
             debug_assert!(before < last.sequence, "requests are written in order, each once");
         }
         for queued in self.batch.drain(..self.under_way) {
-            if let Some(waiter) = queued.waiter {
-                waiter.respond(queued.failure.map(Error::Request).map_or(Ok(queued.sequence), Err));
+            let text =
+                strict::cause(&queued.failure).map(|it| format!("a queued write has failed: {it}"));
+            let receipt = Receipt { sequence: queued.sequence, results: queued.failure };
+            let is_told = queued.waiter.is_some_and(|waiter| waiter.respond(Ok(receipt)));
+            if let Some(text) = text.filter(|_| !is_told) {
+                if self.failures_logged.may(1) {
+                    log::error!(target: "http", "{text}");
+                }
+                self.coordinator.alarm_registry().raise(Alarm::QueueDropped, "", text);
             }
         }
         self.go_on();
@@ -479,7 +501,7 @@ mod tests {
             caller: Credentials::new(name, "p".to_owned()).expect("short"),
             statements: Vec::new(),
             company: Company::Lenient,
-            failure: None,
+            failure: Vec::new(),
             waiter: None,
             _capacity: capacity.take(1, 1000, Instant::now()).expect("there is capacity"),
         };

@@ -1,7 +1,7 @@
 //! A client that waits until its queued request is written. Any thread.
 
-use super::QueueDone;
 use super::admission::Urgency;
+use super::{QueueDone, Receipt};
 use crate::coordinator::Error;
 use crate::coordinator::timer::{TimerHandle, TimerKey};
 use parking_lot::Mutex;
@@ -29,13 +29,13 @@ impl Waiter {
     }
 
     /// False: the client has timed out.
-    pub fn respond(self, result: Result<u64, Error>) -> bool {
+    pub fn respond(self, result: Result<Receipt, Error>) -> bool {
         self.timer.cancel(self.timeout);
         respond(&self.client, result)
     }
 }
 
-fn respond(client: &Mutex<Option<(QueueDone, Urgency)>>, result: Result<u64, Error>) -> bool {
+fn respond(client: &Mutex<Option<(QueueDone, Urgency)>>, result: Result<Receipt, Error>) -> bool {
     let Some((done, _urgency)) = client.lock().take() else { return false };
     done(result);
     true

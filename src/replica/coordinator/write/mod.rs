@@ -32,6 +32,8 @@ pub struct Written {
     pub raft_index: Index,
     /// The Raft address of the leader that this node asked; `None`: this node leads.
     pub served_by: Option<String>,
+    /// The results are the stored ones of an earlier request with the same id.
+    pub is_repeat: bool,
 }
 
 /// Called exactly once, on any thread.

@@ -209,7 +209,9 @@ impl Legacy<'_, '_> {
                 Some(text) => (text, true),
                 None => return Ok(StatementEnd::Done(rows)),
             },
-            Ok(Stepped::TooLarge) => (TEXT_TOO_LARGE.to_owned(), !meta.readonly),
+            Ok(Stepped::TooLarge | Stepped::OverLimit(_)) => {
+                (TEXT_TOO_LARGE.to_owned(), !meta.readonly)
+            }
             Err(error) => {
                 let is_autocommit = core.scope.policy.is_session()
                     && !core.in_transaction

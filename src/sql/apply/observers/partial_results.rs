@@ -13,7 +13,8 @@
 //! for the statement: bytes of its string used u64, parameters used u64, result bytes so far u64,
 //! how it ended u8: 0 without rows, 1 with rows that are not kept, 2 with rows (length u32 and an
 //! outcome), 3 with an error and its text, 4 the same for a read. From feature level 5 on, a row
-//! begins with [`CarriedState`]: its two numbers, and one byte for each of its flags.
+//! begins with [`CarriedState`]: its first two numbers, and one byte for each of its flags. From
+//! level 9 on, its response bytes u64 follow.
 
 use crate::apply::observers::observer::{EntryStart, Observer};
 use crate::apply::result::{PendingRows, Rows, StatementEnd};
@@ -117,15 +118,19 @@ pub struct CarriedState {
     pub has_committed: bool,
     pub has_local_result: bool,
     pub was_refused: bool,
+    pub response_bytes: Option<u64>,
 }
 
 impl CarriedState {
     fn encode(self) -> Vec<u8> {
         let flags = [self.has_committed, self.has_local_result, self.was_refused].map(u8::from);
-        [&self.changes.to_le_bytes()[..], &self.temporary_pages.to_le_bytes(), &flags].concat()
+        let mut bytes =
+            [&self.changes.to_le_bytes()[..], &self.temporary_pages.to_le_bytes(), &flags].concat();
+        bytes.extend(self.response_bytes.into_iter().flat_map(u64::to_le_bytes));
+        bytes
     }
 
-    fn decode(input: &mut Reader<'_, ()>) -> Option<CarriedState> {
+    fn decode(input: &mut Reader<'_, ()>, rules: Rules) -> Option<CarriedState> {
         let changes = input.i64().ok()?;
         let temporary_pages = input.u32().ok()?;
         let [has_committed, has_local_result, was_refused] = input.array().ok()?.map(|it| it != 0);
@@ -135,6 +140,7 @@ impl CarriedState {
             has_committed,
             has_local_result,
             was_refused,
+            response_bytes: rules.limits_responses.then(|| input.u64()).transpose().ok()?,
         })
     }
 }
@@ -382,7 +388,7 @@ pub(crate) fn resume(connection: &Connection, rules: Rules) -> Result<Resumed, F
 fn add_row(resumed: &mut Resumed, row: &[u8], rules: Rules) -> Option<()> {
     let mut input = Reader::<()>::new(row);
     if rules.knows_effects {
-        resumed.carried = CarriedState::decode(&mut input)?;
+        resumed.carried = CarriedState::decode(&mut input, rules)?;
     }
     let strings = input.u32().ok()? as usize;
     let lost = match input.u8().ok()? {

@@ -109,6 +109,7 @@ impl RequestRun<'_> {
             has_committed,
             has_local_result: scope.has_local_result,
             was_refused: scope.was_refused,
+            response_bytes: db.rules.limits_responses.then_some(scope.used.response_bytes),
         };
         let carried = db.rules.knows_effects.then_some(carried);
         db.observers.partial_results.statement_ended(
@@ -161,6 +162,7 @@ impl RequestRun<'_> {
         scope.used.steps = progress.steps_used;
         scope.used.bytes = Bytes::begin(progress.bytes_written());
         scope.used.result_bytes = resumed.result_bytes;
+        scope.used.response_bytes = carried.response_bytes.unwrap_or(0);
         scope.changes = carried.changes;
         scope.last_insert_rowid = progress.last_insert_rowid;
         scope.has_local_result = carried.has_local_result;

@@ -27,7 +27,7 @@ use crate::fatal::Fatal;
 use crate::language::tokens;
 use crate::policy::functions::NO_ROWID;
 use crate::policy::settings::PragmaSettings;
-use ferrolite_base::command::{Action, Command, Outcome, Repeat, Request};
+use ferrolite_base::command::{Action, Command, Outcome, Repeat, Request, strict};
 use raft::LogId;
 use script_errors::ScriptRun;
 use strings::StringsEnd;
@@ -91,6 +91,7 @@ impl<'a> RequestRun<'a> {
             qualifies_columns: request.qualify_columns,
             allows_temporary: db.rules.has_temporary_in_requests && !is_shared,
             steps_max: request.vm_steps_max,
+            response_limit: request.response_limit,
         };
         db.observers.schema.keeps_temporary = is_alone;
         let scope = Scope::new(policy, id.index.0, command.seed, is_alone);
@@ -110,17 +111,25 @@ impl<'a> RequestRun<'a> {
 
     /// Runs the request inside the transaction of its group. `None`: it must be applied alone.
     pub fn run_in_group(&mut self) -> Result<Option<Applied>, Fatal> {
-        if self.request.transaction {
+        // Most strict requests are one statement behind the mark, and SQLite undoes that by itself.
+        let is_single =
+            strict::is_marked(&self.request.statements) && self.request.statements.len() == 2;
+        let has_savepoint = self.request.transaction && !is_single;
+        if has_savepoint {
             self.db.set_savepoint()?;
         }
         let StringsEnd::Ran { mut outcome, has_failed } = self.run_strings()? else {
             return Ok(None);
         };
         self.has_committed = self.scope.has_effects;
-        if self.request.transaction {
-            if !self.may_commit(&mut outcome, has_failed)? {
+        if self.request.transaction && !self.may_commit(&mut outcome, has_failed)? {
+            if has_savepoint {
                 self.db.roll_back_to_savepoint()?;
+            } else if self.scope.has_effects || self.db.violates_foreign_keys() {
+                return Ok(None);
             }
+        }
+        if has_savepoint {
             self.db.release_savepoint()?;
         }
         self.end(outcome).map(Some)

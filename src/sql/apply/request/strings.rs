@@ -6,13 +6,13 @@
 
 use super::RequestRun;
 use super::script_errors::TEXT_ROLLED_BACK;
-use super::transactions::{ClientTransaction, TEXT_AFTER_REFUSAL, TEXT_SKIPPED};
+use super::transactions::{ClientTransaction, TEXT_AFTER_REFUSAL};
 use crate::apply::observers::partial_results::Position;
 use crate::apply::result::{End, PendingRows, Rows, StatementEnd};
 use crate::apply::statement::Compiled;
 use crate::apply::temporary::temporary_objects::{TEXT_UNUSED, refuse_at_end_of_request};
 use crate::fatal::Fatal;
-use crate::language::bind::{BindError, Binder};
+use crate::language::bind::{BindError, Binder, Checks};
 use crate::language::tokens::{self, Leading};
 use crate::monitor::slow;
 use crate::policy::facts::Control;
@@ -51,6 +51,7 @@ impl RequestRun<'_> {
                     outcome.results.push(result);
                 }
                 End::Failed(error) => {
+                    self.end_transaction_after(&error)?;
                     self.db.observers.partial_results.string_ended(Some(&error));
                     outcome.results.push(error);
                     if request.transaction {
@@ -89,12 +90,14 @@ impl RequestRun<'_> {
             return Ok(failed(text.to_owned(), false));
         }
         let started = Instant::now();
-        let mut binder = match Binder::new(&string.parameters) {
+        let mut binder = match Binder::new(&string.parameters, self.checks()) {
             Ok(binder) => binder,
             Err(error) => return Ok(failed(error.to_string(), false)),
         };
-        binder.is_strict =
-            self.db.rules.checks_placeholders && strict::is_marked(&self.request.statements);
+        if self.db.rules.has_own_counters && within.is_none() {
+            self.db.record.last_insert_id = 0;
+            self.db.record.rows_affected = 0;
+        }
         let mut script = Script::new(&string.sql);
         let mut has_statements = false;
         self.string.rows = PendingRows::None;
@@ -156,14 +159,16 @@ impl RequestRun<'_> {
                 }
             };
             has_statements = true;
-            let ran = match binder.bind(&mut compiled.statement) {
-                Ok(()) => {
-                    self.string.position =
-                        Position { bytes: script.position(), parameters: binder.consumed() };
-                    self.run_statement(&mut compiled)?
-                }
-                Err(error) => self.bind_error(error, &compiled)?,
-            };
+            let bound = binder.bind(&mut compiled.statement);
+            let ran =
+                match bound.and_then(|()| binder.check_surplus(&string.sql, script.position())) {
+                    Ok(()) => {
+                        self.string.position =
+                            Position { bytes: script.position(), parameters: binder.consumed() };
+                        self.run_statement(&mut compiled)?
+                    }
+                    Err(error) => self.bind_error(error, &compiled)?,
+                };
             let may_give_up = self.scope.policy.is_script()
                 && compiled.meta.facts.control == Some(Control::Rollback)
                 && self.db.rules.explains_scripts;
@@ -189,6 +194,11 @@ impl RequestRun<'_> {
                 StatementEnd::NeedsAlone => return Ok(End::NeedsAlone),
             }
         }
+        if !has_statements
+            && let Err(BindError::Client(text)) = binder.check_surplus(&string.sql, usize::MAX)
+        {
+            return Ok(failed(text, false));
+        }
         let time = started.elapsed().as_secs_f64();
         Ok(End::Result(match std::mem::take(&mut self.string.rows) {
             PendingRows::Kept(Rows { columns, rows }) => {
@@ -207,6 +217,17 @@ impl RequestRun<'_> {
                 StatementResult::Write { last_insert_id: 0, rows_affected: 0, time }
             }
         }))
+    }
+
+    fn checks(&self) -> Checks {
+        let rules = self.db.rules;
+        if rules.binds_exactly {
+            Checks::All
+        } else if rules.checks_placeholders && strict::is_marked(&self.request.statements) {
+            Checks::Placeholders
+        } else {
+            Checks::Count
+        }
     }
 
     fn bind_error(&mut self, error: BindError, compiled: &Compiled) -> Result<StatementEnd, Fatal> {
@@ -233,9 +254,7 @@ impl RequestRun<'_> {
         let ran = match (facts.control, facts.setting) {
             (Some(_), _) if !self.scope.is_alone => StatementEnd::NeedsAlone,
             (Some(control), _) => self.control(control, compiled.statement.sql())?,
-            _ if matches!(self.client.transaction, ClientTransaction::Failed(_)) => {
-                StatementEnd::failed(TEXT_SKIPPED)
-            }
+            _ if matches!(self.client.transaction, ClientTransaction::Failed(_)) => self.skipped(),
             (None, Some((setting, value))) => self.run_setting(setting, value)?,
             _ if facts.temporary && !self.db.observers.schema.has_temporary && self.is_last() => {
                 StatementEnd::failed(TEXT_UNUSED)

@@ -6,21 +6,20 @@
 //! request and no longer. The client's own statement is compiled but never run. We run transactions
 //! and savepoints of our own, because there may be others of ours around them and inside them.
 //!
-//! As in SQLite, a statement that fails inside a transaction undoes only itself, and the
-//! transaction continues. But the client cannot look at a result before it sends the next
-//! statement. So after some errors nothing runs until the COMMIT or ROLLBACK that would have ended
-//! the transaction: if the error has ended the transaction, or if the statement that should begin
-//! one or undo something is no valid SQL. What is still open when the request ends is rolled back.
+//! The client cannot look at a result before it sends the next statement. So an error ends its
+//! transaction, and nothing runs until the COMMIT or ROLLBACK that would have ended that. (Below
+//! feature level 9, this happens only if SQLite has ended it, or if the statement that should begin
+//! one or undo something is no valid SQL.) What is still open when the request ends is rolled back.
 //! The results of everything that was undone say so.
 
 use super::RequestRun;
 use super::postponed_keys::PostponedKeys;
 use crate::apply::applier::SavepointStep;
-use ferrolite_base::command::{Outcome, StatementResult};
+use ferrolite_base::command::{Outcome, StatementResult, strict};
 
 use crate::apply::observers::schema::may_gather_statistics;
 use crate::apply::result::{PendingRows, StatementEnd};
-use crate::apply::statement::BudgetUsage;
+use crate::apply::statement::{BudgetUsage, Route};
 use crate::apply::temporary::temporary_objects;
 use crate::fatal::Fatal;
 use crate::language::tokens;
@@ -50,6 +49,8 @@ pub struct ClientState {
     pub has_acted: bool,
     /// Results of statements that were rolled back, until `correct_results` turns them into errors.
     pub undone: Option<UndoneResults>,
+    /// What the other statements of a failed transaction get, if it quotes the cause.
+    pub failure: Option<String>,
 }
 
 /// A transaction that a client's request has begun.
@@ -103,6 +104,7 @@ impl RequestRun<'_> {
             of_outcome.chain(self.db.observers.partial_results.results_from(from.partial_results))
         {
             if !result.is_error() {
+                let text = self.client.failure.as_deref().unwrap_or(text);
                 *result = StatementResult::Error { text: text.to_owned(), is_read: false };
             }
         }
@@ -143,9 +145,16 @@ impl RequestRun<'_> {
                 Control::Savepoint | Control::RollbackTo => false,
             };
             if !ends {
-                return Ok(StatementEnd::failed(TEXT_SKIPPED));
+                return Ok(self.skipped());
             }
             self.client.transaction = ClientTransaction::None;
+            match (control, self.client.failure.take()) {
+                (Control::Rollback, Some(_)) => return Ok(StatementEnd::Done(None)),
+                (Control::Commit | Control::Release, Some(text)) => {
+                    return Ok(StatementEnd::failed(&text));
+                }
+                _ => {}
+            }
         }
         match (control, std::mem::take(&mut self.client.transaction)) {
             (Control::Begin, block @ ClientTransaction::Open(_)) => {
@@ -317,6 +326,27 @@ impl RequestRun<'_> {
         Ok(())
     }
 
+    /// Ends the client's transaction, if there is one, because a string has failed with `error`.
+    pub fn end_transaction_after(&mut self, error: &StatementResult) -> Result<(), Fatal> {
+        if !self.db.rules.errors_end_transactions || self.scope.policy.route != Route::Request {
+            return Ok(());
+        }
+        if self.has_begun() {
+            self.fail_transaction()?;
+        }
+        if let (ClientTransaction::Failed(_), StatementResult::Error { text, .. }) =
+            (&self.client.transaction, error)
+        {
+            self.client.failure.get_or_insert_with(|| strict::not_stored(text));
+        }
+        Ok(())
+    }
+
+    /// The end of a statement that belongs to a failed transaction.
+    pub fn skipped(&self) -> StatementEnd {
+        StatementEnd::failed(self.client.failure.as_deref().unwrap_or(TEXT_SKIPPED))
+    }
+
     /// Resets all that a client's request has set, since an entry of queued writes holds several
     /// requests. Returns true if the request has left a transaction open.
     pub fn end_request(&mut self, outcome: &mut Outcome) -> Result<bool, Fatal> {
@@ -351,6 +381,7 @@ impl RequestRun<'_> {
             }
         }
         self.scope.was_refused = false;
+        self.client.failure = None;
         if self.request.transaction {
             self.client.earlier_savepoints += self.client.savepoints.len();
         }

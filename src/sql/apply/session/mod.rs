@@ -35,6 +35,7 @@ use crate::apply::statement::{
     TEXT_TOO_LARGE, TEXT_WRITE_TIMEOUT,
 };
 use crate::fatal::Fatal;
+use crate::language::bind::Checks;
 use ferrolite_base::command::{
     Code, Description, SessionState, SqlError, Statement, StepResult, StepRows,
 };
@@ -90,6 +91,7 @@ impl SessionRun {
             qualifies_columns: false,
             allows_temporary: true,
             steps_max,
+            response_limit: None,
         };
         SessionRun {
             state,
@@ -367,12 +369,14 @@ impl SessionRun {
         };
         let meta = compiled.meta;
         let leader_decides = db.rules.leader_decides;
-        let bind = match (self.state.is_native, leader_decides) {
-            (true, _) => statement::bind_natively,
-            (false, true) => statement::bind,
-            (false, false) => statement::bind_all,
+        let Statement { parameters, .. } = step;
+        let checks = if db.rules.binds_exactly { Checks::All } else { Checks::Count };
+        let bound = match (self.state.is_native, leader_decides) {
+            (true, _) => statement::bind_natively(&mut compiled.statement, parameters, checks),
+            (false, true) => statement::bind(&mut compiled.statement, parameters),
+            (false, false) => statement::bind_all(&mut compiled.statement, parameters),
         };
-        if let Err(error) = bind(&mut compiled.statement, &step.parameters) {
+        if let Err(error) = bound {
             self.core(db).pass_over();
             return Ok(Stepped::Done(Err(error)));
         }
@@ -405,7 +409,11 @@ impl SessionRun {
                 let Rows { columns, rows } = rows.unwrap_or_default();
                 let rows_affected = meta.dml.then_some(self.state.changes.cast_unsigned());
                 let inserts = meta.dml && kind::inserts(&step.sql);
-                let last_insert_rowid = inserts.then_some(self.state.last_insert_rowid);
+                // Drivers expect what `sqlite3_last_insert_rowid` gives on their connection.
+                let is_own = self.state.is_native && db.rules.has_own_counters;
+                let rowid =
+                    if is_own { self.scope.own_rowid } else { self.state.last_insert_rowid };
+                let last_insert_rowid = inserts.then_some(rowid);
                 Stepped::Done(Ok(StepRows { columns, rows, rows_affected, last_insert_rowid }))
             }
         })

@@ -53,6 +53,8 @@ pub(in crate::apply) enum Stepped {
     /// The statement ran to its end. `None`: it returns no result set.
     Rows(Option<Rows>),
     TooLarge,
+    /// Its rows exceed the request's `ResponseLimit`, which has this many bytes.
+    OverLimit(u64),
 }
 
 impl Core<'_> {
@@ -94,7 +96,8 @@ impl Core<'_> {
         let written = authorizer::facts().writes;
         db.observers.written.add(if is_ddl { TableSet::ALL } else { written });
         // Virtual tables write rows of their own when they are created.
-        if meta.dml || db.connection.total_changes() != total_before {
+        let has_own_counters = rules.has_own_counters;
+        if meta.dml || !has_own_counters && db.connection.total_changes() != total_before {
             db.record.rows_affected = db.connection.changes();
         }
         if meta.dml {
@@ -131,7 +134,9 @@ impl Core<'_> {
             }
         }
         let rowid = self.db.connection.last_insert_rowid();
-        if rowid != NO_ROWID {
+        if has_own_counters && meta.dml {
+            self.db.record.last_insert_id = self.scope.own_rowid;
+        } else if !has_own_counters && rowid != NO_ROWID {
             self.db.record.last_insert_id = rowid;
         }
         // In a shared transaction the limit is lower, so a stopped statement is retried alone.
@@ -174,6 +179,7 @@ impl Core<'_> {
             watch.end(aftermath == Some(Aftermath::Undone));
         }
         statement.reset();
+        scope.own_rowid = statement.take_own_rowid();
         if db.rules.knows_effects && !meta.readonly {
             scope.changes = connection.changes();
             scope.last_insert_rowid = connection.last_insert_rowid();
@@ -266,6 +272,8 @@ fn step_through(
 ) -> Result<Stepped, SqliteError> {
     let mut collected = None;
     let mut has_spooled = false;
+    let limit = scope.policy.response_limit;
+    let mut response_bytes = scope.used.response_bytes;
     // A cursor's rows may exceed the limit. They go to its spool, and the result is their hash.
     let may_spool = || meta.readonly && spool::is_open();
     while statement.step_watched()? == Step::Row {
@@ -282,6 +290,14 @@ fn step_through(
             if let ValueRef::Text(bytes) | ValueRef::Blob(bytes) = value {
                 scope.used.result_bytes += bytes.len();
             }
+            if let Some(limit) = &limit {
+                let name = if limit.associative { statement.column_name(index) } else { "" };
+                let brackets = if index == 0 { limit.row_bytes() } else { 0 };
+                response_bytes += brackets + limit.bytes_of(name, value);
+                if response_bytes > limit.bytes_max {
+                    return Ok(Stepped::OverLimit(limit.bytes_max));
+                }
+            }
             if scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX && !may_spool() {
                 return Ok(Stepped::TooLarge);
             }
@@ -293,6 +309,7 @@ fn step_through(
             return Ok(Stepped::TooLarge);
         }
     }
+    scope.used.response_bytes = response_bytes;
     if has_spooled {
         collected = spool::hash().map(|hash| vec![vec![hash; statement.column_count()]]);
     }

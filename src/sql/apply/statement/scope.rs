@@ -6,6 +6,7 @@ use super::TEXT_WRITE_TIMEOUT;
 use crate::apply::limits::disk_limit::{Bytes, TEXT_DISK_LIMIT, bytes_max};
 use crate::apply::observers::schema::StatementInfo;
 use crate::own_table::record::STEPS_MAX;
+use ferrolite_base::command::ResponseLimit;
 
 const TEXT_AFTER_CANCEL: &str = "not executed: an earlier statement of the request was cancelled";
 
@@ -22,6 +23,7 @@ pub(crate) struct Policy {
     pub allows_temporary: bool,
     /// The step budget of all statements together. 0: there is none.
     pub steps_max: u64,
+    pub response_limit: Option<ResponseLimit>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,6 +72,8 @@ pub(crate) struct Scope {
     /// What `changes()` and `last_insert_rowid()` give to the next statement.
     pub changes: i64,
     pub last_insert_rowid: i64,
+    /// The last rowid that the last statement has inserted itself, or 0.
+    pub own_rowid: i64,
     /// A statement has left a write behind since the owner of the scope last cleared this flag.
     pub has_effects: bool,
     /// The hash of the rows that the statements have written, also of those that a rollback has
@@ -97,6 +101,7 @@ impl Scope {
             earlier_steps: 0,
             changes: 0,
             last_insert_rowid: 0,
+            own_rowid: 0,
             has_effects: false,
             row_hash: 0,
             has_local_result: false,
@@ -140,11 +145,13 @@ pub(crate) struct BudgetUsage {
     pub bytes: Bytes,
     /// Memory of the rows collected so far.
     pub result_bytes: usize,
+    /// What those rows count against `Policy::response_limit`.
+    pub response_bytes: u64,
 }
 
 impl BudgetUsage {
     pub fn nothing() -> BudgetUsage {
-        BudgetUsage { steps: 0, bytes: Bytes::begin(0), result_bytes: 0 }
+        BudgetUsage { steps: 0, bytes: Bytes::begin(0), result_bytes: 0, response_bytes: 0 }
     }
 
     /// Marks the request as cancelled, with a step count that no request reaches. The count is

@@ -54,7 +54,7 @@ impl Default for EncodeOptions {
 /// The members of the response after `results`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResponseTail<'a> {
-    /// The error of the whole request. There are no results then.
+    /// The error of the whole request.
     pub error: Option<&'a str>,
     /// Seconds; only with `timings`.
     pub time: Option<f64>,
@@ -146,9 +146,6 @@ impl ResultEncoder {
 
     /// Writes the end of the response and returns the response.
     pub fn finish(mut self, tail: &ResponseTail<'_>) -> Vec<u8> {
-        if tail.error.is_some() {
-            return empty_response(tail, self.options.pretty);
-        }
         assert_eq!(self.stage, Stage::Idle, "a result was begun and not ended");
         write_tail(&mut self.out, tail);
         self.flush();
@@ -457,14 +454,6 @@ impl ResultSink for ResultEncoder {
         }
         self.end_statement();
     }
-}
-
-/// A response without results, for a request that failed as a whole and for a queued write.
-pub fn empty_response(tail: &ResponseTail<'_>, pretty: bool) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128);
-    out.extend_from_slice(b"{\"results\":[");
-    write_tail(&mut out, tail);
-    if pretty { super::indent(&out) } else { out }
 }
 
 fn write_tail(out: &mut Vec<u8>, tail: &ResponseTail<'_>) {

@@ -3,6 +3,7 @@
 
 #include "written.c"
 #include "resets.c"
+#include "own_effects.c"
 #include "row_watch.c"
 #include "seeks.c"
 #include "plans.c"

@@ -11,8 +11,10 @@ mod recovery;
 
 use super::decode::{self, Request, Sql, SqlRequest};
 use super::encode::{Encoder, JSON, write_optional};
+use super::statements::make_atomic;
 use super::{HranaError, Shape, SqlStore, Task, first_state};
 use crate::engine::Response;
+use crate::streams::atomic::Plan;
 use crate::streams::registry::{Lease, Refusal, Stream};
 use crate::streams::ticket::{Kind, Ticket};
 use crate::streams::{ReplyTo, StreamRequest, Streams, relay, when_done};
@@ -93,6 +95,8 @@ struct Pipeline {
     fault: Option<HranaError>,
     /// The results of a cursor, if they are too large for `results`.
     cursor: Option<Cursor>,
+    /// The request is an atomic one to `POST /`.
+    plan: Option<Plan>,
 }
 
 fn read<'a>(path: &str, body: &'a [u8]) -> decode::Read<(Form, decode::Body<'a>)> {
@@ -122,9 +126,23 @@ pub(crate) fn may_write(path: &str, body: &[u8]) -> bool {
 }
 
 pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {
-    let (form, decode::Body { baton, requests, is_plain }) = match read(&asked.path, &asked.body) {
-        Ok(body) => body,
-        Err(error) => return reply_to.send(HranaError::protocol(error.to_string()).response(400)),
+    let (form, decode::Body { baton, mut requests, is_plain }) =
+        match read(&asked.path, &asked.body) {
+            Ok(body) => body,
+            Err(error) => {
+                return reply_to.send(HranaError::protocol(error.to_string()).response(400));
+            }
+        };
+    let plan = match &mut requests[..] {
+        [Request::SqlRequest(SqlRequest::Run(Shape::Statements, batch))]
+            if asked.params.is_atomic() =>
+        {
+            match make_atomic(&mut batch.steps) {
+                Ok(plan) => Some(plan),
+                Err(fault) => return reply_to.send(fault.response(400)),
+            }
+        }
+        _ => None,
     };
     let ticket = match baton.map(|baton| Ticket::decode(&baton, &asked.caller)) {
         None => None,
@@ -151,6 +169,7 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
         results: Vec::with_capacity(512),
         fault: None,
         cursor: None,
+        plan,
     });
     drop(asked.body);
     let Some(request) = elsewhere else { return pipeline.open(requests, reply_to) };
@@ -328,8 +347,12 @@ impl Pipeline {
         self.record(|encoder| kind.map(|kind| encoder.plain(kind)));
     }
 
-    fn record_run(&mut self, shape: Shape, result: Answer, session: &mut Session) {
-        let durations = session.take_durations();
+    fn record_run(&mut self, shape: Shape, mut result: Answer, session: &mut Session) {
+        let mut durations = session.take_durations();
+        if let (Some(plan), Answer::Steps { results, .. }) = (&self.plan, &mut result) {
+            plan.remove_own(&mut durations);
+            *results = plan.results(std::mem::take(results));
+        }
         match (session.take_spool(), result) {
             (Some(spool), Answer::Steps { results, .. }) => {
                 self.cursor = Some(Cursor::new(results, durations, spool, self.is_plain));
@@ -366,10 +389,15 @@ impl Pipeline {
 
     fn finish(mut self, stream: Option<Session>) -> Response {
         if let Some(fault) = &self.fault {
-            let is_temporary = [Code::BUSY, Code::UNAVAILABLE, Code::OUTCOME_UNKNOWN, Code::LIMIT]
-                .iter()
-                .any(|code| code.name() == fault.code);
-            return fault.response(if is_temporary { 503 } else { 400 });
+            // Clients send a request again after 503, so it must not have had any effect.
+            let is = |code: &Code| code.name() == fault.code;
+            return fault.response(if is(&Code::OUTCOME_UNKNOWN) {
+                502
+            } else if [Code::BUSY, Code::UNAVAILABLE, Code::LIMIT].iter().any(is) {
+                503
+            } else {
+                400
+            });
         }
         let (form, is_plain) = (self.form, self.is_plain);
         let results = std::mem::take(&mut self.results);
@@ -378,7 +406,7 @@ impl Pipeline {
         let role = member.map(|node| if node.is_leader() { "leader" } else { "follower" });
         let mut response = match stream.map(|session| self.keep(session)).transpose() {
             Ok(baton) => form.envelope(baton.as_deref(), is_plain, &results),
-            Err(fault) => fault.response(503),
+            Err(fault) => fault.response(502),
         };
         response.headers.extend(role.map(|role| (headers::ROLE, role.to_owned())));
         response

@@ -290,7 +290,13 @@ pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
         (None, repeat) => {
             // A repeat changed nothing. The write that it repeats has its own position in the log.
             let at = if let Repeat::Of(first) = repeat { first } else { id };
-            Ok(Written { results: outcome.results, raft_index: at.index, served_by: None })
+            let is_repeat = at != id;
+            Ok(Written {
+                results: outcome.results,
+                raft_index: at.index,
+                served_by: None,
+                is_repeat,
+            })
         }
     }
 }
