@@ -20,6 +20,7 @@ fuzz_target!(|bytes: &[u8]| {
         pretty: flag(&mut u),
         bytes_max: if flag(&mut u) { 200 } else { EncodeOptions::default().bytes_max },
         exact: flag(&mut u),
+        is_strict: flag(&mut u),
     };
     let mut encoder = ResultEncoder::new(options);
     for result in &results {

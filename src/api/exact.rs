@@ -1,9 +1,9 @@
 //! Responses with the parameter `exact`: each value as an SQL literal, and any number of rows. The
 //! shell and the console use it, and it is for all programs that copy data.
 //!
-//! The usual response shows dates in another form, a REAL without a fraction as an integer, and
-//! some BLOBs as text. It is also made in memory, so that its size has a limit. This one is sent
-//! while the statement runs. Therefore an error may follow after some rows.
+//! The usual response shows dates in another form and a REAL without a fraction as an integer, and
+//! refuses text that is not UTF-8. It is also made in memory, so that its size has a limit. This one
+//! is sent while the statement runs. Therefore an error may follow after some rows.
 
 use crate::engine::{Response, ResponseBody};
 use crate::front::ApiCall;

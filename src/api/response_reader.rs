@@ -15,6 +15,8 @@ pub enum Value {
     /// All digits, as they arrived: a float would lose some.
     Number(String),
     Text(String),
+    /// Text that is not UTF-8.
+    InvalidText(Vec<u8>),
     Blob(Vec<u8>),
 }
 
@@ -36,7 +38,10 @@ impl Value {
             [b'X', b'\'', digits @ .., b'\''] => {
                 hex::decode(digits).map_or(Value::Number(literal), Value::Blob)
             }
-            _ => Value::Number(literal),
+            other => other
+                .strip_prefix(b"CAST(X'")
+                .and_then(|rest| hex::decode(rest.strip_suffix(b"' AS TEXT)")?).ok())
+                .map_or(Value::Number(literal), Value::InvalidText),
         }
     }
 }

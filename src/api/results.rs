@@ -13,11 +13,11 @@ use crate::returned_rows::{RETURNED_ROWS, Slot};
 use ferrolite_base::command::{Request, ResponseLimit, StatementResult, strict};
 use ferrolite_base::sys::budget;
 use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
-use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder, after_write};
 use ferrolite_sql::language::tokens::mentions;
 
-const TEXT_ROWS_DROPPED: &str = "the statement has run, but its rows were dropped: too many writes \
-                                 return large results at once (-memory-budget)";
+const TEXT_ROWS_DROPPED: &str =
+    "the rows were dropped: too many writes return large results at once (-memory-budget)";
 
 /// Waits for a slot if the SQL has one of `keywords` and so may return rows. Slots limit the rows
 /// that await encoding. Such a write also gets the limit of its response, so that replicas roll it
@@ -62,7 +62,7 @@ pub(crate) fn when_written(
             let fits = slot.count(bytes, budget::get().work_bytes());
             if !fits {
                 for result in results.iter_mut().filter(|result| result.row_bytes() > 0) {
-                    let text = TEXT_ROWS_DROPPED.to_owned();
+                    let text = after_write(TEXT_ROWS_DROPPED);
                     *result = StatementResult::Error { text, is_read: false };
                 }
             }
@@ -108,6 +108,7 @@ fn respond(call: &ApiCall, outcome: Result<Written, Error>, slack: u64) -> Respo
         Ok(written) if call.params.has(Flag::Exact) => exact::written(call, &written),
         Ok(written) => {
             let mut encoder = encoder(call, slack);
+            encoder.after_write();
             for result in &written.results {
                 encoder.push(result);
             }
@@ -154,6 +155,7 @@ fn encoder(call: &ApiCall, slack: u64) -> ResultEncoder {
     let params = &call.params;
     ResultEncoder::for_client(EncodeOptions {
         associative: params.has(Flag::Associative),
+        is_strict: params.is_strict,
         timings: params.has(Flag::Timings),
         blob_array: params.has(Flag::BlobArray),
         exact: params.has(Flag::Exact),

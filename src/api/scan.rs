@@ -2,16 +2,29 @@
 //!
 //! It is not recursive, so that deeply nested JSON cannot overflow the stack. Numbers are returned
 //! as text, so that no digit is lost. The grammar is that of RFC 8259, with one exception: half of
-//! a surrogate pair in an escape is not an error, but becomes U+FFFD.
+//! a surrogate pair in an escape is an error, because UTF-8 cannot hold it.
 
+use Malformed::Syntax;
 use std::borrow::Cow;
 
 /// Most levels of arrays and objects in a value that is skipped.
 pub const DEPTH_MAX: usize = 10_000;
 
-/// The text is not JSON.
+/// Why a text cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed;
+pub enum Malformed {
+    /// It is not JSON.
+    Syntax,
+    HalfSurrogate(HalfSurrogate),
+}
+
+/// An escape that stands for no character.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a string has \\u{0:04x}, which is half of a surrogate pair and no valid Unicode: send whole \
+     characters, or send bytes as a BLOB and CAST them"
+)]
+pub struct HalfSurrogate(pub(crate) u32);
 
 /// A position in a JSON text.
 #[derive(Clone)]
@@ -41,7 +54,7 @@ impl<'a> Scanner<'a> {
     /// Reads this punctuation mark.
     pub fn take(&mut self, mark: u8) -> Result<(), Malformed> {
         if self.peek() != Some(mark) {
-            return Err(Malformed);
+            return Err(Syntax);
         }
         self.at += 1;
         Ok(())
@@ -58,10 +71,10 @@ impl<'a> Scanner<'a> {
             Some(b',') if !first => {
                 self.at += 1;
                 // After a comma there must be a member.
-                if self.peek() == Some(close) { Err(Malformed) } else { Ok(true) }
+                if self.peek() == Some(close) { Err(Syntax) } else { Ok(true) }
             }
             Some(_) if first => Ok(true),
-            _ => Err(Malformed),
+            _ => Err(Syntax),
         }
     }
 
@@ -81,7 +94,7 @@ impl<'a> Scanner<'a> {
                     escaped = true;
                     at += 2;
                 }
-                Some(0..=0x1f) | None => return Err(Malformed),
+                Some(0..=0x1f) | None => return Err(Syntax),
                 Some(_) => at += 1,
             }
         }
@@ -101,13 +114,13 @@ impl<'a> Scanner<'a> {
         let mut at = start + usize::from(bytes.get(start) == Some(&b'-'));
         let whole = digits(at);
         if whole == at || (bytes[at] == b'0' && whole > at + 1) {
-            return Err(Malformed);
+            return Err(Syntax);
         }
         at = whole;
         if bytes.get(at) == Some(&b'.') {
             let end = digits(at + 1);
             if end == at + 1 {
-                return Err(Malformed);
+                return Err(Syntax);
             }
             at = end;
         }
@@ -115,7 +128,7 @@ impl<'a> Scanner<'a> {
             at += 1 + usize::from(matches!(bytes.get(at + 1), Some(b'+' | b'-')));
             let end = digits(at.min(bytes.len()));
             if end == at {
-                return Err(Malformed);
+                return Err(Syntax);
             }
             at = end;
         }
@@ -127,7 +140,7 @@ impl<'a> Scanner<'a> {
     pub fn word(&mut self, word: &str) -> Result<(), Malformed> {
         self.peek();
         if !self.text.as_bytes()[self.at..].starts_with(word.as_bytes()) {
-            return Err(Malformed);
+            return Err(Syntax);
         }
         self.at += word.len();
         Ok(())
@@ -138,7 +151,7 @@ impl<'a> Scanner<'a> {
         // The closing marks of all arrays and objects around the current position.
         let mut open: Vec<u8> = Vec::new();
         loop {
-            let close = match self.peek().ok_or(Malformed)? {
+            let close = match self.peek().ok_or(Syntax)? {
                 b'[' => Some(b']'),
                 b'{' => Some(b'}'),
                 _ => {
@@ -149,7 +162,7 @@ impl<'a> Scanner<'a> {
             if let Some(close) = close {
                 self.at += 1;
                 if open.len() == DEPTH_MAX {
-                    return Err(Malformed);
+                    return Err(Syntax);
                 }
                 open.push(close);
                 if self.next_member(close, true)? {
@@ -178,7 +191,7 @@ impl<'a> Scanner<'a> {
             Some(b't') => self.word("true"),
             Some(b'f') => self.word("false"),
             Some(b'n') => self.word("null"),
-            _ => Err(Malformed),
+            _ => Err(Syntax),
         }
     }
 
@@ -220,7 +233,7 @@ fn unescape(raw: &str) -> Result<String, Malformed> {
     let mut rest = raw;
     while let Some(at) = rest.find('\\') {
         out.push_str(&rest[..at]);
-        let mark = *rest.as_bytes().get(at + 1).ok_or(Malformed)?;
+        let mark = *rest.as_bytes().get(at + 1).ok_or(Syntax)?;
         let plain = match mark {
             b'"' | b'\\' | b'/' => Some(char::from(mark)),
             b'b' => Some('\u{8}'),
@@ -229,7 +242,7 @@ fn unescape(raw: &str) -> Result<String, Malformed> {
             b'r' => Some('\r'),
             b't' => Some('\t'),
             b'u' => None,
-            _ => return Err(Malformed),
+            _ => return Err(Syntax),
         };
         rest = &rest[at + 2..];
         match plain {
@@ -261,13 +274,13 @@ fn unicode_escape(text: &str) -> Result<(char, &str), Malformed> {
             return Ok((char::from_u32(code).expect("a pair of surrogates is a character"), after));
         }
     }
-    Ok((char::REPLACEMENT_CHARACTER, rest))
+    Err(Malformed::HalfSurrogate(HalfSurrogate(unit)))
 }
 
 fn four_digits(text: &str) -> Result<(u32, &str), Malformed> {
     // `from_str_radix` would take a sign.
-    let digits = text.get(..4).filter(|digits| !digits.starts_with('+')).ok_or(Malformed)?;
-    Ok((u32::from_str_radix(digits, 16).map_err(|_| Malformed)?, &text[4..]))
+    let digits = text.get(..4).filter(|digits| !digits.starts_with('+')).ok_or(Syntax)?;
+    Ok((u32::from_str_radix(digits, 16).map_err(|_| Syntax)?, &text[4..]))
 }
 
 #[cfg(test)]
@@ -307,7 +320,7 @@ mod tests {
         for text in
             [r#""\u12""#, r#""\u12g4""#, r#""\"#, r#""abc"#, "\"a\nb\"", r#""\é""#, r#""\u+123""#]
         {
-            assert_eq!(Scanner::new(text).string(), Err(Malformed), "{text}");
+            assert_eq!(Scanner::new(text).string(), Err(Syntax), "{text}");
         }
     }
 
@@ -324,14 +337,15 @@ mod tests {
     }
 
     #[test]
-    fn half_a_surrogate_pair_becomes_a_replacement_character() {
-        for (text, expected) in [
-            (r#""\ud800""#, "\u{fffd}"),
-            (r#""\ud800x""#, "\u{fffd}x"),
-            (r#""\ud800\u0041""#, "\u{fffd}A"),
-            (r#""\udc00\ud83d\ude00""#, "\u{fffd}😀"),
+    fn half_a_surrogate_pair_is_refused() {
+        for (text, unit) in [
+            (r#""\ud800""#, 0xd800),
+            (r#""\ud800x""#, 0xd800),
+            (r#""\ud800\u0041""#, 0xd800),
+            (r#""\udc00\ud83d\ude00""#, 0xdc00),
         ] {
-            assert_eq!(Scanner::new(text).string().expect("valid"), expected);
+            let refusal = Malformed::HalfSurrogate(HalfSurrogate(unit));
+            assert_eq!(Scanner::new(text).string(), Err(refusal));
         }
     }
 
@@ -339,7 +353,7 @@ mod tests {
     fn nesting_has_a_limit_and_does_not_overflow_the_stack() {
         let deep = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
         assert_eq!(Scanner::new(&deep(DEPTH_MAX)).skip(), Ok(()));
-        assert_eq!(Scanner::new(&deep(DEPTH_MAX + 1)).skip(), Err(Malformed));
-        assert_eq!(Scanner::new(&deep(1_000_000)).skip(), Err(Malformed));
+        assert_eq!(Scanner::new(&deep(DEPTH_MAX + 1)).skip(), Err(Syntax));
+        assert_eq!(Scanner::new(&deep(1_000_000)).skip(), Err(Syntax));
     }
 }

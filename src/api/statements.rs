@@ -5,7 +5,7 @@
 //! error in the body; but if the JSON of an element is invalid, it gets that, and not what else
 //! is wrong with the element. Pure functions.
 
-use crate::scan::{Malformed, Scanner};
+use crate::scan::{HalfSurrogate, Malformed, Scanner};
 use ferrolite_base::command::{FeatureLevel, Parameter, Statement, Value};
 use ferrolite_base::text;
 use ferrolite_sql::language::ADVICE_BYTES;
@@ -46,13 +46,18 @@ pub enum BodyError {
     DuplicateName(String),
     #[error("body is not valid UTF-8")]
     NotUtf8,
+    #[error(transparent)]
+    HalfSurrogate(HalfSurrogate),
     #[error("more than {ITEMS_MAX} statements and parameters: send them in several requests")]
     TooManyItems,
 }
 
 impl From<Malformed> for BodyError {
-    fn from(_: Malformed) -> BodyError {
-        BodyError::InvalidJson
+    fn from(why: Malformed) -> BodyError {
+        match why {
+            Malformed::Syntax => BodyError::InvalidJson,
+            Malformed::HalfSurrogate(half) => BodyError::HalfSurrogate(half),
+        }
     }
 }
 

@@ -5,10 +5,10 @@ use crate::support::hrana::{Server, Stream, create_table, execute};
 use serde_json::{Value, json};
 
 const VALUES: &str = r#"SELECT -9223372036854775807 - 1, 9223372036854775807, 1, 1.0, -0.0, 5e-324,
-    9e999, -9e999, NULL, '1', 'a' || char(0), '{"base64":"AA"}', CAST(x'ff' AS TEXT), x'', x'00ff'"#;
+    9e999, -9e999, NULL, '1', 'a' || char(0), '{"base64":"AA"}', CAST(x'c3a9' AS TEXT), x'', x'00ff'"#;
 const PLAIN: &str = concat!(
     r#"[-9223372036854775808,9223372036854775807,1,1.0,-0.0,5e-324,1e999,-1e999,null,"1","#,
-    r#""a\u0000","{\"base64\":\"AA\"}","\ufffd",{"base64":""},{"base64":"AP8"}]"#
+    r#""a\u0000","{\"base64\":\"AA\"}","é",{"base64":""},{"base64":"AP8"}]"#
 );
 
 fn repeated(sql: &str, count: usize) -> String {

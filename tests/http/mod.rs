@@ -10,3 +10,4 @@ mod import;
 mod limits;
 mod proxies;
 mod strict;
+mod values;

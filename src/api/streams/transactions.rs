@@ -227,8 +227,10 @@ impl Exchange {
     fn run(self, session: Session, lease: Option<Lease>, steps: Vec<Step>, reply_to: ReplyTo) {
         let progress = session.run(steps, self.options());
         when_done(progress, reply_to, move |session, result, reply_to| {
-            let Answer::Steps { results, .. } = result else { unreachable!("steps were run") };
-            reply_to.send(self.finish(session, lease, results));
+            let Answer::Steps { results, has_written } = result else {
+                unreachable!("steps were run")
+            };
+            reply_to.send(self.finish(session, lease, results, has_written));
         });
     }
 
@@ -237,6 +239,7 @@ impl Exchange {
         session: Session,
         lease: Option<Lease>,
         results: Vec<Option<StepResult>>,
+        has_written: bool,
     ) -> Response {
         let mut results = results.into_iter();
         // The first result is that of BEGIN, COMMIT or ROLLBACK, and is reported only as an error.
@@ -265,7 +268,7 @@ impl Exchange {
             false => results.next().flatten(),
         };
         let results = self.empty.iter().map(result);
-        self.results_response(results, raft_index.map_or(0, |index| index.0), is_open)
+        self.results_response(results, raft_index.map_or(0, |index| index.0), is_open, has_written)
     }
 
     fn results_response(
@@ -273,11 +276,13 @@ impl Exchange {
         results: impl ExactSizeIterator<Item = Option<StepResult>>,
         raft_index: u64,
         is_open: bool,
+        has_written: bool,
     ) -> Response {
         let params = &self.asked.params;
         let time = params.has(Flag::Timings).then(|| self.started.elapsed().as_secs_f64());
         let mut encoder = ResultEncoder::for_client(EncodeOptions {
             associative: params.has(Flag::Associative),
+            is_strict: params.is_strict,
             // Only the request as a whole is timed.
             timings: time.is_some() && results.len() == 1,
             blob_array: params.has(Flag::BlobArray),
@@ -285,6 +290,9 @@ impl Exchange {
             pretty: false,
             bytes_max: self.streams.result_bytes_max,
         });
+        if has_written {
+            encoder.after_write();
+        }
         for result in results {
             encoder.push(&statement_result(result, time.unwrap_or_default(), is_open));
         }

@@ -5,7 +5,6 @@ use jiff::civil::{DateTime, Time};
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-const DAY_S: i64 = 86_400;
 const DATE_BYTES: usize = "2026-07-24".len();
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
@@ -112,12 +111,6 @@ fn date_time(unix_s: i64, nanos: i32, offset_s: i64) -> (DateTime, i64) {
 
 fn seconds_of(utc: DateTime) -> i64 {
     utc.duration_since(EPOCH).as_secs()
-}
-
-/// Year, month and day in the Gregorian calendar. `day` counts from 1970-01-01 and may be negative.
-pub fn civil_date(day: i64) -> (i64, u32, u32) {
-    let date = EPOCH.date().saturating_add(SignedDuration::from_secs(day.saturating_mul(DAY_S)));
-    (date.year().into(), date.month() as u32, date.day() as u32)
 }
 
 /// Writes seconds since 1970 as `20240102T030405Z`.
@@ -264,28 +257,6 @@ mod tests {
         ] {
             assert_eq!(rfc3339(date_time(0, 0, offset_s), Digits::Nanos), text);
         }
-    }
-
-    #[test]
-    fn every_day_of_ten_thousand_years_follows_the_day_before() {
-        let leap = |year: i64| (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
-        let mut expected = (0, 1, 1);
-        let (first, last) = (-719_528, 2_932_896);
-        for day in first..=last {
-            assert_eq!(civil_date(day), expected);
-            let (year, month, dom) = expected;
-            let last = match month {
-                2 => 28 + u32::from(leap(year)),
-                4 | 6 | 9 | 11 => 30,
-                _ => 31,
-            };
-            expected = match (dom == last, month == 12) {
-                (false, _) => (year, month, dom + 1),
-                (true, false) => (year, month + 1, 1),
-                (true, true) => (year + 1, 1, 1),
-            };
-        }
-        assert_eq!(expected, (10_000, 1, 1));
     }
 
     #[test]

@@ -10,6 +10,10 @@ use ferrolite_sql::language::tokens::begins_with;
 use std::io::{self, Write};
 use std::rc::Rc;
 
+const TEXT_INVALID: &str = "the statement has run, but this mode cannot hold one of its texts, which \
+                            is not valid UTF-8: select it with CAST(... AS BLOB), or use .mode \
+                            insert, which is exact";
+
 #[derive(Clone)]
 pub struct Statement {
     pub sql: Rc<str>,
@@ -93,9 +97,14 @@ impl Results for Printer<'_> {
         if self.cancel.is_cancelled() {
             return Err(io::Error::other("interrupted"));
         }
+        if values.iter().any(|it| matches!(it, Value::InvalidText(_)))
+            && self.shown().is_some_and(|it| it.look.style.mode.needs_valid_text())
+        {
+            self.error = Some((self.at, TEXT_INVALID.to_owned()));
+        }
         match &mut self.format {
-            Some(format) => format.row(self.out, values),
-            None => Ok(()),
+            Some(format) if self.error.is_none() => format.row(self.out, values),
+            _ => Ok(()),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Writes changes of the database.
 
 use super::value::ObjectWriter;
-use super::{blob, number, text, write_literal};
+use super::{blob, invalid_text, number, text, write_literal};
 use crate::changes::ListedChange;
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::command::change::{Change, ChangedTable, RowChange, RowState};
@@ -11,7 +11,7 @@ use ferrolite_base::command::change::{Change, ChangedTable, RowChange, RowState}
 pub enum Values {
     /// They are left out. The row has only its rowid.
     None,
-    /// As JSON. BLOBs are base64.
+    /// As JSON. BLOBs are base64. Text that is not UTF-8 is left out, and named in an `error`.
     Json,
     /// As SQL literals.
     Exact,
@@ -81,29 +81,40 @@ fn write_row(object: &mut ObjectWriter<'_>, row: &RowChange, values: Values) {
             object.i64(name, state.rowid);
         }
     }
+    let mut left_out = None;
     for (name, state) in [("before", before), ("after", after)] {
         if let Some(state) = state
             && values != Values::None
         {
-            let write = if values == Values::Exact { write_literal } else { write_value };
-            object.with(name, |out| write_state(out, table, state, write));
+            object.with(name, |out| left_out = write_state(out, table, state, values).or(left_out));
         }
+    }
+    if let Some(column) = left_out {
+        object.string("error", &invalid_text(column));
     }
 }
 
-fn write_state(
+/// Returns the name of a column that is left out, because its text is not UTF-8.
+fn write_state<'a>(
     out: &mut Vec<u8>,
-    table: &ChangedTable,
+    table: &'a ChangedTable,
     state: &RowState,
-    write: fn(&mut Vec<u8>, ValueRef<'_>),
-) {
+    values: Values,
+) -> Option<&'a str> {
+    let mut left_out = None;
     let mut object = ObjectWriter::new(out);
     for (column, value) in table.columns.iter().zip(&state.values) {
-        if !column.is_computed {
-            object.with(&column.name, |out| write(out, value.as_ref()));
+        match value.as_ref() {
+            _ if column.is_computed => {}
+            value if values == Values::Exact => {
+                object.with(&column.name, |out| write_literal(out, value));
+            }
+            ValueRef::Text(text) if str::from_utf8(text).is_err() => left_out = Some(&*column.name),
+            value => object.with(&column.name, |out| write_value(out, value)),
         }
     }
     object.end();
+    left_out
 }
 
 fn write_value(out: &mut Vec<u8>, value: ValueRef<'_>) {

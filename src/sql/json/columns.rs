@@ -14,7 +14,6 @@ pub enum ColumnKind {
 
 struct ColumnInfo {
     kind: ColumnKind,
-    blob_as_text: bool,
     /// Where the type is in `text`: the declared type, or the type of the value in the first row.
     type_json: Range<usize>,
     /// The column has no declared type.
@@ -34,8 +33,9 @@ pub struct Columns {
 }
 
 impl Columns {
-    /// Sets the columns of a new result. `is_associative`: rows are written as objects.
-    pub fn set(&mut self, columns: &[Column], is_associative: bool) {
+    /// Sets the columns of a new result. `is_associative`: rows are written as objects. Returns the
+    /// position of a column that these then lack, because a later one has its name.
+    pub fn set(&mut self, columns: &[Column], is_associative: bool) -> Option<usize> {
         self.infos.clear();
         self.text.clear();
         self.sorted.clear();
@@ -44,25 +44,23 @@ impl Columns {
             let type_json = self.push_string(column.decl_type.as_bytes());
             self.infos.push(ColumnInfo {
                 kind: kind_of(&column.decl_type),
-                blob_as_text: is_textual(&column.decl_type),
                 type_json,
                 type_is_open: column.decl_type.is_empty(),
                 name_json,
             });
         }
+        let mut hidden = None;
         if is_associative {
-            self.sorted.extend(0..columns.len());
-            // This sort keeps the order of columns with the same name, and the last of them is
-            // used.
-            self.sorted
-                .sort_by(|a, b| columns[*a].name.as_bytes().cmp(columns[*b].name.as_bytes()));
-            let names: Vec<&str> =
-                self.sorted.iter().map(|at| columns[*at].name.as_str()).collect();
-            let is_last = |at: usize| names.get(at + 1) != Some(&names[at]);
-            let kept =
-                (0..names.len()).filter(|at| is_last(*at)).map(|at| self.sorted[at]).collect();
-            self.sorted = kept;
+            // The sort is stable, so the last of several columns with one name stays.
+            self.sorted.extend((0..columns.len()).rev());
+            self.sorted.sort_by_key(|at| &columns[*at].name);
+            self.sorted.dedup_by(|earlier, kept| {
+                let is_hidden = columns[*earlier].name == columns[*kept].name;
+                hidden = hidden.or(is_hidden.then_some(*earlier));
+                is_hidden
+            });
         }
+        hidden
     }
 
     /// Gives each column without a declared type the type of its value in the first row. If that is
@@ -72,17 +70,14 @@ impl Columns {
             if !self.infos[at].type_is_open {
                 continue;
             }
-            // A BLOB has the type text here, and is then shown as text.
-            let (inferred, blob_as_text) = match value {
-                ValueRef::Null => ("", true),
-                ValueRef::Integer(_) => ("integer", false),
-                ValueRef::Real(_) => ("real", false),
-                ValueRef::Text(_) | ValueRef::Blob(_) => ("text", true),
+            let inferred = match value {
+                ValueRef::Null => "",
+                ValueRef::Integer(_) => "integer",
+                ValueRef::Real(_) => "real",
+                ValueRef::Text(_) => "text",
+                ValueRef::Blob(_) => "blob",
             };
-            let type_json = self.push_string(inferred.as_bytes());
-            let info = &mut self.infos[at];
-            info.type_json = type_json;
-            info.blob_as_text = blob_as_text;
+            self.infos[at].type_json = self.push_string(inferred.as_bytes());
         }
     }
 
@@ -100,6 +95,11 @@ impl Columns {
         &self.text[self.infos[at].name_json.clone()]
     }
 
+    /// The name, for an error.
+    pub fn plain_name(&self, at: usize) -> String {
+        serde_json::from_slice(self.name(at)).expect("a name is a JSON string")
+    }
+
     /// The type as a JSON string.
     pub fn type_name(&self, at: usize) -> &[u8] {
         &self.text[self.infos[at].type_json.clone()]
@@ -107,10 +107,6 @@ impl Columns {
 
     pub fn kind(&self, at: usize) -> ColumnKind {
         self.infos[at].kind
-    }
-
-    pub fn is_blob_text(&self, at: usize) -> bool {
-        self.infos[at].blob_as_text
     }
 
     fn push_string(&mut self, bytes: &[u8]) -> Range<usize> {
@@ -129,52 +125,17 @@ fn kind_of(decl_type: &str) -> ColumnKind {
     }
 }
 
-/// Whether a BLOB in a column of this declared type is shown as text.
-fn is_textual(decl_type: &str) -> bool {
-    const PREFIXES: [&str; 6] =
-        ["varchar", "varying character", "nchar", "native character", "nvarchar", "clob"];
-    matches!(decl_type, "" | "text" | "json")
-        || PREFIXES.iter().any(|prefix| decl_type.starts_with(prefix))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_blobs_in_text_columns_are_shown_as_text() {
-        for textual in [
-            "",
-            "text",
-            "json",
-            "varchar(36)",
-            "varchar",
-            "nvarchar(1)",
-            "nchar(5)",
-            "native character(70)",
-            "clob",
-        ] {
-            assert!(is_textual(textual), "{textual}");
-        }
-        for binary in [
-            "blob",
-            "text(20)",
-            "text2",
-            "jsonb",
-            "character(20)",
-            "integer",
-            "bytea",
-            "varbinary(16)",
-        ] {
-            assert!(!is_textual(binary), "{binary}");
-        }
-    }
-
-    #[test]
     fn columns_are_sorted_by_name_and_the_last_of_equal_names_is_used() {
         let column = |name: &str| Column { name: name.to_owned(), decl_type: String::new() };
         let mut columns = Columns::default();
-        columns.set(&["b", "a", "B", "a", "é", "z", "b"].map(column), true);
+        assert_eq!(columns.set(&["a", "A"].map(column), true), None);
+        assert_eq!(columns.set(&["a", "a"].map(column), false), None);
+        assert_eq!(columns.set(&["b", "a", "B", "a", "é", "z", "b"].map(column), true), Some(1));
         assert_eq!(columns.sorted(), [2, 3, 6, 5, 4]);
     }
 }

@@ -1,6 +1,6 @@
 //! Writes values as SQL literals in JSON strings: `"1"`, `"1.0"`, `"'it''s'"`, `"X'00FF'"`. Nothing
 //! is lost, also in programs that know only floats, and a client can put the text into a statement
-//! as it is.
+//! as it is. Text that is not UTF-8 is `"CAST(X'E9' AS TEXT)"`.
 
 use super::{number, text};
 use ferrolite_base::command::ValueRef;
@@ -29,19 +29,28 @@ pub fn write_literal(out: &mut Vec<u8>, value: ValueRef<'_>) {
                 }
             }
             quoted.push(b'\'');
-            text::write_string(out, &quoted);
+            let start = out.len();
+            if text::write_text(out, &quoted).is_err() {
+                out.truncate(start);
+                out.extend_from_slice(b"\"CAST(");
+                write_blob(out, t);
+                out.extend_from_slice(b" AS TEXT)\"");
+            }
         }
         ValueRef::Blob(b) => {
-            const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-            out.extend_from_slice(b"\"X'");
-            out.extend(
-                b.iter().flat_map(|byte| {
-                    [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]
-                }),
-            );
-            out.extend_from_slice(b"'\"");
+            out.push(b'"');
+            write_blob(out, b);
+            out.push(b'"');
         }
     }
+}
+
+fn write_blob(out: &mut Vec<u8>, bytes: &[u8]) {
+    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+    out.extend_from_slice(b"X'");
+    let digits = |byte: &u8| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]];
+    out.extend(bytes.iter().flat_map(digits));
+    out.push(b'\'');
 }
 
 /// A real always has a point or an exponent, so that it is not taken for an integer.
@@ -71,6 +80,7 @@ mod tests {
             (ValueRef::Text(b"it's \"x\""), r#""'it''s \"x\"'""#),
             (ValueRef::Text(b""), "\"''\""),
             (ValueRef::Text(b"'"), "\"''''\""),
+            (ValueRef::Text(b"'\xe9"), "\"CAST(X'27E9' AS TEXT)\""),
             (ValueRef::Blob(b"\x00\xff"), "\"X'00FF'\""),
         ] {
             let mut out = Vec::new();

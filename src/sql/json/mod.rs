@@ -7,11 +7,13 @@
 //! data in the database. Only [`ResultEncoder`] may block, because few large responses may be built
 //! at once.
 //!
-//! There are three intended differences from rqlite:
+//! It differs from rqlite where that loses or changes a value:
 //! - An infinite REAL is the string `"Infinity"` or `"-Infinity"`, as in protobuf's JSON. In rqlite
 //!   the whole request fails.
 //! - In a column of dates, a text that is not a date is sent unchanged.
-//! - In a column of dates, an integer whose year has more than four digits is sent as an integer.
+//! - In a column of dates, a number stays a number. A boolean column converts only 0 and 1.
+//! - A BLOB is never shown as text.
+//! - Text that is not UTF-8, and two members of one name, are errors: see `refusal`.
 
 mod advice;
 mod blob;
@@ -20,6 +22,7 @@ mod columns;
 mod indent;
 mod literal;
 mod number;
+mod refusal;
 mod result;
 mod text;
 mod time;
@@ -31,6 +34,7 @@ pub use change::{Values, write_change, write_event};
 pub use indent::indent;
 pub use literal::write_literal;
 pub use number::{write_f64, write_i64, write_u64};
+pub use refusal::{after_write, invalid_text};
 pub use result::{DEFAULT_RESULT_BYTES_MAX, EncodeOptions, ResponseTail, ResultEncoder};
-pub use text::write_string;
+pub use text::{InvalidText, write_string, write_text};
 pub use value::{ObjectWriter, to_json, write_array};

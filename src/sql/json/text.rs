@@ -2,7 +2,7 @@
 //!
 //! Besides the characters that JSON has to escape, `<`, `>` and `&` become `\u003c`, `\u003e` and
 //! `\u0026`, and U+2028 and U+2029 become `\u2028` and `\u2029`: in a web page they could end a
-//! script or a line of it. Each byte that is not part of valid UTF-8 becomes `\ufffd`.
+//! script or a line of it.
 
 use byteorder::{ByteOrder, LE};
 
@@ -12,17 +12,30 @@ const HEX: &[u8; 16] = b"0123456789abcdef";
 const ONES: u64 = 0x0101_0101_0101_0101;
 const HIGHS: u64 = 0x8080_8080_8080_8080;
 
-/// Appends `bytes` as a JSON string with quotes. They may be invalid UTF-8, because SQLite does not
-/// check the encoding of texts.
+/// A text is not UTF-8. SQLite does not check that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InvalidText;
+
+/// Appends a name or a message as a JSON string. Each invalid byte becomes `\ufffd`, so a value of
+/// the database needs [`write_text`].
 pub fn write_string(out: &mut Vec<u8>, bytes: &[u8]) {
+    let _ = write_text(out, bytes);
+}
+
+/// Appends a value as a JSON string.
+///
+/// # Errors
+/// The string differs from the value. The caller must remove it.
+pub fn write_text(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), InvalidText> {
     out.reserve(bytes.len() + 2);
     out.push(b'"');
-    write_escaped(out, bytes);
+    let written = write_escaped(out, bytes);
     out.push(b'"');
+    written
 }
 
 /// Appends `bytes` escaped, without the quotes.
-fn write_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
+fn write_escaped(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), InvalidText> {
     let mut clean_from = 0;
     let mut at = 0;
     while at < bytes.len() {
@@ -38,6 +51,7 @@ fn write_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
         clean_from = at;
     }
     out.extend_from_slice(&bytes[clean_from..]);
+    Ok(())
 }
 
 /// Length of the longest prefix that consists of ASCII characters without escapes. Checks eight
@@ -77,13 +91,16 @@ fn is_clean(byte: u8) -> bool {
 }
 
 /// Appends the rest of a string from the first byte that is not ASCII.
-fn write_not_ascii(out: &mut Vec<u8>, bytes: &[u8]) {
+fn write_not_ascii(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), InvalidText> {
+    let mut written = Ok(());
     for chunk in bytes.utf8_chunks() {
         write_valid(out, chunk.valid().as_bytes());
         for _ in chunk.invalid() {
             out.extend_from_slice(b"\\ufffd");
+            written = Err(InvalidText);
         }
     }
+    written
 }
 
 fn write_valid(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -139,7 +156,7 @@ mod tests {
 
     fn quoted(bytes: &[u8]) -> String {
         let mut out = Vec::new();
-        write_string(&mut out, bytes);
+        assert_eq!(write_text(&mut out, bytes).is_ok(), str::from_utf8(bytes).is_ok());
         String::from_utf8(out).expect("output is UTF-8 whatever goes in")
     }
 

@@ -1,46 +1,13 @@
-//! Writes values of columns declared `date`, `datetime` or `timestamp` in the form of RFC 3339.
+//! Writes texts of columns declared `date`, `datetime` or `timestamp` in the form of RFC 3339,
+//! which is the only one that several of rqlite's clients read.
 //!
-//! Integers are Unix times in seconds, or in milliseconds if they are larger than 1e12. Texts may
-//! have SQLite's forms, with or without an offset. For other values the functions write nothing and
-//! return `false`; the caller then writes the value unchanged.
+//! A text may have SQLite's forms, with or without an offset. A number is never converted, because
+//! nothing tells whether it is a Unix time, a Julian day or a year.
 
-use ferrolite_base::text::time::civil_date;
 use jiff::civil::Date;
 
-/// Integers with a larger absolute value are milliseconds.
-const SECONDS_MAX: u64 = 1_000_000_000_000;
-/// 0000-01-01T00:00:00Z.
-const UNIX_SECONDS_MIN: i64 = -62_167_219_200;
-/// 9999-12-31T23:59:59Z.
-const UNIX_SECONDS_MAX: i64 = 253_402_300_799;
-const SECONDS_PER_DAY: i64 = 86_400;
 /// Digits of the seconds' fraction that are written: nanoseconds.
 const FRACTION_DIGITS_MAX: usize = 9;
-
-/// Appends an integer as a time with quotes. `false` if its year is not between 0 and 9999.
-pub fn write_date_integer(out: &mut Vec<u8>, value: i64) -> bool {
-    let is_ms = value.unsigned_abs() > SECONDS_MAX;
-    let (seconds, ms) =
-        if is_ms { (value.div_euclid(1000), value.rem_euclid(1000) as u16) } else { (value, 0) };
-    if !(UNIX_SECONDS_MIN..=UNIX_SECONDS_MAX).contains(&seconds) {
-        return false;
-    }
-    let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY) as u32;
-    let (year, month, day) = civil_date(seconds.div_euclid(SECONDS_PER_DAY));
-    let ms_digits = [b'0' + (ms / 100) as u8, b'0' + (ms / 10 % 10) as u8, b'0' + (ms % 10) as u8];
-    let parsed = Parsed {
-        year: year as u16,
-        month: month as u8,
-        day: day as u8,
-        hour: (second_of_day / 3600) as u8,
-        minute: (second_of_day / 60 % 60) as u8,
-        second: (second_of_day % 60) as u8,
-        fraction: &ms_digits,
-        offset: None,
-    };
-    parsed.write(out);
-    true
-}
 
 /// Appends a text as a time with quotes. `false` if it has none of the known forms.
 pub fn write_date_text(out: &mut Vec<u8>, text: &[u8]) -> bool {
@@ -158,13 +125,6 @@ mod tests {
         is_date.then(|| String::from_utf8(out).expect("ASCII"))
     }
 
-    fn integer(value: i64) -> Option<String> {
-        let mut out = Vec::new();
-        let is_date = write_date_integer(&mut out, value);
-        assert!(is_date || out.is_empty());
-        is_date.then(|| String::from_utf8(out).expect("ASCII"))
-    }
-
     #[test]
     fn texts_of_all_known_forms_are_converted() {
         for (stored, shown) in [
@@ -225,38 +185,6 @@ mod tests {
             "٢٠٠٤-02-14",
         ] {
             assert_eq!(text(stored), None, "{stored:?}");
-        }
-    }
-
-    #[test]
-    fn integers_are_seconds_or_milliseconds() {
-        for (stored, shown) in [
-            (0, "1970-01-01T00:00:00Z"),
-            (-1, "1969-12-31T23:59:59Z"),
-            (1700000000, "2023-11-14T22:13:20Z"),
-            (1700000000123, "2023-11-14T22:13:20.123Z"),
-            (1700000000100, "2023-11-14T22:13:20.1Z"),
-            (-1000000000001, "1938-04-24T22:13:19.999Z"),
-            (253402300799, "9999-12-31T23:59:59Z"),
-            (253402300799999, "9999-12-31T23:59:59.999Z"),
-            (UNIX_SECONDS_MIN, "0000-01-01T00:00:00Z"),
-            (951782400, "2000-02-29T00:00:00Z"),
-        ] {
-            assert_eq!(integer(stored), Some(format!("\"{shown}\"")), "{stored}");
-        }
-    }
-
-    #[test]
-    fn integers_with_more_than_four_digits_in_the_year_are_not_converted() {
-        let beyond = [
-            253402300800,
-            1_000_000_000_000,
-            -1_000_000_000_000,
-            UNIX_SECONDS_MIN - 1,
-            253402300800000,
-        ];
-        for stored in beyond.into_iter().chain([i64::MAX, i64::MIN]) {
-            assert_eq!(integer(stored), None, "{stored}");
         }
     }
 }

@@ -35,12 +35,11 @@ PRAGMAS_THAT_WRITE = {b"user_version", b"application_id"}
 REFUSED = re.compile(
     "not allowed|disallowed pragma|prohibited|not authorized|largest rowid|no such function: fts3_tokenizer|"
     "too many columns of the same name|database or disk is full|execute timeout|query timeout|needs too much memory|result larger than|"
-    "string or blob too big|attempt to change database via query")
+    "string or blob too big|attempt to change database via query|half of a surrogate pair")
 # Values that differ by design, or depend on the earlier use of a connection.
 CHANCE = re.compile(
     rb"(?i)random|'now'|current_|sqlite_version|sqlite_source|changes\(|last_insert_rowid|sqlite_master|sqlite_schema|pragma_|"
     rb"rootpage|dbstat|sqlite_stat|compileoption|fts5_locale|localtime|\bdate\(|time\(\)|unixepoch\(\)|julianday\(\)")
-TEXTUAL = ("", "text", "json", "varchar", "varying character", "nchar", "native character", "nvarchar", "clob")
 CONVERTED = ("boolean", "date", "datetime", "timestamp")
 
 
@@ -51,9 +50,7 @@ def is_same(shown, value, kind):
     if isinstance(value, bytes):
         if isinstance(shown, list):
             return bytes(shown) == value
-        # One replacement character may stand for one or several invalid bytes.
-        as_text = value.decode("utf-8", "replace").replace("\ufffd", "")
-        return str(shown).replace("\ufffd", "") == as_text or shown == base64.b64encode(value).decode()
+        return shown == base64.b64encode(value).decode()
     if isinstance(value, float):
         if isinstance(shown, str):
             return shown == {math.inf: "Infinity", -math.inf: "-Infinity"}.get(value)
@@ -243,6 +240,9 @@ class Bench:
     def compare(self, statement, text, path, result, rows):
         shown_text = text.decode("utf-8", "replace")
         if self.is_apart:
+            return
+        # The statement has run on both sides, and JSON cannot hold its text.
+        if "not valid UTF-8" in result.get("error", "") and any("\ufffd" in value for row in rows for value in row if isinstance(value, str)):
             return
         if "error" in result:
             self.note("error", shown_text, path + ": " + result["error"], rows[:20])

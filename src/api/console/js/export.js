@@ -2,7 +2,7 @@
 
 import { stream } from "./api.js";
 import { dialog, h, save } from "./dom.js";
-import { count, kindOf, quote, textOf } from "./values.js";
+import { count, isInvalidText, kindOf, quote, textOf } from "./values.js";
 
 /** An import takes this for a BLOB, unless it has quotes in CSV or an escape in JSON. */
 const LIKE_BLOB = /^\s*x'[\da-f]*'\s*$/i;
@@ -55,11 +55,36 @@ function jsonLine(values, columns) {
   return `  {${members.join(", ")}}`;
 }
 
+/** The rows in a format. It fails rather than write a text that differs from the stored one. */
+function lines(format, columns, rows) {
+  const { row, between } = FORMATS[format];
+  const line = (values) => {
+    const at = values.findIndex(isInvalidText);
+    if (at < 0) return row(values, columns);
+    throw new Error(
+      `Nothing was saved: ${columns[at]} holds text that is not valid UTF-8. ` +
+        "Select it with CAST(… AS BLOB), or download a backup, which is exact.",
+    );
+  };
+  return rows.map(line).join(between);
+}
+
 /** Saves rows that are already here. */
 export function saveRows(title, format, columns, rows) {
-  const { ending, type, first, row, between, end } = FORMATS[format];
-  const text = rows.map((values) => row(values, columns)).join(between);
-  save(`${fileName(title)}.${ending}`, [first(columns), text, end], type);
+  const { ending, type, first, end } = FORMATS[format];
+  try {
+    save(`${fileName(title)}.${ending}`, [first(columns), lines(format, columns, rows), end], type);
+  } catch (error) {
+    dialog(
+      "Export",
+      (close) => [
+        h("h2", {}, `Export as ${format}`),
+        h("p", { class: "failure", role: "alert" }, error.message),
+        h("div", { class: "actions" }, h("button", { onclick: close }, "Close")),
+      ],
+      "small",
+    );
+  }
 }
 
 /**
@@ -97,7 +122,7 @@ export function saveAll(title, format, statement, total = null) {
 }
 
 async function collect(format, statement, signal, show) {
-  const { first, row, between, end } = FORMATS[format];
+  const { first, between, end } = FORMATS[format];
   const parts = [];
   let done = 0;
   for await (const { columns, rows } of stream(statement, { signal })) {
@@ -105,7 +130,7 @@ async function collect(format, statement, signal, show) {
     if (rows.length === 0) continue;
     if (done > 0) parts.push(between);
     // A Blob keeps large texts outside of the memory for scripts.
-    parts.push(new Blob([rows.map((values) => row(values, columns)).join(between)]));
+    parts.push(new Blob([lines(format, columns, rows)]));
     done += rows.length;
     show(done);
   }

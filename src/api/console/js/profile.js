@@ -4,7 +4,7 @@
 import { tableAddress } from "./address.js";
 import { rowsOf } from "./api.js";
 import { failure, h } from "./dom.js";
-import { count, kindOf, name, rows, textOf } from "./values.js";
+import { count, isInvalidText, kindOf, name, rows, textOf } from "./values.js";
 
 /**
  * @typedef {{ name: string, type: string }} Column
@@ -89,7 +89,8 @@ function valueLink(column, literal, link) {
   const text = textOf(literal);
   if (text.length >= CHARS_MAX) return `${text}…`;
   // Only a column with a type converts the text of a filter.
-  const isPlain = kindOf(literal) !== "blob" && !/^(|ANY|.*BLOB.*)$/i.test(column.type);
+  const isBytes = kindOf(literal) === "blob" || isInvalidText(literal);
+  const isPlain = !isBytes && !/^(|ANY|.*BLOB.*)$/i.test(column.type);
   const filter = isPlain ? [column.name, "=", text] : [column.name, "is", literal];
   return h("a", { href: link(filter), title: text }, text.trim() ? text : literal);
 }

@@ -26,7 +26,8 @@ const COMPARISONS = {
   "is not NULL": "IS NOT NULL",
 };
 /** With `is`, the value may be an SQL literal, which tells `5` from `'5'`. */
-const LITERAL = /^(-?\d+(\.\d+)?(e[+-]?\d+)?|x'([\da-f]{2})*'|'([^']|'')*')$/i;
+const LITERAL =
+  /^(-?\d+(\.\d+)?(e[+-]?\d+)?|x'([\da-f]{2})*'|cast\(x'([\da-f]{2})*' as text\)|'([^']|'')*')$/i;
 const needsValue = (comparison) => !comparison.endsWith("NULL");
 
 function conditionOf(about, [column, comparison, value]) {

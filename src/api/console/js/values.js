@@ -1,15 +1,20 @@
 // Values of the database. The server sends them as SQL literals (`exact` in the query string):
 // `1`, `1.0`, `'it''s'`, `X'00FF'`, and null. So nothing is rounded or guessed, and a value can be
-// put into a statement as it is.
+// put into a statement as it is. Text that is not UTF-8 is `CAST(X'E9' AS TEXT)`, and is shown so.
 
 import { KEYWORDS } from "./sql.js";
 
 /** "null", "text", "blob", "integer" or "real". */
 export function kindOf(literal) {
   if (literal === null) return "null";
-  if (literal[0] === "'") return "text";
+  if (literal[0] === "'" || isInvalidText(literal)) return "text";
   if (literal[0] === "X") return "blob";
   return /^-?\d+$/.test(literal) ? "integer" : "real";
+}
+
+/** Whether the value is a text that is not UTF-8. */
+export function isInvalidText(literal) {
+  return literal?.[0] === "C";
 }
 
 /** The value without quotes. A BLOB is in hexadecimal digits, and NULL is the empty text. */

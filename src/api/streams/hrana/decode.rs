@@ -1,8 +1,8 @@
 //! Reads the JSON of requests, without a tree in between. Members may come in any order. Unknown
 //! ones are skipped, and `null` is the same as none.
 //!
-//! serde's derive takes as many lines for this and more instructions: it refuses half a surrogate
-//! pair and repeated members, and its tagged enums cannot read numbers of arbitrary precision.
+//! serde's derive takes as many lines for this and more instructions: it refuses repeated members,
+//! and its tagged enums cannot read numbers of arbitrary precision.
 
 use super::Shape;
 use crate::scan::{Malformed, Scanner};
@@ -498,8 +498,11 @@ pub(super) fn fault(text: impl Into<Cow<'static, str>>) -> Unreadable {
 }
 
 impl From<Malformed> for Unreadable {
-    fn from(_: Malformed) -> Unreadable {
-        Unreadable::Json
+    fn from(why: Malformed) -> Unreadable {
+        match why {
+            Malformed::Syntax => Unreadable::Json,
+            Malformed::HalfSurrogate(half) => fault(half.to_string()),
+        }
     }
 }
 
@@ -527,7 +530,7 @@ mod tests {
             (r#"{"type":"blob","value":"AQI="}"#, Value::Blob(vec![1, 2])),
             (r#"{"type":"float","value":-1e999}"#, Value::Real(f64::NEG_INFINITY)),
             (r#"{"type":"text","value":"a\u0000é"}"#, Value::Text("a\0é".into())),
-            (r#"{"type":"text","value":"a","value":"\ud800"}"#, Value::Text("\u{fffd}".into())),
+            (r#"{"type":"text","value":"a","value":"b"}"#, Value::Text("b".into())),
             (r#"{"type":"blob","base64":"AQI"}"#, Value::Blob(vec![1, 2])),
             (r#"{"type":"blob","base64":"AQI=","more":[{}]}"#, Value::Blob(vec![1, 2])),
         ] {

@@ -13,7 +13,10 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ferrolite_base::auth::Credentials;
 use ferrolite_base::command::{Code, Column, Description, SqlError, StepResult, StepRows, Value};
 use ferrolite_replica::coordinator::Answer;
-use ferrolite_sql::json::{with_limit, write_array, write_f64, write_i64, write_string, write_u64};
+use ferrolite_sql::json::{
+    InvalidText, after_write, invalid_text, with_limit, write_array, write_f64, write_i64,
+    write_string, write_text, write_u64,
+};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -104,6 +107,8 @@ pub(super) struct Encoder<'a> {
     pub bytes_max: usize,
     /// The values of rows have no type tags.
     pub is_plain: bool,
+    /// The request has written, which an error about its rows must say.
+    pub has_written: bool,
 }
 
 impl Encoder<'_> {
@@ -146,6 +151,7 @@ impl Encoder<'_> {
                 return self.check_size();
             }
         };
+        self.has_written = has_written;
         // An error in a step would tell the client that the COMMIT after it was skipped. The
         // session has limited the rows.
         if has_written && steps.len() > 1 {
@@ -200,11 +206,7 @@ impl Encoder<'_> {
             .and_then(|rows| self.entries(number, &rows, durations[number]))
         {
             self.out.truncate(start);
-            self.put("{\"type\":\"step_error\",\"step\":");
-            write_u64(self.out, number as u64);
-            self.put(",\"error\":");
-            fault.write(self.out);
-            self.put("}\n");
+            self.step_error(number, &fault);
         }
     }
 
@@ -219,7 +221,7 @@ impl Encoder<'_> {
             self.check_size()?;
         }
         for row in &rows.rows {
-            self.row_line(row);
+            self.row_line(&rows.columns, row)?;
             self.check_size()?;
         }
         self.step_end(rows, rows.rows.len() as u64, duration);
@@ -234,9 +236,20 @@ impl Encoder<'_> {
         self.put("}\n");
     }
 
-    pub fn row_line(&mut self, row: &[Value]) {
+    /// Writes nothing if it fails.
+    pub fn row_line(&mut self, columns: &[Column], row: &[Value]) -> Result<(), HranaError> {
+        let start = self.out.len();
         self.put("{\"type\":\"row\",\"row\":");
-        self.row(row);
+        self.row(columns, row, self.is_plain).inspect_err(|_| self.out.truncate(start))?;
+        self.put("}\n");
+        Ok(())
+    }
+
+    pub fn step_error(&mut self, number: usize, fault: &HranaError) {
+        self.put("{\"type\":\"step_error\",\"step\":");
+        write_u64(self.out, number as u64);
+        self.put(",\"error\":");
+        fault.write(self.out);
         self.put("}\n");
     }
 
@@ -255,7 +268,7 @@ impl Encoder<'_> {
         self.put(",\"rows\":[");
         for (at, row) in rows.rows.iter().enumerate() {
             self.put(if at == 0 { "" } else { "," });
-            self.row(row);
+            self.row(&rows.columns, row, self.is_plain)?;
             self.check_size()?;
         }
         self.put("],");
@@ -264,11 +277,34 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn row(&mut self, row: &[Value]) {
-        match self.is_plain {
-            true => write_array(self.out, row, write_plain_value),
-            false => write_array(self.out, row, write_value),
+    pub fn row(
+        &mut self,
+        columns: &[Column],
+        row: &[Value],
+        is_plain: bool,
+    ) -> Result<(), HranaError> {
+        self.out.push(b'[');
+        for (at, value) in row.iter().enumerate() {
+            if at > 0 {
+                self.out.push(b',');
+            }
+            let written = match is_plain {
+                true => write_plain_value(self.out, value),
+                false => write_value(self.out, value),
+            };
+            written.map_err(|InvalidText| self.refuse_text(&columns[at]))?;
         }
+        self.out.push(b']');
+        Ok(())
+    }
+
+    #[cold]
+    fn refuse_text(&self, column: &Column) -> HranaError {
+        let text = invalid_text(&column.name);
+        HranaError::new(
+            Code::ERROR.name(),
+            if self.has_written { after_write(&text) } else { text },
+        )
     }
 
     pub fn check_size(&self) -> Result<(), HranaError> {
@@ -378,7 +414,7 @@ pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     ferrolite_sql::json::write_encoded(out, bytes, &STANDARD_NO_PAD);
 }
 
-fn write_value(out: &mut Vec<u8>, value: &Value) {
+fn write_value(out: &mut Vec<u8>, value: &Value) -> Result<(), InvalidText> {
     match value {
         Value::Integer(integer) => {
             out.extend_from_slice(b"{\"type\":\"integer\",\"value\":\"");
@@ -392,7 +428,7 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
         Value::Null | Value::Real(_) => out.extend_from_slice(b"{\"type\":\"null\""),
         Value::Text(text) => {
             out.extend_from_slice(b"{\"type\":\"text\",\"value\":");
-            write_string(out, text);
+            write_text(out, text)?;
         }
         Value::Blob(bytes) => {
             out.extend_from_slice(b"{\"type\":\"blob\",\"base64\":");
@@ -400,4 +436,5 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
         }
     }
     out.push(b'}');
+    Ok(())
 }

@@ -420,8 +420,12 @@ impl Shared {
         write: impl FnOnce(&mut Encoder<'_>) -> Result<(), HranaError>,
     ) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
-        let mut encoder =
-            Encoder { out: &mut out, bytes_max: self.streams.result_bytes_max, is_plain: false };
+        let mut encoder = Encoder {
+            out: &mut out,
+            bytes_max: self.streams.result_bytes_max,
+            is_plain: false,
+            has_written: false,
+        };
         encoder.put("{\"type\":\"response_ok\",\"response\":");
         if let Err(fault) = write(&mut encoder) {
             encoder.out.clear();
@@ -561,11 +565,13 @@ impl Cursor {
         durations: &[Duration],
     ) -> Result<Cursor, HranaError> {
         let mut lines = Vec::new();
-        Encoder { out: &mut lines, bytes_max: streams.result_bytes_max, is_plain: false }.result(
-            Shape::Cursor,
-            result,
-            durations,
-        )?;
+        Encoder {
+            out: &mut lines,
+            bytes_max: streams.result_bytes_max,
+            is_plain: false,
+            has_written: false,
+        }
+        .result(Shape::Cursor, result, durations)?;
         let mut charge = Charge::none(&streams.cursors);
         if !charge.set(lines.len() as u64) {
             let text = "the batch has run, but this node has no capacity for the rows of another \

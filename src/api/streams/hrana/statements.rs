@@ -12,7 +12,7 @@ use super::decode::{Batch, Read, Reader, blob, fault, needed};
 use super::encode::{Encoder, HranaError, write_base64, write_real};
 use crate::streams::atomic::{Brackets, Plan};
 use ferrolite_base::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
-use ferrolite_sql::json::{write_array, write_i64, write_string};
+use ferrolite_sql::json::{InvalidText, write_array, write_i64, write_string, write_text};
 use ferrolite_sql::language::tokens::{self, Tokens};
 use ferrolite_sql::session::kind::{Control, Kind};
 use ferrolite_sql::session::nesting::leaves_transaction_open;
@@ -172,7 +172,7 @@ impl Encoder<'_> {
         self.put(",\"rows\":[");
         for (at, row) in rows.rows.iter().enumerate() {
             self.put(if at == 0 { "" } else { "," });
-            write_array(self.out, row, write_plain_value);
+            self.row(&rows.columns, row, true)?;
             self.check_size()?;
         }
         self.put("]");
@@ -182,16 +182,17 @@ impl Encoder<'_> {
     }
 }
 
-pub(super) fn write_plain_value(out: &mut Vec<u8>, value: &Value) {
+pub(super) fn write_plain_value(out: &mut Vec<u8>, value: &Value) -> Result<(), InvalidText> {
     match value {
         Value::Integer(integer) => write_i64(out, *integer),
         Value::Real(real) if !real.is_nan() => write_real(out, *real),
         Value::Null | Value::Real(_) => out.extend_from_slice(b"null"),
-        Value::Text(text) => write_string(out, text),
+        Value::Text(text) => write_text(out, text)?,
         Value::Blob(bytes) => {
             out.extend_from_slice(b"{\"base64\":");
             write_base64(out, bytes);
             out.push(b'}');
         }
     }
+    Ok(())
 }

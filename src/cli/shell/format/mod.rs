@@ -43,6 +43,11 @@ impl Mode {
         Mode::Insert,
     ];
 
+    /// Whether another program reads the output, and would take a text's literal for the text.
+    pub fn needs_valid_text(self) -> bool {
+        matches!(self, Mode::Csv | Mode::Tsv | Mode::Spreadsheet | Mode::Json)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Mode::Table => "table",
@@ -112,6 +117,7 @@ impl Style {
             Value::Boolean(value) => Cow::Borrowed(if *value { "true" } else { "false" }),
             Value::Number(digits) => Cow::Borrowed(digits),
             Value::Text(text) => Cow::Borrowed(text),
+            Value::InvalidText(_) => literal(value),
             Value::Blob(bytes) if self.blob_array => Cow::Owned(list(bytes)),
             Value::Blob(bytes) => Cow::Owned(hexadecimal(bytes)),
         }
@@ -148,15 +154,15 @@ pub fn without_controls(text: &str) -> Cow<'_, str> {
 
 /// A value as SQL that gives exactly this value.
 pub fn literal(value: &Value) -> Cow<'_, str> {
+    let cast = |bytes| Cow::Owned(format!("CAST({} AS TEXT)", hexadecimal(bytes)));
     match value {
         Value::Null => Cow::Borrowed("NULL"),
         Value::Boolean(value) => Cow::Borrowed(if *value { "1" } else { "0" }),
         Value::Number(digits) => Cow::Borrowed(digits),
         // SQL text would end at a NUL, sqlite3 omits a CR at the end of a line, and a terminal
         // would not show other control characters.
-        Value::Text(text) if for_terminal(text) != text.as_str() => {
-            Cow::Owned(format!("CAST({} AS TEXT)", hexadecimal(text.as_bytes())))
-        }
+        Value::Text(text) if for_terminal(text) != text.as_str() => cast(text.as_bytes()),
+        Value::InvalidText(bytes) => cast(bytes),
         Value::Text(text) => Cow::Owned(quote::literal(text)),
         Value::Blob(bytes) => Cow::Owned(hexadecimal(bytes)),
     }

@@ -89,7 +89,7 @@ impl Rows {
                     "{}",
                     Json::from(text.as_str()).to_string().replace('\'', "\\u0027")
                 )?,
-                Value::Text(_) | Value::Blob(_) => {
+                Value::Text(_) | Value::InvalidText(_) | Value::Blob(_) => {
                     write!(out, "{}", Json::from(self.style.text(value)))?
                 }
             }

@@ -9,8 +9,9 @@
 use super::columns::{ColumnKind, Columns};
 use super::indent::Indenter;
 use super::literal::write_literal;
+use super::text::InvalidText;
 use super::value::{write_array, write_items};
-use super::{advice, blob, number, text, time};
+use super::{advice, blob, number, refusal, text, time};
 use ferrolite_base::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
 use ferrolite_base::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
 
@@ -26,6 +27,8 @@ const PIECE_BYTES: usize = 64 * 1024;
 pub struct EncodeOptions {
     /// Write rows as objects with members sorted by name.
     pub associative: bool,
+    /// With `associative`, two columns of one name are an error. Otherwise the last one is written.
+    pub is_strict: bool,
     /// Write a `time` for each result.
     pub timings: bool,
     /// Write BLOBs as arrays of integers instead of base64.
@@ -42,6 +45,7 @@ impl Default for EncodeOptions {
     fn default() -> Self {
         EncodeOptions {
             associative: false,
+            is_strict: true,
             timings: false,
             blob_array: false,
             exact: false,
@@ -75,6 +79,10 @@ pub struct ResultEncoder {
     names_limits: bool,
     /// The response became large, and there was no permission in time.
     is_turned_away: bool,
+    /// Why the rows of the current statement cannot be written, unless that is their size.
+    refusal: Option<String>,
+    /// See [`ResultEncoder::after_write`].
+    has_written: bool,
     /// JSON without spaces: the whole response, or with `pretty` the part that is not indented yet.
     out: Vec<u8>,
     /// With `pretty`: the part that is indented.
@@ -96,8 +104,8 @@ enum Stage {
     Columns,
     /// Rows are written.
     Rows,
-    /// The response is too large. Only `error` may follow.
-    Full,
+    /// The rows are too large, or JSON cannot hold them. The statement gets an error.
+    Refused,
 }
 
 /// A position in the response to which the encoder can return.
@@ -115,6 +123,8 @@ impl ResultEncoder {
             limit: None,
             names_limits: false,
             is_turned_away: false,
+            refusal: None,
+            has_written: false,
             out: Vec::with_capacity(256),
             indented: Vec::new(),
             indenter: Indenter::default(),
@@ -130,6 +140,11 @@ impl ResultEncoder {
     /// An encoder for a client's response: errors at a limit name it.
     pub fn for_client(options: EncodeOptions) -> Self {
         ResultEncoder { names_limits: true, ..ResultEncoder::new(options) }
+    }
+
+    /// The results are those of a request that has written. An error about their rows says so.
+    pub fn after_write(&mut self) {
+        self.has_written = true;
     }
 
     /// Writes a collected result. If it does not fit, an error is written instead.
@@ -286,8 +301,25 @@ impl ResultEncoder {
         {
             self.prepare_for_large(at, value, bytes)?;
         }
-        self.encode_value(at, value);
+        if self.encode_value(at, value).is_err() {
+            return Err(self.refuse_text(at));
+        }
         if self.is_over_limit() { Err(SinkFull) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn refuse_text(&mut self, at: usize) -> SinkFull {
+        self.refusal = Some(refusal::invalid_text(&self.columns.plain_name(at)));
+        SinkFull
+    }
+
+    /// The error of a statement whose rows were not taken.
+    fn take_refusal(&mut self) -> String {
+        let error = self.refusal.take().unwrap_or_else(|| match self.is_turned_away {
+            true => admission::TEXT_RESULTS_BUSY.to_owned(),
+            false => crate::limits::result_too_large(self.options.bytes_max),
+        });
+        if self.has_written { refusal::after_write(&error) } else { error }
     }
 
     /// Escapes can make a value six times as long. So its length is found piece by piece, before
@@ -310,7 +342,8 @@ impl ResultEncoder {
         }
         for piece in bytes.chunks(PIECE_BYTES) {
             let is_text = matches!(value, ValueRef::Text(_));
-            self.encode_value(
+            // A piece may begin or end inside a character.
+            let _ = self.encode_value(
                 at,
                 if is_text { ValueRef::Text(piece) } else { ValueRef::Blob(piece) },
             );
@@ -325,52 +358,49 @@ impl ResultEncoder {
     }
 
     #[inline]
-    fn encode_value(&mut self, at: usize, value: ValueRef<'_>) {
+    fn encode_value(&mut self, at: usize, value: ValueRef<'_>) -> Result<(), InvalidText> {
         let out = &mut self.out;
         let kind = self.columns.kind(at);
         match value {
             value if self.options.exact => write_literal(out, value),
             ValueRef::Null => out.extend_from_slice(b"null"),
-            ValueRef::Integer(i) if kind == ColumnKind::Plain => number::write_i64(out, i),
-            ValueRef::Integer(i) if kind == ColumnKind::Boolean => {
-                out.extend_from_slice(if i > 0 { b"true" } else { b"false" })
+            ValueRef::Integer(i @ (0 | 1)) if kind == ColumnKind::Boolean => {
+                out.extend_from_slice(if i == 1 { b"true" } else { b"false" })
             }
-            ValueRef::Integer(i) => {
-                if !time::write_date_integer(out, i) {
-                    number::write_i64(out, i);
-                }
-            }
+            ValueRef::Integer(i) => number::write_i64(out, i),
             ValueRef::Real(r) => number::write_f64(out, r),
             ValueRef::Text(t) => {
                 if kind != ColumnKind::Time || !time::write_date_text(out, t) {
-                    text::write_string(out, t);
+                    return text::write_text(out, t);
                 }
             }
-            ValueRef::Blob(b) if self.columns.is_blob_text(at) => text::write_string(out, b),
             ValueRef::Blob(b) if self.options.blob_array => blob::write_array(out, b),
             ValueRef::Blob(b) => blob::write_base64(out, b),
         }
+        Ok(())
     }
 }
 
-/// If a result exceeds the limit, the client gets an error that names the limit. The text that the
-/// caller gives to [`ResultSink::error`] is not used then, because only the encoder knows the
-/// limit.
+/// If `row` has failed, the text that the caller gives to [`ResultSink::error`] is not used, because
+/// only the encoder knows the reason.
 impl ResultSink for ResultEncoder {
     fn begin_rows(&mut self, columns: &[Column]) {
         if self.stage != Stage::Idle {
             self.roll_back();
         }
         self.begin_statement();
-        self.columns.set(columns, self.options.associative);
-        self.stage = Stage::Columns;
+        let hidden = self.columns.set(columns, self.options.associative);
+        let hidden = hidden.filter(|_| self.options.is_strict);
+        self.refusal = hidden.map(|at| refusal::repeated_name(&columns[at].name));
+        self.stage = if hidden.is_some() { Stage::Refused } else { Stage::Columns };
     }
 
     fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
-        assert!(
-            matches!(self.stage, Stage::Columns | Stage::Rows),
-            "row() comes after begin_rows()"
-        );
+        match self.stage {
+            Stage::Columns | Stage::Rows => {}
+            Stage::Refused => return Err(SinkFull),
+            Stage::Idle => unreachable!("row() comes after begin_rows()"),
+        }
         assert_eq!(values.len(), self.columns.len(), "a value for each column");
         if self.stage == Stage::Columns {
             self.columns.infer_types(values);
@@ -383,7 +413,7 @@ impl ResultSink for ResultEncoder {
         let written = self.write_row(values);
         self.flush();
         if written.is_err() || self.is_over_limit() {
-            self.stage = Stage::Full;
+            self.stage = Stage::Refused;
             return Err(SinkFull);
         }
         Ok(())
@@ -400,7 +430,8 @@ impl ResultSink for ResultEncoder {
                     self.member(b"\"rows\":[]");
                 }
             }
-            Stage::Idle | Stage::Full => unreachable!("end_rows() comes after begin_rows()"),
+            Stage::Refused => return self.error("", true),
+            Stage::Idle => unreachable!("end_rows() comes after begin_rows()"),
         }
         if self.options.timings {
             // `member` cannot be used here: after an indent, `out` is empty and does not show
@@ -432,7 +463,7 @@ impl ResultSink for ResultEncoder {
     }
 
     fn error(&mut self, error: &str, is_read: bool) {
-        let is_full = self.stage == Stage::Full;
+        let refusal = (self.stage == Stage::Refused).then(|| self.take_refusal());
         if self.stage != Stage::Idle {
             self.roll_back();
         }
@@ -441,11 +472,8 @@ impl ResultSink for ResultEncoder {
             self.member(b"\"rows\":[]");
         }
         self.member(b"\"error\":");
-        if is_full && self.is_turned_away {
-            text::write_string(&mut self.out, admission::TEXT_RESULTS_BUSY.as_bytes());
-        } else if is_full {
-            let error = crate::limits::result_too_large(self.options.bytes_max);
-            text::write_string(&mut self.out, error.as_bytes());
+        if let Some(refusal) = refusal {
+            text::write_string(&mut self.out, refusal.as_bytes());
         } else if !self.names_limits {
             text::write_string(&mut self.out, error.as_bytes());
         } else {

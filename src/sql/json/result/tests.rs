@@ -7,6 +7,7 @@ const ASSOCIATIVE: EncodeOptions = EncodeOptions { associative: true, ..PLAIN };
 const TIMED: EncodeOptions = EncodeOptions { timings: true, ..PLAIN };
 const PLAIN: EncodeOptions = EncodeOptions {
     associative: false,
+    is_strict: true,
     timings: false,
     blob_array: false,
     exact: false,
@@ -79,7 +80,8 @@ fn rows_are_arrays_by_default() {
 fn associative_rows_are_objects_with_sorted_members() {
     let of = [("z", "text"), ("a<", "integer"), ("z", "blob"), ("B", "")];
     let row: [V<'_>; 4] = [V::Text(b"1"), V::Integer(2), V::Blob(b"\xff"), V::Real(0.5)];
-    let some = response(ASSOCIATIVE, |e| rows(e, &of, &[&row, &row]));
+    let lenient = EncodeOptions { is_strict: false, ..ASSOCIATIVE };
+    let some = response(lenient, |e| rows(e, &of, &[&row, &row]));
     assert_eq!(
         some,
         r#"{"results":[{"types":{"B":"real","a\u003c":"integer","z":"blob"},"rows":[{"B":0.5,"a\u003c":2,"z":"/w=="},{"B":0.5,"a\u003c":2,"z":"/w=="}]}]}"#
@@ -161,8 +163,8 @@ fn a_column_without_a_declared_type_gets_the_type_of_the_first_row() {
     assert_eq!(
         response(PLAIN, |e| rows(e, &of, &[&first, &second])),
         concat!(
-            r#"{"results":[{"columns":["i","r","t","b","n","d"],"types":["integer","real","text","text","","foo"],"#,
-            r#""values":[[1,1,"t","b",null,1],["AA==","AA==","\u0000","\u0000","\u0000","AA=="]]}]}"#
+            r#"{"results":[{"columns":["i","r","t","b","n","d"],"types":["integer","real","text","blob","","foo"],"#,
+            r#""values":[[1,1,"t","Yg==",null,1],["AA==","AA==","AA==","AA==","AA==","AA=="]]}]}"#
         )
     );
 }
@@ -170,14 +172,15 @@ fn a_column_without_a_declared_type_gets_the_type_of_the_first_row() {
 #[test]
 fn the_declared_type_decides_how_a_value_is_written() {
     for (decl_type, stored, shown) in [
-        ("boolean", V::Integer(2), "true"),
+        ("boolean", V::Integer(1), "true"),
+        ("boolean", V::Integer(2), "2"),
         ("boolean", V::Integer(0), "false"),
-        ("boolean", V::Integer(-1), "false"),
+        ("boolean", V::Integer(-1), "-1"),
         ("boolean", V::Text(b"yes"), "\"yes\""),
         ("boolean", V::Real(1.5), "1.5"),
         ("bool", V::Integer(1), "1"),
         ("boolean(1)", V::Integer(1), "1"),
-        ("date", V::Integer(0), "\"1970-01-01T00:00:00Z\""),
+        ("date", V::Integer(20200102), "20200102"),
         ("datetime", V::Text(b"2004-02-14 07:15:00"), "\"2004-02-14T07:15:00Z\""),
         ("timestamp", V::Text(b"<today>"), "\"\\u003ctoday\\u003e\""),
         ("timestamp", V::Text(b""), "\"\""),
@@ -189,7 +192,7 @@ fn the_declared_type_decides_how_a_value_is_written() {
         ("blob", V::Text(b"fiona"), "\"fiona\""),
         ("blob", V::Blob(b"AB"), "\"QUI=\""),
         ("blob", V::Blob(b""), "\"\""),
-        ("varchar(3)", V::Blob(b"\xff\x00"), "\"\\ufffd\\u0000\""),
+        ("varchar(3)", V::Blob(b"\xff\x00"), "\"/wA=\""),
         ("real", V::Real(f64::INFINITY), "\"Infinity\""),
         ("", V::Real(f64::NEG_INFINITY), "\"-Infinity\""),
         ("integer", V::Null, "null"),
@@ -199,7 +202,7 @@ fn the_declared_type_decides_how_a_value_is_written() {
     let arrays = EncodeOptions { blob_array: true, ..PLAIN };
     assert_eq!(value(arrays, "blob", V::Blob(b"\xde\xad")), "[222,173]");
     assert_eq!(value(arrays, "blob", V::Blob(b"")), "[]");
-    assert_eq!(value(arrays, "json", V::Blob(b"[]")), "\"[]\"");
+    assert_eq!(value(arrays, "json", V::Blob(b"[]")), "[91,93]");
 }
 
 #[test]
@@ -264,6 +267,41 @@ fn a_collected_result_is_written_like_a_streamed_one() {
         time: 0.5,
     };
     assert!(response(tiny, |e| e.push(&large)).contains("result larger than 150 bytes"));
+}
+
+#[test]
+fn rows_that_json_cannot_hold_become_an_error_that_says_whether_the_request_has_written() {
+    let result = |of: &[(&str, &str)], rows: &[&[&[u8]]]| StatementResult::Rows {
+        columns: columns(of),
+        rows: rows
+            .iter()
+            .map(|it| it.iter().map(|it| Value::Text(it.to_vec())).collect())
+            .collect(),
+        time: 0.5,
+    };
+    let (twice, once) = ([("a", ""), ("a", "")], [("b<", "date")]);
+    let large = "€".repeat(admission::LARGE_RESULT_BYTES / 2).into_bytes();
+    let options = EncodeOptions { bytes_max: DEFAULT_RESULT_BYTES_MAX, ..ASSOCIATIVE };
+    for has_written in [false, true] {
+        let text = response(options, |e| {
+            if has_written {
+                e.after_write();
+            }
+            e.push(&result(&twice, &[&[b"1", b"2"]]));
+            e.push(&result(&twice, &[]));
+            e.push(&result(&once, &[&[b"good"], &[b"Jos\xe9"]]));
+            e.push(&result(&once, &[&[&large[1..]]]));
+            e.push(&result(&once, &[&[&large]]));
+        });
+        let response: serde_json::Value = serde_json::from_str(&text).expect("valid JSON");
+        let (repeated, invalid) = (refusal::repeated_name("a"), refusal::invalid_text("b<"));
+        for (at, error) in [&repeated, &repeated, &invalid, &invalid].into_iter().enumerate() {
+            let error = if has_written { refusal::after_write(error) } else { error.clone() };
+            assert_eq!(response["results"][at], serde_json::json!({"rows": [], "error": error}));
+        }
+        let valid = response["results"][4]["rows"][0]["b<"].as_str().expect("a text");
+        assert!(valid.as_bytes() == large);
+    }
 }
 
 #[test]

@@ -15,9 +15,12 @@ pub(in crate::streams) struct Cursor {
     durations: Vec<Duration>,
     spool: Box<Spool>,
     is_plain: bool,
+    has_written: bool,
     /// The step that is being sent, and how many of its rows in the spool are sent.
     number: usize,
     sent: u64,
+    /// A row of that step cannot be encoded. Its other rows are skipped.
+    fault: Option<HranaError>,
 }
 
 impl Cursor {
@@ -26,8 +29,19 @@ impl Cursor {
         durations: Vec<Duration>,
         spool: Box<Spool>,
         is_plain: bool,
+        has_written: bool,
     ) -> Cursor {
-        Cursor { first_line: Vec::new(), steps, durations, spool, is_plain, number: 0, sent: 0 }
+        Cursor {
+            first_line: Vec::new(),
+            steps,
+            durations,
+            spool,
+            is_plain,
+            has_written,
+            number: 0,
+            sent: 0,
+            fault: None,
+        }
     }
 
     /// Sends a response that has only the line with the baton, and then the cursor's lines.
@@ -57,7 +71,12 @@ impl Cursor {
     /// Writes the next few lines.
     pub fn write_lines(&mut self, out: &mut Vec<u8>) -> FeedStep {
         out.append(&mut self.first_line);
-        let mut encoder = Encoder { out, bytes_max: usize::MAX, is_plain: self.is_plain };
+        let mut encoder = Encoder {
+            out,
+            bytes_max: usize::MAX,
+            is_plain: self.is_plain,
+            has_written: self.has_written,
+        };
         let number = self.number;
         let Some(step) = self.steps.get_mut(number) else { return FeedStep::End };
         match (&*step, self.spool.count(number)) {
@@ -72,12 +91,18 @@ impl Cursor {
                         return FeedStep::End;
                     }
                 };
-                values.chunks(columns.len()).for_each(|row| encoder.row_line(row));
+                if self.fault.is_none() {
+                    let mut rows = values.chunks(columns.len());
+                    self.fault = rows.try_for_each(|row| encoder.row_line(columns, row)).err();
+                }
                 self.sent += (values.len() / columns.len()) as u64;
                 if self.sent < count {
                     return FeedStep::Piece;
                 }
-                encoder.step_end(rows, count, self.durations[number]);
+                match self.fault.take() {
+                    Some(fault) => encoder.step_error(number, &fault),
+                    None => encoder.step_end(rows, count, self.durations[number]),
+                }
             }
             _ => encoder.cursor_step(number, step.take(), &self.durations),
         }

@@ -354,8 +354,9 @@ impl Pipeline {
             *results = plan.results(std::mem::take(results));
         }
         match (session.take_spool(), result) {
-            (Some(spool), Answer::Steps { results, .. }) => {
-                self.cursor = Some(Cursor::new(results, durations, spool, self.is_plain));
+            (Some(spool), Answer::Steps { results, has_written }) => {
+                self.cursor =
+                    Some(Cursor::new(results, durations, spool, self.is_plain, has_written));
             }
             (_, result) => self.record_result(shape, result, &durations),
         }
@@ -370,7 +371,7 @@ impl Pipeline {
 
     fn encoder(&mut self) -> Encoder<'_> {
         let bytes_max = self.streams.result_bytes_max;
-        Encoder { out: &mut self.results, bytes_max, is_plain: self.is_plain }
+        Encoder { out: &mut self.results, bytes_max, is_plain: self.is_plain, has_written: false }
     }
 
     /// Adds one result of a pipeline.
