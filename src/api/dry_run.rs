@@ -1,5 +1,4 @@
-//! Refuses `dry_run` where a request would really write. Only the import has a dry run, and
-//! parameters that a route does not know are otherwise ignored.
+//! Refuses `dry_run` where a request would really write. Only the import has a dry run.
 
 use crate::engine::{Body, Response};
 use crate::front::ApiCall;

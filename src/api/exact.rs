@@ -2,8 +2,8 @@
 //! shell and the console use it, and it is for all programs that copy data.
 //!
 //! The usual response shows dates in another form and a REAL without a fraction as an integer, and
-//! refuses text that is not UTF-8. It is also made in memory, so that its size has a limit. This one
-//! is sent while the statement runs. Therefore an error may follow after some rows.
+//! refuses text that is not UTF-8. It is also made in memory, so that its size has a limit. This
+//! one is sent while the statement runs. Therefore an error may follow after some rows.
 
 use crate::engine::{Response, ResponseBody};
 use crate::front::ApiCall;

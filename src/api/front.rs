@@ -18,6 +18,7 @@ use crate::handlers::edge;
 use crate::handlers::{activity, load, metrics, outbox, readyz};
 use crate::headers::{self, CommonHeaders};
 use crate::https::Https;
+use crate::ignored;
 use crate::params::{self, Flag, Params};
 use crate::program::{self, Program};
 use crate::reply::{self, ApiReply};
@@ -442,6 +443,9 @@ impl Handler for Front {
                     statements: 0,
                 };
                 if let Some(refusal) = dry_run::refusal(route, &mut call) {
+                    return reply.send(refusal);
+                }
+                if let Some(refusal) = ignored::refusal(route, &call, &mut reply.notes) {
                     return reply.send(refusal);
                 }
                 match &self.services {

@@ -56,6 +56,7 @@ pub mod front;
 mod handlers;
 pub mod headers;
 pub mod https;
+mod ignored;
 pub mod params;
 pub mod program;
 pub mod reply;

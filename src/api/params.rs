@@ -237,9 +237,9 @@ impl Params {
             key: pairs.get("key").map(|key| String::from_utf8_lossy(key).into_owned()),
             nodes_as_array: pairs.get("ver") == Some(b"2"),
             format: pairs.get("fmt").map(|format| String::from_utf8_lossy(format).into_owned()),
-            tables: pairs.get("tables").map_or_else(Vec::new, names),
+            tables: pairs.all("tables").flat_map(names).collect(),
             since: pairs.get("since").map(|cursor| String::from_utf8_lossy(cursor).into_owned()),
-            row_ids_only: pairs.get("rows") == Some(b"ids"),
+            row_ids_only: pairs.get("rows").is_some_and(|it| it.eq_ignore_ascii_case(b"ids")),
             interval: interval_ns.map(not_negative),
         })
     }
@@ -345,6 +345,10 @@ impl<'a> Pairs<'a> {
     /// The first value of a parameter.
     fn get(&self, name: &str) -> Option<&[u8]> {
         self.0.iter().find(|(key, _)| &key[..] == name.as_bytes()).map(|(_, value)| &value[..])
+    }
+
+    fn all(&self, name: &str) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().filter(move |(key, _)| &key[..] == name.as_bytes()).map(|(_, it)| &it[..])
     }
 
     fn flags(&self) -> u32 {

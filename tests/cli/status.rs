@@ -178,8 +178,7 @@ fn the_last_backup_is_when_the_destination_last_had_all_writes() {
 
 #[test]
 fn a_command_of_the_shell_says_that_it_has_changed_nothing() {
-    let mut group = Group::start("status-unchanged", 1, &[]);
-    group.add(&["-raft-non-voter"]);
+    let group = Group::start("status-unchanged", 1, &[]);
     let says_so = |line: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
         command.env_clear().args(["shell", &format!("127.0.0.1:{}", group.node(0).port()), line]);
@@ -187,7 +186,6 @@ fn a_command_of_the_shell_says_that_it_has_changed_nothing() {
         assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
         String::from_utf8_lossy(&output.stderr).contains("Nothing was changed")
     };
-    assert_eq!([".remove n-2", ".remove n2", ".remove n2"].map(says_so), [true, false, true]);
     let dir = TempDir::new("status-empty");
     let file = dir.path().join("backup.sql");
     for (sql, is_unchanged) in [("", true), ("CREATE TABLE t(x);", false)] {

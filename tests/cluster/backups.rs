@@ -80,21 +80,17 @@ fn a_forwarded_backup_lacks_its_last_chunk_if_the_leader_dies() {
 }
 
 #[test]
-fn a_dump_and_the_log_name_a_table_that_does_not_exist() {
+fn a_dump_has_the_chosen_tables_in_any_case_of_their_names() {
     let group = Group::start("unknown-table", 1, &[]);
     let node = group.node(0);
     node.execute(
         r#"["CREATE TABLE pets(x)", "CREATE TABLE cars(x)", "CREATE VIEW v AS SELECT 1"]"#,
     );
     let dump = |tables| String::from_utf8(backup(node, &format!("?fmt=sql&tables={tables}")));
-    assert!(!dump("pets,v").expect("text").contains("--"));
-    let text = dump("pets,a%0Ab,Cars").expect("text");
-    assert!(text.contains("-- Not in this backup: there is no table \"a\\nb\"\n"), "{text}");
-    assert!(text.contains("\"Cars\", but there is \"cars\"\n"), "{text}");
+    let text = dump("Pets&tables=v").expect("text");
+    assert!(text.contains("VIEW v") && !text.contains("cars"), "{text}");
     node.execute(r#"["DROP TABLE pets", "DROP VIEW v"]"#);
     let loaded = node.client().call("POST", "/db/load", &[], text.as_bytes()).expect("an answer");
     assert!(!loaded.text().contains("error"), "{}", loaded.text());
     assert_eq!(node.number("SELECT count(*) FROM pets"), 0);
-    dump("crs").expect("text");
-    node.wait_for_log("there is no table \"crs\"");
 }

@@ -32,7 +32,8 @@ fn a_value_of_zero_works_on_a_follower_as_on_the_leader() {
                 let path = format!("{path}{zero}&retries=0&min_index=0");
                 let reply = node.client().call(method, &path, &[], body.as_bytes()).unwrap();
                 let text = reply.text();
-                assert!(reply.status == 200 && !text.contains("\"error\""), "{path}: {text}");
+                let status = if method == "DELETE" { 404 } else { 200 };
+                assert!(reply.status == status && !text.contains("\"error\""), "{path}: {text}");
             }
         }
     }

@@ -6,6 +6,7 @@ mod dry_run;
 mod forwarding;
 mod hazards;
 mod https;
+mod ignored;
 mod import;
 mod limits;
 mod proxies;

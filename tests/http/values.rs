@@ -42,7 +42,7 @@ fn with_latin_text(flags: &[&str]) -> Group {
 
 #[test]
 fn a_value_is_returned_as_it_is_stored_or_is_an_error_on_every_node() {
-    let group = Group::start("values", 2, &["-strict-requests"]);
+    let group = Group::start("values", 2, &[]);
     group.node(0).execute(
         r#"["CREATE TABLE t(text TEXT, untyped, day DATE, flag BOOLEAN)",
             "INSERT INTO t VALUES(x'4869', x'ff00fe', 20200102, 2), ('a', 'b', '2020-01-02', 1)"]"#,
@@ -71,7 +71,7 @@ fn a_value_is_returned_as_it_is_stored_or_is_an_error_on_every_node() {
 
 #[test]
 fn an_error_about_the_rows_of_a_write_says_that_it_is_stored() {
-    let group = with_latin_text(&["-strict-requests"]);
+    let group = with_latin_text(&[]);
     let node = group.node(0);
     let insert = format!("INSERT INTO t VALUES({LATIN}) RETURNING v");
     let twice = "INSERT INTO t VALUES('a') RETURNING v, v";
@@ -96,8 +96,7 @@ fn drivers_get_an_error_for_invalid_text_and_go_on() {
     stream.run("SELECT CAST(v AS BLOB) FROM t");
     let request = json!({"type": "execute", "stmt": {"sql": "SELECT v FROM t"}});
     let mut socket = Socket::open(node.port());
-    socket.ask(1, json!({"type": "open_stream"}));
-    socket.request(2, 1, request);
+    socket.request(2, 0, request);
     assert_names_remedies(&socket.next()["error"]["message"]);
     let plain = post(node, "/", &[], r#"{"statements": ["SELECT v FROM t"]}"#);
     assert_names_remedies(&plain.json()[0]["error"]);

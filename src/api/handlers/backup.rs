@@ -17,6 +17,10 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     let Some(options) = backup_options(&call.params) else {
         return reply.send(reply::text_error(500, "invalid backup format"));
     };
+    if !call.params.tables.is_empty() && !matches!(options.format, Format::Text { .. }) {
+        let text = "tables needs fmt=sql: the other formats always hold the whole database";
+        return reply.send(reply::text_error(400, text));
+    }
     let content_type = content_type(&options.format);
     let request = BackupRequest {
         wish: options,
@@ -110,7 +114,7 @@ mod tests {
     fn the_query_string_selects_format_tables_and_compression() {
         let of = |format, compress| Some(BackupOptions { format, compress });
         assert_eq!(parsed(""), of(Format::Wal, false));
-        assert_eq!(parsed("fmt=bogus&tables=a"), of(Format::Wal, false));
+        assert_eq!(parsed("fmt=binary"), of(Format::Wal, false));
         assert_eq!(parsed("fmt=DELETE&compress"), of(Format::Delete, true));
         assert_eq!(parsed("vacuum&fmt=binary"), of(Format::Vacuumed, false));
         let tables = vec!["a b".to_owned(), "c".to_owned()];

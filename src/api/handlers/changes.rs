@@ -12,8 +12,10 @@ use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::{headers, results};
 use ferrolite_base::auth::{AccessDecision, Credentials, Origin, Permission};
+use ferrolite_base::command::change::Change;
 use ferrolite_base::command::{Grants, Request, Statement};
 use ferrolite_base::sys::oneshot;
+use ferrolite_base::text::quote;
 use ferrolite_replica::coordinator::routing::peers::NodeReport;
 use ferrolite_replica::coordinator::{Consistency, ReadPurpose, RequestOptions};
 use ferrolite_replica::node::history::change_list;
@@ -35,6 +37,8 @@ const REST_MIN: Duration = Duration::from_millis(40);
 /// The shortest time between two results of the same query, unless the client wants another.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// How long the search for a missing table may wait for the leader, or read changes.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
 
 const ERROR_KEY: &[u8] = b"\"error\":";
 
@@ -64,6 +68,84 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     if let Some(sql) = call.params.q.clone() {
         return reply.send(stream(LiveQuery::of(call, follower, sql), rights));
     }
+    // A browser sends the header when it reconnects, and has been told of a dropped table.
+    let is_reconnecting = last.is_some();
+    if is_reconnecting || missing_tables(&call).is_empty() {
+        return follow(call, reply, follower, cursor, rights);
+    }
+    after_catching_up(call, reply, move |call, reply| match unknown_table(&call, cursor) {
+        Some(table) => {
+            reply.send(reply::text_error(400, format_args!("no such table: {}", quote(&table))))
+        }
+        None => follow(call, reply, follower, cursor, rights),
+    });
+}
+
+fn missing_tables(call: &ApiCall) -> Vec<String> {
+    match call.params.tables.as_slice() {
+        [] => Vec::new(),
+        tables => call.api.changes.missing_tables(tables).unwrap_or_default(),
+    }
+}
+
+/// Goes on when this node has what the leader has applied, such as a table that was just created.
+/// Without a leader, it goes on with what it has.
+fn after_catching_up(
+    call: ApiCall,
+    reply: ApiReply,
+    next: impl FnOnce(ApiCall, ApiReply) + Send + 'static,
+) {
+    let backend = call.api.backend.clone();
+    let timeout = call.params.leader_timeout().min(CATCH_UP_TIME_MAX);
+    let go_on = move |_| reply.resume(move |reply| next(call, reply));
+    backend.clone().leader_commit(
+        timeout,
+        Box::new(move |index| match index {
+            Ok(index) => backend.wait_synced(index, timeout, Box::new(go_on)),
+            Err(error) => go_on(Err(error)),
+        }),
+    );
+}
+
+/// A chosen table that does not exist, and that no change behind the cursor names either.
+fn unknown_table(call: &ApiCall, cursor: Option<Cursor>) -> Option<String> {
+    let mut missing = missing_tables(call);
+    let mut follower = call.api.changes.follow(cursor)?;
+    let until = Instant::now() + CATCH_UP_TIME_MAX;
+    let changed = call.api.changes.changed();
+    while cursor.is_some() && !missing.is_empty() {
+        let (wake, woken) = oneshot::channel();
+        let changes = match follower.next(Box::new(move || wake(()))) {
+            Next::Nothing if follower.cursor().index >= changed => break,
+            _ if Instant::now() >= until => return None,
+            Next::Changes(changes) => changes,
+            // The hub has yet to read the newest changes.
+            Next::Nothing => {
+                let _ = woken.recv_timeout(RETRY_TIME);
+                continue;
+            }
+            // The stream itself will tell what is wrong.
+            Next::Gone(_) | Next::Off | Next::NotReady => return None,
+        };
+        let is_named = |table: &str, change: &Change| match change {
+            Change::Schema(sql) => {
+                let mut words = sql.split(|c: char| !c.is_alphanumeric() && c != '_');
+                words.any(|word| word.eq_ignore_ascii_case(table))
+            }
+            change => change.table().is_some_and(|it| it.eq_ignore_ascii_case(table)),
+        };
+        missing.retain(|table| !changes.iter().any(|it| is_named(table, &it.change)));
+    }
+    missing.into_iter().next()
+}
+
+fn follow(
+    call: ApiCall,
+    reply: ApiReply,
+    follower: Follower,
+    cursor: Option<Cursor>,
+    rights: Rights,
+) {
     let api = Arc::clone(&call.api);
     let timeout = call.params.leader_timeout();
     let response = match Changes::of(call, follower, cursor.is_none()) {

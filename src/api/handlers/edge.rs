@@ -136,6 +136,9 @@ pub(crate) fn retry(coordinator: &Coordinator, call: &ApiCall, reply: ApiReply) 
         let text = format!("unknown URL parameter {key:?}: the only one is name");
         return reply.send(reply::text_error(400, text));
     }
+    if params::pairs(&call.request.query).count() > 1 {
+        return reply.send(reply::text_error(400, "name is given twice: send a request for each"));
+    }
     let name = params::pairs(&call.request.query).next().map(|it| it.1);
     let order = match random::u128() {
         Ok(id) => name.as_ref().map_or(format!("{id:x}"), |name| format!("{id:x} {name}")),

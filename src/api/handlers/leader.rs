@@ -7,6 +7,7 @@ use crate::front::ApiCall;
 use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::{errors, headers};
+use ferrolite_base::text::quote;
 use ferrolite_replica::coordinator::Error;
 use ferrolite_replica::coordinator::routing::peers::NodeReport;
 use serde_json::Value;
@@ -63,19 +64,19 @@ fn invalid(why: impl std::fmt::Display) -> Response {
     reply::text_error(400, format_args!("invalid JSON: {why}"))
 }
 
-/// The node that should become leader, from the body. The body is ignored unless its type is
-/// exactly `application/json` and the request has a `Content-Length`.
+/// The node that should become leader, from the body. That is JSON, whatever its content type.
 fn target(call: &mut ApiCall) -> Result<Option<String>, Response> {
-    let headers = &call.request.headers;
-    let is_json = headers.get("content-type") == Some("application/json");
-    if !is_json || headers.get("content-length").is_none() || call.request.body.is_empty() {
-        return Ok(None);
-    }
     if call.request.body.len() > SMALL_BODY_BYTES_MAX {
         return Err(invalid(format_args!("more than {SMALL_BODY_BYTES_MAX} bytes")));
     }
     let body = call.take_body().map_err(invalid)?;
-    match serde_json::from_slice::<Value>(&body).map_err(invalid)? {
+    if body.trim_ascii().is_empty() {
+        return Ok(None);
+    }
+    match &serde_json::from_slice::<Value>(&body).map_err(invalid)? {
+        Value::Object(members) if let Some(other) = members.keys().find(|it| *it != "id") => {
+            Err(invalid(format_args!("unknown member {}: the only one is id", quote(other))))
+        }
         Value::Object(members) => match members.get("id") {
             None | Some(Value::Null) => Ok(None),
             Some(Value::String(id)) => Ok((!id.is_empty()).then(|| id.clone())),

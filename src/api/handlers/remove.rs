@@ -5,6 +5,7 @@ use crate::engine::Response;
 use crate::front::ApiCall;
 use crate::reply::{self, ApiReply};
 use crate::{errors, headers, params};
+use ferrolite_base::text::quote;
 use ferrolite_replica::coordinator::Error;
 use serde_json::Value;
 
@@ -16,19 +17,24 @@ pub fn handle(mut call: ApiCall, mut reply: ApiReply) {
     let backend = call.api.backend.clone();
     let options = admin_options(&call);
     let is_forced = params::is_on(&call.request.query, "force");
-    let done = Box::new(move |outcome| reply.send_with(move || removed(&call, outcome)));
+    let named = id.clone();
+    let done = Box::new(move |outcome| reply.send_with(move || removed(&call, &named, outcome)));
     match is_forced {
         true => backend.force_removal(&id, &options, done),
         false => backend.remove_node(&id, &options, done),
     }
 }
 
-fn removed(call: &ApiCall, outcome: Result<Option<String>, Error>) -> Response {
+fn removed(call: &ApiCall, id: &str, outcome: Result<Option<String>, Error>) -> Response {
     match outcome {
         Ok(leader) => {
             let served_by = leader.as_deref().unwrap_or(&call.api.config.http.adv_addr);
             reply::with(reply::empty(200), headers::SERVED_BY, served_by)
         }
+        Err(error @ Error::NodeNotFound) => reply::text_error(
+            404,
+            format_args!("{error}: {} is no member, or was removed already", quote(id)),
+        ),
         Err(error) => errors::admin_endpoint(call, &error, ""),
     }
 }

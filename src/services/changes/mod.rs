@@ -24,6 +24,7 @@ use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::epoch;
 use ferrolite_sql::changes::tables::TableSet;
 use ferrolite_sql::changes::{self, ChangesFound, Cursor, ListedChange};
+use ferrolite_sql::language::quote::literal;
 use parking_lot::{Mutex, MutexGuard};
 use raft::Index;
 use std::io;
@@ -279,6 +280,24 @@ impl Hub {
         let readers = self.node.get()?.readers();
         let time = readers.written().now();
         Some(Basis { tables: readers.tables_read(request), time })
+    }
+
+    /// Those of the names that are no table on this replica. `None`: it cannot be read now.
+    pub fn missing_tables(&self, names: &[String]) -> Option<Vec<String>> {
+        let missing = self.node.get()?.readers().ask(|connection| {
+            let mut missing = Vec::new();
+            for name in names {
+                let sql = format!(
+                    "SELECT 1 FROM main.sqlite_schema WHERE type = 'table' AND name = {} COLLATE NOCASE",
+                    literal(&name.replace('\0', "\\0"))
+                );
+                if connection.query_integer(&sql)?.is_none() {
+                    missing.push(name.clone());
+                }
+            }
+            Ok(missing)
+        });
+        missing.ok()
     }
 
     /// Whether a table of `basis` has been written since the basis was taken.

@@ -77,7 +77,9 @@ impl Backup {
                 Content::Pages { stripped: stripped(connection)?, journal: JOURNAL_DELETE }
             }
             Format::Vacuumed => Content::File(vacuum::vacuum(connection, path, &may_go_on)?),
-            Format::Text { tables } => Content::Text { connection, tables: tables.clone() },
+            Format::Text { tables } => {
+                Content::Text { tables: text::resolve(&connection, tables)?, connection }
+            }
         };
         Ok(Backup { content, compress: options.compress, may_go_on })
     }

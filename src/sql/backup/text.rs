@@ -14,12 +14,14 @@
 
 use super::rows::{Fault, Rows};
 use super::{MayGoOn, view_dependencies};
+use crate::fatal::Fatal;
 use crate::language::quote::literal;
 use crate::own_table;
 use crate::policy::authorizer::{RESERVED_TABLE, belongs_to_sqlite};
 use crate::policy::shadow::Names;
 use crate::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
 use ferrolite_base::command::ValueRef;
+use ferrolite_base::text::quote;
 use std::io::{self, Write};
 
 /// Writes the text. `only` names the tables; if it is empty, all tables are written.
@@ -39,6 +41,23 @@ pub(super) fn write(
         [] => Ok(()),
         missing => Err(io::Error::other(format!("it is not complete: {}", missing.join("; ")))),
     }
+}
+
+/// The names of the chosen tables and views, as the catalogue spells them.
+pub(super) fn resolve(connection: &Connection, chosen: &[String]) -> Result<Vec<String>, Fatal> {
+    let resolve = |name: &String| {
+        let sql = format!(
+            "SELECT name FROM main.sqlite_schema WHERE type IN ('table', 'view') \
+             AND name <> '{RESERVED_TABLE}' AND name = ?1 COLLATE NOCASE"
+        );
+        let mut found = own_table::prepare(connection, &sql)?;
+        match found.bind(1, ValueRef::Text(name.as_bytes())).and_then(|()| found.step()) {
+            Ok(Step::Row) => Ok(found.column_text(0)),
+            Ok(_) => Err(Fatal::new(format!("no such table: {}", quote(name)))),
+            Err(error) => Err(Fatal::new(unreadable(error).to_string())),
+        }
+    };
+    chosen.iter().map(resolve).collect()
 }
 
 struct Dump<'a, 'o> {
@@ -65,7 +84,6 @@ impl Dump<'_, '_> {
     fn all(&mut self) -> io::Result<()> {
         self.rows.out.write_all(b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n")?;
         let tables = self.catalogue("type = 'table' ORDER BY name")?;
-        self.name_unknown()?;
         let chosen =
             |table: &&CatalogueRow| self.is_chosen(&table.name) && !belongs_to_sqlite(&table.name);
         let (virtual_tables, plain): (Vec<_>, Vec<_>) =
@@ -97,27 +115,6 @@ impl Dump<'_, '_> {
             true => b"COMMIT;\n",
             false => b"-- This backup is not complete. To load what there is, write COMMIT; behind this line.\n",
         })
-    }
-
-    /// Says which of the chosen names are neither a table nor a view.
-    fn name_unknown(&mut self) -> io::Result<()> {
-        if self.only.is_empty() {
-            return Ok(());
-        }
-        let all = self.catalogue("type IN ('table', 'view')")?;
-        let (known, unknown): (Vec<_>, Vec<_>) =
-            self.only.iter().partition(|name| all.iter().any(|it| it.name == **name));
-        for name in unknown {
-            let similar = all.iter().find(|it| it.name.eq_ignore_ascii_case(name));
-            let hint = similar.map(|it| format!(", but there is {:?}", it.name));
-            let text = format!("there is no table {name:?}{}", hint.unwrap_or_default());
-            log::warn!(target: "db", "a backup lacks a table that was asked for: {text}");
-            // A dump of nothing stays that of rqlite, byte for byte.
-            if !known.is_empty() {
-                writeln!(self.rows.out, "-- Not in this backup: {text}")?;
-            }
-        }
-        Ok(())
     }
 
     /// Records what could not be read, so that the rest can still be written.

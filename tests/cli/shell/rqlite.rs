@@ -99,7 +99,7 @@ fn every_command_prints_what_scripts_expect() {
         (".boot dump.sql", "ERR! dump.sql is not a valid SQLite file\n"),
         (".boot copy.db", "Node booted successfully.\n"),
         (".restore copy.db", "Database restored successfully.\n"),
-        (".remove nobody", ""),
+        (".remove nobody", "ERR! nobody is not a member..."),
         (".snapshot x", "ERR! invalid trailing logs value: x\n"),
         (".snapshot 5", ""),
         (".reap", "snapshots reaped: ..."),

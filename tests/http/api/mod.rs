@@ -421,7 +421,7 @@ fn leadership_transfer_and_node_removal() {
     assert_text(&to(r#"{"id":"nobody"}"#), 500, "stepdown: node not found in cluster");
     assert_eq!(to(r#"{"id":""}"#).status, 200);
     assert_eq!(to(r#"{"id":null}"#).status, 200);
-    for body in [r#"{"id": "node1""#, r#"{"id":5}"#, "[]", "x"] {
+    for body in [r#"{"id": "node1""#, r#"{"id":5}"#, r#"{"node":"n2"}"#, "[]", "x"] {
         let answer = to(body);
         assert!(
             answer.status == 400 && answer.body.starts_with("invalid JSON: "),
@@ -429,11 +429,8 @@ fn leadership_transfer_and_node_removal() {
             answer.body
         );
     }
-    assert_eq!(
-        node.call("POST", "/leader", r#"{"id":"nobody"}"#).status,
-        200,
-        "a body without a content type is ignored"
-    );
+    let untyped = node.call("POST", "/leader", r#"{"id":"nobody"}"#);
+    assert_text(&untyped, 500, "stepdown: node not found in cluster");
 
     let removed = node.call("DELETE", "/remove", r#"{"id":"stranger"}"#);
     assert_eq!(

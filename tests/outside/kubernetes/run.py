@@ -35,7 +35,7 @@ def upgrade(release):
         release.settle()
         release.has_voters(5)
     for number in (4, 3):
-        until("the removal", lambda number=number: call(release.service(), "/remove", {"id": f"ferrolite-{number}"}, "DELETE")[0] == 200)
+        until("the removal", lambda number=number: call(release.service(), "/remove", {"id": f"ferrolite-{number}"}, "DELETE")[0] in (200, 404))
     release.upgrade("--set replicas=3")
     release.settle()
     release.has_voters(3)

@@ -111,7 +111,7 @@ impl World {
                 self.site.note(format!("sleep {}", *ms as f64 / 1000.0));
                 std::thread::sleep(Duration::from_millis(*ms));
             }
-            Step::Remove { node, via } => self.request(*via, "DELETE", "/remove", &id(*node))?,
+            Step::Remove { node, via } => self.remove(*node, *via)?,
             Step::WrongRemove { node, via } => self.remove_wrongly(*node, *via)?,
             Step::Lead { node, via } => self.lead(*node, *via)?,
             Step::Snapshot(at) => self.request(*at, "POST", "/snapshot", "")?,
@@ -238,6 +238,14 @@ impl World {
         poll(STEP_LIMIT, || match self.model.ready().iter().any(is_gone) {
             true => Ok(()),
             false => failure("request", format!("{} is down and nobody reaps it", name(at))),
+        })
+    }
+
+    /// The node may have left or been reaped, or the response to an earlier attempt may be lost.
+    fn remove(&self, at: usize, via: usize) -> Result<(), Failure> {
+        self.request_until(via, "DELETE", "/remove", &id(at), |outcome| match outcome {
+            Err(text) if text.contains("was removed already") => Ok(()),
+            other => other,
         })
     }
 

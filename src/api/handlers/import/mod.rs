@@ -61,8 +61,8 @@ fn import_params(call: &ApiCall) -> Result<ImportParams, Response> {
         match name.as_str() {
             "table" => params.table = value,
             "name" => params.name = value,
-            "dry_run" => params.is_dry = true,
-            "progress" => params.shows_progress = true,
+            "dry_run" => params.is_dry = params::is_on(&call.request.query, "dry_run"),
+            "progress" => params.shows_progress = params::is_on(&call.request.query, "progress"),
             name if COMMON.contains(&name) => {}
             name => match params.options.set(name, &value) {
                 Ok(true) => {}

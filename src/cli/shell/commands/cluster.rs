@@ -5,6 +5,7 @@ use crate::cli::shell::nodes::{Call, Unauthorized};
 use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::session::{Flavor, Session};
 use anyhow::{Context, Result, bail};
+use ferrolite_transport::client::Answer;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::fs;
@@ -124,7 +125,10 @@ pub fn ready(session: &mut Session, _: &[String]) -> Result<()> {
 
 /// Sends a command. `None`: there was nothing to do.
 fn send_command(session: &mut Session, call: &Call) -> Result<Option<String>> {
-    let response = session.nodes.ask(call)?;
+    command_result(session.nodes.ask(call)?)
+}
+
+fn command_result(response: Answer) -> Result<Option<String>> {
     let status = response.status();
     let text = response.text().unwrap_or_default();
     match status {
@@ -177,13 +181,16 @@ pub fn remove(session: &mut Session, arguments: &[String]) -> Result<()> {
     let id = arguments.first().context("please specify the ID of the node: .nodes lists them")?;
     let is_forced = arguments.get(1).is_some_and(|word| word.trim_start_matches('-') == "force");
     let path = if is_forced { "remove?force" } else { "remove" };
-    // The response is the same for a node that is no member. The user may not be allowed to ask.
+    // The user may not be allowed to ask.
     let members = session.nodes.json("status?key=store.nodes").unwrap_or_default();
-    send_command(session, &Call::delete(path, json!({ "id": id }).to_string()))?;
-    if members.as_array().is_some_and(|all| all.iter().all(|it| it["id"] != **id)) {
-        say_unchanged(session, &format!("{id} is not a member, and .nodes lists the IDs"));
+    let was_member = members.as_array().is_some_and(|all| all.iter().any(|it| it["id"] == **id));
+    let response = session.nodes.ask(&Call::delete(path, json!({ "id": id }).to_string()))?;
+    match response.status() {
+        // The request may have been repeated after a lost response.
+        404 if was_member => Ok(()),
+        404 => bail!("{id} is not a member, and .nodes lists the IDs"),
+        _ => command_result(response).map(drop),
     }
-    Ok(())
 }
 
 pub fn snapshot(session: &mut Session, arguments: &[String]) -> Result<()> {

@@ -99,6 +99,11 @@ impl ReapedList {
         self.share_record(cx, record)
     }
 
+    /// Whether this node is out for its silence, and no operator has removed it since.
+    pub(super) fn may_return(&self, cx: &Context, id: &str) -> bool {
+        saved_records(cx).iter().any(|record| record.id == id && !record.revoked)
+    }
+
     /// An operator removes this node, which may be out for its silence already.
     pub(super) fn revoke_reaping(&self, cx: &Context, id: &NodeId) -> Step<()> {
         let record = saved_records(cx).into_iter().find(|record| *record.id == *id.0);

@@ -1,6 +1,6 @@
 //! Responds to the calls of other nodes about the membership.
 
-use super::changes::step_down;
+use super::changes::{failed, step_down, wait_committed};
 use super::quorum::Removal;
 use crate::cluster::histories::neighbours::on_history;
 use crate::cluster::identity::ClusterPlan;
@@ -8,6 +8,7 @@ use crate::cluster::leadership::successor::on_probe;
 use crate::cluster::runtime::jobs::Jobs;
 use crate::cluster::runtime::step::{Context, Step};
 use crate::coordinator::messages::{HistoryQuestion, PeerRequest};
+use crate::node::handle::AdminError;
 use ferrolite_transport::net::call::{Call, CallAnswer, refused};
 use raft::NodeId;
 use std::time::Duration;
@@ -25,8 +26,24 @@ pub(in crate::cluster) fn handle_call(cx: &Context, jobs: &Jobs, call: Call) -> 
         Some(PeerRequest::Probe(members)) => on_probe(cx, &members),
         Some(PeerRequest::Links) => on_history(cx, &jobs.suspects, &HistoryQuestion::default()),
         Some(PeerRequest::Reaped(question)) => jobs.reaped.on_reaped(cx, &question),
+        Some(PeerRequest::Removable(id)) => on_removable(cx, jobs, &id),
         _ => Step::Done(refused("not a membership request")),
     }
+}
+
+/// Refuses unless a removal would change something. That of a node which was removed for its
+/// silence keeps it from coming back.
+fn on_removable(cx: &Context, jobs: &Jobs, id: &str) -> Step<CallAnswer> {
+    if !cx.is_leader() {
+        return Step::Done(cx.not_leader());
+    }
+    let is_member = cx.node().configuration().members.iter().any(|it| *it.id.0 == *id);
+    if is_member || jobs.reaped.may_return(cx, id) {
+        return Step::Done(CallAnswer::Done);
+    }
+    // Until then, an earlier removal of the node may be undone.
+    wait_committed(cx, cx.now + REMOVE_TIME_MAX)
+        .map(cx, |cx, committed| failed(cx, committed.err().unwrap_or(AdminError::NotMember)))
 }
 
 fn handle_plain_call(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> {

@@ -54,6 +54,7 @@ pub(super) fn needs(
             ActivityRequest::CancelWrite(_) => Needs::ActivityOrExecute,
         },
         PeerRequest::Stop(Some(_)) => Needs::Voter,
+        PeerRequest::Removable(_) => Needs::Operation(Operation::RemoveNode),
         // The transport takes these only from nodes of this cluster.
         PeerRequest::Fleet(_)
         | PeerRequest::InGrace

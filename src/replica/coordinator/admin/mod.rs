@@ -5,6 +5,7 @@
 pub mod verify;
 
 use super::access::error_of;
+use super::messages::PeerRequest;
 use super::routing::leader::Route;
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::node::NodeHandle;
@@ -13,7 +14,7 @@ use ferrolite_base::auth::{Credentials, Operation};
 use ferrolite_base::sys::oneshot;
 use ferrolite_base::telemetry::vars;
 use ferrolite_transport::net::CallError;
-use ferrolite_transport::net::call::{Call, CallAnswer};
+use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use raft::NodeId;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -52,7 +53,7 @@ pub trait ServeAdmin {
     fn step_down(&self, target: Option<&str>, wait: bool, options: &AdminOptions, done: AdminDone);
 
     /// Removes a node from the cluster, unless that would end the quorum.
-    /// It is no error if the node is not a member.
+    /// The error is [`Error::NodeNotFound`] if the cluster does not know the node.
     fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone);
 
     /// Removes a node even if that ends the quorum.
@@ -77,13 +78,42 @@ impl ServeAdmin for Coordinator {
     }
 
     fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone) {
-        let call = Call::Remove { id: id.to_owned() };
-        MembershipChange::new(self, call, Operation::RemoveNode, options).attempt(done);
+        remove(self, id, Call::Remove { id: id.to_owned() }, options, done);
     }
 
     fn force_removal(&self, id: &str, options: &AdminOptions, done: AdminDone) {
-        let call = Call::ForceRemove { id: id.to_owned() };
-        MembershipChange::new(self, call, Operation::RemoveNode, options).attempt(done);
+        remove(self, id, Call::ForceRemove { id: id.to_owned() }, options, done);
+    }
+}
+
+/// The leader is asked first whether it knows the node. The removal itself cannot tell: it is
+/// repeated after a lost response, and by a node that leaves, so it succeeds for any name.
+fn remove(
+    coordinator: &Coordinator,
+    id: &str,
+    removal: Call,
+    options: &AdminOptions,
+    done: AdminDone,
+) {
+    let question = PeerRequest::Removable(id.to_owned()).encode();
+    let question = MembershipChange::new(coordinator, question, Operation::RemoveNode, options);
+    let removal = MembershipChange { call: removal, ..question.clone() };
+    question.attempt(Box::new(move |known| match known {
+        Ok(_) => removal.attempt(done),
+        Err(error) => done(Err(error)),
+    }));
+}
+
+/// What the leader's response to a [`MembershipChange`] means. A question is refused only for a
+/// node that the leader does not know. Release 0.7.0 cannot tell, and responds with its history.
+fn verdict(response: CallAnswer, is_question: bool, operation: Operation) -> Result<(), Error> {
+    match response {
+        CallAnswer::Done => Ok(()),
+        CallAnswer::History(_) if is_question => Ok(()),
+        CallAnswer::Failed(it) if is_question && it.kind == FailureKind::Refused => {
+            Err(Error::NodeNotFound)
+        }
+        response => Err(error_of(Ok(response), operation)),
     }
 }
 
@@ -145,7 +175,8 @@ impl MembershipChange {
         let MembershipChange { coordinator, call, operation, options, deadline } = self.clone();
         // A leader that has just died may take a call and not respond to it. To remove a node twice
         // does no harm.
-        let is_repeatable = matches!(call, Call::Remove { .. } | Call::ForceRemove { .. });
+        let is_repeatable = operation == Operation::RemoveNode;
+        let is_question = matches!(call, Call::History(_));
         let done: Done<Attempted> = Box::new(move |outcome| {
             let is_temporary = match &outcome {
                 Err(Error::NotLeader | Error::LeaderNotFound)
@@ -174,16 +205,17 @@ impl MembershipChange {
                     return done(Err(Error::StoreNotReady));
                 };
                 let on_response = Box::new(move |response| {
-                    done(match response {
-                        CallAnswer::Done => Ok(Attempted::Changed(None)),
-                        response => Err(error_of(Ok(response), operation)),
-                    });
+                    done(
+                        verdict(response, is_question, operation)
+                            .map(|()| Attempted::Changed(None)),
+                    );
                 });
                 return membership.answer(call, on_response);
             }
         };
         match &call {
             Call::StepDown { .. } => vars::proxy::REMOTE_STEPDOWNS.add(1),
+            _ if is_question => {}
             _ => vars::proxy::REMOTE_REMOVE_NODE.add(1),
         }
         // An older leader does not know the forced call, and forces every removal.
@@ -194,9 +226,9 @@ impl MembershipChange {
         let address = leader.address.clone();
         let on_response = Box::new(move |response| {
             done(match response {
-                Ok(CallAnswer::Done) => Ok(Attempted::Changed(Some(address))),
+                Ok(response) => verdict(response, is_question, operation)
+                    .map(|()| Attempted::Changed(Some(address))),
                 Err(error) => Ok(Attempted::NoResponse(error)),
-                response => Err(error_of(response, operation)),
             });
         });
         leader.call(call.in_name_of(options.caller), options.timeout, on_response);

@@ -46,6 +46,8 @@ pub(crate) enum PeerRequest {
     Probe(Vec<String>),
     /// Asks for the members that were removed for their silence.
     Reaped(ReapedQuestion),
+    /// Asks the leader whether it could remove this node. Release 0.7.0 responds as to `History`.
+    Removable(String),
     /// Asks the leader for the index of a weak read, for `/readyz`.
     Readiness,
 }
@@ -105,6 +107,7 @@ impl PeerRequest {
             Self::Links => Call::History(LINKS.to_owned()),
             Self::Probe(members) => Call::History(json!({"probe": members}).to_string()),
             Self::Reaped(question) => Call::History(json!({"reaped": question}).to_string()),
+            Self::Removable(id) => Call::History(json!({"removable": id}).to_string()),
             // No entry has this index, so early releases respond with a `Fate` that means nothing.
             Self::Readiness => Call::Fate { entry: Index(0) },
         }
@@ -202,6 +205,9 @@ fn decode_history(text: &str) -> PeerRequest {
     let question: Value = serde_json::from_str(text).unwrap_or_default();
     if let Ok(members) = Vec::deserialize(&question["probe"]) {
         return PeerRequest::Probe(members);
+    }
+    if let Some(id) = question["removable"].as_str() {
+        return PeerRequest::Removable(id.to_owned());
     }
     match question.get("reaped") {
         Some(it) => PeerRequest::Reaped(ReapedQuestion::deserialize(it).unwrap_or_default()),

@@ -66,6 +66,7 @@ fn requests_keep_their_bytes() {
         (history, HISTORY, r#"{"clone":null,"conflict":null,"entry":null}"#),
         (conflict, HISTORY, r#"{"clone":["n","h:2"],"conflict":"h:1","entry":7}"#),
         (PeerRequest::Links, HISTORY, "{}"),
+        (PeerRequest::Removable("n".into()), HISTORY, r#"{"removable":"n"}"#),
         (PeerRequest::Probe(vec!["n".into()]), HISTORY, r#"{"probe":["n"]}"#),
         (PeerRequest::Reaped(ReapedQuestion::default()), HISTORY, r#"{"reaped":{}}"#),
         (reaped(false), HISTORY, r#"{"reaped":{"id":"n"}}"#),

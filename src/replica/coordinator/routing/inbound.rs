@@ -149,6 +149,7 @@ impl Service for Inbound {
             PeerRequest::History(_)
             | PeerRequest::Links
             | PeerRequest::Probe(_)
+            | PeerRequest::Removable(_)
             | PeerRequest::Reaped(_) => self.pass_to_membership(request.encode(), reply),
             PeerRequest::Readiness => self.read_index(ReadLevel::Weak, false, reply),
         }

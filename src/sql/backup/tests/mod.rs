@@ -215,7 +215,7 @@ fn a_backup_of_chosen_tables_contains_only_what_belongs_to_them() {
         let made = sql.lines().filter_map(|line| line.strip_prefix("CREATE "));
         made.map(|line| line.split(['(', ' ']).take(3).collect::<Vec<_>>().join(" ")).collect()
     };
-    let plain = text(&node, &["plain", "nobody"]);
+    let plain = text(&node, &["plain"]);
     assert_eq!(
         names(&plain),
         [
@@ -236,7 +236,7 @@ fn a_backup_of_chosen_tables_contains_only_what_belongs_to_them() {
     let counted = text(&node, &["a_counted"]);
     let sequence = "DELETE FROM \"sqlite_sequence\" WHERE name IN ('a_counted');\n";
     assert!(counted.contains(sequence) && counted.contains("('a_counted',42);\n"), "{counted}");
-    assert_eq!(text(&node, &["Plain"]), "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCOMMIT;\n");
+    assert_eq!(text(&node, &["Plain"]), plain);
 }
 
 #[test]

@@ -27,7 +27,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 pub struct EncodeOptions {
     /// Write rows as objects with members sorted by name.
     pub associative: bool,
-    /// With `associative`, two columns of one name are an error. Otherwise the last one is written.
+    /// With `associative`, two columns of one name are an error. Otherwise the last is written.
     pub is_strict: bool,
     /// Write a `time` for each result.
     pub timings: bool,
@@ -381,8 +381,8 @@ impl ResultEncoder {
     }
 }
 
-/// If `row` has failed, the text that the caller gives to [`ResultSink::error`] is not used, because
-/// only the encoder knows the reason.
+/// If `row` has failed, the text that the caller gives to [`ResultSink::error`] is not used,
+/// because only the encoder knows the reason.
 impl ResultSink for ResultEncoder {
     fn begin_rows(&mut self, columns: &[Column]) {
         if self.stage != Stage::Idle {
