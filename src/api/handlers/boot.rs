@@ -46,6 +46,7 @@ fn refusal(error: &Error) -> Response {
         Error::UnfitDatabase(text) => {
             reply::text_error(503, format_args!("error swapping database file: {text}"))
         }
+        Error::OutcomeUnknown { .. } | Error::LeadershipLost => reply::text_error(502, error),
         error => reply::text_error(503, error),
     }
 }

@@ -49,6 +49,8 @@ fn refusal(error: OutboxError) -> Response {
         OutboxError::StillWaiting => 409,
         OutboxError::KeyReused => 422,
         OutboxError::Full | OutboxError::DiskFull => 507,
+        // The write may be stored, and clients would send it again after 503.
+        OutboxError::DiskFailed(_) | OutboxError::Sqlite(_) | OutboxError::Io(_) => 500,
         _ => 503,
     };
     reply::text_error(status, error)
