@@ -143,7 +143,7 @@ struct Batch {
     values: Vec<Value>,
     lines: Vec<u64>,
     bytes: usize,
-    /// The positions of texts that travel as BLOBs: the API may decode or refuse a text like `x'00'`.
+    /// The positions of texts that travel as BLOBs: the API may decode or refuse `x'00'`.
     casts: Vec<usize>,
 }
 

@@ -112,7 +112,8 @@ fn each_permission_allows_only_its_endpoints() {
         }
         let stranger = node.client().call(method, path, &[], body.as_bytes()).expect("an answer");
         assert_eq!(stranger.status != 401, EVERYBODY.1.contains(&needed), "{method} {path}");
-        assert!(stranger.status != 401 || stranger.body.is_empty(), "{method} {path}");
+        let advice = "send the name and password of a user with the permission";
+        assert!(stranger.status != 401 || stranger.text().starts_with(advice), "{method} {path}");
     }
     assert_eq!(status(&node, "http.auth"), "enabled");
     let vars = node.client().get("/debug/vars?key=http").expect("an answer").json();
@@ -274,7 +275,8 @@ fn the_leader_checks_the_permissions_of_forwarded_requests() {
         assert_eq!(reply.header("x-rqlite-served-by"), None, "{method} {path}");
         // If the first node does not know a user, it does not forward the request.
         let reply = call_as(follower, "stranger", method, path, body);
-        assert_eq!((reply.status, reply.text().as_str()), (401, ""), "{method} {path}");
+        assert_eq!(reply.status, 401, "{method} {path}");
+        assert!(reply.text().starts_with("wrong name or password"), "{method} {path}");
     }
     assert_eq!(rows(leader), json!([[0]]));
     for (path, body, status) in [
@@ -289,7 +291,11 @@ fn the_leader_checks_the_permissions_of_forwarded_requests() {
     for (method, path, body, what) in passed_on {
         let reply = call_as(follower, "root", method, path, body);
         // If a transfer is asked of the leader itself, the leader reports it.
-        let expected = if what == "stepdown" { 500 } else { 200 };
+        let expected = match (what, path) {
+            ("stepdown", _) => 500,
+            (_, "/remove") => 404,
+            _ => 200,
+        };
         assert_eq!(reply.status, expected, "{method} {path}: {}", reply.text());
         if path.starts_with("/db/") && what != "backup" {
             let leader = group.raft_address(0);

@@ -224,7 +224,7 @@ fn an_edge_replica_shows_no_other_result_from_the_middle_of_an_entry() {
     let mut group = group_of("divergence-edge-reads", 1, &[]);
     // Only now, or the value would be falsified in the list of changes.
     group.stop(0);
-    group.replan(0, &["-changes-size=32MB"]);
+    group.replan(0, &["-changes-size=32MB", "-strict-requests=false"]);
     group.restart(0);
     execute_until_done(group.node(0), "INSERT INTO t VALUES(3, 'third')");
     let edge = falsified_edge(&group).start();
@@ -234,7 +234,7 @@ fn an_edge_replica_shows_no_other_result_from_the_middle_of_an_entry() {
     // So large a result is sent before the read ends.
     let streamed = json!(["SELECT b.x, zeroblob(300000) FROM t a, t b WHERE b.id = 2"]).to_string();
     let mut listener = Listener::connect(&edge, &changes).expect("a stream");
-    // Each statement around a VACUUM has its own commit.
+    // In a lenient request, each statement around a VACUUM has its own commit.
     group.node(0).execute_in_background(&json!([COPY, "VACUUM", slow]).to_string());
     repeat("the repair", LIMIT, || {
         // A new listener makes the node look for changes.

@@ -55,7 +55,8 @@ fn a_database_is_loaded_migrated_and_comes_back_from_every_kind_of_backup() {
     let begun = post(node, "/db/transactions", &migration);
     let id = begun["transaction"].as_str().expect("an id");
     post(node, &format!("/db/transactions/{id}/commit"), &json!([]));
-    node.execute(r#"["DELETE FROM t WHERE amount % 3 = 0", "VACUUM"]"#);
+    node.execute(r#"["DELETE FROM t WHERE amount % 3 = 0"]"#);
+    node.execute(r#"["VACUUM"]"#);
     let content = node.rows(CONTENT);
     assert_eq!(content[0][0], json!(ROWS / 3 * 2));
     for format in ["fmt=binary", "vacuum", "fmt=delete", "fmt=sql"] {

@@ -190,7 +190,8 @@ fn a_replica_that_has_set_its_data_aside_is_read_only_once_it_has_them_again() {
     group.spawn(1);
     let first = poll("a read", LIMIT, || {
         let reply = group.node(1).client().get("/db/query?level=none&q=SELECT+x+FROM+t").ok()?;
-        (reply.status == 200).then(|| reply.json()["results"].get(0).cloned())?
+        let is_read = reply.status == 200 && reply.json()["error"].is_null();
+        is_read.then(|| reply.json()["results"][0].take())
     });
     assert_eq!(first["values"], json!([["first row"]]), "{first}");
     assert!(group.node(1).log().contains("rejoins as a new member"));

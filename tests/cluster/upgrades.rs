@@ -32,7 +32,8 @@ fn write_family(node: &Node) {
         "INSERT INTO child VALUES(99)",
         "DELETE FROM parent",
     ]);
-    let reply = node.client().post("/db/execute", &statements.to_string()).expect("an answer");
+    let reply =
+        node.client().post("/db/execute?keep_going", &statements.to_string()).expect("an answer");
     assert_eq!(reply.status, 200, "{}", reply.text());
 }
 

@@ -118,8 +118,8 @@ fn a_write_that_timed_out_is_cancelled_in_every_restore() {
         "INSERT INTO t(x) VALUES('never')"]"#;
     let flags = ["-db-write-timeout=100ms", "-write-steps-max=0"];
     let time_out = |node: &Node| {
-        let reply =
-            node.client().post("/db/execute?raft_index", ENDLESS).expect("an answer").json();
+        let path = "/db/execute?raft_index&keep_going";
+        let reply = node.client().post(path, ENDLESS).expect("an answer").json();
         let error = |at: usize| reply["results"][at]["error"].as_str().unwrap_or("").to_owned();
         assert!(error(0).is_empty() && error(1).contains("-db-write-timeout"), "{reply}");
         assert!(error(2).contains("was cancelled"), "{reply}");

@@ -13,7 +13,7 @@ fn count(node: &Node) -> Option<u64> {
     let reply = node.client().post("/db/query?level=none", r#"["SELECT count(*) FROM t"]"#);
     let answer = reply.ok().filter(|it| it.status == 200)?.json();
     // The table itself may be lost.
-    Some(answer["results"].get(0)?["values"][0][0].as_u64().unwrap_or(0))
+    answer["error"].is_null().then(|| answer["results"][0]["values"][0][0].as_u64().unwrap_or(0))
 }
 
 /// A read replica in `n2` that was killed in the middle of a squash, and whose leader is gone.

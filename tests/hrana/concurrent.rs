@@ -37,8 +37,9 @@ fn rowid(response: &Value) -> i64 {
     digits.and_then(|digits| digits.parse().ok()).unwrap_or_else(|| panic!("no rowid: {response}"))
 }
 
+/// The new rowid, or 0 in a table without one.
 fn plain_insert(node: &Node, sql: &str) -> i64 {
-    node.execute(&json!([sql]).to_string())[0]["last_insert_id"].as_i64().unwrap()
+    node.execute(&json!([sql]).to_string())[0]["last_insert_id"].as_i64().unwrap_or(0)
 }
 
 fn assert_intact(node: &Node) {

@@ -40,7 +40,11 @@ fn an_error_ends_the_statements_and_undoes_their_transaction() {
     let insert = |value| format!("INSERT INTO t VALUES ({value})");
     let answer = post(&server, json!([insert(1), insert(1), insert(2)])).json();
     assert_eq!(answer[1]["error"], "SQLite error: UNIQUE constraint failed: t.a");
-    assert_eq!((answer.get(2), server.count()), (Some(&Value::Null), 1));
+    let undone = "SQLite error: not stored, because another statement failed: UNIQUE constraint \
+                  failed: t.a";
+    assert_eq!([&answer[0]["error"], &answer[2]["error"]], [undone; 2]);
+    assert_eq!(server.count(), 0);
+    post(&server, json!([insert(1)]));
     let answer = post(&server, json!(["BEGIN", insert(2), insert(1), "COMMIT"])).json();
     assert_eq!(answer[2]["code"], "SQLITE_CONSTRAINT");
     assert_eq!((server.count(), open_transactions(&server.node)), (1, 0));

@@ -28,7 +28,7 @@ fn a_transaction_sees_its_own_writes_and_others_see_them_after_the_commit() {
             {"last_insert_id": 2, "rows_affected": 1},
             {"columns": ["n"], "types": ["integer"], "values": [[3]]},
         ]);
-        assert_eq!(post(node, &path, body).json()["results"], results);
+        assert_eq!(post(node, &format!("{path}?keep_going"), body).json()["results"], results);
         assert_eq!(server.count(), 0);
         assert_eq!(post(node, &format!("{path}/{end}"), "").json(), json!({"results": []}));
         assert_eq!((server.count(), open_transactions(node)), (count, 0));
@@ -46,7 +46,7 @@ fn a_transaction_sees_its_own_writes_and_others_see_them_after_the_commit() {
 #[test]
 fn nothing_runs_after_a_statement_that_ends_the_transaction() {
     let server = Server::start(&[]);
-    let path = begin(&server.node, "", "");
+    let path = begin(&server.node, "", "") + "?keep_going";
     let script =
         b"INSERT INTO t VALUES(1); INSERT OR ROLLBACK INTO t VALUES(1); INSERT INTO t VALUES(2)";
     let reply = server.node.client().call("POST", &path, &[("Content-Type", "text/plain")], script);
@@ -105,14 +105,17 @@ fn parameters_are_bound_as_by_a_request() {
         ["INSERT INTO t VALUES(?) RETURNING a", null, 2],
     ])
     .to_string();
-    let expected = post(node, "/db/request", &body).json()["results"].take();
-    assert_eq!(expected[0]["values"], json!([[1]]));
+    let expected = post(node, "/db/request?keep_going", &body).json()["results"].take();
+    let results = expected.as_array().expect("a list");
+    let is_bound = Vec::from_iter(results.iter().map(|it| it.get("error").is_none()));
+    assert_eq!(is_bound, [false, false, true, false, false, false, false], "{expected}");
     let path = begin(node, "", "");
-    assert_eq!(post(node, &path, &body).json()["results"], expected);
+    assert_eq!(post(node, &format!("{path}?keep_going"), &body).json()["results"], expected);
     assert_eq!(post(node, &format!("{path}/commit"), "").status, 200);
     let temporary = r#"["CREATE TEMP TABLE s(a)", ["INSERT INTO s VALUES(?)", 1, 2]]"#;
-    assert_eq!(post(node, "/db/request", temporary).json()["results"][1]["rows_affected"], 1);
-    assert_eq!(server.count(), 2);
+    let answer = post(node, "/db/request", temporary).json();
+    assert_eq!(answer["results"][1]["error"], expected[0]["error"]);
+    assert_eq!(server.count(), 0);
 }
 
 #[test]

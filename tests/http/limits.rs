@@ -6,7 +6,10 @@ use serde_json::json;
 #[test]
 fn errors_of_statements_name_their_limit_in_the_text_or_in_a_header() {
     let dir = TempDir::new("limits");
-    let node = Node::start(&dir.path().join("data"), &["-write-steps-max=1000000"]);
+    let node = Node::start(
+        &dir.path().join("data"),
+        &["-db-max-result-size=100MB", "-write-steps-max=1000000"],
+    );
     node.execute(r#"["CREATE TABLE t(x)"]"#);
     let send = |path: &str, sql: &str| {
         let reply = node.client().post(path, &json!([sql]).to_string()).expect("an answer");

@@ -120,7 +120,7 @@ mod tests {
         let tables = vec!["a b".to_owned(), "c".to_owned()];
         assert_eq!(
             parsed("fmt=Sql&tables=%20a%20b,,%20,c&compress=false"),
-            of(Format::Text { tables }, true)
+            of(Format::Text { tables }, false)
         );
         assert_eq!(parsed("fmt=sql&tables="), of(Format::Text { tables: Vec::new() }, false));
         assert_eq!(parsed("fmt=sql&vacuum"), None);

@@ -2,6 +2,7 @@
 
 use super::shop_with_orders;
 use crate::support::undo::Shop;
+use serde_json::json;
 
 #[test]
 fn an_equal_value_needs_overwrite_and_a_reused_key_is_never_overwritten() {
@@ -35,13 +36,15 @@ fn recording_the_later_writes_changes_none_of_their_results() {
         let shop = Shop::start(flags);
         shop.write(&["CREATE TABLE t(id INTEGER PRIMARY KEY, v); INSERT INTO t VALUES(1, 1)"]);
         let index = shop.write(&["UPDATE t SET v = 2"]);
-        shop.write(&[
+        let later = json!([
             "CREATE TABLE a(x UNIQUE, g AS (1), y); CREATE TABLE b(x, g AS (1), y PRIMARY KEY) WITHOUT ROWID",
             "INSERT INTO a VALUES(1, zeroblob(9000)); INSERT INTO b SELECT x, y FROM a; ANALYZE; ANALYZE",
             "CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f VALUES('x'); INSERT INTO f(f) VALUES('rebuild')",
             "DELETE FROM a; DELETE FROM b; VACUUM",
             "ALTER TABLE t RENAME TO old; CREATE TABLE t(id INTEGER PRIMARY KEY, v NOT NULL); INSERT INTO t SELECT * FROM old",
         ]);
+        let answer = shop.post("/db/execute?keep_going", &later.to_string()).to_string();
+        assert!(!answer.contains("error"), "{answer}");
         let outcome = shop.undo(&index, &[]);
         assert!(
             outcome.status == 0 && outcome.errors.contains("Warning: a table was rebuilt"),

@@ -183,7 +183,7 @@ fn a_script_that_is_outdated_or_cut_changes_nothing_in_any_shell() {
         shop.write(&[later]);
         let before = shop.content();
         assert_eq!(shop.run(&["shell", &shop.url()], &script).status, 1);
-        // The statements of a request go on after an error, as those in sqlite3 do.
+        // Even independent statements do not get past the failed check.
         let statements =
             script.split_inclusive(";\n").fold(vec![String::new()], |mut all, part| {
                 let is_in_trigger = part.ends_with("(old.code);\n");
@@ -192,9 +192,9 @@ fn a_script_that_is_outdated_or_cut_changes_nothing_in_any_shell() {
                 all
             });
         assert!(
-            shop.post("/db/execute", &json!(statements).to_string())
+            shop.post("/db/execute?keep_going", &json!(statements).to_string())
                 .to_string()
-                .contains("is rolled back")
+                .contains("not stored, because another statement failed")
         );
         assert_eq!(shop.content(), before);
         shop.write(&[back]);

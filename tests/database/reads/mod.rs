@@ -100,9 +100,9 @@ fn declared_types_and_storage_classes_reach_the_client_as_specified() {
         answer(&readers, &["SELECT * FROM ty"]),
         concat!(
             r#"[{"columns":["k","a","b","c","d","e","f","g"],"types":["integer","boolean","date","datetime","timestamp","varchar(36)","blob","integer"],"#,
-            r#""values":[[0,true,"1970-01-01T00:00:01Z","1970-01-01T00:00:01Z","1970-01-01T00:00:01Z","1",1,1],"#,
+            r#""values":[[0,true,1,1,1,"1",1,1],"#,
             r#"[1,"word","2004-02-14T00:00:00Z","12:00","","é","/wA=","QQ=="],"#,
-            r#"[2,null,null,null,null,null,null,null],[3,1.5,1.5,1.5,1.5,"AB","x","Infinity"]]}]"#
+            r#"[2,null,null,null,null,null,null,null],[3,1.5,1.5,1.5,1.5,"QUI=","x","Infinity"]]}]"#
         )
     );
     let through = "SELECT b AS x, max(b), b||'', (SELECT b FROM ty WHERE k=1) FROM (SELECT * FROM ty) WHERE k=1";

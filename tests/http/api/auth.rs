@@ -1,6 +1,7 @@
 //! Authentication: the format of a refusal, when it is sent, and which credentials the node
 //! receives.
 
+use super::TEXT;
 use super::fake::{Answer, Node};
 use super::loopback::{Client, start};
 use base64::Engine;
@@ -49,21 +50,21 @@ fn every_response_asks_for_credentials_even_if_none_are_needed() {
     let node = node(r#"{"q": ["query"]}"#);
     for (user, method, target, status, content_type) in [
         ("", "OPTIONS", "/db/execute?timeout=bad", 200, None),
-        ("", "GET", "/nothing", 404, None),
+        ("", "GET", "/nothing", 404, TEXT),
         ("", "HEAD", "/", 302, Some("text/html; charset=utf-8")),
-        ("", "GET", "/db/query?timeout=x", 400, Some("text/plain; charset=utf-8")),
-        ("", "GET", "/db/query?q=x", 401, JSON),
+        ("", "GET", "/db/query?timeout=x", 400, TEXT),
+        ("", "GET", "/db/query?q=x", 401, TEXT),
         ("q", "GET", "/db/query?q=x", 200, JSON),
         // The permission is checked before the method.
-        ("q", "DELETE", "/db/query", 405, JSON),
-        ("", "DELETE", "/db/query", 401, JSON),
-        ("q", "GET", "/snapshot", 401, None),
-        ("q", "POST", "/db/request", 401, JSON),
-        ("q", "GET", "/licenses", 401, Some("text/plain; charset=utf-8")),
+        ("q", "DELETE", "/db/query", 405, TEXT),
+        ("", "DELETE", "/db/query", 401, TEXT),
+        ("q", "GET", "/snapshot", 401, TEXT),
+        ("q", "POST", "/db/request", 401, TEXT),
+        ("q", "GET", "/licenses", 401, TEXT),
     ] {
         let answer = match user {
             "" => node.call(method, target, ""),
-            user => call_as(&node, user, method, target, "[\"SELECT 1\"]"),
+            user => call_as(&node, user, method, target, ""),
         };
         assert_eq!(
             (answer.status, answer.header("Content-Type")),
@@ -78,7 +79,8 @@ fn every_response_asks_for_credentials_even_if_none_are_needed() {
         );
         assert_eq!(answer.header("Access-Control-Allow-Credentials"), Some("true"), "{target}");
         assert!(
-            !matches!(status, 401 | 405) || answer.body.is_empty(),
+            !matches!(status, 401 | 405)
+                || answer.header("X-Ferrolite-Reason") == answer.body.strip_suffix('\n'),
             "{target}: {}",
             answer.body
         );

@@ -138,17 +138,27 @@ fn json_values_keep_their_type() {
         ("null", Value::Null),
         ("\"abc\"", Value::Text(b"abc".to_vec())),
         ("\"\\ud83d\\ude00\"", Value::Text("😀".as_bytes().to_vec())),
-        ("\"x'deadbeef'\"", Value::Blob(vec![0xde, 0xad, 0xbe, 0xef])),
-        ("\"\\u00a0X'CAFE' \\n\"", Value::Blob(vec![0xca, 0xfe])),
-        ("\"x''\"", Value::Blob(Vec::new())),
-        ("\"x'010203\"", Value::Text(b"x'010203".to_vec())),
-        ("\"x'abc'\"", Value::Text(b"x'abc'".to_vec())),
-        ("\"x'zz'\"", Value::Text(b"x'zz'".to_vec())),
-        ("\"x'\"", Value::Text(b"x'".to_vec())),
+        ("\"x'deadbeef'\"", Value::Text(b"x'deadbeef'".to_vec())),
         ("[222,173]", Value::Blob(vec![222, 173])),
         ("[]", Value::Blob(Vec::new())),
     ] {
         assert_eq!(value(json), expected, "{json}");
+    }
+}
+
+#[test]
+fn a_lenient_request_takes_only_a_whole_literal_for_a_blob() {
+    for (text, bytes) in [
+        ("x'deadbeef'", Some(vec![0xde, 0xad, 0xbe, 0xef])),
+        ("\u{a0}X'CAFE' \n", Some(vec![0xca, 0xfe])),
+        ("x''", Some(Vec::new())),
+        ("x'010203", None),
+        ("x'abc'", None),
+        ("x'zz'", None),
+        ("x'", None),
+    ] {
+        let parameter = Parameter { name: None, value: Value::Text(text.into()) };
+        assert_eq!(parameter.as_blob_literal(), bytes, "{text}");
     }
 }
 
@@ -216,20 +226,7 @@ fn oracle_value(json: &Json) -> Result<Value, String> {
                 Err(_) => Ok(Value::Real(spelling.parse().expect("a number"))),
             }
         }
-        Json::String(text) => {
-            let trimmed = text.trim();
-            let inner = trimmed.get(2..trimmed.len().max(3) - 1).unwrap_or("");
-            let is_quoted = trimmed.len() >= 3
-                && trimmed.to_lowercase().starts_with("x'")
-                && trimmed.ends_with('\'');
-            if is_quoted && inner.len() % 2 == 0 && inner.chars().all(|c| c.is_ascii_hexdigit()) {
-                let bytes = (0..inner.len())
-                    .step_by(2)
-                    .map(|at| u8::from_str_radix(&inner[at..at + 2], 16).expect("hex"));
-                return Ok(Value::Blob(bytes.collect()));
-            }
-            Ok(Value::Text(text.clone().into_bytes()))
-        }
+        Json::String(text) => Ok(Value::Text(text.clone().into_bytes())),
         Json::Array(items) => {
             let mut bytes = Vec::new();
             for item in items {

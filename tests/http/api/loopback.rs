@@ -80,8 +80,9 @@ fn one_connection_serves_many_requests() {
     );
     assert_eq!(body, "");
     let (head, body) = client.call("GET /db/execute HTTP/1.1\r\nHost: x\r\n\r\n");
-    assert!(head.starts_with("http/1.1 405 ") && head.contains("content-length: 0\r\n"), "{head}");
-    assert_eq!((body.as_str(), head.matches("x-rqlite-version").count()), ("", 1));
+    assert!(head.starts_with("http/1.1 405 "), "{head}");
+    assert_eq!(body, "this path accepts only POST\n");
+    assert_eq!(head.matches("x-rqlite-version").count(), 1);
     let (head, body) =
         client.call("POST /snapshot HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n");
     assert!(head.starts_with("http/1.1 200 ") && !head.contains("\ncontent-type:"), "{head}");

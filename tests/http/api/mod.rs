@@ -16,6 +16,9 @@ use std::time::Duration;
 const JSON: Option<&str> = Some("application/json; charset=utf-8");
 const TEXT: Option<&str> = Some("text/plain; charset=utf-8");
 
+const NOT_A_LIST: &str = "invalid JSON body\nthe body must be a JSON list such as [\"SELECT 1\"]. \
+    /db/execute and /db/query also take plain SQL, with Content-Type: text/plain";
+
 fn assert_text(answer: &Answer, status: u16, line: &str) {
     assert_eq!((answer.status, answer.body.as_str()), (status, format!("{line}\n").as_str()));
     assert_eq!(answer.header("Content-Type"), TEXT);
@@ -80,43 +83,40 @@ fn the_query_string_is_checked_before_the_path_and_the_method() {
 }
 
 #[test]
-fn wrong_methods_and_unknown_paths_have_no_body() {
+fn wrong_methods_and_unknown_paths_are_explained() {
     let node = Node::start(&[]);
-    for (method, path, content_type) in [
-        ("GET", "/db/execute", JSON),
-        ("PUT", "/db/execute", JSON),
-        ("DELETE", "/db/query", JSON),
-        ("HEAD", "/db/query", JSON),
-        ("GET", "/db/request", JSON),
-        ("DELETE", "/db/sql", JSON),
-        ("POST", "/status", JSON),
-        ("HEAD", "/statusXYZ", JSON),
-        ("POST", "/nodes", JSON),
-        ("DELETE", "/leader", JSON),
-        ("POST", "/licenses", TEXT),
-        ("POST", "/db/backup", None),
-        ("GET", "/db/load", None),
-        ("GET", "/boot", None),
-        ("GET", "/snapshot", None),
-        ("GET", "/reap", None),
-        ("GET", "/remove", None),
-        ("POST", "/readyz", None),
-        ("POST", "/console/", None),
+    for (method, path) in [
+        ("GET", "/db/execute"),
+        ("PUT", "/db/execute"),
+        ("DELETE", "/db/query"),
+        ("HEAD", "/db/query"),
+        ("GET", "/db/request"),
+        ("DELETE", "/db/sql"),
+        ("POST", "/status"),
+        ("HEAD", "/statusXYZ"),
+        ("POST", "/nodes"),
+        ("DELETE", "/leader"),
+        ("POST", "/licenses"),
+        ("POST", "/db/backup"),
+        ("GET", "/db/load"),
+        ("GET", "/boot"),
+        ("GET", "/snapshot"),
+        ("GET", "/reap"),
+        ("GET", "/remove"),
+        ("POST", "/readyz"),
+        ("POST", "/console/"),
     ] {
         let answer = node.call(method, path, "");
-        assert_eq!((answer.status, answer.body.as_str()), (405, ""), "{method} {path}");
-        assert_eq!(answer.header("Content-Type"), content_type, "{method} {path}");
+        assert_eq!((answer.status, answer.header("Content-Type")), (405, TEXT), "{method} {path}");
+        assert!(answer.body.starts_with("this path accepts only "), "{method} {path}");
         assert_eq!(answer.header("Allow"), None);
     }
     for path in
         ["/db/xxx", "/xxx", "/db", "/join", "/leader/", "/boot/", "/snapshot/", "/reap/x", "/debug"]
     {
         let answer = node.call("GET", path, "");
-        assert_eq!(
-            (answer.status, answer.body.as_str(), answer.header("Content-Type")),
-            (404, "", None),
-            "{path}"
-        );
+        assert_eq!((answer.status, answer.header("Content-Type")), (404, TEXT), "{path}");
+        assert_eq!(answer.header("X-Ferrolite-Reason"), answer.body.strip_suffix('\n'), "{path}");
     }
     for path in
         ["/db/query/more?q=SELECT+1", "/db/%71uery?q=SELECT+1", "/readyzzz", "/nodes/", "/console/"]
@@ -134,11 +134,13 @@ fn a_write_goes_through_the_log_and_returns_its_result() {
     assert_eq!(answer.header("Content-Type"), JSON);
     assert_eq!(answer.header("X-Rqlite-Served-By"), Some("db.example.com:4001"));
     let result = r#"{"last_insert_id":7,"rows_affected":1}"#;
-    assert_eq!(answer.body, format!(r#"{{"results":[{result},{result}],"raft_index":42}}"#));
+    assert_eq!(
+        answer.body,
+        format!(r#"{{"results":[{result},{result},{result}],"raft_index":42}}"#)
+    );
     let request = node.backend.last_request();
     assert!(request.transaction);
-    assert_eq!(request.statements.len(), 2, "empty statements are not sent to the node");
-    assert_eq!(node.call("POST", "/db/execute", r#"[""]"#).body, r#"{"results":[]}"#);
+    assert_eq!(request.statements.len(), 3, "an empty statement keeps its place");
 }
 
 #[test]
@@ -178,15 +180,11 @@ fn a_plain_text_body_is_one_statement_where_allowed() {
     }
     let headers = [("Content-Type", "text/plain")];
     assert_eq!(node.call_with("POST", "/db/query", &headers, b"").body, r#"{"results":[]}"#);
-    assert_text(
-        &node.call_with("POST", "/db/request", &headers, b"SELECT 1"),
-        400,
-        "invalid JSON body",
-    );
+    assert_text(&node.call_with("POST", "/db/request", &headers, b"SELECT 1"), 400, NOT_A_LIST);
     assert_text(
         &node.call_with("POST", "/db/execute?queue", &headers, b"SELECT 1"),
         400,
-        "invalid JSON body",
+        NOT_A_LIST,
     );
     assert_text(
         &node.call_with("POST", "/db/execute", &headers, b"SELECT '\xff'"),
@@ -234,17 +232,16 @@ fn errors_of_a_whole_request_have_the_documented_format() {
     for path in ["/db/execute", "/db/query", "/db/request"] {
         let api_error = node.call("POST", path, r#"["error stale"]"#);
         assert_eq!((api_error.status, api_error.header("Content-Type")), (200, JSON));
-        assert_eq!(api_error.body, r#"{"results":[],"error":"stale read"}"#);
+        assert_eq!(api_error.body, r#"{"results":[{"error":"stale read"}],"error":"stale read"}"#);
         assert_eq!(api_error.header("X-Rqlite-Served-By"), None);
         assert_text(&node.call("POST", path, r#"["error leader"]"#), 503, "leader not found");
         let redirect =
-            node.call("POST", &format!("{path}?redirect&x=%20"), r#"["error redirect"]"#);
+            node.call("POST", &format!("{path}?redirect&level=%77eak"), r#"["error redirect"]"#);
         assert_eq!((redirect.status, redirect.body.as_str()), (301, ""));
-        let location = format!("https://other:4001{path}?redirect&x=%20");
+        let location = format!("https://other:4001{path}?redirect&level=%77eak");
         assert_eq!(redirect.header("Location"), Some(location.as_str()));
         assert_eq!(redirect.header("Content-Type"), JSON);
-        for (body, text) in
-            [("", "invalid JSON body"), ("[]", "no statements"), ("[1]", "invalid request")]
+        for (body, text) in [("", NOT_A_LIST), ("[]", "no statements"), ("[1]", "invalid request")]
         {
             assert_text(&node.call("POST", path, body), 400, text);
         }
@@ -266,7 +263,7 @@ fn a_handler_may_answer_from_another_thread() {
 #[test]
 fn queued_writes_return_a_sequence_number() {
     let node = Node::start(&[]);
-    let queued = node.call("POST", "/db/execute?queue=false", r#"["INSERT","INSERT"]"#);
+    let queued = node.call("POST", "/db/execute?queue", r#"["INSERT","INSERT"]"#);
     assert_eq!(
         (queued.status, queued.body.as_str()),
         (200, r#"{"results":[],"sequence_number":1001}"#)
@@ -274,7 +271,7 @@ fn queued_writes_return_a_sequence_number() {
     assert_eq!(queued.header("X-Rqlite-Served-By"), None);
     assert_text(&node.call("POST", "/db/execute?queue", "[]"), 400, "no statements");
     assert_eq!(node.call("POST", "/db/execute?queue&wait", "[]").status, 200, "a barrier");
-    assert_text(&node.call("POST", "/db/execute?queue&wait", "nonsense"), 400, "invalid JSON body");
+    assert_text(&node.call("POST", "/db/execute?queue&wait", "nonsense"), 400, NOT_A_LIST);
     assert_text(
         &node.call("POST", "/db/execute?queue&wait&timeout=1ms", r#"["error"]"#),
         408,
@@ -323,7 +320,7 @@ fn the_sql_endpoint_analyses_statements_without_running_them() {
     let expected = r#"{"results":[{"original":"SELECT 1","rewritten":"SELECT 1"}]}"#;
     assert_eq!(node.call("GET", "/db/sql?q=SELECT%201", "").body, expected);
     assert_text(&node.call("GET", "/db/sql", ""), 400, "query not specified");
-    assert_text(&node.call("POST", "/db/sql", "x"), 400, "invalid JSON body");
+    assert_text(&node.call("POST", "/db/sql", "x"), 400, NOT_A_LIST);
     assert!(node.backend.calls().is_empty());
 }
 
