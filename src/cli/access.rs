@@ -209,6 +209,12 @@ impl Caller {
 #[error("{1}")]
 pub(super) struct Unsuccessful(pub u16, pub String);
 
+/// The error in the JSON response to a load. rqlite and earlier releases send it with status 200.
+pub(super) fn load_error(body: &str) -> Option<String> {
+    let response: serde_json::Value = serde_json::from_str(body).ok()?;
+    response["error"].as_str().or(response["results"][0]["error"].as_str()).map(str::to_owned)
+}
+
 impl Access {
     /// The node at a URL with the credentials for it, and the path before each of its routes, which
     /// is empty unless a proxy serves them below one.
@@ -249,13 +255,9 @@ impl Access {
         let status = input.status();
         let text = input.text()?;
         let advice = caller.advice(status);
-        ensure!(
-            status == 200,
-            Unsuccessful(
-                status,
-                format!("{base} answered with status {status}: {}{advice}", text.trim())
-            )
-        );
+        let answered = || format!("{base} answered with status {status}: {}{advice}", text.trim());
+        let cause = || load_error(&text).filter(|_| route.starts_with("/db/load"));
+        ensure!(status == 200, Unsuccessful(status, cause().unwrap_or_else(answered)));
         Ok(text)
     }
 

@@ -44,7 +44,9 @@ pub fn run(dir: &TempDir, words: &[&str], input: &str) -> Outcome {
 
 pub fn post(node: &Node, path: &str, body: &str) -> Value {
     let reply = node.client().with_timeout(LIMIT).post(path, body).expect("an answer");
-    assert_eq!(reply.status, 200, "{path} {body}: {}", reply.text());
+    let is_failed_load = path.starts_with("/db/load") && reply.text().contains("\"error\"");
+    let status = if is_failed_load { 400 } else { 200 };
+    assert_eq!(reply.status, status, "{path} {body}: {}", reply.text());
     reply.json()
 }
 

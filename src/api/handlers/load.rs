@@ -1,5 +1,7 @@
 //! `POST /db/load`: executes the SQL in the body, or replaces the database with the SQLite file in
 //! the body. The first bytes show which of them it is.
+//!
+//! A load that fails never has status 200, because scripts such as `curl -f` see only the status.
 
 use super::{body, cannot_read_body, foreign_dump, source, start, write_options};
 use crate::engine::{Body, Response};
@@ -7,12 +9,13 @@ use crate::errors;
 use crate::front::ApiCall;
 use crate::reply::{self, ApiReply};
 use crate::results;
-use ferrolite_base::command::{Request, Statement};
+use ferrolite_base::command::{Request, Statement, StatementResult};
 use ferrolite_base::text::script;
 use ferrolite_replica::coordinator::{
     ADVICE_JOINED, Coordinator, Error, LoadRequest, LoadSource, LoadStart, Written, is_database,
     is_joined_text, is_packed,
 };
+use ferrolite_sql::language::tokens::has_statement;
 
 /// Longer SQL goes through the log in parts. Shorter SQL is one entry, and waits for no other load.
 const ENTRY_SQL_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -50,7 +53,7 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
     let done = Box::new(move |start: Result<LoadStart, _>| {
         // This runs on a worker, because it reads the whole file and writes each part into the log.
         reply.send_with(move || match start.and_then(|start| start()) {
-            Ok(written) => results::written(&call, Ok(written)),
+            Ok(written) => loaded(&call, Ok(written)),
             Err(Error::UnfitDatabase(text)) => {
                 reply::text_error(500, format_args!("error swapping databases: {text}"))
             }
@@ -70,7 +73,7 @@ fn load_sql(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator
             Ok(LoadSource::File { file, bytes }) => Body::File { file, bytes },
             Err(why) => {
                 let text = format!("the body is neither a SQLite database nor SQL: {why}");
-                return reply.send(errors::data_endpoint(&call, &Error::Request(text)));
+                return reply.send(loaded(&call, Err(Error::Request(text))));
             }
         };
     }
@@ -86,7 +89,7 @@ fn load_sql(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator
     let source = source(&mut call);
     let done = Box::new(move |start: Result<LoadStart, _>| {
         // As for a file, this runs on a worker.
-        reply.send_with(move || text_loaded(&call, start.and_then(|start| start())));
+        reply.send_with(move || loaded(&call, start.and_then(|start| start())));
     });
     coordinator.load_script(source, options, done);
 }
@@ -101,10 +104,7 @@ fn load_text(mut call: ApiCall, reply: ApiReply) {
     }
     let sql = match body(&mut call).map(script::decode) {
         Ok(Ok(sql)) => sql,
-        Ok(Err(why)) => {
-            let error = Error::no_sql(why);
-            return reply.send(errors::data_endpoint(&call, &error));
-        }
+        Ok(Err(why)) => return reply.send(loaded(&call, Err(Error::no_sql(why)))),
         Err(response) => return reply.send(response),
     };
     if is_joined_text(&sql) {
@@ -113,23 +113,30 @@ fn load_text(mut call: ApiCall, reply: ApiReply) {
         );
         return reply.send(reply::text_error(400, text));
     }
+    if !has_statement(&sql) {
+        return reply.send(loaded(&call, Err(Error::empty_load())));
+    }
     let options = match write_options(&call) {
         Ok(options) => options,
         Err(response) => return reply.send(response),
     };
     let sql = ferrolite_sql::policy::pragma::replace_in_load(sql);
-    let statements =
-        if sql.is_empty() { Vec::new() } else { vec![Statement { sql, parameters: Vec::new() }] };
+    let statements = vec![Statement { sql, parameters: Vec::new() }];
     let request = Request { statements, ..Request::default() };
     let backend = call.api.backend.clone();
-    let done = Box::new(move |outcome| reply.send_with(move || text_loaded(&call, outcome)));
+    let done = Box::new(move |outcome| reply.send_with(move || loaded(&call, outcome)));
     backend.load_text(request, &options, done);
 }
 
-fn text_loaded(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
-    match outcome {
+/// A failure has the body that `/db/execute` would give, and an error status.
+fn loaded(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
+    let status = match &outcome {
         // The redirects of this endpoint have no content type, unlike those of `results`.
-        Err(error @ Error::Redirect { .. }) => errors::admin_endpoint(call, &error, ""),
-        outcome => results::written(call, outcome),
-    }
+        Err(error @ Error::Redirect { .. }) => return errors::admin_endpoint(call, error, ""),
+        Ok(written) if !written.results.iter().any(StatementResult::is_error) => 200,
+        Ok(_) | Err(Error::Request(_) | Error::DisallowedPragma) => 400,
+        Err(_) => 500,
+    };
+    let response = results::written(call, outcome);
+    if response.status == 200 { Response { status, ..response } } else { response }
 }

@@ -1,7 +1,7 @@
 //! The cluster of `-apply`: whether it is that of the archive, how the archive catches up with it,
 //! and how it runs the script. Only the permission `load` is needed.
 
-use crate::cli::access::{Access, Unsuccessful};
+use crate::cli::access::{Access, Unsuccessful, load_error};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use ferrolite_base::sys::random;
@@ -140,11 +140,10 @@ impl<'a> Cluster<'a> {
             Some((sql, bytes)),
             timeout + Duration::from_secs(5),
         )?;
-        let response: Value = serde_json::from_str(&response).unwrap_or_default();
-        if let Some(error) = response["error"].as_str().or(response["results"][0]["error"].as_str())
-        {
+        if let Some(error) = load_error(&response) {
             bail!("{error}");
         }
+        let response: Value = serde_json::from_str(&response).unwrap_or_default();
         response["raft_index"].as_u64().context("the server does not answer as a node does")
     }
 

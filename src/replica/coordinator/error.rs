@@ -92,6 +92,11 @@ impl Error {
         Error::Request(format!("the body is neither a SQLite database nor SQL in UTF-8: {why}"))
     }
 
+    /// A file that was cut off or never written must not look like a restored backup.
+    pub fn empty_load() -> Error {
+        Error::Request("nothing was loaded: the file is empty, or has no statement".to_owned())
+    }
+
     pub(crate) fn no_random_numbers(why: impl Display) -> Error {
         Error::Request(format!("cannot generate random numbers: {why}"))
     }

@@ -27,14 +27,15 @@ fn a_load_of_sql_ignores_the_content_type() {
             (JSON, Some("localhost:4001"))
         );
     }
-    let answer = node.call("POST", "/db/load?pretty", "");
-    assert!(node.backend.last_request().statements.is_empty());
-    assert_eq!((answer.status, answer.body.as_str()), (200, "{\n    \"results\": []\n}"));
+    for empty in ["", " ;\n-- nothing\n"] {
+        let answer = node.call("POST", "/db/load", empty);
+        assert!(answer.status == 400 && answer.body.contains("nothing was loaded"), "{empty}");
+    }
     let answer = node.call_with("POST", "/db/load", &[], &[0x1f, 0x8b, 0xff, 0xfe]);
     assert!(node.backend.calls().is_empty());
     assert!(
-        answer.status == 200
-            && answer.body.starts_with(r#"{"results":[],"error":"the body is neither"#)
+        answer.status == 400
+            && answer.body.starts_with(r#"{"results":[{"error":"the body is neither"#)
     );
 }
 
@@ -45,7 +46,7 @@ fn sql_errors_of_a_load_are_results_and_a_redirect_has_no_content_type() {
     let answer = node.call("POST", "/db/load", "error stale");
     assert_eq!(
         (answer.status, answer.body.as_str()),
-        (200, r#"{"results":[],"error":"stale read"}"#)
+        (500, r#"{"results":[{"error":"stale read"}],"error":"stale read"}"#)
     );
     let moved = node.call("POST", "/db/load?redirect", "error redirect");
     assert_eq!((moved.status, moved.body.as_str(), moved.header("Content-Type")), (301, "", None));

@@ -145,14 +145,14 @@ fn hostile_files_are_refused_and_change_nothing() {
     ] {
         let reply = load(&node, "", &[], body);
         assert!(
-            reply.status == 200 && reply.text().contains("\"error\":\""),
+            reply.status == 400 && reply.text().contains("\"error\":\""),
             "{what}: {}",
             reply.text()
         );
         let reply = boot(&node, body);
         assert_eq!((reply.status, reply.text().as_str()), (400, "invalid SQLite data\n"), "{what}");
     }
-    assert_eq!(load(&node, "", &[], b"").text(), r#"{"results":[]}"#);
+    assert_eq!(load(&node, "", &[], b"").status, 400);
     assert_eq!(node.rows("SELECT mark FROM t"), [[json!("kept")]]);
     // Put the file where it does no harm.
     for settings in

@@ -85,7 +85,9 @@ export async function call(path, options = {}) {
   }
   access.isBrowsers ??= false;
   if (!response.ok) {
-    const text = (await response.text()).trim();
+    let text = (await response.text()).trim();
+    // A load that fails has its error in the results.
+    if (text.startsWith('{"results":[{"error":')) text = JSON.parse(text).results[0].error;
     throw new ApiError(text || `${response.status} ${response.statusText}`, response.status);
   }
   return response;

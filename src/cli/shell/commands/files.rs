@@ -1,8 +1,9 @@
 //! The commands that back up and restore the database, and `.read`.
 
 use super::nested_load;
+use crate::cli::access::load_error;
 use crate::cli::shell::held::{Held, Need};
-use crate::cli::shell::nodes::Call;
+use crate::cli::shell::nodes::{Call, Refused};
 use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
@@ -179,7 +180,9 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.last().context("please specify an input file to restore from")?;
     let start = start(name)?;
     let is_binary = has_magic(&start) || is_packed(&start);
-    let is_empty = fs::metadata(name)?.len() == 0 && session.flavor != Flavor::Rqlite;
+    // The node is sent as many bytes as the file says that it has.
+    let is_empty = fs::metadata(name)?.len() == 0;
+    ensure!(!is_empty, "nothing was loaded: {name} is empty, or is a pipe");
     if session.held.is_some() {
         return nested_load::run(session, name, has_magic(&unpacked_start(start)), restore);
     }
@@ -188,12 +191,16 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     let merged = merged(session, name, &start)?;
     let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
     let call = Call::upload("db/load", path, content_type);
-    let text = session.nodes.send(&call)?.text()?;
-    let response: Value = serde_json::from_str(&text).unwrap_or_default();
-    let result = &response["results"][0];
-    if let Some(error) = response["error"].as_str().or(result["error"].as_str()) {
+    let response = session.nodes.send(&call).map_err(|error| {
+        let cause = error.downcast_ref().and_then(|Refused(_, body)| load_error(body));
+        cause.map_or(error, anyhow::Error::msg)
+    });
+    let text = response?.text()?;
+    if let Some(error) = load_error(&text) {
         bail!("{error}");
     }
+    let response: Value = serde_json::from_str(&text).unwrap_or_default();
+    let result = &response["results"][0];
     if result.is_object() {
         for (label, key) in
             [("last inserted ID", "last_insert_id"), ("rows affected", "rows_affected")]
@@ -201,10 +208,7 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
             session.print_message(format_args!("{label}: {}", result[key].as_i64().unwrap_or(0)));
         }
     }
-    session.print_message(match is_empty {
-        true => "Nothing was changed: the file is empty, or is a pipe.",
-        false => "Database restored successfully.",
-    });
+    session.print_message("Database restored successfully.");
     Ok(())
 }
 

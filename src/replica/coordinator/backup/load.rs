@@ -251,7 +251,9 @@ fn begin_load(wait_max: Duration) -> Result<(Permit, Staging), Error> {
 /// Reads all of the SQL, so that nothing of it reaches the log if it is refused as a whole.
 fn check_script(source: &LoadSource) -> Result<(), Error> {
     let mut sections = Sections::new(source);
+    let mut is_empty = true;
     while let Some(section) = sections.next_section().map_err(Error::no_sql)? {
+        is_empty &= !ferrolite_sql::language::tokens::has_statement(&section.sql);
         if ferrolite_sql::is_disallowed_pragma(&section.sql) {
             return Err(Error::DisallowedPragma);
         }
@@ -261,7 +263,7 @@ fn check_script(source: &LoadSource) -> Result<(), Error> {
             )));
         }
     }
-    Ok(())
+    if is_empty { Err(Error::empty_load()) } else { Ok(()) }
 }
 
 fn may_lead_a_load(node: &NodeHandle) -> Result<(), Error> {
