@@ -78,6 +78,17 @@ const FAMILIES: [(&str, &str, &str); 16] = [
     ),
 ];
 
+/// Level 9 keeps nothing of a failed load, and its DROP TABLE deletes no children.
+fn at_level_9<'a>(
+    (sql, error, children): (&'a str, &'a str, &'a str),
+) -> (&'a str, &'a str, &'a str) {
+    match (sql, error) {
+        ("DROP TABLE p;", _) => (sql, "DROP TABLE p would delete", "1,9"),
+        (_, "") => (sql, error, children),
+        _ => (sql, error.split(" (line").next().unwrap_or(error), "1,9"),
+    }
+}
+
 /// Loads the SQL into a new `FAMILY`, and gives its error, or else the empty text.
 fn error_of(node: &Node, sql: &str) -> String {
     assert!(!load(node, "", &[], FAMILY.as_bytes()).text().contains("error"));
@@ -94,13 +105,18 @@ fn check(node: &Node, (sql, error, children): (&str, &str, &str), separator: &st
 
 #[test]
 fn children_may_precede_their_parents_but_must_have_them() {
+    check_families("8", FAMILIES);
+    check_families("9", FAMILIES.map(at_level_9));
+}
+
+fn check_families(level: &str, families: [(&str, &str, &str); 16]) {
     let dir = TempDir::new("load-keys");
-    let node = Node::start(&dir.path().join("data"), &["-fk"]);
-    FAMILIES.into_iter().for_each(|case| check(&node, case, ";\n"));
+    let node = Node::start(&dir.path().join("data"), &["-fk", "-feature-level-max", level]);
+    families.into_iter().for_each(|case| check(&node, case, ";\n"));
     assert_eq!(error_of(&node, "INSERT INTO c VALUES(2)"), "FOREIGN KEY constraint failed");
     // So much SQL goes through the log in parts.
     let long = format!("; /* {} */\n", "x".repeat(1_500_000));
-    [FAMILIES[3], FAMILIES[10]].into_iter().for_each(|case| check(&node, case, &long));
+    [families[3], families[10]].into_iter().for_each(|case| check(&node, case, &long));
     // From the 64th on, statements share a commit.
     for before in [62, 63, 64, 65, 100] {
         let known = "INSERT INTO c VALUES(1);\n".repeat(before);

@@ -402,7 +402,7 @@ fn other_rules_begin_with_a_new_copy_and_lose_no_moment() {
     let (mut node, config, place) = start(scratch.path());
     node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x REFERENCES t(id))"]"#);
     wait_until_sent(&node);
-    node.execute(r#"["INSERT INTO t(x) VALUES(77)"]"#);
+    node.execute(r#"["PRAGMA foreign_keys = OFF", "INSERT INTO t(x) VALUES(77)"]"#);
     let before = status(&node, "store.raft.applied_index").as_u64().expect("a number");
     // It has had no time to send the last write. The next process does it.
     node.kill9();

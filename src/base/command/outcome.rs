@@ -74,8 +74,9 @@ pub const VALUES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// the API carry no code for it, so this text is part of their formats.
 pub const TEXT_FOREIGN_KEY: &str = "FOREIGN KEY constraint failed";
 
+/// An explanation may follow the text.
 pub fn is_foreign_key_failure(text: &str) -> bool {
-    text == TEXT_FOREIGN_KEY
+    text.starts_with(TEXT_FOREIGN_KEY)
 }
 
 impl Outcome {

@@ -83,7 +83,7 @@ pub struct Applier {
     pub(crate) large: LargeTransaction,
     /// Foreign keys of a client's table point to the reserved table; see
     /// [`Applier::with_foreign_keys_off`].
-    own_table_is_parent: bool,
+    pub(super) own_table_is_parent: bool,
     /// A transaction has begun, and we have not ended it. SQLite may have.
     has_begun: bool,
     /// Savepoints that are open.
@@ -120,8 +120,10 @@ impl ExtensionsInUse {
 /// The PRAGMAs that are in force now.
 pub struct Pragmas {
     pub settings: PragmaSettings,
-    /// Foreign keys are enforced.
+    /// SQLite checks foreign keys.
     pub foreign_keys: bool,
+    /// It does so only because nobody has chosen (`key_choice`).
+    pub asks_about_keys: bool,
     /// Whether foreign keys are enforced if no request changes that (`-fk`).
     pub foreign_keys_usually: bool,
 }
@@ -129,7 +131,12 @@ pub struct Pragmas {
 impl Pragmas {
     pub fn new(foreign_keys: bool) -> Pragmas {
         let settings = PragmaSettings::default();
-        Pragmas { settings, foreign_keys, foreign_keys_usually: foreign_keys }
+        Pragmas {
+            settings,
+            foreign_keys,
+            asks_about_keys: false,
+            foreign_keys_usually: foreign_keys,
+        }
     }
 }
 
@@ -311,7 +318,7 @@ impl Applier {
             "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%{0}%' AND name <> '{0}' LIMIT 1",
             authorizer::RESERVED_TABLE
         );
-        Ok(Applier {
+        let mut applier = Applier {
             statements,
             rules,
             settings,
@@ -353,7 +360,9 @@ impl Applier {
             savepoints: 0,
             page_cache: None,
             connection,
-        })
+        };
+        applier.choose_keys(None)?;
+        Ok(applier)
     }
 
     /// Runs `apply` with the state that SQLite's callbacks need in thread-local variables. Between
@@ -490,17 +499,7 @@ impl Applier {
             return Ok(());
         }
         let failed = |error| Fatal::sqlite("switching a PRAGMA", &error);
-        self.pragmas.foreign_keys =
-            settings.foreign_keys.unwrap_or(self.pragmas.foreign_keys_usually);
-        // A client's statement is only used under the flags with which it was compiled, and ours
-        // write only the reserved table. An extension may keep any statement.
-        let keeps_statements = self.rules.is_reproducible
-            && !self.own_table_is_parent
-            && self.extensions.in_force.extensions.is_empty();
-        match keeps_statements {
-            true => self.connection.switch_foreign_keys(self.pragmas.foreign_keys),
-            false => self.connection.set_foreign_keys(self.pragmas.foreign_keys).map_err(failed)?,
-        }
+        self.choose_keys(settings.foreign_keys)?;
         for (number, (name, usually_on)) in FLAGS.iter().enumerate() {
             let is_unusual = |settings: PragmaSettings| settings.unusual >> number & 1 != 0;
             if is_unusual(settings) != is_unusual(self.pragmas.settings) {

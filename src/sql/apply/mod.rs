@@ -23,6 +23,7 @@
 //!    alone. `session` runs all steps in one transaction, here and on overlays.
 //! 4. `statement` is the core that both share. It says what happens when a statement fails.
 //! 5. `applier` has the connection to SQLite. It begins and ends all transactions.
+//!    `key_choice` switches its foreign keys.
 //! 6. `rules` has what differs between feature levels, and `legacy` what only old ones need.
 //!
 //! A module uses those that come later in this list, and not the earlier ones. The other folders
@@ -64,6 +65,7 @@ pub(crate) mod entry;
 pub(super) mod entry_guard;
 pub(crate) mod group;
 pub mod item;
+mod key_choice;
 pub mod legacy;
 pub(crate) mod limits;
 pub mod loads;

@@ -107,6 +107,12 @@ pub(crate) struct Rules {
     pub releases_key_after_rollback: bool,
     /// A request may have a `ResponseLimit`, so its progress records how much of that is used.
     pub limits_responses: bool,
+    /// A request's DROP TABLE changes no rows of other tables (`request::dropped_parents`).
+    pub protects_children: bool,
+    /// The SQL of a load is one transaction (`request::whole_load`).
+    pub loads_whole: bool,
+    /// In a transaction that its client has not asked for, `PRAGMA foreign_keys` has an effect.
+    pub switches_keys_in_added_transactions: bool,
 }
 
 impl Rules {
@@ -162,6 +168,9 @@ impl Rules {
             errors_end_transactions: ninth,
             releases_key_after_rollback: ninth,
             limits_responses: ninth,
+            protects_children: ninth,
+            loads_whole: ninth,
+            switches_keys_in_added_transactions: ninth,
         }
     }
 }

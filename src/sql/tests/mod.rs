@@ -10,6 +10,7 @@ mod grants;
 mod guards;
 mod hash;
 mod kept;
+mod keys;
 mod outbox;
 mod plans;
 mod poison;

@@ -80,8 +80,9 @@ fn an_import_that_fails_builds_its_indexes_and_names_the_bad_row() {
 #[test]
 fn a_build_is_deferred_only_within_the_limits_of_a_write() {
     // The least limit that allows it, and one that suffices for a batch but not for the build.
-    Place::with_flags(&["-write-steps-max=280000"]).assert_defers(20_000, &["t_parent"]);
-    Place::with_flags(&["-write-steps-max=150000"]).assert_defers(20_000, &[]);
+    Place::with_flags(&["-write-steps-max=280000", "-fk=false"])
+        .assert_defers(20_000, &["t_parent"]);
+    Place::with_flags(&["-write-steps-max=150000", "-fk=false"]).assert_defers(20_000, &[]);
     Place::with_flags(&["-db-write-timeout=10m"]).assert_defers(10_000, &[]);
 
     let place = Place::new();
@@ -185,7 +186,7 @@ fn a_repeated_import_prints_the_sql_of_a_missing_index_and_drops_none() {
 
 #[test]
 fn every_route_joins_batches_and_still_names_a_bad_row() {
-    let place = Place::new();
+    let place = Place::with_flags(&["-fk=false"]);
     let dump = dump(80_000, 0);
     let csv = dump.lines().filter(|it| it.contains('\t')).collect::<Vec<_>>().join("\n");
     place.write("dump.sql", &dump);

@@ -60,8 +60,8 @@ fn a_load_that_fails_names_the_line_and_what_was_kept() {
     let place = Place::new();
     let body = place.input("error-in-line-4.sql");
     let reply = place.node.client().call("POST", "/db/load", &[], &body).expect("an answer").text();
-    assert!(reply.contains("line 4; the 3 statements before it were kept"), "{reply}");
-    assert_eq!(place.node.number("SELECT count(*) FROM t"), 2);
+    assert!(reply.contains("line 4; nothing was kept"), "{reply}");
+    assert_eq!(place.node.number("SELECT count(*) FROM sqlite_schema WHERE name = 't'"), 0);
 }
 
 #[test]
@@ -173,13 +173,13 @@ fn a_restore_that_fails_names_the_line_and_what_was_kept() {
     let place = Place::new();
     for (file, expected) in [
         ("rolled-back.sql", "the dump ends with ROLLBACK (line 5; nothing was kept)"),
-        ("error-in-line-4.sql", "t.a (line 4; the 3 statements before it were kept)"),
+        ("error-in-line-4.sql", "t.a (line 4; nothing was kept)"),
     ] {
         place.input(file);
         let outcome = place.shell(&[&format!(".restore {file}")], "");
         assert!(outcome.status != 0 && outcome.errors.contains(expected), "{}", outcome.errors);
     }
-    assert_eq!(place.node.number("SELECT count(*) FROM t"), 2);
+    assert_eq!(place.node.number("SELECT count(*) FROM sqlite_schema WHERE name = 't'"), 0);
 }
 
 #[test]

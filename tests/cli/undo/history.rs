@@ -56,7 +56,7 @@ fn recording_the_later_writes_changes_none_of_their_results() {
 
 #[test]
 fn new_ids_reach_grandchildren_survivors_and_the_full_text_index() {
-    let shop = Shop::start(&[]);
+    let shop = Shop::start(&["-fk=false"]);
     shop.write(&[
         "CREATE TABLE o(id INTEGER PRIMARY KEY, code UNIQUE, up REFERENCES o)",
         "CREATE TABLE line(o REFERENCES o, n, PRIMARY KEY(o, n))",
@@ -272,7 +272,7 @@ fn a_second_deletion_counts_and_so_does_a_write_whose_undo_was_taken_back() {
 
 #[test]
 fn after_a_rebuild_values_decide_and_a_warning_names_the_risk() {
-    let shop = Shop::start(&[]);
+    let shop = Shop::start(&["-fk=false"]);
     shop.write(&["CREATE TABLE p(id INTEGER PRIMARY KEY); INSERT INTO p VALUES(1); CREATE TABLE t(p, v); INSERT INTO t VALUES(1, 1)"]);
     let [update, delete] = ["UPDATE t SET v = 2", "DELETE FROM p"].map(|it| shop.write(&[it]));
     shop.write(&["ALTER TABLE t RENAME TO old; CREATE TABLE t(p REFERENCES p, v); INSERT INTO t SELECT * FROM old"]);

@@ -289,7 +289,7 @@ fn a_url_serves_for_a_restore_to_some_time_ago_and_a_typo_in_it_is_an_error() {
 #[test]
 fn another_table_of_the_same_name_gets_no_trigger_of_the_dropped_one() {
     let shop = shop_with_orders();
-    let index = shop.write(&["DROP TABLE orders"]);
+    let index = shop.write(&["DELETE FROM items", "DROP TABLE orders"]);
     shop.write(&["CREATE TABLE orders(other)"]);
     shop.assert_undone(&index, &["-aside"]);
     shop.write(&["INSERT INTO orders VALUES(1)"]);
@@ -298,7 +298,7 @@ fn another_table_of_the_same_name_gets_no_trigger_of_the_dropped_one() {
 
 #[test]
 fn an_old_dangling_reference_excuses_no_other_one() {
-    let shop = Shop::start(&[]);
+    let shop = Shop::start(&["-fk=false"]);
     shop.write(&[
         "CREATE TABLE u(id INTEGER PRIMARY KEY, name); CREATE TABLE tag(id INTEGER PRIMARY KEY)",
         "CREATE TABLE c(id INTEGER PRIMARY KEY, u REFERENCES u, tag REFERENCES tag)",

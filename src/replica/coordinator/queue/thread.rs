@@ -269,7 +269,9 @@ impl QueueThread {
             "each result belongs to requests that are being written"
         );
         match response {
-            Ok(written) if self.has_several_strict() && written.results.iter().any(is_refusal) => {
+            Ok(written)
+                if self.has_several_strict() && written.results.iter().any(may_be_of_other) =>
+            {
                 self.write_one_by_one();
             }
             Ok(written) => {
@@ -443,6 +445,12 @@ impl QueueThread {
 
 fn is_refusal(result: &StatementResult) -> bool {
     matches!(result, StatementResult::Error { text, .. } if NoSpace::of(text) == Some(NoSpace::Stored))
+}
+
+/// Whether an earlier request of the transaction may have caused this error.
+fn may_be_of_other(result: &StatementResult) -> bool {
+    is_refusal(result)
+        || matches!(result, StatementResult::Error { text, .. } if is_foreign_key_failure(text))
 }
 
 fn result_count(queued: &Queued) -> usize {

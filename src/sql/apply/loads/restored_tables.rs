@@ -21,6 +21,10 @@ impl RestoredTables {
         self.0.push(table);
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.last().is_none()
+    }
+
     /// Removes and returns all queued tables.
     pub fn take(&mut self) -> Vec<VirtualTable> {
         self.0.take()

@@ -171,6 +171,20 @@ impl RequestRun<'_> {
         Ok(None)
     }
 
+    /// The same at a COMMIT of the load that is not the real one. Later statements may use them.
+    pub fn restore_virtual_tables_early(&mut self) -> Result<Option<String>, Fatal> {
+        if self.db.observers.restored.is_empty() {
+            return Ok(None);
+        }
+        let refused = self.restore_virtual_tables()?;
+        if refused.is_none() {
+            // This read makes SQLite notice the new version of the schema.
+            exists(&self.db.connection, "")?;
+            self.db.observers.schema.follow_changes(&self.db.connection)?;
+        }
+        Ok(refused)
+    }
+
     /// Writes to the catalogue, and tells other connections that the schema has changed.
     fn change_catalogue(&mut self, doing: &str, sql: &str) -> Result<Option<String>, Fatal> {
         let version: i64 = own_table::number(&self.db.connection, "PRAGMA schema_version")?;

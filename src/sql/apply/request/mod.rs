@@ -5,10 +5,12 @@
 //! `strings` walks through the SQL, and passes ordinary statements to `statement`. The others are
 //! special: `transactions` handles BEGIN, COMMIT and savepoints, `pragmas` the settings, and
 //! `dump_catalogue` what `.dump` writes into the catalogue. `commits` records how far the request
-//! has come, and `stretch` lets statements share a commit. `staged_script` runs the SQL of a large
-//! load, `script_errors` explains its errors, and `postponed_keys` checks foreign keys late.
+//! has come, and `stretch` lets statements share a commit. `dropped_parents` keeps the children
+//! of a dropped table. `whole_load` makes a load one transaction, `staged_script` runs a large one,
+//! `script_errors` explains its errors, and `postponed_keys` checks its foreign keys late.
 
 mod commits;
+mod dropped_parents;
 mod dump_catalogue;
 mod postponed_keys;
 mod pragmas;
@@ -17,11 +19,12 @@ pub(super) mod staged_script;
 mod stretch;
 mod strings;
 pub(crate) mod transactions;
+mod whole_load;
 
 use crate::apply::applier::Applier;
 use crate::apply::observers::partial_results::{PartialString, Position};
 use crate::apply::result::{Applied, PendingRows, Rows};
-use crate::apply::statement::{Core, Policy, Route, Scope, TEXT_FOREIGN_KEY};
+use crate::apply::statement::{Core, Policy, Route, Scope};
 use crate::apply::temporary::temporary_objects;
 use crate::fatal::Fatal;
 use crate::language::tokens;
@@ -111,6 +114,9 @@ impl<'a> RequestRun<'a> {
 
     /// Runs the request inside the transaction of its group. `None`: it must be applied alone.
     pub fn run_in_group(&mut self) -> Result<Option<Applied>, Fatal> {
+        if self.is_whole_load() {
+            return Ok(None);
+        }
         // Most strict requests are one statement behind the mark, and SQLite undoes that by itself.
         let is_single =
             strict::is_marked(&self.request.statements) && self.request.statements.len() == 2;
@@ -156,8 +162,10 @@ impl<'a> RequestRun<'a> {
     fn may_commit(&mut self, outcome: &mut Outcome, has_failed: bool) -> Result<bool, Fatal> {
         let refused = match has_failed {
             true => None,
-            false if self.db.violates_foreign_keys() => Some(TEXT_FOREIGN_KEY.to_owned()),
-            false => temporary_objects::refuse_at_end_of_request(self.db)?,
+            false => match self.check_keys_at_end()? {
+                None => temporary_objects::refuse_at_end_of_request(self.db)?,
+                refused => refused,
+            },
         };
         let may_commit = !has_failed && refused.is_none();
         if let Some(text) = refused {

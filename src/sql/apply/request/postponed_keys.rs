@@ -7,6 +7,7 @@
 
 use super::RequestRun;
 use super::transactions::ClientTransaction;
+use crate::apply::key_choice::without_question;
 use crate::apply::observers::schema::StatementInfo;
 use crate::apply::result::StatementEnd;
 use crate::apply::session::violations::{ExistingViolations, Reference};
@@ -17,7 +18,6 @@ use crate::language::tokens::{self, Leading, begins_with};
 use crate::policy::facts::Control;
 use crate::policy::settings::PragmaSettings;
 use crate::sqlite::SqliteError;
-use ferrolite_base::command::outcome::is_foreign_key_failure;
 
 /// It never outlasts a transaction, so a node that has crashed needs no record of it.
 pub struct PostponedKeys {
@@ -39,7 +39,7 @@ impl RequestRun<'_> {
     /// Whether the statement must run again after `postpone_keys`. A DELETE or an UPDATE would
     /// then skip its actions, and no dump needs that.
     pub fn fails_early(&self, sql: &str, ran: &StatementEnd) -> bool {
-        matches!(ran, StatementEnd::Failed { text, .. } if is_foreign_key_failure(text))
+        matches!(ran, StatementEnd::Failed { text, .. } if without_question(text) == TEXT_FOREIGN_KEY)
             && !begins_with(sql, &["delete", "update", "with"])
             && self.may_postpone_keys()
     }
@@ -64,7 +64,7 @@ impl RequestRun<'_> {
         }
         let is_needed = |it: &mut PostponedKeys| !meta.readonly && !it.existing.has_watched(&meta);
         let Some(mut postponed) = self.client.postponed.take_if(is_needed) else { return Ok(None) };
-        let watched = self.search(|core| postponed.existing.watch(core, &meta))?;
+        let watched = self.search_keys(|core| postponed.existing.watch(core, &meta))?;
         postponed.existing.is_complete |= meta.leading == Leading::Alter;
         self.client.postponed = Some(postponed);
         Ok(watched.err())
@@ -74,13 +74,12 @@ impl RequestRun<'_> {
     /// no place in it. `rest` is the SQL from the next statement on. `Some` is the error.
     pub fn end_postponement(&mut self, rest: &str) -> Result<Option<String>, Fatal> {
         const OUTSIDE: [&str; 6] = ["begin", "commit", "end", "rollback", "savepoint", "vacuum"];
-        let Some(PostponedKeys { setting, is_implicit, .. }) = self.client.postponed else {
+        let Some(PostponedKeys { is_implicit, .. }) = self.client.postponed else {
             return Ok(None);
         };
         if !self.has_begun() {
             // The transaction was rolled back.
-            self.client.postponed = None;
-            return self.switch_keys(setting).map(|()| None);
+            return self.forget_postponement().map(|()| None);
         }
         let mut head = tokens::statement_tokens(rest).take(4);
         let ends = begins_with(rest, &OUTSIDE)
@@ -97,32 +96,65 @@ impl RequestRun<'_> {
         })
     }
 
+    /// Switches the keys on again for a transaction that is rolled back.
+    pub fn forget_postponement(&mut self) -> Result<(), Fatal> {
+        self.client.postponed.take().map_or(Ok(()), |it| self.switch_keys(it.setting))
+    }
+
     /// Before a COMMIT: the error if a key is violated.
     pub fn check_keys(&mut self) -> Result<Option<String>, Fatal> {
-        if let Some(PostponedKeys { existing, setting, .. }) = self.client.postponed.take() {
-            self.switch_keys(setting)?;
-            match self.search(|core| existing.find_new(core))? {
+        let postponed = self.client.postponed.take();
+        if let Some(postponed) = &postponed {
+            self.switch_keys(postponed.setting)?;
+        }
+        if let Some(text) = self.check_dropped()? {
+            return Ok(Some(text));
+        }
+        if let Some(PostponedKeys { existing, .. }) = postponed {
+            match self.search_keys(|core| existing.find_new(core))? {
                 Err(text) => return Ok(Some(text)),
-                Ok(Some(_)) if !self.is_long_script() => return Ok(Some(TEXT_FOREIGN_KEY.into())),
+                Ok(Some(_)) if !self.is_long_script() => {
+                    return Ok(Some(self.db.with_question(TEXT_FOREIGN_KEY)));
+                }
                 Ok(Some(Reference { child, parent, .. })) => {
                     let cause = format!("rows of {child} have no parent in {parent}");
-                    return Ok(Some(format!("{TEXT_FOREIGN_KEY}: {cause}")));
+                    return Ok(Some(self.db.with_question(format!("{TEXT_FOREIGN_KEY}: {cause}"))));
                 }
                 Ok(None) => self.db.connection.forget_violations(),
             }
         }
-        Ok(self.db.violates_foreign_keys().then(|| TEXT_FOREIGN_KEY.to_owned()))
+        Ok(self.db.violates_foreign_keys().then(|| self.db.with_question(TEXT_FOREIGN_KEY)))
+    }
+
+    /// The same for a request that is one transaction, whose PRAGMAs have ended by now.
+    pub fn check_keys_at_end(&mut self) -> Result<Option<String>, Fatal> {
+        if !self.db.pragmas.asks_about_keys || self.client.chosen_keys.is_none() {
+            return self.check_keys();
+        }
+        self.db.choose_keys(self.client.chosen_keys)?;
+        let refused = self.check_keys()?;
+        self.db.choose_keys(None)?;
+        Ok(refused)
     }
 
     fn switch_keys(&mut self, foreign_keys: Option<bool>) -> Result<(), Fatal> {
         self.db.switch_settings(PragmaSettings { foreign_keys, ..self.db.pragmas.settings })
     }
 
-    fn search<T>(
+    pub fn search_keys<T>(
         &mut self,
         work: impl FnOnce(&mut Core<'_>) -> Result<T, SqliteError>,
     ) -> Result<Result<T, String>, Fatal> {
-        self.core().with_parts("PRAGMA foreign_key_check", Parts::Check, |core| match work(core) {
+        self.search("PRAGMA foreign_key_check", work)
+    }
+
+    /// Runs queries of our own for the statement `sql`. The inner error is its error.
+    pub fn search<T>(
+        &mut self,
+        sql: &str,
+        work: impl FnOnce(&mut Core<'_>) -> Result<T, SqliteError>,
+    ) -> Result<Result<T, String>, Fatal> {
+        self.core().with_parts(sql, Parts::Check, |core| match work(core) {
             Ok(found) => Ok(Ok(found)),
             Err(error) => core.sql_error(error).map(Err),
         })

@@ -100,11 +100,13 @@ impl RequestRun<'_> {
             self.note_script_position(offset);
             self.script.kept = self.scope.statements.saturating_sub(1);
         }
+        let keeps_nothing = self.is_whole_load() && !self.has_committed;
         let script = &mut self.script;
         // A NUL fails the text before its first statement.
         let line = script.line(sql, sql.find('\0').or(script.statement_at).unwrap_or_default());
         let is_in_transaction = script.undone_at != script.statement_at;
         script.leave(sql);
+        script.has_kept &= !keeps_nothing;
         let statements = match script.kept {
             1 => "the statement".to_owned(),
             count => format!("the {count} statements"),

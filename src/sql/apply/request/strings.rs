@@ -125,16 +125,25 @@ impl RequestRun<'_> {
             }
             self.string.start =
                 Position { bytes: script.position(), parameters: binder.consumed() };
-            if let Some(text) = self.end_postponement(script.rest())? {
+            let refused = match self.is_whole_load() {
+                true => self.prepare_load(script.rest())?,
+                false => self.end_postponement(script.rest())?,
+            };
+            if let Some(text) = refused {
                 return Ok(failed(text, false));
             }
             if !self.core().reset_for(script.rest())? {
                 return Ok(End::NeedsAlone);
             }
+            let plan = match self.plan_drop(script.rest())? {
+                Ok(plan) => plan,
+                Err(text) => return Ok(failed(text, false)),
+            };
             let mut compiled = match self.core().compile(&mut script) {
                 Ok(Some(compiled)) => compiled,
                 Ok(None) => break,
                 Err(error) => {
+                    self.end_drop(plan, false)?;
                     let Some(text) = self.core().compile_error(error)? else {
                         return Ok(End::NeedsAlone);
                     };
@@ -169,6 +178,7 @@ impl RequestRun<'_> {
                     }
                     Err(error) => self.bind_error(error, &compiled)?,
                 };
+            self.end_drop(plan, matches!(ran, StatementEnd::Done(_)))?;
             let may_give_up = self.scope.policy.is_script()
                 && compiled.meta.facts.control == Some(Control::Rollback)
                 && self.db.rules.explains_scripts;
@@ -247,18 +257,27 @@ impl RequestRun<'_> {
         {
             return Ok(StatementEnd::failed(&text));
         }
+        if !self.client.dropped.is_empty()
+            && let Some(text) = self.watch_dropped(&compiled.meta)?
+        {
+            return Ok(StatementEnd::failed(&text));
+        }
         if let Some(refused) = self.core().admit(compiled)? {
             return Ok(refused);
         }
         let facts = &compiled.meta.facts;
         let ran = match (facts.control, facts.setting) {
             (Some(_), _) if !self.scope.is_alone => StatementEnd::NeedsAlone,
+            (Some(control), _) if self.is_whole_load() => {
+                self.control_load(control, compiled.statement.sql())?
+            }
             (Some(control), _) => self.control(control, compiled.statement.sql())?,
             _ if matches!(self.client.transaction, ClientTransaction::Failed(_)) => self.skipped(),
             (None, Some((setting, value))) => self.run_setting(setting, value)?,
             _ if facts.temporary && !self.db.observers.schema.has_temporary && self.is_last() => {
                 StatementEnd::failed(TEXT_UNUSED)
             }
+            _ if self.skips_vacuum(compiled.statement.sql()) => StatementEnd::Done(None),
             (None, None) => return self.run_in_core(compiled),
         };
         let StatementEnd::Done(_) = ran else { return Ok(ran) };

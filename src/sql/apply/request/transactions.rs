@@ -14,7 +14,9 @@
 
 use super::RequestRun;
 use super::postponed_keys::PostponedKeys;
+use super::whole_load::WholeLoad;
 use crate::apply::applier::SavepointStep;
+use crate::apply::session::drop_table::{self, Dropped};
 use ferrolite_base::command::{Outcome, StatementResult, strict};
 
 use crate::apply::observers::schema::may_gather_statistics;
@@ -44,6 +46,11 @@ pub struct ClientState {
     /// `PRAGMA defer_foreign_keys` is in force, or will be when the next transaction begins.
     pub defers_foreign_keys: bool,
     pub postponed: Option<PostponedKeys>,
+    /// The parent tables that the transaction has dropped, whose keys its COMMIT must check.
+    pub dropped: Vec<Dropped>,
+    /// The last `PRAGMA foreign_keys` that had an effect.
+    pub chosen_keys: Option<bool>,
+    pub load: WholeLoad,
     /// A statement has run that does more than prepare for others (BEGIN and most PRAGMAs only
     /// prepare).
     pub has_acted: bool,
@@ -68,6 +75,7 @@ impl ClientState {
     /// The transaction has ended, by a commit or a rollback.
     pub fn transaction_ended(&mut self) {
         self.savepoints.clear();
+        self.dropped.clear();
         self.defers_foreign_keys = false;
     }
 }
@@ -275,19 +283,23 @@ impl RequestRun<'_> {
         })
     }
 
-    fn set_client_savepoint(&mut self, name: Option<String>) -> Result<StatementEnd, Fatal> {
+    pub fn set_client_savepoint(&mut self, name: Option<String>) -> Result<StatementEnd, Fatal> {
         let number = self.client.savepoints.len();
         self.client.savepoints.push(name);
         self.take_savepoint_step(SavepointStep::Set, number)
     }
 
-    fn release_client_savepoint(&mut self, number: usize) -> Result<StatementEnd, Fatal> {
+    pub fn release_client_savepoint(&mut self, number: usize) -> Result<StatementEnd, Fatal> {
         self.client.savepoints.truncate(number);
+        let depth = self.savepoint_depth();
+        drop_table::follow_release(&mut self.client.dropped, depth);
         self.take_savepoint_step(SavepointStep::Release, number)
     }
 
-    fn roll_back_to_client_savepoint(&mut self, number: usize) -> Result<StatementEnd, Fatal> {
+    pub fn roll_back_to_client_savepoint(&mut self, number: usize) -> Result<StatementEnd, Fatal> {
         self.client.savepoints.truncate(number + 1);
+        let at = self.client.earlier_savepoints + number;
+        drop_table::follow_rollback(&mut self.client.dropped, at);
         self.take_savepoint_step(SavepointStep::RollBackTo, number)
     }
 

@@ -71,11 +71,10 @@ impl SessionRun {
                 return Ok(failed(Code::ERROR, text));
             }
         }
-        // A release hands the dropped tables to the enclosing savepoint. A rollback forgets them.
         if steps == [Release] && at > 0 {
-            self.dropped.iter_mut().for_each(|dropped| dropped.depth = dropped.depth.min(at));
+            drop_table::follow_release(&mut self.dropped, at);
         } else {
-            self.dropped.retain(|dropped| dropped.depth <= at);
+            drop_table::follow_rollback(&mut self.dropped, at);
         }
         match control {
             Control::Begin(_) => self.savepoints.push(None),
@@ -94,7 +93,7 @@ impl SessionRun {
         // Once a parent table was dropped, SQLite miscounts violations, so the rows are checked.
         let is_miscounted = db.rules.compares_violations && !self.dropped.is_empty();
         if !is_miscounted && db.violates_foreign_keys() {
-            return Ok(Some(failed(Code::FOREIGN_KEY, TEXT_FOREIGN_KEY)));
+            return Ok(Some(failed(Code::FOREIGN_KEY, db.with_question(TEXT_FOREIGN_KEY))));
         }
         if !self.dropped.is_empty()
             && let Err(refused) = self.run_check(db, "COMMIT", drop_table::check)?

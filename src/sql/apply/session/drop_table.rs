@@ -1,4 +1,5 @@
-//! Keeps a session's DROP TABLE from changing the rows of other tables.
+//! Keeps a DROP TABLE from changing the rows of other tables: that of a session, and from feature
+//! level 9 on that of a request (`request::dropped_parents`).
 //!
 //! With foreign keys on, SQLite deletes the rows before it drops a table, which runs their ON
 //! DELETE actions. So tools switch foreign keys off for a rebuild. But some send that PRAGMA on a
@@ -20,6 +21,7 @@ use crate::apply::applier::Applier;
 use crate::apply::statement::{Core, TEXT_FOREIGN_KEY};
 use crate::language::quote::identifier;
 use crate::language::tokens::{Token, Tokens, begins_with};
+use crate::policy::grants;
 use crate::sqlite::SqliteError;
 use crate::table_info;
 use ferrolite_base::command::Code;
@@ -29,6 +31,11 @@ fn copy_names(table: &str) -> [String; 2] {
     const ALEMBIC_CHARS_MAX: usize = 50;
     let of_alembic = "_alembic_tmp_".chars().chain(table.chars()).take(ALEMBIC_CHARS_MAX);
     [format!("__new_{table}"), of_alembic.collect()]
+}
+
+/// ALTER COLUMN and DROP TABLE run SQL of ours before the usual check of the user's grants.
+pub(in crate::apply) fn may_change_schema() -> bool {
+    grants::in_force().is_none_or(|grants| grants.writes_freely())
 }
 
 /// The parts of the statement.
@@ -63,7 +70,7 @@ impl DropTable {
 }
 
 /// How a DROP TABLE runs.
-pub(super) enum DropPlan {
+pub(crate) enum DropPlan {
     AsInSqlite,
     /// The DROP runs with foreign keys off, because a tool has filled the table's copy.
     Rebuild,
@@ -72,14 +79,24 @@ pub(super) enum DropPlan {
 }
 
 /// A table that the open transaction has dropped with foreign keys off.
-pub(super) struct Dropped {
+pub(crate) struct Dropped {
     table: String,
     /// At feature level 4: the rows that referred to it and had no parent even then.
     orphans: u64,
     /// From level 5 on: the older violations. The first `Dropped` has them for the transaction.
     pub existing: ExistingViolations,
     /// The number of savepoints that were open around the statement and still are.
-    pub depth: usize,
+    depth: usize,
+}
+
+/// The release of savepoint number `at` hands its dropped tables to the enclosing one.
+pub(in crate::apply) fn follow_release(dropped: &mut [Dropped], at: usize) {
+    dropped.iter_mut().for_each(|dropped| dropped.depth = dropped.depth.min(at));
+}
+
+/// A rollback to savepoint number `at` brings its dropped tables back.
+pub(in crate::apply) fn follow_rollback(dropped: &mut Vec<Dropped>, at: usize) {
+    dropped.retain(|dropped| dropped.depth <= at);
 }
 
 impl Dropped {
@@ -103,15 +120,15 @@ impl Dropped {
 }
 
 impl DropTable {
-    /// Decides how the statement runs. Its log entry must have a transaction of its own. `depth`
-    /// savepoints are open, and the transaction has `dropped` these tables.
+    /// Decides how the statement runs. Its log entry must have a transaction of its own. In a
+    /// client's transaction, `depth` savepoints are open, and it has `dropped` these tables.
     ///
     /// # Errors
     /// The statement is not part of a rebuild, and would change rows of another table.
-    pub(super) fn plan(
+    pub(in crate::apply) fn plan(
         &self,
         core: &mut Core<'_>,
-        depth: usize,
+        depth: Option<usize>,
         dropped: &[Dropped],
     ) -> Result<DropPlan, SqliteError> {
         let is_in_main = match &self.schema {
@@ -126,7 +143,7 @@ impl DropTable {
         }
         let mut references = references_to(&core.db.connection, &self.table)?;
         references.retain(|reference| !reference.child.eq_ignore_ascii_case(&self.table));
-        if depth > 0 && core.db.rules.allows_rebuilds {
+        if let Some(depth) = depth.filter(|_| core.db.rules.allows_rebuilds) {
             // SQLite miscounts violations when it empties a table whose parent is missing.
             let mut is_deferred = !dropped.is_empty();
             let mut orphans = 0;
@@ -170,7 +187,7 @@ impl DropTable {
                 identifier(child)
             );
             if core.run_part(&refers)?.is_some() {
-                return Err(refused(&self.table, child));
+                return Err(refused(core.db, &self.table, child));
             }
         }
         Ok(DropPlan::AsInSqlite)
@@ -179,20 +196,28 @@ impl DropTable {
 
 /// # Errors
 /// The transaction must not commit: rows have lost their parent since it has dropped these tables.
-pub(super) fn check(core: &mut Core<'_>, dropped: &mut [Dropped]) -> Result<(), SqliteError> {
+pub(in crate::apply) fn check(
+    core: &mut Core<'_>,
+    dropped: &mut [Dropped],
+) -> Result<(), SqliteError> {
     let violated = match core.db.rules.compares_violations {
         true => dropped[0].existing.find_new(core)?,
         false => find_more_orphans(core, dropped)?,
     };
     let Some(Reference { child, parent, key }) = violated else { return Ok(()) };
     let is_dropped = dropped.iter().any(|it| it.table.eq_ignore_ascii_case(&parent));
-    let cause = match is_dropped && key.has_delete_action {
-        true => refused(&parent, &child).text,
+    let cause = match is_dropped && key.has_delete_action && !core.db.pragmas.asks_about_keys {
+        true => refused(core.db, &parent, &child).text,
         false => TEXT_FOREIGN_KEY.to_owned(),
     };
     let since = if is_dropped { " since DROP TABLE" } else { "" };
     let text = format!("{cause}. Cannot commit: rows of {child} have no parent in {parent}{since}");
     Err(SqliteError { code: Code::FOREIGN_KEY.0, text })
+}
+
+/// Whether the error of [`check`] is its verdict, and not a limit that has ended it.
+pub(in crate::apply) fn is_violation(error: &SqliteError) -> bool {
+    error.code == Code::FOREIGN_KEY.0
 }
 
 /// The check of feature level 4, which compares only the number of orphans.
@@ -233,7 +258,11 @@ fn possible_copies(db: &Applier, table: &str) -> Result<Vec<String>, SqliteError
     Ok(names)
 }
 
-fn refused(table: &str, child: &str) -> SqliteError {
+fn refused(db: &Applier, table: &str, child: &str) -> SqliteError {
+    if db.pragmas.asks_about_keys {
+        let text = format!("{TEXT_FOREIGN_KEY}: rows of {child} refer to {table}");
+        return SqliteError { code: Code::FOREIGN_KEY.0, text };
+    }
     let text = format!(
         "DROP TABLE {table} would delete or change rows of {child}, because foreign keys are on. \
          To keep those rows, send PRAGMA foreign_keys = OFF in the same script or batch, before \

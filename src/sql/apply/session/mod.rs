@@ -19,11 +19,12 @@ mod alter_column;
 pub(super) mod batch;
 pub(super) mod commit;
 mod control;
-mod drop_table;
+pub(super) mod drop_table;
 pub(super) mod violations;
 mod whole_batch;
 
 use crate::apply::applier::Applier;
+use crate::apply::key_choice::is_question;
 use crate::apply::limits::disk_limit::TEXT_DISK_LIMIT;
 use crate::apply::limits::step_budget::STEPS_PER_PORTION;
 use crate::apply::observers::counters;
@@ -49,7 +50,7 @@ use crate::session::kind::{self, Kind};
 use crate::session::statement;
 use crate::sqlite::{Script, SqliteError};
 use alter_column::AlterColumn;
-use drop_table::{DropPlan, DropTable, Dropped};
+use drop_table::{DropPlan, DropTable, Dropped, may_change_schema};
 
 const TEXT_FORM: &str = "this form of the statement is not supported";
 
@@ -141,6 +142,7 @@ impl SessionRun {
             TEXT_FOREIGN_KEY => Code::FOREIGN_KEY,
             TEXT_READ_TIMEOUT | TEXT_WRITE_TIMEOUT | TEXT_DISK_LIMIT => Code::INTERRUPT,
             TEXT_TOO_LARGE => Code::TOO_LARGE,
+            text if is_question(text) => Code::FOREIGN_KEY,
             _ => self.scope.sqlite_code.map_or(Code::ERROR, Code),
         };
         failed(code, text)
@@ -334,8 +336,6 @@ impl SessionRun {
         if !self.core(db).reset_for(&step.sql)? {
             return Ok(Stepped::NeedsAlone);
         }
-        // ALTER COLUMN and DROP TABLE run SQL of ours before the usual check of the user's grants.
-        let may_change_schema = || grants::in_force().is_none_or(|grants| grants.writes_freely());
         if let Some(alter) = AlterColumn::parse(&step.sql) {
             return match may_change_schema() {
                 true => self.run_alter_column(db, step, &alter),
@@ -478,7 +478,7 @@ impl SessionRun {
         if !self.scope.is_alone {
             return Ok(Stepped::NeedsAlone);
         }
-        let depth = self.savepoints.len();
+        let depth = Some(self.savepoints.len()).filter(|depth| *depth > 0);
         let planned =
             self.run_check(db, &step.sql, |core, dropped| drop.plan(core, depth, dropped))?;
         let dropped = match planned {

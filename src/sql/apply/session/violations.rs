@@ -217,9 +217,8 @@ pub(super) fn references_to(
     connection: &Connection,
     table: &str,
 ) -> Result<Vec<Reference>, SqliteError> {
-    let tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0";
     let mut references = Vec::new();
-    for child in connection.query_texts(tables)? {
+    for (_, child) in children(connection)? {
         let keys = table_info::foreign_keys(connection, &child, table)?;
         references.extend(keys.into_iter().map(|key| Reference {
             child: child.clone(),
@@ -228,6 +227,23 @@ pub(super) fn references_to(
         }));
     }
     Ok(references)
+}
+
+/// The tables whose rows ON DELETE actions may change when `table` loses one, in lower case.
+pub(in crate::apply) fn reached_by_deletes(
+    connection: &Connection,
+    table: &str,
+) -> Result<BTreeSet<String>, SqliteError> {
+    let mut reached = BTreeSet::new();
+    let mut parents = vec![table.to_owned()];
+    while let Some(parent) = parents.pop() {
+        for Reference { child, key, .. } in references_to(connection, &parent)? {
+            if key.has_delete_action && reached.insert(child.to_ascii_lowercase()) {
+                parents.push(child);
+            }
+        }
+    }
+    Ok(reached)
 }
 
 /// Whether `schema` has an ordinary table of this name. Virtual tables do not count.

@@ -270,7 +270,7 @@ impl Core<'_> {
         let would_commit = matches!(aftermath, None | Some(Aftermath::Kept));
         Ok(match stepped {
             _ if is_violated && would_commit => {
-                RunOutcome::Failed(TEXT_FOREIGN_KEY.to_owned(), Undo::Statement)
+                RunOutcome::Failed(self.db.with_question(TEXT_FOREIGN_KEY), Undo::Statement)
             }
             Ok(Stepped::Rows(rows)) => match self.complete(meta)? {
                 None => RunOutcome::Done(rows),
@@ -362,7 +362,9 @@ impl Core<'_> {
         }
         Ok(match error.primary() {
             code::SQLITE_NOMEM => TEXT_MEMORY.to_owned(),
-            _ => extensions::explain(error.text, &self.db.extensions.refused),
+            _ => {
+                self.db.with_question(extensions::explain(error.text, &self.db.extensions.refused))
+            }
         })
     }
 

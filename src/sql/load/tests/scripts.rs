@@ -152,6 +152,97 @@ fn a_crash_does_not_change_which_foreign_keys_are_postponed() {
     assert_crashes_change_nothing(FeatureLevel::EIGHTH, &[(&sound, "3/1"), (&orphan, error)]);
 }
 
+/// SQL, its result, and the values of `t` afterwards. Before, it has the value 0.
+const WHOLE: [(&str, &str, &str); 14] = [
+    (
+        "DROP TABLE t;\nCREATE TABLE t(a NOT NULL);\nINSERT INTO t VALUES(NULL);\n",
+        "error: NOT NULL constraint failed: t.a (line 3; nothing was kept)",
+        "0",
+    ),
+    (
+        "BEGIN;\nDELETE FROM t;\nCOMMIT;\nBEGIN;\nINSERT INTO t VALUES(1);\nEND;\nnonsense;\n",
+        "error: near \"nonsense\": syntax error (line 7; nothing was kept)",
+        "0",
+    ),
+    (
+        "DELETE FROM t;\nBEGIN;\nINSERT INTO t VALUES(1);\n",
+        "error: the request ends within a transaction: COMMIT is missing, and nothing that follows \
+         BEGIN was kept (line 3; nothing was kept)",
+        "0",
+    ),
+    (
+        "DELETE FROM t;\nBEGIN;\nINSERT INTO t VALUES(1);\nROLLBACK;\n",
+        "error: the dump ends with ROLLBACK (line 4; nothing was kept)",
+        "0",
+    ),
+    (
+        "BEGIN;\nDELETE FROM t;\nROLLBACK;\nINSERT INTO t VALUES(1);\nCOMMIT;\n",
+        "error: cannot commit - no transaction is active (line 5; nothing was kept)",
+        "0",
+    ),
+    (
+        "DELETE FROM t;\nSAVEPOINT a;\nBEGIN;\nCOMMIT;\n",
+        "error: cannot start a transaction within a transaction (line 3; nothing was kept)",
+        "0",
+    ),
+    (
+        "DELETE FROM t;\nVACUUM;\nINSERT INTO nope VALUES(1);\nVACUUM;\n",
+        "error: no such table: nope (line 3; nothing was kept)",
+        "0",
+    ),
+    ("DELETE FROM t;\nVACUUM;\nINSERT INTO t VALUES(1);\nVACUUM;\n", "", "1"),
+    ("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCOMMIT;\n", "", "0"),
+    ("BEGIN;\nDELETE FROM t;\nROLLBACK;\nINSERT INTO t VALUES(1);\n", "", "0,1"),
+    (
+        "INSERT INTO t VALUES(1);\nBEGIN;\nDELETE FROM t;\nROLLBACK;\nSAVEPOINT a;\n\
+         INSERT INTO t VALUES(2);\nSAVEPOINT b;\nDELETE FROM t;\nROLLBACK TO b;\nRELEASE a;\n\
+         SAVEPOINT c;\nINSERT INTO t VALUES(3);\nCOMMIT;\n",
+        "",
+        "0,1,2,3",
+    ),
+    (
+        "CREATE TABLE c(a REFERENCES nope);\nPRAGMA foreign_keys=OFF;\nBEGIN;\n\
+         INSERT INTO c VALUES(1);\nCOMMIT;\nPRAGMA foreign_keys=ON;\nINSERT INTO t SELECT a FROM c;\n",
+        "",
+        "0,1",
+    ),
+    (
+        "CREATE TEMP TABLE x AS SELECT 4;\nBEGIN;\nINSERT INTO t SELECT * FROM x;\nCOMMIT;\n",
+        "",
+        "0,4",
+    ),
+    (
+        "CREATE TABLE c(a REFERENCES t(a));\nPRAGMA defer_foreign_keys=ON;\n\
+         INSERT INTO c VALUES(7);\nPRAGMA defer_foreign_keys=OFF;\nDELETE FROM t;\n",
+        "error: FOREIGN KEY constraint failed: rows of c have no parent in t (line 4; nothing was kept)",
+        "0",
+    ),
+];
+
+#[test]
+fn from_level_9_on_a_load_is_kept_as_a_whole_or_not_at_all() {
+    for (sql, error, values) in WHOLE {
+        for way in [None, Some(1)] {
+            let mut node = node_at(FeatureLevel::NINTH);
+            node.execute(&["CREATE TABLE t(a UNIQUE)", "INSERT INTO t VALUES(0)"]);
+            let before = node.dump();
+            let shown = load(&mut node, sql, way);
+            assert_eq!(if shown.contains(':') { &shown } else { "" }, error, "{sql} {way:?}");
+            assert!(error.is_empty() || node.dump() == before, "{sql} {way:?}");
+            let found = node.writer.connection().query_texts("SELECT group_concat(a) FROM t");
+            assert_eq!(found.unwrap(), [values], "{sql} {way:?}");
+            assert_eq!(node.integer("PRAGMA foreign_keys"), 1);
+        }
+    }
+}
+
+#[test]
+fn a_crash_after_the_commit_of_a_whole_load_does_not_repeat_it() {
+    let sql = "CREATE TABLE t(a);\nBEGIN;\nINSERT INTO t VALUES(1);\nCOMMIT;\nDELETE FROM t;\n";
+    let vacuumed = format!("{sql}VACUUM;\n");
+    assert_crashes_change_nothing(FeatureLevel::NINTH, &[(sql, "0/1"), (&vacuumed, "0/1")]);
+}
+
 fn assert_crashes_change_nothing(level: FeatureLevel, cases: &[(&str, &str)]) {
     for &(sql, expected) in cases {
         for way in [None, Some(1)] {

@@ -4,6 +4,7 @@
 #include "written.c"
 #include "resets.c"
 #include "own_effects.c"
+#include "key_questions.c"
 #include "row_watch.c"
 #include "seeks.c"
 #include "plans.c"
