@@ -26,6 +26,8 @@ pub(crate) const WARNING: &str = "X-Ferrolite-Warning";
 pub(crate) const LENIENT: &str = "X-Ferrolite-Lenient";
 /// `leader` or `follower`, in a member's responses of Hrana. Drivers find the leader by it.
 pub(crate) const ROLE: &str = "X-Ferrolite-Role";
+/// The feature level in force, in the response that begins a transaction. The shell reads it.
+pub(crate) const FEATURE_LEVEL: &str = "X-Ferrolite-Feature-Level";
 const VERSION: &str = "X-Rqlite-Version";
 const ALLOW_ORIGIN: &str = "Access-Control-Allow-Origin";
 const ALLOW_METHODS: &str = "Access-Control-Allow-Methods";

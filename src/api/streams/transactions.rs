@@ -249,6 +249,7 @@ impl Exchange {
         }
         let raft_index = session.raft_index().filter(|_| self.asked.params.has(Flag::RaftIndex));
         let is_open = !session.is_autocommit();
+        let level = (self.verb == Verb::Begin).then(|| session.level());
         if is_open {
             // This is decided after BEGIN, during which a starting node learns the feature level.
             self.ticket.has_own_verdict |=
@@ -268,7 +269,10 @@ impl Exchange {
             false => results.next().flatten(),
         };
         let results = self.empty.iter().map(result);
-        self.results_response(results, raft_index.map_or(0, |index| index.0), is_open, has_written)
+        let raft_index = raft_index.map_or(0, |index| index.0);
+        let mut response = self.results_response(results, raft_index, is_open, has_written);
+        response.headers.extend(level.map(|it| (headers::FEATURE_LEVEL, it.to_string())));
+        response
     }
 
     fn results_response(

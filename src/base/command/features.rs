@@ -111,6 +111,8 @@ features! {
     /// The leader knows `Call::ForceRemove`.
     removes_by_force: SEVENTH,
 
+    /// The DROP TABLE of a request changes no rows of other tables.
+    protects_children: NINTH,
     /// The time zone is a setting.
     has_time_zone: NINTH,
     /// No idempotency key is evicted. A write that would exceed their limit is refused.

@@ -1,8 +1,8 @@
 //! The tables that statements may write, also through triggers and ON DELETE actions. It goes by
 //! the text, and ignores conditions. All names are in lower case.
 
-use super::rebuild::{Action, Step, lower, step};
 use super::session::has_word;
+use super::steps::{Action, Step, lower, step};
 use ferrolite_sql::language::tokens::{self, Token, Tokens, begins_with};
 use std::collections::BTreeSet;
 

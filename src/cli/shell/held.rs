@@ -12,8 +12,8 @@ use super::pragmas::{self, Pragmas};
 use super::printer::{Showing, Statement, texts};
 use super::results::{self, Failure, SqlError, Value};
 use super::session::{Flavor, Session, has_word, json};
+use super::steps::{self, Action};
 use super::transaction::{self, Transaction};
-use super::{batch, rebuild};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
 use ferrolite_sql::policy::settings::PragmaSetting;
@@ -21,7 +21,6 @@ use ferrolite_sql::session::kind::{Control, Kind};
 use ferrolite_sql::session::nesting::Nesting;
 use ferrolite_sql::session::overlays;
 use std::io::Write;
-use std::ops::Range;
 
 pub const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
 /// A node takes no more statements in a request.
@@ -72,8 +71,6 @@ pub struct Held {
     has_committed_loads: bool,
     /// If it falls back, it keeps its order instead of committing the statements together.
     pub is_divisible: bool,
-    /// Statements with a DROP that ran before the rest was known, and the schema before them.
-    early_drops: Vec<(Range<usize>, Vec<String>)>,
     /// Why it has fallen back.
     obstacle: Option<String>,
     /// It is rolled back, and the rest of it is skipped.
@@ -178,7 +175,7 @@ impl Held {
     }
 
     /// Runs the pending statements in the interactive transaction, or falls back.
-    fn advance(&mut self, session: &mut Session, will_write: bool, is_last: bool) -> Result<()> {
+    fn advance(&mut self, session: &mut Session, will_write: bool) -> Result<()> {
         if self.obstacle.is_some() {
             return Ok(());
         }
@@ -189,7 +186,7 @@ impl Held {
         if self.pending().is_empty() {
             return Ok(());
         }
-        let statements = self.with_cascades(session, self.shown, is_last);
+        let statements = self.pending().to_vec();
         let options = session.options(&statements);
         let open = session.open.as_ref().expect("it was begun");
         let response = open.ask(&mut session.nodes, &options, json(&texts(&statements)));
@@ -223,16 +220,16 @@ impl Held {
     fn catch_up(&mut self, session: &mut Session, need: Need) -> Result<()> {
         self.is_divisible |= session.flavor == Flavor::Rqlite && matches!(need, Need::Import(_));
         match need {
-            Need::Import(..IMPORT_BYTES_MAX) => return self.advance(session, true, false),
+            Need::Import(..IMPORT_BYTES_MAX) => return self.advance(session, true),
             Need::Import(_) => {
                 let limit =
                     format!("the transaction is over the limit of {} MiB", IMPORT_BYTES_MAX >> 20);
                 return self.fall_back(session, limit);
             }
             Need::Error if !self.pending().iter().any(has_rows) => return Ok(()),
-            Need::Error | Need::Dump => return self.advance(session, false, false),
+            Need::Error | Need::Dump => return self.advance(session, false),
             _ if self.pending().is_empty() => {}
-            _ => self.advance(session, false, false)?,
+            _ => self.advance(session, false)?,
         }
         let Some(obstacle) = self.obstacle.clone() else { return Ok(()) };
         let has_query = self.pending().iter().any(has_rows);
@@ -300,56 +297,42 @@ impl Held {
         })
     }
 
-    fn enforced_schema(&self, session: &mut Session) -> Result<Option<Vec<String>>> {
-        self.has_foreign_keys(session)?.then(|| schema(session)).transpose()
-    }
-
-    /// Whether it rebuilds a parent table with foreign keys on. In a plain request, its DROP TABLE
-    /// would run the actions of the rows that refer to it.
+    /// Whether it may drop a parent table with foreign keys on, in a cluster below feature level 9.
+    /// In a plain request, that would run the actions of the rows that refer to the table.
     fn would_cascade(&self, session: &mut Session) -> bool {
         let texts = texts(&self.statements);
-        let tables = rebuild::tables(&texts);
-        let has_children = |schema: Vec<String>| {
+        let changes = texts.iter().filter(|sql| begins_with(sql, &["drop", "alter"]));
+        let changes = Vec::from_iter(changes.copied().map(steps::step));
+        // The references follow a parent to its new name.
+        let drops_parent = |schema: Vec<String>| {
             let all = schema.iter().map(String::as_str).chain(texts.iter().copied());
-            all.flat_map(rebuild::parents).any(|parent| tables.contains(&parent))
+            let mut parents = Vec::from_iter(all.flat_map(steps::parents));
+            changes.iter().any(|step| {
+                if matches!(&step.action, Action::RenameFrom(old) if parents.contains(old)) {
+                    parents.push(step.table.clone());
+                }
+                step.action == Action::Drop && parents.contains(&step.table)
+            })
         };
-        !tables.is_empty()
-            && self.enforced_schema(session).map_or(true, |it| it.is_some_and(has_children))
+        changes.iter().any(|step| step.action == Action::Drop)
+            && self.has_foreign_keys(session).unwrap_or(true)
+            && schema(session).map_or(true, drops_parent)
             && session.nodes.is_ferrolite()
+            && !transaction::feature_level(&mut session.nodes)
+                .is_some_and(|it| it.protects_children())
     }
 
-    /// The statements from this position on, for a route on which DROP TABLE runs no actions.
-    fn with_cascades(
-        &mut self,
-        session: &mut Session,
-        from: usize,
-        is_last: bool,
-    ) -> Vec<Statement> {
-        let mut statements = self.statements[from..].to_vec();
-        if statements.iter().any(|it| begins_with(&it.sql, &["drop"]))
-            && let Ok(Some(schema)) = self.enforced_schema(session)
-        {
-            let texts = texts(&self.statements);
-            // A rebuild leaves the check of foreign keys to its COMMIT.
-            let is_lax = self.obstacle.is_none() && !rebuild::tables(&texts).is_empty();
-            let showing = if is_lax { Showing::Nothing } else { Showing::Errors };
-            for (at, sql) in rebuild::cascades(&schema, &texts, from, is_last).into_iter().rev() {
-                let added = Statement { sql: sql.into(), showing, ..self.statements[at].clone() };
-                statements.insert(at - from, added);
-            }
-            self.early_drops.extend((!is_last).then_some((from..texts.len(), schema)));
-        }
-        statements
-    }
-
-    /// Whether a parent was dropped for good and has come back, or the reverse.
-    fn has_misjudged_drop(&self) -> bool {
-        let texts = texts(&self.statements);
-        self.early_drops.iter().any(|(part, schema)| {
-            let mut right = rebuild::cascades(schema, &texts, part.start, true);
-            right.retain(|(at, _)| part.contains(at));
-            right != rebuild::cascades(schema, &texts[..part.end], part.start, false)
-        })
+    /// Fails if it has fallen back to a request that would delete or change child rows.
+    fn refuse_cascade(&self, session: &mut Session) -> Result<()> {
+        let Some(obstacle) = self.obstacle.as_ref().filter(|_| self.would_cascade(session)) else {
+            return Ok(());
+        };
+        bail!(
+            "{obstacle}. Below feature level 9, only an interactive transaction keeps the child \
+             rows of a dropped table. Finish the upgrade, or put PRAGMA foreign_keys = OFF before \
+             BEGIN{}",
+            self.what_is_kept()
+        )
     }
 
     pub fn commit(mut self, session: &mut Session, commit: &Statement) -> Result<()> {
@@ -360,11 +343,7 @@ impl Held {
         // What is deleted after an export must stay if the export fails.
         let exports = session.out.is_redirected() && self.pending().iter().any(has_rows);
         if session.open.is_some() || exports && self.has_writes() || self.would_cascade(session) {
-            self.advance(session, false, true)?;
-        }
-        if self.overtaken.is_none() && !self.has_exported && self.has_misjudged_drop() {
-            self.is_divisible = false;
-            self.fall_back(session, "a command follows the DROP TABLE of a parent".to_owned())?;
+            self.advance(session, false)?;
         }
         if session.open.is_some() {
             return session.commit();
@@ -377,6 +356,7 @@ impl Held {
             );
             bail!(session.explain(&text, self.statements.first()));
         }
+        self.refuse_cascade(session)?;
         self.run_loads(session)?;
         self.send(session)
     }
@@ -384,16 +364,10 @@ impl Held {
     /// Commits the statements with one request, and forgets them.
     fn send(&mut self, session: &mut Session) -> Result<()> {
         let end = self.what_is_kept();
-        let pragmas = self.pragmas(session);
-        let is_rebuild = self.obstacle.is_some() && self.would_cascade(session);
+        self.refuse_cascade(session)?;
         self.shown = self.shown.saturating_sub(self.statements.len());
-        self.early_drops.clear();
-        if is_rebuild {
-            self.statements = self.with_cascades(session, 0, true);
-        }
         match &unanswered(std::mem::take(&mut self.statements))[..] {
             [] => Ok(()),
-            statements if is_rebuild => batch::commit(session, &pragmas, statements, end),
             statements => session.send(statements, end),
         }
     }
@@ -401,7 +375,7 @@ impl Held {
     /// At ROLLBACK: shows the results and errors.
     pub fn rehearse(mut self, session: &mut Session) -> Result<()> {
         if session.open.is_some() {
-            self.advance(session, false, true)?;
+            self.advance(session, false)?;
         }
         ensure!(!self.has_committed_loads, "ROLLBACK comes too late{}", self.what_is_kept());
         let why = match &self.obstacle {
@@ -409,7 +383,7 @@ impl Held {
             Some(obstacle) if !self.loads.is_empty() => obstacle.clone(),
             _ if self.pending().is_empty() => return Ok(()),
             _ => {
-                let statements = unanswered(self.with_cascades(session, 0, true));
+                let statements = unanswered(self.statements.clone());
                 let options = session.options(&statements);
                 let pragmas = self.pragmas(session);
                 let nodes = &mut session.nodes;
@@ -473,7 +447,7 @@ impl Session {
         let Some(held) = self.held.take_if(|_| !tables.is_empty()) else { return false };
         let has_used = held.trace(self, |all, writes| {
             let filled = all.written(&[], tables);
-            let named = writes.iter().flat_map(|sql| Tokens::new(sql)).map(rebuild::lower);
+            let named = writes.iter().flat_map(|sql| Tokens::new(sql)).map(steps::lower);
             named.chain(all.written(writes, &[])).any(|table| filled.contains(&table))
         });
         self.held = Some(held);
@@ -484,7 +458,7 @@ impl Session {
     pub fn parents(&mut self) -> Vec<String> {
         let schema = schema(self).unwrap_or_default();
         let writes = self.held.iter().flat_map(Held::writes);
-        schema.iter().map(String::as_str).chain(writes).flat_map(rebuild::parents).collect()
+        schema.iter().map(String::as_str).chain(writes).flat_map(steps::parents).collect()
     }
 
     /// Whether a script's transaction enforces foreign keys as a file with this PRAGMA does.

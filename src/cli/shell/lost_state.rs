@@ -1,8 +1,8 @@
 //! Notices statements that rely on what a connection of SQLite keeps, but a node forgets at the end
 //! of a transaction: the counters of earlier writes, and temporary objects.
 
-use super::rebuild::{self, Action};
 use super::results::SqlError;
+use super::steps::{self, Action};
 use ferrolite_sql::language::definition::{Head, Object, Verb};
 use ferrolite_sql::language::tokens::{Token, Tokens, begins_with};
 use ferrolite_sql::policy::authorizer;
@@ -40,7 +40,7 @@ impl LostState {
         let mut lost = COUNTERS.iter().zip(self.is_lost);
         let (name, _) = lost.find(|(name, is_lost)| *is_lost && reads_earlier(sql, name))?;
         let is_called_now =
-            rebuild::step(sql).copies() || !begins_with(sql, &["create", "alter", "explain"]);
+            steps::step(sql).copies() || !begins_with(sql, &["create", "alter", "explain"]);
         is_called_now.then(|| {
             format!(
                 "{name}() sees only the writes of its own transaction: put the statements between \
@@ -72,7 +72,7 @@ impl LostState {
     pub fn lost_copy(&self, sql: &str) -> Option<String> {
         let mut copies = self.temporaries.iter().filter(|it| !it.unread.is_empty()).peekable();
         copies.peek()?;
-        let rebuild::Step { action, table, .. } = rebuild::step(sql);
+        let steps::Step { action, table, .. } = steps::step(sql);
         let copy = copies.find(|it| {
             matches!(action, Action::Drop | Action::Delete)
                 && !it.name.eq_ignore_ascii_case(&table)
@@ -105,7 +105,7 @@ impl LostState {
         }
         for it in self.temporaries.iter_mut().filter(|it| !it.is_lost) {
             let only_counts = first.is("select") && names(sql, "count");
-            let step = rebuild::step(sql);
+            let step = steps::step(sql);
             if step.copies() && it.name.eq_ignore_ascii_case(&step.table) {
                 it.unread.push(sql.to_owned());
             } else if first.is("rollback") || names(sql, &it.name) && !only_counts {

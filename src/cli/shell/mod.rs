@@ -8,7 +8,7 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | an interactive transaction |
-//! | `held` | a script's transaction, buffered until COMMIT; `rebuild` and `effects` tell what it does to tables, `batch` commits a large rebuild |
+//! | `held` | a script's transaction, buffered until COMMIT; `steps` and `effects` tell what it does to tables |
 //! | `spelling` | `BEGIN WORK` and the like |
 //! | `pragmas`, `lost_state` | connection state that a node forgets between requests |
 //! | `refusals` | ends a script that would destroy rows after a refused write |
@@ -17,7 +17,6 @@
 //! | `printer`, `format`, `sanitize`, `output` | print results |
 //! | `interrupt` | Ctrl-C |
 
-mod batch;
 mod commands;
 mod editor;
 mod effects;
@@ -32,13 +31,13 @@ mod ordered_object;
 mod output;
 mod pragmas;
 mod printer;
-mod rebuild;
 mod refusals;
 mod results;
 mod sanitize;
 mod script;
 mod session;
 mod spelling;
+mod steps;
 mod transaction;
 mod watch;
 

@@ -31,12 +31,11 @@ pub struct Look {
     pub script: Option<String>,
 }
 
-/// Less is shown of a statement that the shell has added, or runs again.
+/// Less is shown of a statement that runs again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Showing {
     All,
     Errors,
-    Nothing,
 }
 
 pub fn texts(statements: &[Statement]) -> Vec<&str> {
@@ -119,9 +118,7 @@ impl Results for Printer<'_> {
             format.end(self.out)?;
         }
         if let Some(error) = done.error {
-            if self.statements[self.at].showing != Showing::Nothing {
-                self.error.get_or_insert((self.at, error));
-            }
+            self.error.get_or_insert((self.at, error));
         } else if let Some(Statement { sql, look, .. }) = self.shown() {
             done.time = done.time.filter(|_| look.timer);
             if let (true, Some(time)) = (done.is_read, done.time) {

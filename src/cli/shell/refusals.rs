@@ -2,7 +2,7 @@
 //! script may rely on that write, as a DROP TABLE does on the copy before it. The session reports
 //! each input and each error.
 
-use super::rebuild::{self, Action};
+use super::steps::{self, Action};
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{Token, Tokens, begins_with};
 use ferrolite_sql::session::kind::{Control, Kind};
@@ -18,9 +18,10 @@ const OF_SQLITE: &str = "constraint failed|datatype mismatch|cannot store |forei
     wrong number of arguments|misuse of |from within a transaction|transaction within a|\
     term out of range|sub-select returns|only allowed on|aggregate functions are not|row value|\
     No such file|because of an earlier error|failed to begin";
-/// Feature level 6 refuses a copy with "no such column" and this advice. The rest are tables of
-/// `sqlite3` that a node lacks.
-const OURS: &str = "with its own name|: generate_series|: fsdir|: zipfile|: dbstat|: sqlite_";
+/// Feature level 6 refuses a copy with "no such column" and this advice. Two errors of foreign keys
+/// are ours too. The rest are tables of `sqlite3` that a node lacks.
+const OURS: &str = "with its own name|since DROP TABLE|-fk=false|\
+    : generate_series|: fsdir|: zipfile|: dbstat|: sqlite_";
 
 pub fn is_of_sqlite(error: &str) -> bool {
     let has = |parts: &str| parts.split('|').any(|part| error.contains(part));
@@ -45,7 +46,7 @@ impl Refusals {
                 self.end_input(false);
             }
             self.writes |= kind.writes() || begins_with(sql, &["attach"]);
-            let step = rebuild::step(sql);
+            let step = steps::step(sql);
             // These may move values into another column, or a table out of the way.
             let moves = matches!(step.action, Action::Update | Action::RenameFrom(_));
             self.copies |= kind.writes() && (moves || step.copies());

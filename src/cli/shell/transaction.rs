@@ -6,6 +6,7 @@ use super::pragmas::Pragmas;
 use super::session::{has_word, json};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use ferrolite_base::command::FeatureLevel;
 use ferrolite_transport::client::Answer;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -95,6 +96,13 @@ pub fn rehearse(
 ) -> Result<Answer> {
     let path = format!("{PATH}?mode=deferred&keep_going&{options}{}", pragmas.parameters());
     nodes.ask(&Call::once(path, json(&[texts, &["ROLLBACK"]].concat())))
+}
+
+/// `None`: the node does not tell it, as before release 0.8.0.
+pub fn feature_level(nodes: &mut Nodes) -> Option<FeatureLevel> {
+    let response = rehearse(nodes, &[], "level=none", &Pragmas::default()).ok()?;
+    let level = response.header("x-ferrolite-feature-level").and_then(|it| it.parse().ok());
+    response.text().ok().and(level.map(FeatureLevel))
 }
 
 /// The parameters with which a transaction begins as it would with this BEGIN through a driver.

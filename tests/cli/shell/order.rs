@@ -173,7 +173,8 @@ fn a_command_after_a_dropped_parent_does_not_decide_about_its_children() {
     let swap = "CREATE TABLE q(id PRIMARY KEY); INSERT INTO q VALUES(1); DROP TABLE p;
                 .tables\nALTER TABLE q RENAME TO p;";
     let [archive, swap] = [archive, swap].map(|it| format!("{start} BEGIN; {it} COMMIT;"));
-    Place::with_flags(&["-fk"]).check_scripts(&[], &[(&archive, 0, "", ""), (&swap, 0, "", "1")]);
+    Place::with_flags(&["-fk"]).check_scripts(&[], &[(&swap, 0, "", "1")]);
+    Place::with_flags(&["-fk"]).check_scripts(&[], &[(&archive, 1, "would delete", "1")]);
 }
 
 #[test]
@@ -205,7 +206,7 @@ fn a_rebuild_may_be_large_and_may_drop_another_parent() {
              INSERT INTO c VALUES(1, 1);
              BEGIN; CREATE TABLE u(n UNIQUE, s); INSERT INTO u SELECT * FROM t; DROP TABLE t;
              .tables none
-             ALTER TABLE u RENAME TO t; DROP TABLE old; INSERT INTO t VALUES(2, ''); {more}
+             ALTER TABLE u RENAME TO t; DELETE FROM old; DROP TABLE old; INSERT INTO t VALUES(2, ''); {more}
              SELECT 1.0, x'00', 'a'; COMMIT; SELECT * FROM c; DROP TABLE c;"
         )
     };
@@ -219,6 +220,25 @@ fn a_rebuild_may_be_large_and_may_drop_another_parent() {
             (&script(&(large + "DELETE FROM nope;")), 1, "line 19: no such table: nope", "1"),
         ],
     );
+}
+
+#[test]
+fn below_level_9_a_rebuild_that_outgrows_an_interactive_transaction_is_refused() {
+    let place = Place::with_flags(&["-fk", "-feature-level-max", "8", BUDGET[0], BUDGET[1]]);
+    let large = format!("UPDATE t SET s = length('{}');\n", "x".repeat(1 << 20)).repeat(13);
+    let script = |first: &str| {
+        format!(
+            "CREATE TABLE c(n REFERENCES t(n) ON DELETE CASCADE); INSERT INTO c VALUES(1); {first}
+             BEGIN; CREATE TABLE u(n UNIQUE, s); INSERT INTO u SELECT * FROM t; DROP TABLE t;
+             ALTER TABLE u RENAME TO t; INSERT INTO t VALUES(2, ''); {large} COMMIT;"
+        )
+    };
+    for (first, status, message, rows) in
+        [("", 1, "Below feature level 9", "1"), ("PRAGMA foreign_keys = OFF;", 0, "", "1,2")]
+    {
+        place.check_scripts(&[], &[(&script(first), status, message, rows)]);
+        assert_eq!(place.list("SELECT n FROM c; DROP TABLE c"), "1\n");
+    }
 }
 
 #[test]
@@ -250,7 +270,7 @@ fn sql_that_is_restored_in_a_transaction_keeps_its_place() {
         &[
             (&pruned("five.gz"), 0, "join the transaction", "5"),
             (&pruned("five.gz").replace("COMMIT", "ROLLBACK"), 0, "", "1"),
-            (&pruned("child.sql"), 0, "", "5"),
+            (&(pruned("child.sql") + " DELETE FROM c;"), 0, "", "5"),
             (&pruned("twice.sql"), 1, "near twice.sql:4: UNIQUE", "1"),
             (&pruned("cut.sql"), 1, "changes ", "1"),
             (&pruned("broken.sql"), 1, "changes ", "1"),

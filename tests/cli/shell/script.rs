@@ -426,7 +426,11 @@ fn a_user_may_do_what_the_permissions_say() {
 
 #[test]
 fn a_rebuild_keeps_the_child_rows_as_at_the_prompt() {
-    let place = Place::with_flags(&["-fk"]);
+    ["8", "9"].into_iter().for_each(check_rebuilds);
+}
+
+fn check_rebuilds(level: &str) {
+    let place = Place::with_flags(&["-fk", "-feature-level-max", level]);
     place.node.execute(
         r#"["CREATE TABLE orders(id INTEGER PRIMARY KEY, note)", "INSERT INTO orders VALUES(1, 'a'), (2, 'b')",
             "CREATE TABLE items(o REFERENCES orders ON DELETE CASCADE)", "INSERT INTO items VALUES(1), (2), (2)"]"#,
@@ -450,7 +454,12 @@ fn a_rebuild_keeps_the_child_rows_as_at_the_prompt() {
     }
     assert_eq!(rebuild("orders", "SELECT 'done';").out.matches("done").count(), 2);
     assert_eq!((is_rebuilt(), place.node.number("SELECT count(*) FROM items")), (1, 3));
-    place.print(&[], "BEGIN;\nDROP TABLE orders;\nCOMMIT;\n");
+    for script in ["DROP TABLE orders;", "ALTER TABLE orders RENAME TO old; DROP TABLE old;"] {
+        let outcome = place.shell(&[], &format!("BEGIN; {script} COMMIT;"));
+        assert!(outcome.errors.contains("would delete or change"), "{}", outcome.errors);
+        assert_eq!(place.node.number("SELECT count(*) FROM items"), 3);
+    }
+    place.print(&[], "BEGIN; DELETE FROM orders; DROP TABLE orders; COMMIT;");
     assert_eq!(place.node.number("SELECT count(*) FROM items"), 0);
 }
 

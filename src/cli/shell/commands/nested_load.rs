@@ -4,10 +4,10 @@
 
 use crate::cli::shell::held::{Held, Need};
 use crate::cli::shell::pragmas;
-use crate::cli::shell::rebuild::{self, Action, lower};
 use crate::cli::shell::refusals::destroys;
 use crate::cli::shell::script::{Input, Script};
 use crate::cli::shell::session::Session;
+use crate::cli::shell::steps::{self, Action, lower};
 use anyhow::{Result, ensure};
 use ferrolite_base::text::script::decode;
 use ferrolite_sql::language::tokens::{Token, Tokens, mentions};
@@ -58,7 +58,7 @@ fn named_tables(name: &str) -> Result<(Vec<String>, bool)> {
     let (mut named, mut copies) = (BTreeSet::new(), false);
     let mut note = |input: Input| {
         let Input::Sql(sql, _) = input else { return };
-        let step = rebuild::step(&sql);
+        let step = steps::step(&sql);
         let is_update = step.action == Action::Update;
         let runs_now = !matches!(step.action, Action::Other | Action::CreateTrigger(_));
         let mut is_table = false;
@@ -121,7 +121,7 @@ fn as_statements(
             _ if mentions(sql, "writable_schema") => return Ok(None),
             _ => {
                 may_cascade |= destroys(sql);
-                parents.extend(rebuild::parents(sql));
+                parents.extend(steps::parents(sql));
                 inputs.push(input);
             }
         }

@@ -44,7 +44,6 @@ pub fn run(
     session.schema_is_old = true;
     // Children may precede their parents, and a transaction cannot switch foreign keys off.
     let defers = session.held.is_some()
-        && session.query("PRAGMA foreign_keys", &[])? == [[Value::Number("1".into())]]
         && session.query("PRAGMA defer_foreign_keys", &[])? == [[Value::Number("0".into())]];
     if defers {
         session.query("PRAGMA defer_foreign_keys = ON", &[])?;

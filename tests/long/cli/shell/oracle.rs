@@ -12,7 +12,7 @@
 //! - An error in a transaction without `-bail`: sqlite3 commits the other statements.
 //! - A missing COMMIT is an error, and not a silent rollback.
 //! - `PRAGMA foreign_keys` right after BEGIN has an effect, and a rebuild keeps child rows: SQLite
-//!   would delete rows that the author means to keep.
+//!   would delete rows that the author means to keep. So DROP TABLE never runs a cascade.
 
 use crate::support::shell::{Place, run};
 use crate::support::{Rng, Settings, TempDir, needs, node, seeds};
@@ -183,7 +183,7 @@ DROP TABLE a;\nALTER TABLE x RENAME TO a;",
             7 if may_fail => {
                 format!("INSERT INTO c VALUES({n});\nINSERT OR IGNORE INTO p VALUES({n});")
             }
-            8 => "DROP TABLE p; CREATE TABLE p(id INTEGER PRIMARY KEY);".to_owned(),
+            8 => "DELETE FROM p; DROP TABLE p; CREATE TABLE p(id INTEGER PRIMARY KEY);".to_owned(),
             9..=11 => format!(".import --csv rows.csv {t}"),
             12 | 13 => query,
             14 | 15 => format!(".once {file}\n{query}"),
