@@ -3,6 +3,7 @@
 
 use crate::support::fault::shift_clock;
 use crate::support::{Launch, Node, TempDir, poll};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use ferrolite_base::command::{self, DecodeError};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_services::backup::continuous::catalog::{BadObjects, Catalog, Moment};
@@ -11,6 +12,7 @@ use ferrolite_services::backup::destination::Destination;
 use ferrolite_services::backup::storage::Location;
 use ferrolite_sql::integrity::hash;
 use raft::Index;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,14 +20,17 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::str::Utf8Chunk;
 use std::time::{Duration, UNIX_EPOCH};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 8] =
-    ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11", "9125ac51", "ec1be476"];
-const SINCE_LEVEL_5: [&str; 4] = ["level-5", "ed90ac11", "9125ac51", "ec1be476"];
+const WITH_SERVICES: [&str; 9] = [
+    "3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11", "9125ac51", "ec1be476",
+    "bae9ac86",
+];
+const SINCE_LEVEL_5: [&str; 5] = ["level-5", "ed90ac11", "9125ac51", "ec1be476", "bae9ac86"];
 /// Only the archives from level 5 on have these.
 const ENCRYPTED_BACKUPS: [&str; 2] = ["encrypted-backup.json", "encrypted-continuous.json"];
 
@@ -72,10 +77,42 @@ impl Frozen {
     }
 
     fn assert_content(&self, node: &Node, name: &str) {
-        for (sql, rows) in self.expected[name]["content"].as_object().unwrap() {
-            assert_eq!(json!(node.rows(sql)), *rows, "{name}: {sql}");
+        self.assert_read(node, "level=strong&", name);
+    }
+
+    fn assert_read(&self, node: &Node, level: &str, name: &str) {
+        let path = format!("/db/query?{level}blob_array");
+        for (sql, recorded) in self.expected[name]["content"].as_object().unwrap() {
+            let mut answer = node.client().post(&path, &json!([sql]).to_string()).unwrap().json();
+            assert!(answer["results"][0]["columns"].is_array(), "{sql}: {answer}");
+            let rows = answer["results"][0]["values"].take();
+            let mut rows: Vec<Vec<Value>> = Option::deserialize(rows).unwrap().unwrap_or_default();
+            for (row, recorded) in rows.iter_mut().zip(list(recorded)) {
+                row.iter_mut().zip(list(recorded)).for_each(spell_as_recorded);
+            }
+            assert_eq!(json!(rows), *recorded, "{name}: {sql}");
         }
     }
+}
+
+/// Up to 0.7.0, a BLOB was in base64 only in some columns. In others it was text, with U+FFFD for
+/// each invalid byte.
+fn spell_as_recorded((value, recorded): (&mut Value, &Value)) {
+    let Ok(bytes) = Vec::<u8>::deserialize(&*value) else { return };
+    *value = json!(BASE64_STANDARD.encode(&bytes));
+    if value != recorded {
+        let spell = |it: Utf8Chunk| it.valid().to_owned() + &"\u{fffd}".repeat(it.invalid().len());
+        *value = json!(bytes.utf8_chunks().map(spell).collect::<String>());
+    }
+}
+
+/// Up to 0.7.0, the error of a whole request did not stand in each result too.
+fn without_repeated_error(mut answer: Value) -> Value {
+    if let Some(error) = answer.get("error").cloned() {
+        let results = answer["results"].as_array_mut().unwrap();
+        results.retain(|result| result["error"] != error);
+    }
+    answer
 }
 
 fn text(value: &Value) -> &str {
@@ -181,8 +218,13 @@ fn data_directories_of_ec1be476_open() {
 }
 
 #[test]
+fn data_directories_of_bae9ac86_open() {
+    assert_directories_open("bae9ac86");
+}
+
+#[test]
 fn a_restored_directory_keeps_its_ancestry_keys_and_backup_directory() {
-    ["9125ac51", "ec1be476"].into_iter().for_each(assert_successor_carries_over);
+    ["9125ac51", "ec1be476", "bae9ac86"].into_iter().for_each(assert_successor_carries_over);
 }
 
 fn assert_successor_carries_over(release: &str) {
@@ -208,16 +250,14 @@ fn edge_replicas_of_ec1be476_serve_offline_and_resume_from_the_log() {
     assert_edge_replicas_resume("ec1be476");
 }
 
+#[test]
+fn edge_replicas_of_bae9ac86_serve_offline_and_resume_from_the_log() {
+    assert_edge_replicas_resume("bae9ac86");
+}
+
 fn assert_edge_replicas_resume(release: &str) {
     let frozen = Frozen::unpack(release);
-    let assert_content = |edge: &Node, name: &str| {
-        for (sql, rows) in frozen.expected[name]["content"].as_object().unwrap() {
-            let answer = edge.client().post("/db/query", &json!([sql]).to_string()).unwrap().json();
-            let result = &answer["results"][0];
-            assert!(result["columns"].is_array(), "{sql}: {answer}");
-            assert_eq!(result.get("values").unwrap_or(&json!([])), rows, "{name}: {sql}");
-        }
-    };
+    let assert_content = |edge: &Node, name: &str| frozen.assert_read(edge, "", name);
     let flags: Vec<&str> = list(&frozen.expected["hub"]["flags"]).iter().map(text).collect();
     let hub = frozen.launch("hub", &flags);
     let follow = format!("-follow=http://127.0.0.1:{}", hub.http_port);
@@ -244,7 +284,7 @@ fn assert_edge_replicas_resume(release: &str) {
 
 #[test]
 fn an_outbox_of_level_7_delivers_each_write_once() {
-    ["level-7", "ec1be476"].into_iter().for_each(assert_outbox_delivers);
+    ["level-7", "ec1be476", "bae9ac86"].into_iter().for_each(assert_outbox_delivers);
 }
 
 /// The writes have the values 1 to 9, and 2, 5 and 8 are negated to violate a constraint. The
@@ -316,7 +356,7 @@ fn assert_requests_repeat(frozen: &Frozen, name: &str, flags: &[&str]) {
         assert_eq!(json!(reply.status), request["status"], "{request}: {}", reply.text());
         // An answer is recorded only with status 200.
         if !request["answer"].is_null() {
-            assert_eq!(reply.json(), request["answer"], "{request}");
+            assert_eq!(without_repeated_error(reply.json()), request["answer"], "{request}");
         }
     }
     node.kill9();
@@ -478,8 +518,10 @@ fn level_7_applies_its_recorded_log_unchanged_and_computes_its_digests() {
 
 #[test]
 fn level_8_applies_its_recorded_log_unchanged_and_computes_its_digests() {
-    assert_log_gives_its_hashes("level-8");
-    assert_log_gives_its_digests("level-8");
+    for archive in ["level-8", "bae9ac86"] {
+        assert_log_gives_its_hashes(archive);
+        assert_log_gives_its_digests(archive);
+    }
 }
 
 fn assert_log_gives_its_digests(archive: &str) {
