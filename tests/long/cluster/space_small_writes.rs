@@ -81,7 +81,7 @@ fn a_request_of_many_tiny_transactions_ends_when_the_disks_are_full() {
     let node = group.node(0);
     node.execute(SCHEMA);
     let tiny = "BEGIN; INSERT INTO t(body) VALUES(zeroblob(130000)); COMMIT";
-    let reply = post(node, PATIENT, &[tiny; 1000]).json();
+    let reply = post(node, &format!("{PATIENT}&keep_going"), &[tiny; 1000]).json();
     let results = reply["results"].as_array().expect("results");
     let done = results.iter().position(|it| it["error"].is_string()).expect("a refusal");
     assert!(done > 300 && results[done].to_string().contains("no room"), "{}", results[done]);
@@ -208,16 +208,19 @@ fn the_kept_rows_of_deletes_with_keys_cannot_fill_the_disk() {
     fill(node, 5);
     leave(disks[0].path(), 15 << 20);
     node.wait_for_alarms("nearly full");
-    let delete = |id: u64, more: &str| {
+    let delete = |id: u64| {
         let key = id.to_string();
         let headers = [("Idempotency-Key", key.as_str()), ("Content-Type", "application/json")];
-        let body = format!(r#"["DELETE FROM t WHERE id = {id} {more}"]"#);
-        node.client().call("POST", PATIENT, &headers, body.as_bytes()).expect("an answer").status
+        let body = format!(r#"["DELETE FROM t WHERE id = {id} RETURNING hex(randomblob(30000))"]"#);
+        node.client().call("POST", PATIENT, &headers, body.as_bytes()).expect("an answer")
     };
-    let refused = (1..100).find(|id| delete(*id, "RETURNING hex(randomblob(30000))") == 507);
-    let refused = refused.expect("a refusal");
-    assert_eq!(node.number("SELECT min(id) FROM t") as u64, refused);
-    assert_eq!(delete(refused, ""), 200);
+    let pages = || node.number("PRAGMA page_count");
+    let before = pages();
+    (1..100).for_each(|id| assert!(delete(id).json()["results"][0]["values"].is_array(), "{id}"));
+    assert_eq!(node.number("SELECT min(id) FROM t"), 100);
+    assert!(pages() < before + 15, "the rows of one delete would take 15 pages");
+    let retry = delete(99).text();
+    assert!(retry.contains("applied before"), "{retry}");
 }
 
 #[test]

@@ -129,13 +129,15 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
     poll("a small write", LIMIT, || accepts(node, SMALL).then_some(()));
     write(node, "DELETE FROM t WHERE kind = 0 AND id < 3000");
 
-    // What is committed stays, and what follows does not run.
     let parts = ["CREATE TABLE first(x)", &insert(60), "CREATE TABLE last(x)"];
-    let results = &post(node, "/db/execute", &parts).json()["results"];
+    assert_refused(&post(node, "/db/execute", &parts));
+    // Of independent statements, what is committed stays, and what follows does not run.
+    let results = &post(node, "/db/execute?keep_going", &parts).json()["results"];
     assert!(results[0]["error"].is_null() && results[2]["error"].is_string(), "{results}");
     assert!(results[1]["error"].as_str().is_some_and(|it| it.contains("no room")), "{results}");
 
-    let reply = post(node, "/db/execute?queue&wait", &["CREATE TABLE queued(x)", &insert(60)]);
+    let reply =
+        post(node, "/db/execute?queue&wait&keep_going", &["CREATE TABLE queued(x)", &insert(60)]);
     assert!(reply.status == 507 && reply.text().contains("committed before"), "{}", reply.text());
     assert_eq!(node.number("SELECT count(*) FROM queued"), 0);
     assert_eq!(post(node, "/db/execute?queue", &[&insert(60)]).status, 200);
@@ -472,7 +474,7 @@ fn results_behind_commits(node: &Node, last: &[&str]) -> [Vec<serde_json::Value>
         let body = json!([&first[..], last].concat()).to_string();
         let headers = [key, &[("Content-Type", "application/json")]].concat();
         let mut client = node.client().with_timeout(LIMIT);
-        let mut send = || client.call("POST", "/db/request", &headers, body.as_bytes());
+        let mut send = || client.call("POST", "/db/request?keep_going", &headers, body.as_bytes());
         let answer = admitted(|| send().expect("an answer")).json();
         let results = answer["results"].as_array().expect("results");
         assert_eq!(results.len(), first.len() + last.len(), "{key:?}");
@@ -534,7 +536,8 @@ fn a_script_of_medium_transactions_leaves_room_for_a_delete() {
     let (node, part) = (group.node(0), insert(1));
     node.execute(SCHEMA);
     wait_for_reports(node);
-    let reply = post(node, "/db/execute?timeout=80s", &["BEGIN", &part, "COMMIT"].repeat(100));
+    let reply =
+        post(node, "/db/execute?timeout=80s&keep_going", &["BEGIN", &part, "COMMIT"].repeat(100));
     assert!(reply.text().contains("no room"), "{}", reply.text());
     let done = reply.text().split("no room").next().expect("a text").matches("512}").count();
     assert!(done > 10, "{}", reply.text());

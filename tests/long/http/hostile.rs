@@ -277,10 +277,9 @@ fn a_hundred_thousand_parameters_are_an_error_or_a_result() {
         .post("/db/query", &format!(r#"[["SELECT 1 IN ({marks})", {values}]]"#))
         .expect("an answer");
     assert_refused(&Ok(answer), "100,000 placeholders");
-    // The API ignores surplus values.
     let reply =
         client.post("/db/query", &format!(r#"[["SELECT ?", {values}]]"#)).expect("an answer");
-    assert_eq!(reply.json()["results"][0]["values"][0][0], 1);
+    assert!(reply.text().contains("too many args"), "{}", reply.text());
     let named: Vec<String> = (0..count).map(|i| format!(r#""n{i}":{i}"#)).collect();
     let reply = client
         .post("/db/query", &format!(r#"[["SELECT :n77777", {{{}}}]]"#, named.join(",")))
@@ -408,7 +407,7 @@ fn rows_that_many_writes_return_do_not_pile_up() {
             });
         }
     });
-    assert_eq!(siege.node.number("SELECT count(*) FROM t"), 26);
+    assert_eq!(siege.node.number("SELECT count(*) FROM t"), 2, "all are rolled back");
     siege.lift();
 }
 

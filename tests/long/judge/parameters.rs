@@ -56,7 +56,7 @@ fn take_turns(
         let mut expected = stock::read(&file, &literal);
         tamper(&mut values);
         let route = random.below(6);
-        if values.contains(&None) && route >= 4 {
+        if values.contains(&None) {
             expected = Answer::failed(if route == 4 { "not enough args" } else { "has no value" });
         }
         let found = send(cluster, sql, &values, route)?;
