@@ -7,6 +7,7 @@
 //!    and EXPLAIN compiles no foreign keys there and accepts indexes on shadow tables.
 //! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and
 //!    ours less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
+//!    From level 9 on, the counters in a request's result describe their own statement, or are 0.
 //! 3. **The schema** is read again, and virtual tables are connected again, after each transaction
 //!    and after DDL that fails. Virtual tables are connected before DDL. A batch is one transaction.
 //!    A second `optimize()` in a transaction fails only on a table that has stayed connected.
@@ -18,24 +19,32 @@
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
 //!    The rest fails in a session too, unless its SQL asked for the rollback. A ROLLBACK may follow
 //!    the failed COMMIT of such a transaction. `SQLITE_BUSY`, as from `optimize()` in a write, ends
-//!    a transaction too.
-//! 6. **`?transaction`** takes BEGIN as a savepoint, and stops at an error unless it only reads. A
-//!    load fails if it ends with ROLLBACK.
+//!    a transaction too, and in a request from level 9 on any error does. In `/db/transactions`, no
+//!    COMMIT runs after an error in the same request.
+//! 6. **An atomic request** takes BEGIN as a savepoint, and stops at an error unless it only reads.
+//!    Without `?transaction`, each other statement then has an error that quotes the cause, and
+//!    `PRAGMA foreign_keys` checks the keys and has an effect outside of the client's transactions.
 //! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
 //!    one of them still hides a table or fires on it, or if a request has only just made its first.
 //!    A transaction that outlasts its batch is no part of it. If an error has left it open, and the
 //!    batch has older temporary objects, it is rolled back as in (5).
-//! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
-//!    only without new orphans, and without any if it had violated a foreign key before. An
-//!    old orphan whose own key has changed may count as new.
+//! 8. **DROP TABLE** never changes the rows of another table, in a request from level 9 on. Its
+//!    transaction commits only without new orphans, and without any if it had violated a foreign
+//!    key before. An old orphan whose own key has changed may count as new.
 //! 9. **A bug of SQLite** can corrupt an FTS5 table that has `secure-delete`. We have patched
 //!    it, so such a table is only verified (`reads`).
 //! 10. **A load** goes on after an insert or a DROP TABLE that fails a foreign key, from level 8
-//!     on. `durability::load_keys` checks what it then accepts.
+//!     on. `durability::load_keys` checks what it then accepts. It fails if it ends with ROLLBACK.
+//!     From level 9 on it is one transaction as in (6), and checks the keys around each of its own.
+//!     Only a VACUUM at its end runs. It postpones the keys where an ON DELETE action could reach a
+//!     table that it has filled.
+//! 11. **Errors are repeated.** That of a whole request also stands in each result. A queued write
+//!     has results only if one is an error, and fails as a whole if all are.
 
 use crate::judge::answer::{Answer, Done};
 use crate::judge::content::Part;
 use crate::judge::program::{Call, Program, Route, starts_with_any};
+use crate::judge::routes::PART_STATEMENTS;
 use crate::judge::stock::Stock;
 use std::path::Path;
 
@@ -45,6 +54,28 @@ pub fn postpones_keys(call: &Call, expected: &[Answer]) -> bool {
     call.route == Route::Load
         && call.statements().any(|sql| starts_with_any(sql, &["INSERT", "REPLACE", "DROP TABLE"]))
         && expected.iter().any(|it| errors.iter().any(|text| it.meets(&Answer::failed(text))))
+}
+
+/// (6) Whether the call is sent without `?transaction`, and is one all the same.
+pub fn adds_transaction(call: &Call, level: u8) -> bool {
+    level >= 9 && call.relies_on_default()
+}
+
+/// (5, 6) The cause follows these words.
+const NOT_STORED: &str = "not stored, because another statement failed: ";
+
+fn quoted_cause(answer: &Answer) -> Option<&str> {
+    let Answer::Failed(text) = answer else { return None };
+    text.strip_prefix(NOT_STORED)
+}
+
+/// (5, 6) An error that blames another statement, but does not quote the error of one.
+pub fn misquoted(answers: &[Answer]) -> Option<&Answer> {
+    let is_found = |cause: &str| {
+        let mut causes = answers.iter().filter(|it| quoted_cause(it).is_none());
+        !cause.is_empty() && causes.any(|it| it.meets(&Answer::failed(cause)))
+    };
+    answers.iter().find(|it| quoted_cause(it).is_some_and(|cause| !is_found(cause)))
 }
 
 /// Any error meets it: the statement may have a mistake besides the reason for its refusal.
@@ -73,8 +104,8 @@ fn describes_node(sql: &str) -> bool {
 pub fn excuses_retry(call: &Call, second: &[Answer]) -> bool {
     let is_report =
         |sql: &str| matches!(sql, "PRAGMA foreign_keys" | "PRAGMA foreign_key_check(c)");
-    let is_not_kept =
-        matches!(second, [only] if only.meets(&Answer::failed("applied before, once")));
+    let is_not_kept = !second.is_empty()
+        && second.iter().all(|it| it.meets(&Answer::failed("applied before, once")));
     call.statements().any(|sql| describes_node(sql) || is_report(sql) && is_not_kept)
 }
 
@@ -87,12 +118,12 @@ pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
 }
 
 /// Runs the call on the database at `path`. `None`: (1, 2, 9) it has used an unpredictable value.
-pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
+pub fn expect(path: &Path, call: &Call, foreign_keys: bool, level: u8) -> Option<Vec<Answer>> {
     // There is no file before the first call.
     let before = call.route.is_hrana().then(|| std::fs::read(path).unwrap_or_default());
     let mut outlasting = Vec::new();
     loop {
-        match attempt(path, call, foreign_keys, &outlasting) {
+        match attempt(path, call, foreign_keys, level, &outlasting) {
             Ok(answers) => return answers,
             Err(Outlasts(begin)) => outlasting.push(begin),
         }
@@ -107,6 +138,7 @@ fn attempt(
     path: &Path,
     call: &Call,
     foreign_keys: bool,
+    level: u8,
     outlasting: &[usize],
 ) -> Result<Option<Vec<Answer>>, Outlasts> {
     let stock = Stock::open(path);
@@ -117,6 +149,9 @@ fn attempt(
         is_unknown: false,
         has_temporary: false,
         has_virtual: false,
+        is_ninth: level >= 9,
+        savepoints: Vec::new(),
+        orphans: None,
     };
     client.has_virtual = !client.virtual_tables().is_empty();
     client.is_unknown = client.meets_bug();
@@ -125,13 +160,11 @@ fn attempt(
             client: &mut client,
             path,
             outlasting,
-            savepoints: Vec::new(),
-            orphans: None,
             is_aborted: false,
             has_failed_commit: false,
         }
         .run(call)?,
-        false => Request::new(&mut client).run(call),
+        false => Request::new(&mut client, adds_transaction(call, level)).run(call),
     };
     let is_unknown = client.is_unknown
         || client.stock.has_random_rowid()
@@ -166,6 +199,12 @@ struct Client {
     is_unknown: bool,
     has_temporary: bool,
     has_virtual: bool,
+    /// The feature level is at least 9.
+    is_ninth: bool,
+    /// The open savepoints. BEGIN counts as one.
+    savepoints: Vec<String>,
+    /// (8) The rows without a parent before the open transaction dropped a parent table.
+    orphans: Option<(usize, Vec<String>)>,
 }
 
 impl Client {
@@ -278,6 +317,7 @@ impl Client {
         match self.route {
             Route::Load | Route::HranaSequence => Done::default(),
             Route::Execute | Route::AtomicExecute if done.changes.is_none() => Done::default(),
+            Route::Queue => Done { rows: None, ..done },
             route if !route.is_hrana() && done.rows.is_some() => {
                 Done { rows: done.rows, ..Done::default() }
             }
@@ -307,6 +347,110 @@ impl Client {
     }
 }
 
+/// (8) Transactions that may drop a parent table.
+impl Client {
+    fn commits(&self, sql: &str) -> bool {
+        let depth = |name| self.savepoints.iter().rposition(|it| it == name);
+        self.stock.in_transaction()
+            && (matches!(sql, "COMMIT" | "END")
+                || sql.strip_prefix("RELEASE ").and_then(depth) == Some(0))
+    }
+
+    /// `is_lone`: the open transaction has no other statement.
+    fn run_tracked(&mut self, sql: &str, is_lone: bool) -> Answer {
+        self.is_unknown |= sql.contains("SET id = ")
+            && self.orphans.as_ref().is_some_and(|(_, old)| !old.is_empty());
+        if self.commits(sql) && self.has_new_orphans() {
+            return REFUSED;
+        }
+        let (verb, name) = sql.rsplit_once(' ').unwrap_or((sql, ""));
+        let depth = self.savepoints.iter().rposition(|it| it == name);
+        let keeps_children = self.route.is_session() || self.is_ninth;
+        let answer = match verb {
+            "DROP TABLE" | "DROP TABLE IF EXISTS"
+                if keeps_children && self.stock.foreign_keys() =>
+            {
+                self.drop_table(sql, name, is_lone)
+            }
+            "BEGIN" => self.run("BEGIN"),
+            _ => self.run(sql),
+        };
+        match (verb, depth) {
+            _ if !self.stock.in_transaction() => {
+                (self.savepoints, self.orphans) = (Vec::new(), None)
+            }
+            _ if answer.is_failure() => {}
+            ("BEGIN" | "SAVEPOINT", _) => self.savepoints.push(name.to_owned()),
+            ("RELEASE", Some(depth)) => {
+                self.savepoints.truncate(depth);
+                self.orphans.iter_mut().for_each(|(since, _)| *since = depth.min(*since));
+            }
+            ("ROLLBACK TO", Some(depth)) => {
+                self.savepoints.truncate(depth + 1);
+                self.orphans.take_if(|(since, _)| *since > depth);
+            }
+            _ => {}
+        }
+        answer
+    }
+
+    /// Checks the foreign keys as a COMMIT does, and returns the error.
+    fn check_keys(&mut self) -> Option<Answer> {
+        if self.has_new_orphans() || self.stock.has_violations() {
+            return Some(Answer::failed("FOREIGN KEY constraint failed"));
+        }
+        self.orphans = None;
+        None
+    }
+
+    fn drop_table(&mut self, sql: &str, table: &str, is_lone: bool) -> Answer {
+        let stock = &self.stock;
+        let has_children = |condition: &str| {
+            let queries = stock.texts(&format!(
+                "SELECT format('SELECT 1 FROM main.%s WHERE %s NOTNULL', name, \"from\")
+                 FROM sqlite_master, pragma_foreign_key_list(name, 'main')
+                 WHERE type = 'table' AND \"table\" = '{table}' AND name <> '{table}' AND {condition}"
+            ));
+            queries.iter().any(|query| stock.finds(query))
+        };
+        if is_lone || !stock.in_transaction() {
+            if has_children("on_delete NOT IN ('NO ACTION', 'RESTRICT')")
+                && stock.finds(&format!("SELECT 1 FROM {table}"))
+            {
+                return Answer::failed("DROP TABLE");
+            }
+        } else if self.orphans.is_some() || has_children("true") {
+            let orphans = if stock.has_violations() { Vec::new() } else { self.find_orphans() };
+            stock.set_foreign_keys(false);
+            let answer = self.run(sql);
+            self.stock.set_foreign_keys(true);
+            if !answer.is_failure() {
+                self.orphans.get_or_insert((self.savepoints.len(), orphans));
+            }
+            return answer;
+        }
+        self.run(sql)
+    }
+
+    /// The table, column and value of each key without a parent.
+    fn find_orphans(&self) -> Vec<String> {
+        let stock = &self.stock;
+        let queries = stock.texts(
+        "SELECT format('SELECT ''%s %s '' || quote(%s) FROM main.%s x WHERE %s NOTNULL', m.rowid, [from], [from], name, [from])
+             || ifnull((SELECT format(' AND NOT EXISTS (SELECT 1 FROM main.%s WHERE %s = +x.%s)', [table], name, [from])
+                 FROM pragma_table_info([table], 'main') WHERE ifnull(name = [to], pk) GROUP BY '' HAVING count(*) = 1), '')
+         FROM sqlite_master m, pragma_foreign_key_list(name, 'main') WHERE type = 'table'");
+        queries.iter().flat_map(|query| stock.texts(query)).collect()
+    }
+
+    fn has_new_orphans(&self) -> bool {
+        let Some((_, old)) = &self.orphans else { return false };
+        let (now, count) =
+            (self.find_orphans(), |all: &[String], one| all.iter().filter(|it| *it == one).count());
+        now.iter().any(|one| count(&now, one) > count(old, one))
+    }
+}
+
 /// A call of `/db/execute`, `/db/request` or `/db/load`.
 struct Request<'a> {
     client: &'a mut Client,
@@ -317,11 +461,17 @@ struct Request<'a> {
     failed: Option<&'a str>,
     was_refused: bool,
     has_acted: bool,
+    /// (6, 10) The call is a transaction that its client has not asked for.
+    is_wrapped: bool,
+    /// (10) The tables into which a load has inserted.
+    filled: Vec<&'a str>,
 }
 
 impl<'a> Request<'a> {
-    fn new(client: &'a mut Client) -> Request<'a> {
+    fn new(client: &'a mut Client, adds_transaction: bool) -> Request<'a> {
         Request {
+            is_wrapped: adds_transaction || client.route == Route::Load && client.is_ninth,
+            filled: Vec::new(),
             client,
             answers: Vec::new(),
             begun: None,
@@ -332,8 +482,8 @@ impl<'a> Request<'a> {
     }
 
     fn run(mut self, call: &'a Call) -> Vec<Answer> {
-        if call.route.is_atomic() {
-            self.client.stock.run("BEGIN");
+        if call.route.is_atomic() || self.is_wrapped {
+            self.client.run_tracked("BEGIN", false);
         }
         let (all, mut position) = (call.statements().collect::<Vec<_>>(), 0);
         let only_reads =
@@ -352,13 +502,47 @@ impl<'a> Request<'a> {
                 }
             }
             position += unit.len();
+            if self.client.is_ninth && call.route != Route::Load {
+                self.after_string(&unit, &mut answer);
+            }
             let stops = answer.is_failure() && call.route.is_atomic() && !only_reads; // (6)
             self.answers.push(answer);
             if stops {
-                return self.answers;
+                return self.stop(call);
             }
         }
-        self.finish()
+        self.finish(call)
+    }
+
+    /// What has changed with level 9.
+    fn after_string(&mut self, unit: &[&str], answer: &mut Answer) {
+        match (answer, unit) {
+            // (2)
+            (Answer::Done(done @ Done { rows: None, .. }), [sql]) => {
+                if *done.changes.get_or_insert(0) == 0 || !starts_with_any(sql, &["INSERT", "WITH"])
+                {
+                    done.rowid = Some(0);
+                }
+            }
+            // (5)
+            (Answer::Failed(_), _) if !self.client.route.is_atomic() => {
+                let Some((from, first)) = self.begun.take() else { return };
+                self.client.run_tracked("ROLLBACK", false);
+                self.client.reload_schema();
+                self.undo(from, NOT_STORED);
+                self.failed = Some(first);
+            }
+            _ => {}
+        }
+    }
+
+    /// (6) The answers of an atomic call, of which the last so far is an error.
+    fn stop(mut self, call: &Call) -> Vec<Answer> {
+        if self.is_wrapped {
+            self.undo(0, NOT_STORED);
+            self.answers.resize(call.units().len(), Answer::failed(NOT_STORED));
+        }
+        self.answers
     }
 
     /// (6) What follows a query that cannot be compiled never runs.
@@ -372,20 +556,37 @@ impl<'a> Request<'a> {
             || unit[0].starts_with("SELECT") && unit.iter().take_while(|it| reads(it)).any(fails)
     }
 
-    fn finish(mut self) -> Vec<Answer> {
-        let route = self.client.route;
+    fn finish(mut self, call: &Call) -> Vec<Answer> {
         if let Some((from, _)) = self.begun {
-            if route.is_atomic() {
-                self.answers.truncate(from + 1);
-            }
             self.undo(from, "COMMIT is missing");
-        } else if route.is_atomic()
-            && let failed @ Answer::Failed(_) =
-                self.client.leftover().unwrap_or_else(|| self.client.stock.run("COMMIT"))
+            if call.route.is_atomic() {
+                self.answers.truncate(from + 1);
+                return self.stop(call);
+            }
+        } else if call.route.is_atomic() {
+            if let failed @ Answer::Failed(_) = self.commit() {
+                return vec![failed; call.units().len() + 1]; // (11)
+            }
+        } else if self.is_wrapped
+            && self.client.stock.in_transaction()
+            && !self.answers[0].is_failure()
         {
-            return vec![failed];
+            return vec![self.commit()];
         }
-        if route == Route::Queue { Vec::new() } else { self.answers }
+        // (11)
+        if call.route == Route::Queue && self.answers.iter().all(Answer::is_failure) {
+            let cause = self.answers.iter().find(|it| quoted_cause(it).is_none()).cloned();
+            self.answers.extend(cause);
+        } else if call.route == Route::Queue && !self.answers.iter().any(Answer::is_failure) {
+            self.answers.clear();
+        }
+        self.answers
+    }
+
+    /// Ends the transaction around the whole call.
+    fn commit(&mut self) -> Answer {
+        let refusal = self.client.check_keys().or_else(|| self.client.leftover());
+        refusal.unwrap_or_else(|| self.client.stock.run("COMMIT"))
     }
 
     /// (5)
@@ -408,12 +609,31 @@ impl<'a> Request<'a> {
                 return REFUSED;
             }
             self.failed = None;
+            if self.client.is_ninth && sql == "ROLLBACK" {
+                return later
+                    .is_empty()
+                    .then(|| self.client.leftover())
+                    .flatten()
+                    .unwrap_or(Answer::DONE);
+            } else if self.client.is_ninth && ends(first, sql) {
+                return Answer::failed(NOT_STORED);
+            }
+        }
+        // (6, 10)
+        let is_load = self.is_wrapped && self.client.route == Route::Load;
+        let is_outside = self.is_wrapped && self.client.savepoints.len() == 1;
+        if is_outside
+            && sql.starts_with("PRAGMA foreign_keys =")
+            && let Some(failed) = self.client.check_keys()
+        {
+            return failed;
         }
         // (4)
         if let Some((pragma, value)) = sql.split_once(" = ").filter(|_| !acts(sql)) {
             let stock = &self.client.stock;
             let is_change = stock.run(pragma).rows() != [[i64::from(value == "ON").into()]];
-            if is_change && !has_effect(all) && !pragma.contains("defer") {
+            let is_of_dump = is_load && !later.is_empty();
+            if is_change && !has_effect(all) && !pragma.contains("defer") && !is_of_dump {
                 // `/db/request` takes it for a read, which ignores foreign keys.
                 let is_read =
                     |sql: &&str| sql.starts_with("PRAGMA") && (acts(sql) || sql.contains("keys"));
@@ -423,7 +643,7 @@ impl<'a> Request<'a> {
                 return if is_ignored { Answer::Any } else { REFUSED };
             }
             if is_change && pragma == "PRAGMA foreign_keys" && stock.in_transaction() {
-                if self.begun.is_none() && !self.has_acted {
+                if is_outside || self.begun.is_none() && !self.has_acted {
                     stock.set_foreign_keys(value == "ON");
                 } else if has_effect(later) {
                     self.was_refused = true;
@@ -431,23 +651,35 @@ impl<'a> Request<'a> {
                 }
             }
         }
+        let is_lone = self.begun.is_none() && !self.has_acted && later.is_empty();
         self.has_acted |= acts(sql);
         // (7)
         if later.is_empty() && sql.starts_with("CREATE TEMP") && !self.client.has_temporary {
             return REFUSED;
         }
         if self.client.route.is_atomic() {
-            return self.nested(sql);
+            return self.nested(sql, is_lone);
         }
-        let answer = if later.is_empty() { self.last(sql) } else { self.client.run(sql) };
+        // (10)
+        if is_load && is_outside && sql == "VACUUM" && later.is_empty() {
+            let answer = self.client.run_tracked("COMMIT", false);
+            if answer.is_failure() {
+                return answer;
+            }
+        } else if is_load {
+            return self.loaded(sql, has_effect(later));
+        }
+        let answer =
+            if later.is_empty() { self.last(sql) } else { self.client.run_tracked(sql, false) };
         if self.client.stock.in_transaction() {
             self.begun.get_or_insert((self.answers.len(), sql));
         } else if let Some((from, first)) = self.begun.take() {
             if answer.is_failure() {
-                self.undo(from, "rolled back");
+                let quotes = self.client.is_ninth && !is_end(sql);
+                self.undo(from, if quotes { NOT_STORED } else { "rolled back" });
                 self.failed = Some(first).filter(|_| !is_end(sql));
             } else if self.client.route == Route::Load && sql == "ROLLBACK" && !has_effect(later) {
-                return Answer::failed("the dump ends with ROLLBACK"); // (6)
+                return Answer::failed("the dump ends with ROLLBACK"); // (10)
             }
         }
         self.client.reload_schema();
@@ -464,31 +696,90 @@ impl<'a> Request<'a> {
             Some((_, first)) if is_at_risk && ends(first, sql) && sql != "ROLLBACK" => REFUSED,
             None if is_at_risk && acts(sql) => {
                 self.client.stock.run("BEGIN");
-                let answer = self.client.run(sql);
+                let answer = self.client.run_tracked(sql, true);
                 let refusal = self.client.leftover().filter(|_| !answer.is_failure());
                 self.client.stock.run(if refusal.is_some() { "ROLLBACK" } else { "COMMIT" });
                 refusal.unwrap_or(answer)
             }
-            _ => self.client.run(sql),
+            _ => self.client.run_tracked(sql, false),
         }
     }
 
-    /// (6) A statement under `?transaction`.
-    fn nested(&mut self, sql: &'a str) -> Answer {
+    /// (10) A statement of a load that is one transaction. Its own transactions are savepoints.
+    fn loaded(&mut self, sql: &'a str, is_followed: bool) -> Answer {
+        let was_outside = self.begun.is_none();
+        if was_outside && sql == "VACUUM" {
+            return Answer::DONE;
+        }
+        if was_outside
+            && starts_with_any(sql, &["BEGIN", "SAVEPOINT"])
+            && let Some(failed) = self.client.check_keys()
+        {
+            return failed;
+        }
+        self.note_filled(sql);
+        let answer = self.nested(sql, false);
+        if answer.is_failure() {
+            return answer;
+        }
+        if self.client.savepoints.len() > 1 {
+            self.begun.get_or_insert((0, sql));
+        } else if !was_outside {
+            self.begun = None;
+            if let Some(failed) = self.client.check_keys() {
+                return failed;
+            }
+            if sql == "ROLLBACK" && !is_followed {
+                return Answer::failed("the dump ends with ROLLBACK");
+            }
+            self.client.stock.run("PRAGMA defer_foreign_keys = OFF");
+        }
+        answer
+    }
+
+    /// (10) Stock SQLite cannot follow a load that has postponed its keys to protect its rows.
+    fn note_filled(&mut self, sql: &'a str) {
+        let inserts = sql.starts_with("INSERT");
+        let rest = sql.split_once(if inserts { " INTO " } else { "DELETE FROM " });
+        let Some((_, rest)) = rest.filter(|_| inserts || sql.starts_with("DELETE")) else { return };
+        let table = rest.split([' ', '(']).next().unwrap_or(rest);
+        self.filled.extend(inserts.then_some(table));
+        let clears = sql.starts_with("INSERT OR REPLACE") || !inserts && !sql.contains("WHERE");
+        if clears && self.client.stock.foreign_keys() {
+            let reached = self.client.stock.texts(&format!(
+                "WITH RECURSIVE actions(child, parent) AS (
+                   SELECT name, [table] FROM sqlite_master, pragma_foreign_key_list(name, 'main')
+                   WHERE type = 'table' AND on_delete NOT IN ('NO ACTION', 'RESTRICT')),
+                 reached(name) AS (SELECT child FROM actions WHERE parent = '{table}'
+                   UNION SELECT child FROM actions, reached WHERE parent = name)
+                 SELECT name FROM reached"
+            ));
+            self.client.is_unknown |= reached.iter().any(|it| self.filled.contains(&it.as_str()));
+        }
+    }
+
+    /// (6) A statement of a call that is one transaction.
+    fn nested(&mut self, sql: &'a str, is_lone: bool) -> Answer {
         if sql.starts_with("BEGIN") && self.begun.is_none() {
             self.begun = Some((self.answers.len(), sql));
-            return self.client.run("SAVEPOINT nested");
+            return self.client.run_tracked("SAVEPOINT nested", false);
         }
         if !is_end(sql) {
-            return self.client.run(sql);
+            return self.client.run_tracked(sql, is_lone);
         }
-        if self.begun.take().is_none() {
+        let Some((_, first)) = self.begun.take() else {
             return Answer::failed("no transaction is active");
+        };
+        let name = first.strip_prefix("SAVEPOINT ").unwrap_or("nested");
+        let mut answer = Answer::DONE;
+        // Several savepoints may have that name.
+        while !answer.is_failure() && self.client.savepoints.iter().any(|it| it == name) {
+            if sql == "ROLLBACK" {
+                self.client.run_tracked(&format!("ROLLBACK TO {name}"), false);
+            }
+            answer = self.client.run_tracked(&format!("RELEASE {name}"), false);
         }
-        if sql == "ROLLBACK" {
-            self.client.run("ROLLBACK TO nested");
-        }
-        self.client.run("RELEASE nested")
+        answer
     }
 }
 
@@ -496,10 +787,6 @@ impl<'a> Request<'a> {
 struct Session<'a> {
     client: &'a mut Client,
     path: &'a Path,
-    /// The open savepoints. BEGIN counts as one.
-    savepoints: Vec<String>,
-    /// (8) The rows without a parent before the open transaction dropped a parent table.
-    orphans: Option<(usize, Vec<String>)>,
     /// (5) SQLite has rolled the transaction back, and the client has not ended it.
     is_aborted: bool,
     has_failed_commit: bool,
@@ -541,13 +828,20 @@ impl Session<'_> {
     fn transaction(&mut self, all: &[&str]) -> Vec<Answer> {
         let mut answers = Vec::new();
         self.statement("BEGIN", true);
-        for sql in all {
-            answers.push(self.statement(sql, true));
+        for (at, sql) in all.iter().enumerate() {
+            // (5)
+            let has_failed = answers[at - at % PART_STATEMENTS..].iter().any(Answer::is_failure);
+            answers.push(match *sql {
+                "COMMIT" | "END" if has_failed => Answer::failed("not run"),
+                _ => self.statement(sql, true),
+            });
             if !self.client.stock.in_transaction() && !self.is_aborted {
                 return answers;
             }
         }
-        answers.extend(Some(self.statement("COMMIT", true)).filter(Answer::is_failure));
+        if let failed @ Answer::Failed(_) = self.statement("COMMIT", true) {
+            answers.extend([failed.clone(), failed]); // (11)
+        }
         answers
     }
 
@@ -617,43 +911,15 @@ impl Session<'_> {
             self.has_failed_commit = is_interactive && matches!(sql, "COMMIT" | "END");
             return if sql == "ROLLBACK" { Answer::DONE } else { Answer::failed("is rolled back") };
         }
-        // (8)
-        self.client.is_unknown |= sql.contains("SET id = ")
-            && self.orphans.as_ref().is_some_and(|(_, old)| !old.is_empty());
-        let stock = &self.client.stock;
-        let (verb, name) = sql.rsplit_once(' ').unwrap_or((sql, ""));
-        let depth = self.savepoints.iter().rposition(|it| it == name);
-        let commits = stock.in_transaction()
-            && matches!((verb, depth), ("COMMIT" | "END", _) | ("RELEASE", Some(0)));
-        // (7, 8)
-        if commits && (self.has_new_orphans() || is_interactive && self.client.leftover().is_some())
-        {
+        // (7)
+        if is_interactive && self.client.commits(sql) && self.client.leftover().is_some() {
             return REFUSED;
         }
-        let answer = match verb {
-            "DROP TABLE" | "DROP TABLE IF EXISTS" if stock.foreign_keys() => {
-                self.drop_table(sql, name)
-            }
-            "BEGIN" => self.client.run("BEGIN"),
-            _ => self.client.run(sql),
-        };
-        match (verb, depth) {
-            _ if !self.client.stock.in_transaction() => {
-                self.is_aborted = !self.savepoints.is_empty()
-                    && (is_busy(&answer) || answer.meets(&Answer::failed("is full")));
-                (self.savepoints, self.orphans) = (Vec::new(), None)
-            }
-            _ if answer.is_failure() => {}
-            ("BEGIN" | "SAVEPOINT", _) => self.savepoints.push(name.to_owned()),
-            ("RELEASE", Some(depth)) => {
-                self.savepoints.truncate(depth);
-                self.orphans.iter_mut().for_each(|(since, _)| *since = depth.min(*since));
-            }
-            ("ROLLBACK TO", Some(depth)) => {
-                self.savepoints.truncate(depth + 1);
-                self.orphans.take_if(|(since, _)| *since > depth);
-            }
-            _ => {}
+        let was_open = !self.client.savepoints.is_empty();
+        let answer = self.client.run_tracked(sql, false);
+        if !self.client.stock.in_transaction() {
+            self.is_aborted =
+                was_open && (is_busy(&answer) || answer.meets(&Answer::failed("is full")));
         }
         answer
     }
@@ -675,53 +941,5 @@ impl Session<'_> {
         stock.reset_total_changes();
         self.client.reload_schema();
         refusal
-    }
-
-    /// (8)
-    fn drop_table(&mut self, sql: &str, table: &str) -> Answer {
-        let stock = &self.client.stock;
-        let has_children = |condition: &str| {
-            let queries = stock.texts(&format!(
-                "SELECT format('SELECT 1 FROM main.%s WHERE %s NOTNULL', name, \"from\")
-                 FROM sqlite_master, pragma_foreign_key_list(name, 'main')
-                 WHERE type = 'table' AND \"table\" = '{table}' AND name <> '{table}' AND {condition}"
-            ));
-            queries.iter().any(|query| stock.finds(query))
-        };
-        if !stock.in_transaction() {
-            if has_children("on_delete NOT IN ('NO ACTION', 'RESTRICT')")
-                && stock.finds(&format!("SELECT 1 FROM {table}"))
-            {
-                return Answer::failed("DROP TABLE");
-            }
-        } else if self.orphans.is_some() || has_children("true") {
-            let orphans = if stock.has_violations() { Vec::new() } else { self.find_orphans() };
-            stock.set_foreign_keys(false);
-            let answer = self.client.run(sql);
-            self.client.stock.set_foreign_keys(true);
-            if !answer.is_failure() {
-                self.orphans.get_or_insert((self.savepoints.len(), orphans));
-            }
-            return answer;
-        }
-        self.client.run(sql)
-    }
-
-    /// The table, column and value of each key without a parent.
-    fn find_orphans(&self) -> Vec<String> {
-        let stock = &self.client.stock;
-        let queries = stock.texts(
-        "SELECT format('SELECT ''%s %s '' || quote(%s) FROM main.%s x WHERE %s NOTNULL', m.rowid, [from], [from], name, [from])
-             || ifnull((SELECT format(' AND NOT EXISTS (SELECT 1 FROM main.%s WHERE %s = +x.%s)', [table], name, [from])
-                 FROM pragma_table_info([table], 'main') WHERE ifnull(name = [to], pk) GROUP BY '' HAVING count(*) = 1), '')
-         FROM sqlite_master m, pragma_foreign_key_list(name, 'main') WHERE type = 'table'");
-        queries.iter().flat_map(|query| stock.texts(query)).collect()
-    }
-
-    fn has_new_orphans(&self) -> bool {
-        let Some((_, old)) = &self.orphans else { return false };
-        let (now, count) =
-            (self.find_orphans(), |all: &[String], one| all.iter().filter(|it| *it == one).count());
-        now.iter().any(|one| count(&now, one) > count(old, one))
     }
 }

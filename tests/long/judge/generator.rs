@@ -112,7 +112,8 @@ impl Generator {
         let mut routes: Vec<_> = ROUTES.iter().flat_map(|it| [(*it, false), (*it, true)]).collect();
         while !routes.is_empty() {
             let (route, is_forwarded) = routes.swap_remove(self.index(routes.len()));
-            calls.push(Call { is_forwarded, ..self.call(route) });
+            let omits_transaction = route.is_atomic() && routes.len() % 2 == 0;
+            calls.push(Call { is_forwarded, omits_transaction, ..self.call(route) });
             if self.one_in(if self.features["plain"] { 12 } else { 6 }) {
                 calls.extend(self.short_calls());
             }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 #[test]
 fn a_join_order_that_depends_on_grouping_is_found() {
-    finds_with(Settings::named("defaults"), 5, Check::Replays, &["in the largest groups"], 92);
+    finds_with(Settings::named("defaults"), 5, Check::Replays, &["in the largest groups"], 232);
 }
 
 #[test]

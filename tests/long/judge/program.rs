@@ -22,6 +22,8 @@ pub struct Call {
     pub is_retried: bool,
     /// Another client writes before the end of a session, so that the commit is validated.
     pub is_overtaken: bool,
+    /// An atomic call omits `?transaction`, if [`Call::relies_on_default`].
+    pub omits_transaction: bool,
     /// A live query that is open during the call.
     pub watch: Option<String>,
 }
@@ -30,7 +32,7 @@ pub struct Call {
 pub enum Route {
     Execute,
     Request,
-    /// With `?transaction`.
+    /// With `?transaction`, or atomic by default. The other routes have `?keep_going`.
     AtomicExecute,
     AtomicRequest,
     Queue,
@@ -65,8 +67,15 @@ impl Call {
             is_forwarded: false,
             is_retried: false,
             is_overtaken: false,
+            omits_transaction: false,
             watch: None,
         }
+    }
+
+    /// Whether the call is a transaction without asking for one, which takes a write.
+    pub fn relies_on_default(&self) -> bool {
+        let writes = |sql| starts_with_any(sql, &["INSERT", "UPDATE", "DELETE", "CREATE", "DROP"]);
+        self.omits_transaction && self.statements().any(writes)
     }
 
     pub fn statements(&self) -> impl Iterator<Item = &str> {
@@ -116,6 +125,7 @@ impl fmt::Display for Program {
                 (call.is_forwarded, ", forwarded"),
                 (call.is_retried, ", retried"),
                 (call.is_overtaken, ", overtaken"),
+                (call.relies_on_default(), ", by default"),
             ];
             let options: String = options.iter().filter(|it| it.0).map(|it| it.1).collect();
             writeln!(out, "-- {:?}{options}", call.route)?;

@@ -2,9 +2,13 @@
 
 use crate::judge::answer::{Answer, list};
 use crate::judge::cluster::{Cluster, FOLLOWER, LEADER, json_of};
+use crate::judge::differences;
 use crate::judge::program::{Call, Route};
 use crate::judge::trial::Finding;
 use serde_json::{Value as Json, json};
+
+/// So many statements of a transaction share a request.
+pub const PART_STATEMENTS: usize = 5;
 
 /// A request that may be sent more than once.
 pub struct Repeatable {
@@ -34,12 +38,15 @@ pub fn nodes_of(call: &Call) -> (usize, usize) {
 }
 
 pub fn send(cluster: &mut Cluster, call: &Call) -> Result<Sent, Finding> {
+    let is_default = differences::adds_transaction(call, cluster.level());
     let path = match call.route {
-        Route::Execute => "/db/execute?exact",
-        Route::Request => "/db/request?exact",
+        Route::Execute => "/db/execute?exact&keep_going",
+        Route::Request => "/db/request?exact&keep_going",
+        Route::AtomicExecute if is_default => "/db/execute?exact",
+        Route::AtomicRequest if is_default => "/db/request?exact",
         Route::AtomicExecute => "/db/execute?exact&transaction",
         Route::AtomicRequest => "/db/request?exact&transaction",
-        Route::Queue => "/db/execute?queue&wait",
+        Route::Queue => "/db/execute?queue&wait&keep_going",
         Route::Load => "/db/load",
         Route::Transaction(mode) => return transaction(cluster, call, mode),
         Route::HranaStream | Route::HranaBatch | Route::HranaSequence => {
@@ -94,12 +101,13 @@ fn answers_of(response: &Json) -> Vec<Answer> {
 fn transaction(cluster: &mut Cluster, call: &Call, mode: &str) -> Result<Sent, Finding> {
     let node = nodes_of(call).0;
     let (mut path, mut answers) = ("/db/transactions".to_owned(), Vec::new());
-    for part in call.texts().chunks(5) {
-        let response =
-            cluster.post(node, &format!("{path}?exact&mode={mode}"), &api_statements(part))?;
+    for part in call.texts().chunks(PART_STATEMENTS) {
+        let url = format!("{path}?exact&keep_going&mode={mode}");
+        let response = cluster.post(node, &url, &api_statements(part))?;
         answers.extend(answers_of(&response));
         let Some(id) = response["transaction"].as_str() else {
-            answers.retain(|it| *it != Answer::failed("not run: the transaction has ended"));
+            let not_run = Answer::failed("not run: the transaction has ended");
+            while answers.pop_if(|it| *it == not_run).is_some() {}
             return Ok(Sent { answers, last: None });
         };
         path = format!("/db/transactions/{id}");

@@ -171,7 +171,12 @@ impl Trial<'_> {
                 && differences::postpones_keys(call, expected)
                 && !answers.iter().zip(expected).all(|(found, expected)| found.meets(expected))
         };
-        let expected = differences::expect(&self.reference, call, foreign_keys);
+        if let Some(answer) = differences::misquoted(answers) {
+            let detail = format!("{answer:?}\namong {answers:?}");
+            return Err(Finding::new(Check::Stock, "an error quotes no cause", detail));
+        }
+        let expected =
+            differences::expect(&self.reference, call, foreign_keys, self.cluster.level());
         let Some(expected) = expected.filter(|it| !has_gone_on(it)) else {
             // SQLite goes on with the rowids that the cluster has chosen, or the rows it loaded.
             let backup = self.cluster.send(LEADER, "GET", "/db/backup", &[], b"")?;
