@@ -99,6 +99,10 @@ fn rows_of(rows: &Json, value: fn(&Json) -> Option<Value>) -> Rows {
 
 fn of_literal(json: &Json) -> Option<Value> {
     let Some(literal) = json.as_str() else { return json.as_null().map(|()| Value::Null) };
+    // The literal stands for text that is not UTF-8, which `EXPLAIN ANALYZE` can return.
+    if literal.starts_with("CAST(X'") {
+        return Some(Value::Text(literal.to_owned()));
+    }
     Some(match literal.strip_suffix('\'').and_then(|it| it.split_once('\'')) {
         Some(("", text)) => Value::Text(text.replace("''", "'")),
         Some((_, digits)) => Value::Blob(hex::decode(digits).ok()?),
