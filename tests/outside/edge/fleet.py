@@ -233,7 +233,8 @@ def a_bad_page_at_the_hub_stays_there(world: World) -> None:
     bad = "UPDATE ballast SET data = length(data || '')"
     for statements in (["INSERT INTO notes VALUES (random())", bad, "INSERT INTO notes VALUES (0)"], [bad],
                        [f"INSERT INTO notes VALUES (2); BEGIN; INSERT INTO notes VALUES (0); COMMIT; BEGIN; DELETE FROM notes; {bad}; COMMIT"]):
-        expect(b"damaged" in (answer := source.call("POST", "/db/execute", statements)[1]), f"the write has not failed: {answer!r}")
+        expect(b"damaged" in (answer := source.call("POST", "/db/execute?keep_going", statements)[1]), f"the write has not failed: {answer!r}")
+    expect(b"damaged" in source.call("POST", "/db/execute", ["INSERT INTO notes VALUES (3)", bad])[1], "the atomic write has not failed")
     wait("the hub takes writes", lambda: source.write(*TRANSFER))
     source.terminate()
     source.start()
@@ -260,7 +261,7 @@ def a_device_returns_after_seventy_writes_have_failed_on_a_bad_page(world: World
     flip_a_bit(source, "ballast")
     source.start()
     for n in range(70):
-        status, answer = source.call("POST", "/db/execute", [f"INSERT INTO notes VALUES ({n})", "UPDATE ballast SET data = length(data || '')"])
+        status, answer = source.call("POST", "/db/execute?keep_going", [f"INSERT INTO notes VALUES ({n})", "UPDATE ballast SET data = length(data || '')"])
         expect(status == 200 and b"damaged" in answer, f"the write has not failed in the log: {answer!r}")
     source.terminate()
     source.start()

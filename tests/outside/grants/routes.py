@@ -25,7 +25,7 @@ class Answer:
 
 
 def answer_of(value: Json) -> Answer:
-    """The whole response without what varies, and its first error."""
+    """The whole response without what varies, and its first error that is not the consequence of another."""
     errors = []
 
     def clean(part: Json) -> Json:
@@ -37,6 +37,7 @@ def answer_of(value: Json) -> Answer:
         return {key: clean(item) for key, item in part.items() if key not in VARYING}
 
     text = json.dumps(clean(value))
+    errors.sort(key=lambda error: "not stored, because another statement failed" in error)
     return Answer(text, re.sub("^SQLite error: ", "", errors[0]) if errors else "")
 
 

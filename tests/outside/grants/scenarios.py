@@ -53,7 +53,7 @@ def a_refusal_fails_only_its_statement_or_its_transaction(cluster: Realm) -> Non
     cluster.set_users(user("ann", "twin:insert"))
     for node in NODES:
         ann = cluster.caller("ann", node)
-        for path, kept in (("/db/execute", 2), ("/db/request", 2), ("/db/execute?transaction", 0), ("/db/request?transaction", 0)):
+        for path, kept in (("/db/execute?keep_going", 2), ("/db/request?keep_going", 2), ("/db/execute", 0), ("/db/request?transaction", 0)):
             answer = send(ann, path, ["INSERT INTO twin (v) VALUES ('a')", "DELETE FROM secret", "INSERT INTO twin (v) VALUES ('b')"])
             expect_refusal(answer, "secret:delete", path)
             expect(len(new_rows(cluster, "twin")), kept, f"rows after {path}")

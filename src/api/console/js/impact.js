@@ -10,6 +10,7 @@ import { name, textOf } from "./values.js";
  * @property {string} table
  * @property {string} verb DELETE, UPDATE, DROP, ALTER or LOAD.
  * @property {string} [kind] What is dropped.
+ * @property {boolean} [isEmptied] A DELETE precedes the DROP, which itself changes no other table.
  * @property {string[]} [columns] In lower case.
  * @property {string} [where] Without it, all rows.
  * @property {boolean} [isEnforced] Whether foreign keys are, if not as the cluster says.
@@ -76,8 +77,8 @@ function eventOf(trigger) {
 function follow(steps, keys) {
   /** @type {Edge[]} */
   const edges = [];
-  for (const [parent, { table, columns, effect, isEnforced }] of steps.entries()) {
-    if (!isEnforced || effect === ORPHANED) continue;
+  for (const [parent, { table, verb, columns, effect, isEnforced, isEmptied }] of steps.entries()) {
+    if (!isEnforced || effect === ORPHANED || (verb === "DROP" && !isEmptied)) continue;
     for (const key of keys.filter((key) => lower(key.parent) === lower(table))) {
       if (columns && !key.to.some((column) => columns.includes(lower(column)))) continue;
       const action = columns ? key.onUpdate : key.onDelete;

@@ -134,7 +134,9 @@ export async function showQuery(container, _, parameters) {
       });
     const hasFailed = wasCancelled || (isTransaction && answers.some((one) => one.error));
     const kept = new Set(committed);
-    const isUndone = (at) => hasFailed && !kept.has(at) && isChange(statements[at]);
+    const sets = (one) => verbOf(one) === "PRAGMA" && one.includes("=");
+    const isUndone = (at) =>
+      hasFailed && !kept.has(at) && (isChange(statements[at]) || sets(statements[at]));
     return [
       outcome && remark(outcome),
       ...answers.map((one, at) =>

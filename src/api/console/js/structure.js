@@ -61,11 +61,19 @@ export async function showStructure(container, about) {
   ];
   const drop = async () => {
     const kind = about.kind === "view" ? "view" : "table";
-    const targets = [{ table: about.name, verb: "DROP", kind }];
+    const targets = [{ table: about.name, verb: "DROP", kind, isEmptied: true }];
     if (!(await confirmLoss(`Delete ${about.name} and everything in it?`, "Delete", targets)))
       return;
+    // Only a DELETE runs the actions of foreign keys. It must not fire the table's own triggers.
+    const emptying = [
+      ...about.triggers.map((trigger) => `DROP TRIGGER ${name(trigger.name)}`),
+      `DELETE FROM ${name(about.name)}`,
+    ];
     try {
-      const results = await transaction([`DROP ${kind.toUpperCase()} ${name(about.name)}`]);
+      const results = await transaction([
+        ...(referring.length > 0 ? emptying : []),
+        `DROP ${kind.toUpperCase()} ${name(about.name)}`,
+      ]);
       schemaChanged();
       location.hash = "#/";
       sayWritten(`${about.name} deleted.`, results);
