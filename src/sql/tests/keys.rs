@@ -157,6 +157,7 @@ fn a_load_over_its_own_tables_ends_with_all_its_rows() {
         each("DROP TABLE #;\n") + &each("CREATE TABLE #(@);\nINSERT INTO # VALUES $;\n"),
         each("DELETE FROM \"#\";\nINSERT INTO main.# VALUES $;\n"),
         each("INSERT OR REPLACE INTO # VALUES $;\n"),
+        each("DELETE FROM # WHERE 1 = 1;\nINSERT INTO # VALUES $;\n"),
     ] {
         for choice in [None, Some(true)] {
             for sql in [sql.clone(), format!("BEGIN;\n{sql}COMMIT;\n")] {
@@ -174,6 +175,26 @@ fn a_load_over_its_own_tables_ends_with_all_its_rows() {
     assert_eq!(send(&mut node, Load, &create), "");
     assert_eq!(send(&mut node, Load, "REPLACE INTO u VALUES (2, 1), (1, NULL);"), "");
     assert_eq!(node.integer("SELECT count(*) FROM u"), 2);
+}
+
+#[test]
+fn a_load_cascades_only_where_it_does_not_refill_the_parent() {
+    let schema = "CREATE TABLE x(id INTEGER PRIMARY KEY ON CONFLICT REPLACE);
+        CREATE TABLE y(x REFERENCES x ON DELETE CASCADE); INSERT INTO x VALUES(1), (2);";
+    let renamed = "CREATE TABLE z(x REFERENCES x ON DELETE CASCADE); INSERT INTO z VALUES(1), (2);
+        DROP TABLE y; ALTER TABLE z RENAME TO y; DELETE FROM x; INSERT INTO x VALUES(1), (2);";
+    for (sql, count) in [
+        ("INSERT INTO y VALUES(1), (2); INSERT INTO x VALUES(1);", 2),
+        (renamed, 2),
+        ("INSERT INTO y VALUES(1), (2); DELETE FROM x WHERE id = 1;", 1),
+    ] {
+        let mut node = family(Some(true));
+        assert_eq!(send(&mut node, Load, schema) + &send(&mut node, Load, sql), "", "{sql}");
+        assert_eq!(node.integer("SELECT count(*) FROM y"), count, "{sql}");
+    }
+    let mut node = family(Some(true));
+    let errors = send(&mut node, Load, "DELETE FROM c; VACUUM FULL;");
+    assert!(errors.contains("unknown database") && children(&node) == 2, "{errors}");
 }
 
 const MORE: &str = "PRAGMA foreign_keys = OFF;

@@ -13,9 +13,11 @@ use crate::apply::result::StatementEnd;
 use crate::apply::session::violations;
 use crate::fatal::Fatal;
 use crate::language::definition::qualified_name;
+use crate::language::quote::literal;
 use crate::language::split;
-use crate::language::tokens::{self, Tokens, begins_with};
+use crate::language::tokens::{self, Token, Tokens, begins_with};
 use crate::policy::facts::Control;
+use crate::sqlite::{Connection, SqliteError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// It ends with the outer transaction, so a node that has crashed needs no record of it.
@@ -27,8 +29,29 @@ pub struct WholeLoad {
     filled: BTreeSet<String>,
     /// What `filled` was when the inner transaction began.
     filled_before: BTreeSet<String>,
-    /// The tables that ON DELETE actions can reach from a table, until the schema changes.
-    reached: BTreeMap<String, BTreeSet<String>>,
+    /// What is known of the tables that the load has written, until the schema changes.
+    parents: BTreeMap<String, Parent>,
+    /// The tables into which the last part of the SQL inserts after its first risky DELETE.
+    refilled: Option<BTreeSet<String>>,
+}
+
+struct Parent {
+    /// The tables that its ON DELETE actions can reach.
+    reached: BTreeSet<String>,
+    /// A plain INSERT may delete rows, because a constraint has ON CONFLICT REPLACE.
+    replaces: bool,
+}
+
+impl Parent {
+    fn of(connection: &Connection, table: &str) -> Result<Parent, SqliteError> {
+        let sql = format!(
+            "SELECT 1 FROM main.sqlite_schema WHERE type = 'table' AND name = {} COLLATE NOCASE \
+             AND sql LIKE '%conflict%replace%'",
+            literal(table)
+        );
+        let replaces = connection.query_integer(&sql)?.is_some();
+        Ok(Parent { reached: violations::reached_by_deletes(connection, table)?, replaces })
+    }
 }
 
 impl RequestRun<'_> {
@@ -101,7 +124,7 @@ impl RequestRun<'_> {
                 self.forget_postponement()?;
                 let load = &mut self.client.load;
                 load.filled = std::mem::take(&mut load.filled_before);
-                load.reached.clear();
+                load.parents.clear();
                 if std::mem::take(&mut load.is_adopted) {
                     return self.control(control, sql);
                 }
@@ -135,23 +158,35 @@ impl RequestRun<'_> {
     /// would then undo its own rows, so the keys are postponed before such a statement.
     fn protect_filled(&mut self, rest: &str) -> Result<(), Fatal> {
         if begins_with(rest, &["create", "alter", "drop", "rollback"]) {
-            self.client.load.reached.clear();
+            self.client.load.parents.clear();
+        }
+        let may_postpone = self.may_postpone_keys();
+        let WholeLoad { filled, parents, refilled, .. } = &mut self.client.load;
+        if let Some((old, new)) = renamed_table(rest)
+            && filled.remove(&old)
+        {
+            filled.insert(new);
         }
         let Some(Write { table, inserts, clears }) = Write::of(rest) else { return Ok(()) };
-        let may_postpone = self.may_postpone_keys();
-        let WholeLoad { filled, reached, .. } = &mut self.client.load;
         // One REPLACE can delete its own rows, if the table refers to itself.
         if inserts && !filled.contains(&table) {
             filled.insert(table.clone());
         }
         let mut is_at_risk = false;
-        if clears && may_postpone && !filled.is_empty() {
-            if !reached.contains_key(&table) {
-                let found = violations::reached_by_deletes(&self.db.connection, &table)
+        if may_postpone && !filled.is_empty() {
+            if !parents.contains_key(&table) {
+                let found = Parent::of(&self.db.connection, &table)
                     .map_err(|error| Fatal::sqlite("listing child tables", &error))?;
-                reached.insert(table.clone(), found);
+                parents.insert(table.clone(), found);
             }
-            is_at_risk = !reached[&table].is_disjoint(filled);
+            let Parent { reached, replaces } = &parents[&table];
+            // A DELETE of some rows is meant to cascade, unless it makes room for later inserts.
+            let mut makes_room = || {
+                self.script.has_later
+                    || refilled.get_or_insert_with(|| inserted_tables(rest)).contains(&table)
+            };
+            is_at_risk = !reached.is_disjoint(filled)
+                && (clears || if inserts { *replaces } else { makes_room() });
         }
         if clears && !inserts {
             filled.remove(&table);
@@ -160,10 +195,31 @@ impl RequestRun<'_> {
     }
 }
 
-/// Whether the first statement is a VACUUM of the database itself.
+fn inserted_tables(sql: &str) -> BTreeSet<String> {
+    split::each(sql).filter_map(Write::of).filter(|it| it.inserts).map(|it| it.table).collect()
+}
+
+/// The old and the new name, if the first statement renames a table.
+fn renamed_table(sql: &str) -> Option<(String, String)> {
+    if !begins_with(sql, &["alter"]) {
+        return None;
+    }
+    let mut tokens = Tokens::new(sql);
+    tokens.find(|token| token.is("table"))?;
+    let (_, old) = qualified_name(&mut tokens)?;
+    let renames = tokens.next()?.is("rename") && tokens.next()?.is("to");
+    let (_, new) = qualified_name(&mut tokens).filter(|_| renames)?;
+    Some((old.to_ascii_lowercase(), new.to_ascii_lowercase()))
+}
+
+/// Whether the first statement is a valid VACUUM of the database itself. Another must fail the load
+/// before its commit.
 fn is_vacuum(sql: &str) -> bool {
-    begins_with(sql, &["vacuum"])
-        && split::each(sql).next().is_some_and(|it| !Tokens::new(it).any(|it| it.is("into")))
+    let is_plain = |statement| {
+        let mut rest = Tokens::new(statement).filter(|it| *it != Token::Symbol(';')).skip(1);
+        rest.next().is_none_or(|it| it.name().eq_ignore_ascii_case("main")) && rest.next().is_none()
+    };
+    begins_with(sql, &["vacuum"]) && split::each(sql).next().is_some_and(is_plain)
 }
 
 /// An INSERT, REPLACE or DELETE.
