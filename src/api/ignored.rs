@@ -1,6 +1,6 @@
 //! Refuses a request with a part that its route would ignore: a body where none is read, and a URL
 //! parameter that means nothing there. Otherwise `POST /leader?id=n2` would report success after a
-//! transfer to any node. The routes for statements, loads and imports check their own.
+//! transfer to any node. An import checks its own.
 
 use crate::engine::{Body, Response};
 use crate::explain::Notes;
@@ -8,6 +8,7 @@ use crate::front::ApiCall;
 use crate::params::{self, Flag, Params};
 use crate::reply;
 use crate::router::{self, Route};
+use crate::streams;
 use ferrolite_base::text::quote;
 
 /// Clients add these to any request. They say how it travels or is shown, and not what it does.
@@ -17,6 +18,11 @@ const GENERAL: [&str; 16] = [
     "level", "freshness", "freshness_strict", "strict_freshness", "min_index", "redirect", "retries",
     "wait", "dry_run",
 ];
+
+/// Clients add all kinds of switches to statements. But with these, a client expects a route for
+/// statements to do less or something else than it would.
+const OF_OTHER_ROUTES: [&str; 9] =
+    ["tables", "fmt", "since", "rows", "interval", "vacuum", "compress", "mode", "pragma"];
 
 /// The parameters that have only a few values.
 const CHOICES: [(&str, &[&str]); 3] =
@@ -32,7 +38,7 @@ pub(crate) fn refusal(route: &Route, call: &ApiCall, notes: &mut Notes) -> Optio
     }
     let text = parameter(route, &request.method, &request.query, &call.params)?;
     if call.params.is_strict {
-        return Some(reply::text_error(400, text));
+        return Some(streams::readable(route, reply::text_error(400, text)));
     }
     notes.warning.get_or_insert(text);
     None
@@ -73,12 +79,30 @@ fn own_parameters(route: &Route, method: &str, params: &Params) -> Option<&'stat
     })
 }
 
+/// Whether a route for statements or loads would ignore this parameter.
+fn is_misplaced(route: &Route, method: &str, name: &str) -> bool {
+    let is_foreign = OF_OTHER_ROUTES.contains(&name) || name == "q" && method == "POST";
+    match route.path {
+        "/db/execute" | "/db/query" | "/db/request" => is_foreign,
+        "/" => is_foreign && method == "POST",
+        router::TRANSACTIONS => is_foreign && !["mode", "pragma"].contains(&name),
+        // The content tells whether it is compressed, and whether it is SQL.
+        "/db/load" | "/boot" => {
+            is_foreign && !["fmt", "compress"].contains(&name) || name == "keep_going"
+        }
+        _ => false,
+    }
+}
+
 /// Names the first parameter that would have no effect.
 fn parameter(route: &Route, method: &str, query: &str, params: &Params) -> Option<String> {
     if route.path == router::READYZ {
         let checks = [Flag::NoLeader, Flag::Alarms, Flag::Sync];
         let text = "noleader, alarms and sync are different checks: send a request for each";
         return (checks.iter().filter(|it| params.has(**it)).count() > 1).then(|| text.to_owned());
+    }
+    if let Some((name, _)) = params::pairs(query).find(|it| is_misplaced(route, method, &it.0)) {
+        return Some(format!("{method} {} has no URL parameter {}", route.path, quote(&name)));
     }
     let own = own_parameters(route, method, params);
     // Monitors add parameters of their own, so only the value of `ver` is checked there.

@@ -37,6 +37,7 @@ pub(crate) fn admit_write(
             associative: params.has(Flag::Associative),
             blob_array: params.has(Flag::BlobArray),
             pretty: params.has(Flag::Pretty),
+            has_unique_names: params.has(Flag::Associative) && params.is_strict,
         });
     }
     // At most half of the workers wait, because the others must encode rows to free slots.

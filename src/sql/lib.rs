@@ -118,6 +118,7 @@ pub mod sqlite;
 mod table_info;
 pub mod transfer;
 pub mod undo;
+mod unfit_rows;
 mod writer;
 
 pub use apply::item::Item;

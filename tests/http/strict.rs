@@ -344,9 +344,8 @@ fn the_older_api_of_libsql_is_atomic_too() {
 fn an_unknown_parameter_or_level_is_an_error_with_the_flag_and_a_warning_without() {
     let of_rqlite = "pretty&timings&transaction&associative&blob_array&qualify_columns&level=WEAK&\
         freshness=1s&freshness_strict&linearizable_timeout=1s&timeout=9s&db_timeout=9s&retries=1&\
-        redirect&wait&noleader&raft_index&norwrandom&norwtime&noparse&q=x&fmt=sql&vacuum&compress&\
-        tables=a&nonvoters&ver=2&key=a&sync&trailing_logs=1&bypass&atomic&timing&\
-        strict_freshness&level=";
+        redirect&wait&noleader&raft_index&norwrandom&norwtime&noparse&nonvoters&ver=2&key=a&sync&\
+        trailing_logs=1&bypass&atomic&timing&strict_freshness&level=";
     for is_strict in [true, false] {
         let (node, _dir) = start(&[&format!("{FLAG}={is_strict}")]);
         let body = json!(["SELECT 1"]);
@@ -453,4 +452,61 @@ fn refusals_explain_themselves_and_say_nothing_about_users() {
             assert!(reply.json()["error"].is_string() && reply.header(REASON) > Some(""));
         }
     }
+}
+
+#[test]
+fn a_session_returns_the_rows_of_a_write_that_it_keeps() {
+    let (node, _dir) = start(&["-db-max-result-size=2KB"]);
+    let large = |a| insert(a) + " RETURNING zeroblob(5000)";
+    for (path, body) in [
+        ("/", json!({"statements": [large(1)]})),
+        ("/db/transactions", json!([large(2), "COMMIT"])),
+    ] {
+        assert!(errors(&post(&node, path, &body)).concat().is_empty(), "{path}");
+    }
+    assert_eq!(stored(&node), [0, 1, 2]);
+}
+
+#[test]
+fn independent_statements_claim_nothing_that_their_transaction_has_lost() {
+    let (node, _dir) = start(&[LENIENT]);
+    let ends = "INSERT OR ROLLBACK INTO t(a) VALUES(0)";
+    for (path, body) in [
+        ("/", json!({"statements": ["BEGIN", insert(1), insert(0), "COMMIT"]})),
+        ("/db/transactions", json!([insert(1), ends])),
+    ] {
+        let errors = errors(&post(&node, path, &body));
+        assert!(errors.iter().all(|it| it.contains("UNIQUE")), "{path}: {errors:?}");
+    }
+    post(&node, "/", &json!({"statements": [insert(1), insert(0), insert(2)]}));
+    assert_eq!(stored(&node), [0, 1, 2]);
+}
+
+#[test]
+fn a_route_for_statements_refuses_what_it_would_ignore() {
+    let (node, _dir) = start(&[]);
+    let delete = "DELETE FROM t";
+    for (path, body) in [
+        ("/db/load?tables=child", delete.to_owned()),
+        ("/db/execute?q=SELECT+1", json!([delete]).to_string()),
+        ("/db/request?pragma=foreign_keys:on", json!([delete]).to_string()),
+        ("/", json!({"statements": [delete], "dry_run": true}).to_string()),
+        ("/", json!({"statements": [{"q": delete, "args": [1]}]}).to_string()),
+        ("/", json!({"statements": [delete, "COMMIT"]}).to_string()),
+    ] {
+        assert_eq!(
+            node.client().post(path, &body).expect("an answer").status,
+            400,
+            "{path} {body}"
+        );
+    }
+    assert_eq!(stored(&node), [0]);
+}
+
+#[test]
+fn a_transaction_obeys_the_pragma_for_foreign_keys_at_its_start() {
+    let (node, _dir) = start(&["-fk"]);
+    let body = json!(["PRAGMA foreign_keys = OFF", "INSERT INTO child VALUES(7)", "COMMIT"]);
+    assert_eq!(errors(&post(&node, "/db/transactions", &body)), ["", "", ""]);
+    assert_eq!(node.number("SELECT count(*) FROM child"), 1);
 }

@@ -83,10 +83,7 @@ impl Plan {
         let of_own = own.into_iter().flatten().find_map(|result| result?.err());
         let of_client = results.iter().flatten().find_map(|result| result.as_ref().err());
         let other = match (of_client, of_own) {
-            (Some(cause), _) if cause.code != Code::OUTCOME_UNKNOWN => {
-                SqlError::new(cause.code, strict::not_stored(&cause.message))
-            }
-            (Some(cause), _) => cause.clone(),
+            (Some(cause), _) => consequence(cause),
             (None, Some(cause)) => cause,
             (None, None) => return results,
         };
@@ -97,5 +94,31 @@ impl Plan {
             }
         }
         results
+    }
+}
+
+/// These results are of a transaction that has ended without a commit. If an error has ended it,
+/// no result before that one may claim a write.
+pub(super) fn fail_undone(results: &mut [Option<StepResult>]) {
+    let is_cause = |it: &SqlError| !strict::is_consequence(&it.message);
+    let error =
+        |it: &Option<StepResult>| it.as_ref()?.as_ref().err().filter(|it| is_cause(it)).cloned();
+    let Some((at, cause)) =
+        results.iter().enumerate().rev().find_map(|(at, it)| Some((at, error(it)?)))
+    else {
+        return;
+    };
+    let undone = Some(Err(consequence(&cause)));
+    results[..at]
+        .iter_mut()
+        .filter(|it| matches!(it, Some(Ok(_))))
+        .for_each(|it| it.clone_from(&undone));
+}
+
+/// The error of the statements that share the fate of a failed one.
+fn consequence(cause: &SqlError) -> SqlError {
+    match cause.code {
+        Code::OUTCOME_UNKNOWN => cause.clone(),
+        code => SqlError::new(code, strict::not_stored(&cause.message)),
     }
 }

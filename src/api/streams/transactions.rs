@@ -60,6 +60,9 @@ struct Exchange {
     plan: Option<Plan>,
     /// For each string of the request, whether it has no statement, and so no step.
     empty: Vec<bool>,
+    writes: bool,
+    /// The positions of COMMIT among the other statements.
+    commits: Vec<usize>,
 }
 
 /// Converts an SQL script (`text/plain`) into a JSON list of statements.
@@ -91,6 +94,8 @@ pub(super) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: Repl
         started,
         plan: None,
         empty: Vec::new(),
+        writes: false,
+        commits: Vec::new(),
     };
     let steps = match exchange.steps() {
         Ok(steps) => steps,
@@ -98,7 +103,7 @@ pub(super) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: Repl
     };
     if verb == Verb::Begin {
         let is_overridable = is_overridable(&exchange.asked.query);
-        let session = streams.session(ticket.state).using_transaction_mode(is_overridable);
+        let session = streams.session(exchange.ticket.state).using_transaction_mode(is_overridable);
         return exchange.run(session, None, steps, reply_to);
     }
     if streams.is_elsewhere(ticket.holder, &reply_to) {
@@ -154,7 +159,21 @@ impl Exchange {
         let is_empty = |it: &Statement| it.parameters.is_empty() && !tokens::has_statement(&it.sql);
         self.empty = statements.iter().map(is_empty).collect();
         statements.retain(|it| !is_empty(it));
+        let kinds = Vec::from_iter(statements.iter().map(|it| kind::Kind::of(&it.sql)));
+        self.writes = kinds.iter().any(kind::Kind::writes);
+        let is_commit = |at: &usize| kinds[*at] == kind::Kind::Control(Control::Commit);
+        self.commits = (0..kinds.len()).filter(is_commit).collect();
         let level = self.streams.coordinator.replica.level();
+        if self.verb == Verb::Begin {
+            let state = &mut self.ticket.state;
+            state.is_exact = self.asked.params.has(Flag::Exact) && level.logs_response_limits();
+            // After BEGIN it would do nothing, but the client has sent it first.
+            if let Some((setting @ PragmaSetting::ForeignKeys, value)) =
+                statements.first().and_then(|it| pragma::assignment(&it.sql))
+            {
+                state.pragmas = PragmaSettings::decode(state.pragmas).with(setting, value).encode();
+            }
+        }
         statements::check_strings(&statements, level).map_err(bad_request)?;
         let first = match self.verb {
             Verb::Commit | Verb::Rollback if !statements.is_empty() => {
@@ -168,7 +187,7 @@ impl Exchange {
         };
         let mut steps = Vec::from_iter(first.map(atomic::own).map(Step::new));
         if self.asked.params.is_atomic() {
-            self.plan = Some(append_atomic(&mut steps, statements));
+            self.plan = Some(append_atomic(&mut steps, statements, &kinds));
         } else {
             append_independent(&mut steps, statements);
         }
@@ -261,9 +280,14 @@ impl Exchange {
             }
         }
         let mut results = match &self.plan {
-            Some(plan) => plan.results(results.collect()).into_iter(),
-            None => results,
+            Some(plan) => plan.results(results.collect()),
+            None => results.collect(),
         };
+        let has_committed = |at: &usize| matches!(results.get(*at), Some(Some(Ok(_))));
+        if !is_open && !self.commits.iter().any(has_committed) {
+            atomic::fail_undone(&mut results);
+        }
+        let mut results = results.into_iter();
         let result = |is_empty: &bool| match is_empty {
             true => Some(Ok(StepRows::default())),
             false => results.next().flatten(),
@@ -292,7 +316,12 @@ impl Exchange {
             blob_array: params.has(Flag::BlobArray),
             exact: params.has(Flag::Exact),
             pretty: false,
-            bytes_max: self.streams.result_bytes_max,
+            // An error would say that a write is undone. The session has limited the rows.
+            bytes_max: if has_written || self.writes {
+                usize::MAX
+            } else {
+                self.streams.result_bytes_max
+            },
         });
         if has_written {
             encoder.after_write();
@@ -317,11 +346,10 @@ impl Exchange {
 
 /// The statements end at an error, except for ROLLBACK. Those before the first one that controls
 /// the transaction are undone then.
-fn append_atomic(steps: &mut Vec<Step>, statements: Vec<Statement>) -> Plan {
-    let kinds = statements.iter().map(|it| kind::Kind::of(&it.sql));
-    let kinds = Vec::from_iter(kinds.take_while(|it| !matches!(it, kind::Kind::Control(_))));
-    let has_undo = kinds.iter().rev().skip(1).any(kind::Kind::writes);
-    let inside = if has_undo { 0..kinds.len() } else { 0..0 };
+fn append_atomic(steps: &mut Vec<Step>, statements: Vec<Statement>, kinds: &[kind::Kind]) -> Plan {
+    let count = kinds.iter().take_while(|it| !matches!(it, kind::Kind::Control(_))).count();
+    let has_undo = kinds[..count].iter().rev().skip(1).any(kind::Kind::writes);
+    let inside = if has_undo { 0..count } else { 0..0 };
     Plan::append(steps, statements, inside, &SAVEPOINT, |statement, before| {
         let is_rollback =
             || kind::Kind::of(&statement.sql) == kind::Kind::Control(Control::Rollback);

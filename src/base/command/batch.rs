@@ -132,6 +132,8 @@ pub struct SessionState {
     /// The steps are a script, whose rows are discarded (feature level 4). Set only in log entries
     /// and while such steps run.
     pub ignores_rows: bool,
+    /// Its client takes values as SQL literals, and so also text that is not UTF-8 (level 9).
+    pub is_exact: bool,
 }
 
 impl SessionState {
@@ -156,7 +158,8 @@ impl SessionState {
         bytes[20] = u8::from(self.defers_foreign_keys)
             | (u8::from(self.has_failed_commit) << 1)
             | (u8::from(self.is_native) << 2)
-            | (u8::from(self.ignores_rows) << 3);
+            | (u8::from(self.ignores_rows) << 3)
+            | (u8::from(self.is_exact) << 4);
         bytes
     }
 
@@ -170,6 +173,7 @@ impl SessionState {
             has_failed_commit: bytes[20] & 2 != 0,
             is_native: bytes[20] & 4 != 0,
             ignores_rows: false,
+            is_exact: bytes[20] & 16 != 0,
         }
     }
 }

@@ -1,6 +1,6 @@
-//! How many bytes the rows of a write may take in its response. The limit is logged with the
-//! request, so that every replica rolls back the same writes. It belongs to feature level 9, and so
-//! does the arithmetic: it must not follow later changes of the encoder.
+//! Which rows the JSON response to a write can hold: so many bytes, and only text in UTF-8. The
+//! limit is logged with the request, so that every replica rolls back the same writes. It belongs
+//! to feature level 9, and so does the arithmetic: it must not follow later changes of the encoder.
 
 use super::bytes::Input;
 use super::{DecodeError, ValueRef};
@@ -12,12 +12,19 @@ pub struct ResponseLimit {
     pub associative: bool,
     pub blob_array: bool,
     pub pretty: bool,
+    /// Two columns must not have one name.
+    pub has_unique_names: bool,
 }
 
 /// A line break, and the indentation of a value.
 const INDENT_BYTES: usize = 21;
 
 impl ResponseLimit {
+    /// JSON of any size.
+    pub fn of_any_size() -> ResponseLimit {
+        ResponseLimit { bytes_max: u64::MAX, ..ResponseLimit::default() }
+    }
+
     /// About what a value of the column `name` takes as JSON.
     pub fn bytes_of(&self, name: &str, value: ValueRef<'_>) -> u64 {
         let digits = |number: u64| number.checked_ilog10().unwrap_or(0) as usize + 1;
@@ -49,16 +56,17 @@ impl ResponseLimit {
     /// The limit u64, and one byte for each flag.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.bytes_max.to_le_bytes());
-        out.extend([self.associative, self.blob_array, self.pretty].map(u8::from));
+        let flags = [self.associative, self.blob_array, self.pretty, self.has_unique_names];
+        out.extend(flags.map(u8::from));
     }
 
     pub(super) fn decode(input: &mut Input<'_>) -> Result<ResponseLimit, DecodeError> {
         let bytes_max = input.u64()?;
-        let flags: [u8; 3] = input.array()?;
+        let flags: [u8; 4] = input.array()?;
         if let Some(unknown) = flags.into_iter().find(|flag| *flag > 1) {
             return Err(DecodeError::Tag(unknown));
         }
-        let [associative, blob_array, pretty] = flags.map(|flag| flag == 1);
-        Ok(ResponseLimit { bytes_max, associative, blob_array, pretty })
+        let [associative, blob_array, pretty, has_unique_names] = flags.map(|flag| flag == 1);
+        Ok(ResponseLimit { bytes_max, associative, blob_array, pretty, has_unique_names })
     }
 }

@@ -8,7 +8,7 @@
 //! `rqlite`, whose scripts rely on the order of their lines, it commits in parts around an import.
 
 use super::effects::Effects;
-use super::pragmas::{self, Pragmas};
+use super::pragmas::Pragmas;
 use super::printer::{Showing, Statement, texts};
 use super::results::{self, Failure, SqlError, Value};
 use super::session::{Flavor, Session, has_word, json};
@@ -16,6 +16,7 @@ use super::steps::{self, Action};
 use super::transaction::{self, Transaction};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
+use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::PragmaSetting;
 use ferrolite_sql::session::kind::{Control, Kind};
 use ferrolite_sql::session::nesting::Nesting;
@@ -110,11 +111,10 @@ impl Held {
     /// interactive transaction must be begun with it.
     fn foreign_keys(&self) -> Option<(usize, i64)> {
         let leading = self.statements.iter().take_while(|it| !tokens::has_effect(&it.sql));
-        let values =
-            leading.enumerate().filter_map(|(at, it)| match pragmas::assignment(&it.sql) {
-                Some((PragmaSetting::ForeignKeys, value)) => Some((at, value)),
-                _ => None,
-            });
+        let values = leading.enumerate().filter_map(|(at, it)| match pragma::assignment(&it.sql) {
+            Some((PragmaSetting::ForeignKeys, value)) => Some((at, value)),
+            _ => None,
+        });
         values.last()
     }
 

@@ -1,26 +1,8 @@
 //! The PRAGMAs that hold for later statements. A node forgets them at the end of each request, so
 //! the shell sends them again with every request that they can affect.
 
-use ferrolite_sql::language::pragma::Assignment;
-use ferrolite_sql::language::tokens::Token;
-use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::{FLAGS, PragmaSetting};
 use std::collections::BTreeMap;
-
-/// The setting and its value, if the text is exactly one PRAGMA that sets something that holds.
-pub fn assignment(sql: &str) -> Option<(PragmaSetting, i64)> {
-    use Token::{Quoted, Symbol, Word};
-    let Assignment { name, value, .. } = Assignment::of(sql)?;
-    let setting = PragmaSetting::named(&name)?;
-    let value = match value[..] {
-        [Word(text) | Quoted(text)] | [Word(text), Symbol('.'), Word(_)] => text,
-        [Symbol('-'), Word(_)] => "-",
-        _ => return None,
-    };
-    // SQLite ignores a negative limit.
-    let value = pragma::value(setting, value).min(u16::MAX.into());
-    (value >= 0).then_some((setting, value))
-}
 
 /// Whether the PRAGMA can be set inside a transaction, and then holds after it.
 pub fn outlasts_transaction(setting: PragmaSetting) -> bool {
@@ -62,28 +44,5 @@ impl Pragmas {
     /// The end of the query string that begins a transaction.
     pub fn parameters(&self) -> String {
         self.0.iter().map(|(name, value)| format!("&pragma={name}:{value}")).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn assignments_are_read_in_every_spelling() {
-        for (sql, value) in [
-            ("/* a */ pragma Foreign_Keys=ON;", Some(1)),
-            ("PRAGMA main.\"foreign_keys\"('yes')", Some(1)),
-            ("PRAGMA foreign_keys = +1.0", Some(1)),
-            ("PRAGMA foreign_keys == 1", Some(1)),
-            ("PRAGMA foreign_keys = -1", Some(0)),
-            ("PRAGMA analysis_limit = 400", Some(400)),
-            ("PRAGMA analysis_limit = -1", None),
-            ("PRAGMA foreign_keys", None),
-            ("PRAGMA foreign_keys = 1; DELETE FROM t", None),
-            ("PRAGMA user_version = 1", None),
-        ] {
-            assert_eq!(assignment(sql).map(|(_, value)| value), value, "{sql}");
-        }
     }
 }

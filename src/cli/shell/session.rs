@@ -372,7 +372,7 @@ impl Session {
             self.has_abandoned_script = true;
             bail!(self.explain(&text, Some(&self.prepare(sql, line))));
         }
-        match pragmas::assignment(sql) {
+        match pragma::assignment(sql) {
             Some((setting, value)) if !self.is_in_transaction() => {
                 return self.set_pragma(setting, value, self.prepare(sql, line));
             }

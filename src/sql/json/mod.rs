@@ -13,7 +13,7 @@
 //! - In a column of dates, a text that is not a date is sent unchanged.
 //! - In a column of dates, a number stays a number. A boolean column converts only 0 and 1.
 //! - A BLOB is never shown as text.
-//! - Text that is not UTF-8, and two members of one name, are errors: see `refusal`.
+//! - Text that is not UTF-8, and two members of one name, are errors: see `unfit_rows`.
 
 mod advice;
 mod blob;
@@ -22,19 +22,18 @@ mod columns;
 mod indent;
 mod literal;
 mod number;
-mod refusal;
 mod result;
 mod text;
 mod time;
 mod value;
 
+pub use crate::unfit_rows::{after_write, invalid_text};
 pub use advice::with_limit;
 pub use blob::write_encoded;
 pub use change::{Values, write_change, write_event};
 pub use indent::indent;
 pub use literal::write_literal;
 pub use number::{write_f64, write_i64, write_u64};
-pub use refusal::{after_write, invalid_text};
 pub use result::{DEFAULT_RESULT_BYTES_MAX, EncodeOptions, ResponseTail, ResultEncoder};
 pub use text::{InvalidText, write_string, write_text};
 pub use value::{ObjectWriter, to_json, write_array};

@@ -140,6 +140,21 @@ pub fn value(setting: PragmaSetting, text: &str) -> i64 {
     }
 }
 
+/// The setting and its value, if the text is exactly one PRAGMA that sets something that holds.
+pub fn assignment(sql: &str) -> Option<(PragmaSetting, i64)> {
+    use Token::{Quoted, Symbol, Word};
+    let Assignment { name, value, .. } = Assignment::of(sql)?;
+    let setting = PragmaSetting::named(&name)?;
+    let value = match value[..] {
+        [Word(text) | Quoted(text)] | [Word(text), Symbol('.'), Word(_)] => text,
+        [Symbol('-'), Word(_)] => "-",
+        _ => return None,
+    };
+    // SQLite ignores a negative limit.
+    let value = self::value(setting, value).min(u16::MAX.into());
+    (value >= 0).then_some((setting, value))
+}
+
 /// Whether this is the fixed value of a PRAGMA of the kind [`Rule::Fixed`].
 pub fn is_usual(name: &str, value: &str) -> bool {
     let name = name.to_ascii_lowercase();
@@ -289,6 +304,24 @@ mod tests {
         ];
         for sql in fine {
             assert!(!is_disallowed_pragma(sql), "{sql}");
+        }
+    }
+
+    #[test]
+    fn assignments_are_read_in_every_spelling() {
+        for (sql, value) in [
+            ("/* a */ pragma Foreign_Keys=ON;", Some(1)),
+            ("PRAGMA main.\"foreign_keys\"('yes')", Some(1)),
+            ("PRAGMA foreign_keys = +1.0", Some(1)),
+            ("PRAGMA foreign_keys == 1", Some(1)),
+            ("PRAGMA foreign_keys = -1", Some(0)),
+            ("PRAGMA analysis_limit = 400", Some(400)),
+            ("PRAGMA analysis_limit = -1", None),
+            ("PRAGMA foreign_keys", None),
+            ("PRAGMA foreign_keys = 1; DELETE FROM t", None),
+            ("PRAGMA user_version = 1", None),
+        ] {
+            assert_eq!(assignment(sql).map(|(_, value)| value), value, "{sql}");
         }
     }
 }

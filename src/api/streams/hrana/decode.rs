@@ -121,6 +121,9 @@ pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
             ("statements", Some(shape @ Shape::Statements)) => {
                 requests = run(shape, reader.plain_statements()?);
             }
+            (_, Some(Shape::Statements)) => {
+                return Err(unknown_member(key, "the body has only statements"));
+            }
             _ => reader.scanner.skip()?,
         }
         Ok(())
@@ -491,6 +494,11 @@ pub(super) fn needed<T>(value: Option<T>, name: &str) -> Read<T> {
 
 fn unknown(what: &str, kind: &str) -> Unreadable {
     fault(format!("unknown type of {what}: {kind:.40}"))
+}
+
+/// For `POST /`. Hrana itself asks for unknown members to be ignored.
+pub(super) fn unknown_member(name: &str, rule: &str) -> Unreadable {
+    fault(format!("unknown member \"{name:.64}\", so nothing has run: {rule}"))
 }
 
 pub(super) fn fault(text: impl Into<Cow<'static, str>>) -> Unreadable {

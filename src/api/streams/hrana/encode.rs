@@ -152,9 +152,8 @@ impl Encoder<'_> {
             }
         };
         self.has_written = has_written;
-        // An error in a step would tell the client that the COMMIT after it was skipped. The
-        // session has limited the rows.
-        if has_written && steps.len() > 1 {
+        // An error would tell the client that nothing is stored. The session has limited the rows.
+        if has_written {
             self.bytes_max = usize::MAX;
         }
         match shape {

@@ -1,14 +1,13 @@
 //! The JSON of `POST /`, the API that libSQL's server had before its protocol Hrana. DBeaver's JDBC
 //! driver uses it. `decode` and `encode` call these methods, named *plain* because values have no
-//! type tags. In the response to a lenient request, `null` is a statement that was skipped after
-//! an error.
+//! type tags.
 //!
 //! ```text
 //! {"statements": ["SQL", {"q": "SQL", "params": [1, "a"]}, {"q": "SQL", "params": {"a": 1}}]}
-//! [{"results": {"columns": ["a"], "rows": [[1]]}}, {"error": "text"}, null]
+//! [{"results": {"columns": ["a"], "rows": [[1]]}}, {"error": "text"}]
 //! ```
 
-use super::decode::{Batch, Read, Reader, blob, fault, needed};
+use super::decode::{Batch, Read, Reader, blob, fault, needed, unknown_member};
 use super::encode::{Encoder, HranaError, write_base64, write_real};
 use crate::streams::atomic::{Brackets, Plan};
 use ferrolite_base::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
@@ -22,10 +21,14 @@ const TRANSACTION: Brackets =
     Brackets { open: "BEGIN IMMEDIATE", close: "COMMIT", undo: &["ROLLBACK"] };
 
 /// Makes the steps one transaction, in which the client's own become savepoints. It begins at the
-/// first write, because PRAGMAs such as `foreign_keys` work only before it.
-pub(super) fn make_atomic(steps: &mut Vec<Step>) -> Result<Plan, HranaError> {
+/// first write, because PRAGMAs such as `foreign_keys` work only before it. `None`: the steps stay
+/// independent, which they never do beside a transaction of the client.
+pub(super) fn plan(steps: &mut Vec<Step>, is_atomic: bool) -> Result<Option<Plan>, HranaError> {
+    let kinds = Vec::from_iter(steps.iter().map(|it| Kind::of(&it.statement.sql)));
+    if !is_atomic && !kinds.iter().any(|it| matches!(it, Kind::Control(_))) {
+        return Ok(None);
+    }
     let mut statements = Vec::from_iter(steps.drain(..).map(|step| step.statement));
-    let kinds = Vec::from_iter(statements.iter().map(|it| Kind::of(&it.sql)));
     let first = kinds.iter().position(|it| matches!(it, Kind::Write | Kind::Control(_)));
     let last_write = kinds.iter().rposition(|it| *it == Kind::Write);
     let inside = first.filter(|_| last_write.is_some()).map_or(0..0, |first| first..kinds.len());
@@ -34,6 +37,10 @@ pub(super) fn make_atomic(steps: &mut Vec<Step>) -> Result<Plan, HranaError> {
         let sql = &mut statements[at].sql;
         let verb = match kinds[at] {
             Kind::Control(Control::Begin(_)) => "SAVEPOINT",
+            Kind::Control(Control::Commit | Control::Rollback) if !has_begun => {
+                let text = "COMMIT and ROLLBACK need a BEGIN before them: nothing has run";
+                return Err(HranaError::protocol(text));
+            }
             Kind::Control(Control::Commit) => "RELEASE",
             Kind::Control(Control::Rollback) => "ROLLBACK TO",
             _ if !has_begun && Some(at) < last_write && sets_foreign_keys(sql) => {
@@ -46,7 +53,8 @@ pub(super) fn make_atomic(steps: &mut Vec<Step>) -> Result<Plan, HranaError> {
         has_begun = verb == "SAVEPOINT";
         *sql = format!("{verb} ferrolite_client");
     }
-    Ok(Plan::append(steps, statements, inside, &TRANSACTION, |_, before| before.map(Condition::Ok)))
+    let condition = |_: &Statement, before: Option<u32>| before.map(Condition::Ok);
+    Ok(Some(Plan::append(steps, statements, inside, &TRANSACTION, condition)))
 }
 
 fn sets_foreign_keys(sql: &str) -> bool {
@@ -56,17 +64,12 @@ fn sets_foreign_keys(sql: &str) -> bool {
 }
 
 impl Reader<'_> {
-    /// Reads the statements as a batch, in which each runs only if the one before has succeeded.
     pub fn plain_statements(&mut self) -> Read<Batch> {
         let statements = self.list("statements", Reader::plain_statement)?;
         if leaves_transaction_open(statements.iter().map(|statement| &*statement.sql)) {
             return Err(fault("a transaction must begin and end in one request: nothing has run"));
         }
-        let step = |(statement, number): (Statement, u32)| Step {
-            condition: number.checked_sub(1).map(Condition::Ok),
-            statement,
-        };
-        Ok(Batch { steps: statements.into_iter().zip(0..).map(step).collect(), ..Batch::default() })
+        Ok(Batch { steps: statements.into_iter().map(Step::new).collect(), ..Batch::default() })
     }
 
     fn plain_statement(&mut self) -> Read<Statement> {
@@ -78,7 +81,7 @@ impl Reader<'_> {
                 match key {
                     "q" => sql = Some(reader.string("q")?),
                     "params" => parameters = reader.plain_parameters()?,
-                    _ => reader.scanner.skip()?,
+                    _ => return Err(unknown_member(key, "a statement has only q and params")),
                 }
                 Ok(())
             })?;

@@ -3,7 +3,6 @@
 //! the statements of the file join the script's transaction instead.
 
 use crate::cli::shell::held::{Held, Need};
-use crate::cli::shell::pragmas;
 use crate::cli::shell::refusals::destroys;
 use crate::cli::shell::script::{Input, Script};
 use crate::cli::shell::session::Session;
@@ -12,6 +11,7 @@ use anyhow::{Result, ensure};
 use ferrolite_base::text::script::decode;
 use ferrolite_sql::language::tokens::{Token, Tokens, mentions};
 use ferrolite_sql::load::unpacked_stream;
+use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::PragmaSetting;
 use ferrolite_sql::session::kind::{Control, Kind};
 use std::collections::BTreeSet;
@@ -112,7 +112,7 @@ fn as_statements(
     let mut parents = Vec::new();
     for input in all {
         let Input::Sql(sql, _) = &input else { return Ok(None) };
-        match (Kind::of(sql), pragmas::assignment(sql)) {
+        match (Kind::of(sql), pragma::assignment(sql)) {
             (Kind::Control(Control::Begin(_)), _) if !is_open => is_open = true,
             (Kind::Control(Control::Commit), _) if is_open => is_open = false,
             (_, Some((PragmaSetting::ForeignKeys, on))) => _ = foreign_keys.get_or_insert(on != 0),

@@ -38,7 +38,7 @@ use crate::apply::statement::{
 use crate::fatal::Fatal;
 use crate::language::bind::Checks;
 use ferrolite_base::command::{
-    Code, Description, SessionState, SqlError, Statement, StepResult, StepRows,
+    Code, Description, ResponseLimit, SessionState, SqlError, Statement, StepResult, StepRows,
 };
 
 use crate::language::tokens::{self, Leading};
@@ -92,7 +92,7 @@ impl SessionRun {
             qualifies_columns: false,
             allows_temporary: true,
             steps_max,
-            response_limit: None,
+            response_limit: (!state.is_exact).then(ResponseLimit::of_any_size),
         };
         SessionRun {
             state,

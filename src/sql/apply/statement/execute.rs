@@ -13,11 +13,12 @@ use crate::apply::limits::step_budget::{
 use crate::apply::observers::schema::StatementInfo;
 use crate::apply::result::Rows;
 use crate::apply::rowids::sequences::{self, MarkedTables};
+use crate::apply::rules::Rules;
 use crate::builtins::vector_index;
 use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
 use crate::language::tokens::Leading;
-use crate::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::limits::{ENTRY_RESULT_BYTES_MAX, response_too_large};
 use crate::monitor::applying::long_steps;
 use crate::own_table::catalogue;
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
@@ -26,7 +27,9 @@ use crate::policy::functions::NO_ROWID;
 use crate::session::{self, spool};
 use crate::sqlite::memory::Budget;
 use crate::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
+use crate::unfit_rows;
 use ferrolite_base::command::{Column, Ending, VALUE_BYTES, ValueRef};
+use std::collections::BTreeSet;
 
 /// The estimated cost in steps of reloading the schema, which SQLite does not count.
 pub(super) fn schema_steps() -> u64 {
@@ -53,8 +56,8 @@ pub(in crate::apply) enum Stepped {
     /// The statement ran to its end. `None`: it returns no result set.
     Rows(Option<Rows>),
     TooLarge,
-    /// Its rows exceed the request's `ResponseLimit`, which has this many bytes.
-    OverLimit(u64),
+    /// The `ResponseLimit` does not allow its rows. This is the error.
+    OverLimit(String),
 }
 
 impl Core<'_> {
@@ -171,7 +174,7 @@ impl Core<'_> {
             };
             let _guard = AuthorityGuard::running(authority, hides_rootpage, meta.facts);
             let _budget = (meta.leading != Leading::Vacuum).then(Budget::begin);
-            let step = || step_through(statement, scope, meta, db.rules.hides_checks);
+            let step = || step_through(statement, scope, meta, &db.rules);
             db.observers.sequences.choosing_rowids(connection, step)
         };
         let aftermath = stepped.is_err().then(|| statement.aftermath());
@@ -268,11 +271,11 @@ fn step_through(
     statement: &mut PreparedStatement,
     scope: &mut Scope,
     meta: &StatementInfo,
-    hides_checks: bool,
+    rules: &Rules,
 ) -> Result<Stepped, SqliteError> {
     let mut collected = None;
     let mut has_spooled = false;
-    let limit = scope.policy.response_limit;
+    let limit = scope.policy.response_limit.filter(|_| rules.limits_responses);
     let mut response_bytes = scope.used.response_bytes;
     // A cursor's rows may exceed the limit. They go to its spool, and the result is their hash.
     let may_spool = || meta.readonly && spool::is_open();
@@ -290,12 +293,19 @@ fn step_through(
             if let ValueRef::Text(bytes) | ValueRef::Blob(bytes) = value {
                 scope.used.result_bytes += bytes.len();
             }
-            if let Some(limit) = &limit {
+            if let (Some(_), ValueRef::Text(text)) = (&limit, value)
+                && str::from_utf8(text).is_err()
+            {
+                return Ok(Stepped::OverLimit(unfit_rows::invalid_text(
+                    statement.column_name(index),
+                )));
+            }
+            if let Some(limit) = limit.filter(|it| it.bytes_max < u64::MAX) {
                 let name = if limit.associative { statement.column_name(index) } else { "" };
                 let brackets = if index == 0 { limit.row_bytes() } else { 0 };
                 response_bytes += brackets + limit.bytes_of(name, value);
                 if response_bytes > limit.bytes_max {
-                    return Ok(Stepped::OverLimit(limit.bytes_max));
+                    return Ok(Stepped::OverLimit(response_too_large(limit.bytes_max)));
                 }
             }
             if scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX && !may_spool() {
@@ -314,16 +324,22 @@ fn step_through(
         collected = spool::hash().map(|hash| vec![vec![hash; statement.column_count()]]);
     }
     // ALTER TABLE has the columns of the queries with which SQLite checks it.
-    let is_check = || hides_checks && meta.leading == Leading::Alter;
+    let is_check = || rules.hides_checks && meta.leading == Leading::Alter;
     let has_shape = statement.column_count() > 0 && !is_check() || scope.policy.is_read(meta);
     if !scope.policy.returns_rows(meta) || !has_shape {
         return Ok(Stepped::Rows(None));
     }
     let qualify = scope.policy.qualifies_columns && meta.readonly;
-    let columns = match scope.policy.is_session() {
+    let columns: Vec<_> = match scope.policy.is_session() {
         true => session::statement::columns(statement),
         false => (0..statement.column_count()).map(|at| column(statement, at, qualify)).collect(),
     };
+    if limit.is_some_and(|it| it.has_unique_names) {
+        let mut names = BTreeSet::new();
+        if let Some(repeated) = columns.iter().find(|it| !names.insert(&it.name)) {
+            return Ok(Stepped::OverLimit(unfit_rows::repeated_name(&repeated.name)));
+        }
+    }
     Ok(Stepped::Rows(Some(Rows { columns, rows: collected.unwrap_or_default() })))
 }
 

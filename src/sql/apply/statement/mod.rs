@@ -52,7 +52,7 @@ use crate::extensions;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::integrity::digest;
 use crate::language::tokens::Leading;
-use crate::limits::{ENTRY_RESULT_BYTES_MAX, response_too_large};
+use crate::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::policy::{authorizer, change_counts, random};
 use crate::sqlite::{Aftermath, Cached, SqliteError, code};
 use execute::{Executed, Stepped, schema_steps};
@@ -279,9 +279,7 @@ impl Core<'_> {
             Ok(Stepped::TooLarge) => {
                 RunOutcome::Failed(TEXT_TOO_LARGE.to_owned(), if_written(Undo::Statement))
             }
-            Ok(Stepped::OverLimit(bytes)) => {
-                RunOutcome::Failed(response_too_large(bytes), if_written(Undo::Statement))
-            }
+            Ok(Stepped::OverLimit(text)) => RunOutcome::Failed(text, if_written(Undo::Statement)),
             Err(error) => {
                 let is_half_done = (has_effects || is_violated) && !would_commit;
                 // SQLite does not take back the text of a schema that it cannot read.

@@ -11,7 +11,8 @@ use super::indent::Indenter;
 use super::literal::write_literal;
 use super::text::InvalidText;
 use super::value::{write_array, write_items};
-use super::{advice, blob, number, refusal, text, time};
+use super::{advice, blob, number, text, time};
+use crate::unfit_rows;
 use ferrolite_base::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
 use ferrolite_base::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
 
@@ -309,7 +310,7 @@ impl ResultEncoder {
 
     #[cold]
     fn refuse_text(&mut self, at: usize) -> SinkFull {
-        self.refusal = Some(refusal::invalid_text(&self.columns.plain_name(at)));
+        self.refusal = Some(unfit_rows::invalid_text(&self.columns.plain_name(at)));
         SinkFull
     }
 
@@ -319,7 +320,7 @@ impl ResultEncoder {
             true => admission::TEXT_RESULTS_BUSY.to_owned(),
             false => crate::limits::result_too_large(self.options.bytes_max),
         });
-        if self.has_written { refusal::after_write(&error) } else { error }
+        if self.has_written { unfit_rows::after_write(&error) } else { error }
     }
 
     /// Escapes can make a value six times as long. So its length is found piece by piece, before
@@ -391,7 +392,7 @@ impl ResultSink for ResultEncoder {
         self.begin_statement();
         let hidden = self.columns.set(columns, self.options.associative);
         let hidden = hidden.filter(|_| self.options.is_strict);
-        self.refusal = hidden.map(|at| refusal::repeated_name(&columns[at].name));
+        self.refusal = hidden.map(|at| unfit_rows::repeated_name(&columns[at].name));
         self.stage = if hidden.is_some() { Stage::Refused } else { Stage::Columns };
     }
 

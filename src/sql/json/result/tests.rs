@@ -294,9 +294,9 @@ fn rows_that_json_cannot_hold_become_an_error_that_says_whether_the_request_has_
             e.push(&result(&once, &[&[&large]]));
         });
         let response: serde_json::Value = serde_json::from_str(&text).expect("valid JSON");
-        let (repeated, invalid) = (refusal::repeated_name("a"), refusal::invalid_text("b<"));
+        let (repeated, invalid) = (unfit_rows::repeated_name("a"), unfit_rows::invalid_text("b<"));
         for (at, error) in [&repeated, &repeated, &invalid, &invalid].into_iter().enumerate() {
-            let error = if has_written { refusal::after_write(error) } else { error.clone() };
+            let error = if has_written { unfit_rows::after_write(error) } else { error.clone() };
             assert_eq!(response["results"][at], serde_json::json!({"rows": [], "error": error}));
         }
         let valid = response["results"][4]["rows"][0]["b<"].as_str().expect("a text");

@@ -11,7 +11,7 @@ mod recovery;
 
 use super::decode::{self, Request, Sql, SqlRequest};
 use super::encode::{Encoder, JSON, write_optional};
-use super::statements::make_atomic;
+use super::statements::plan;
 use super::{HranaError, Shape, SqlStore, Task, first_state};
 use crate::engine::Response;
 use crate::streams::atomic::Plan;
@@ -134,11 +134,9 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
             }
         };
     let plan = match &mut requests[..] {
-        [Request::SqlRequest(SqlRequest::Run(Shape::Statements, batch))]
-            if asked.params.is_atomic() =>
-        {
-            match make_atomic(&mut batch.steps) {
-                Ok(plan) => Some(plan),
+        [Request::SqlRequest(SqlRequest::Run(Shape::Statements, batch))] => {
+            match plan(&mut batch.steps, asked.params.is_atomic()) {
+                Ok(plan) => plan,
                 Err(fault) => return reply_to.send(fault.response(400)),
             }
         }

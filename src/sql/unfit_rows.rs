@@ -11,7 +11,7 @@ pub fn invalid_text(column: &str) -> String {
     )
 }
 
-pub(super) fn repeated_name(column: &str) -> String {
+pub(crate) fn repeated_name(column: &str) -> String {
     format!(
         "two columns are named {}, and an object can hold only one of them: rename one with AS, \
          or leave out associative",
@@ -19,8 +19,8 @@ pub(super) fn repeated_name(column: &str) -> String {
     )
 }
 
-/// An error about rows, in the response to a request that has written. Rows are encoded after the
-/// commit, so the client must not take it for a failed write.
+/// An error about rows that no logged `ResponseLimit` has refused before the commit, as below
+/// feature level 9. The client must not take it for a failed write.
 pub fn after_write(error: &str) -> String {
     format!("{error}. The statement has run, and whatever its request has committed is stored")
 }
