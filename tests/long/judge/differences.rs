@@ -519,8 +519,8 @@ impl<'a> Request<'a> {
         match (answer, unit) {
             // (2)
             (Answer::Done(done @ Done { rows: None, .. }), [sql]) => {
-                if *done.changes.get_or_insert(0) == 0 || !starts_with_any(sql, &["INSERT", "WITH"])
-                {
+                let changes = *done.changes.get_or_insert(0);
+                if changes == 0 || !starts_with_any(sql, &["INSERT", "WITH"]) {
                     done.rowid = Some(0);
                 }
             }
