@@ -20,7 +20,8 @@
 //!    The rest fails in a session too, unless its SQL asked for the rollback. A ROLLBACK may follow
 //!    the failed COMMIT of such a transaction. `SQLITE_BUSY`, as from `optimize()` in a write, ends
 //!    a transaction too, and in a request from level 9 on any error does. In `/db/transactions`, no
-//!    COMMIT runs after an error in the same request.
+//!    COMMIT runs after an error in the same request. If that request ends the transaction, the
+//!    results before its last error say so. A first `PRAGMA foreign_keys` precedes the BEGIN.
 //! 6. **An atomic request** takes BEGIN as a savepoint, and stops at an error unless it only reads.
 //!    Without `?transaction`, each other statement then has an error that quotes the cause, and
 //!    `PRAGMA foreign_keys` checks the keys and has an effect outside of the client's transactions.
@@ -827,15 +828,24 @@ impl Session<'_> {
 
     fn transaction(&mut self, all: &[&str]) -> Vec<Answer> {
         let mut answers = Vec::new();
+        // (5)
+        if let Some(value) = all.first().and_then(|it| it.strip_prefix("PRAGMA foreign_keys = ")) {
+            self.client.stock.set_foreign_keys(value == "ON");
+        }
         self.statement("BEGIN", true);
         for (at, sql) in all.iter().enumerate() {
             // (5)
-            let has_failed = answers[at - at % PART_STATEMENTS..].iter().any(Answer::is_failure);
+            let from = at - at % PART_STATEMENTS;
+            let has_failed = answers[from..].iter().any(Answer::is_failure);
             answers.push(match *sql {
                 "COMMIT" | "END" if has_failed => Answer::failed("not run"),
                 _ => self.statement(sql, true),
             });
             if !self.client.stock.in_transaction() && !self.is_aborted {
+                let part = &mut answers[from..];
+                let cause = part.iter().rposition(Answer::is_failure).unwrap_or(0);
+                let undone = part[..cause].iter_mut().filter(|it| !it.is_failure());
+                undone.for_each(|answer| *answer = Answer::failed(NOT_STORED));
                 return answers;
             }
         }
