@@ -19,7 +19,7 @@ const LINEARIZABLE_TIMEOUT_OF_ZERO: Duration = Duration::from_secs(1);
 /// The values that turn a switch off.
 const OFF: [&str; 6] = ["false", "f", "no", "n", "off", "0"];
 
-/// Switches. They need no value, and any but those of [`OFF`] turns them on.
+/// Switches. They need no value, and any but those of `OFF` turns them on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Flag {

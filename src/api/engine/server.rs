@@ -86,7 +86,7 @@ impl Engine {
     }
 
     /// Closes the port, and ends feeds and unused WebSockets. The other connections are still
-    /// served, and so is the work of the [`Executor`].
+    /// served, and so is the work of the `Executor`.
     pub fn close_port(&self, handshake_wait_ms: u64) {
         self.shared.drain.handshake_wait_ms.store(handshake_wait_ms, Ordering::Release);
         self.shared.drain.refuse_clients();

@@ -162,7 +162,6 @@ impl Restore {
     }
 
     /// Takes the place of [`Restore::run`] for a new store that is the only member of its cluster.
-    /// Not for a restore of [`Restore::read`].
     pub fn run_alone(&self, dir: &Path, store: &mut Store, cancel: &Cancel) -> Result<(), String> {
         empty_start::record(dir, true).context(dir.display())?;
         let opened = self.settings.location.open_directory(cancel);
