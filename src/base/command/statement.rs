@@ -22,7 +22,8 @@ impl Parameter {
     /// The bytes of a string such as `x'48'`, which rqlite takes for a BLOB.
     pub fn as_blob_literal(&self) -> Option<Vec<u8>> {
         match &self.value {
-            Value::Text(text) if memchr::memchr(b'\'', text).is_some() => {
+            // Only white space may precede the x.
+            Value::Text(text) if matches!(text.first(), Some(b'x' | b'X' | ..=b' ' | 0x80..)) => {
                 crate::text::blob_literal(str::from_utf8(text).ok()?)
             }
             _ => None,

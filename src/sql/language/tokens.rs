@@ -165,7 +165,7 @@ pub fn statement_tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
 pub fn begins_with(sql: &str, keywords: &[&str]) -> bool {
     // Most texts begin with their first word, and need no lexer.
     let Some(letter) = sql.bytes().next().filter(u8::is_ascii_alphabetic) else {
-        return is_first_token(sql, keywords);
+        return !sql.is_empty() && is_first_token(sql, keywords);
     };
     const CASE_BIT: u8 = b'a' ^ b'A';
     keywords.iter().any(|keyword| {

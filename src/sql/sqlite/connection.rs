@@ -166,9 +166,11 @@ impl Connection {
         self.prepare_nul_terminated(&text, false)
     }
 
-    /// Prepares one statement of our own.
+    /// Prepares one statement of our own. Many are kept, and as short-lived ones they would use up
+    /// the lookaside memory that makes clients' statements fast.
     pub(crate) fn prepare_internal(&self, sql: &str) -> Result<PreparedStatement, SqliteError> {
-        Ok(self.prepare(sql)?.0.expect("SQL of our own is not empty"))
+        let text = CString::new(sql).map_err(|_| nul_in_sql())?;
+        Ok(self.prepare_nul_terminated(&text, true)?.0.expect("SQL of our own is not empty"))
     }
 
     /// Like [`Connection::prepare`], but without a copy of the text. `long_lived` tells SQLite that

@@ -277,7 +277,7 @@ impl RequestRun<'_> {
             _ if facts.temporary && !self.db.observers.schema.has_temporary && self.is_last() => {
                 StatementEnd::failed(TEXT_UNUSED)
             }
-            _ if self.skips_vacuum(compiled.statement.sql()) => StatementEnd::Done(None),
+            _ if self.skips_vacuum(&compiled.statement) => StatementEnd::Done(None),
             (None, None) => return self.run_in_core(compiled),
         };
         let StatementEnd::Done(_) = ran else { return Ok(ran) };

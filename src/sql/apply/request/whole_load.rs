@@ -17,7 +17,7 @@ use crate::language::quote::literal;
 use crate::language::split;
 use crate::language::tokens::{self, Token, Tokens, begins_with};
 use crate::policy::facts::Control;
-use crate::sqlite::{Connection, SqliteError};
+use crate::sqlite::{Connection, PreparedStatement, SqliteError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// It ends with the outer transaction, so a node that has crashed needs no record of it.
@@ -85,8 +85,11 @@ impl RequestRun<'_> {
         })
     }
 
-    pub fn skips_vacuum(&self, sql: &str) -> bool {
-        self.is_whole_load() && self.has_begun() && !self.has_inner_transaction() && is_vacuum(sql)
+    pub fn skips_vacuum(&self, statement: &PreparedStatement) -> bool {
+        self.is_whole_load()
+            && self.has_begun()
+            && !self.has_inner_transaction()
+            && is_vacuum(statement.sql())
     }
 
     /// Runs a BEGIN, COMMIT, ROLLBACK or savepoint statement of the load.
