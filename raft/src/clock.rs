@@ -80,6 +80,13 @@ impl Clock {
         self.election_due_ms = self.election_due_ms.min(soon_ms);
     }
 
+    /// Votes are withheld until `until_ms`. The next attempt leaves them time to arrive.
+    pub(crate) fn put_off_election(&mut self, until_ms: u64, timing: &Timing) {
+        let spread = self.random.next_u64() % timing.heartbeat_interval_ms;
+        self.election_due_ms =
+            self.election_due_ms.max(until_ms + timing.heartbeat_interval_ms + spread);
+    }
+
     /// The leader of the current term was heard.
     pub(crate) fn heard_leader(&mut self, timing: &Timing) {
         self.leader_heard_ms = self.now_ms;

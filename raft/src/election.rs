@@ -110,6 +110,7 @@ impl Replica {
         self.set_hard_state(term, Some(me));
         self.role = Role::Candidate(Votes::default());
         self.overdue_votes = None;
+        self.allow_for_promise();
         if mutant!("own_vote_before_sync") {
             self.on_hard_state_durable();
         }
@@ -135,7 +136,7 @@ impl Replica {
         }
     }
 
-    fn count_votes(&mut self) {
+    pub(crate) fn count_votes(&mut self) {
         let Some(membership) = self.memberships.current() else { return };
         let (tally, standing) = match &self.role {
             Role::PreCandidate(poll) => (poll.tally(membership), false),
@@ -152,6 +153,8 @@ impl Replica {
             (Tally::Won, true)
                 if !self.wal_progress.hard_state_is_durable()
                     && !mutant!("own_vote_before_sync") => {}
+            // The last leader may still rely on this node (see `lease`).
+            (Tally::Won, true) if self.promised_until_ms().is_some() => {}
             (Tally::Won, true) => self.become_leader(),
         }
     }
@@ -209,7 +212,7 @@ impl Replica {
     /// If `peer` was the leader, this node no longer protects it and starts a pre-vote soon, not
     /// only after a full election timeout. A wrong report does no harm: the leader's next heartbeat
     /// restores everything, and a pre-vote finds no majority among nodes that still hear their
-    /// leader.
+    /// leader. A promise to the leader (see `lease`) holds nevertheless.
     pub fn lost_contact(&mut self, peer: &NodeId) {
         self.interrupt_pause(peer);
         let Role::Follower(following) = &self.role else { return };
@@ -360,8 +363,11 @@ impl Replica {
         } else if matches!(self.role, Role::Candidate(_)) {
             self.clock.retry_split_vote(&self.config.timing);
         }
-        // `send` holds this back until the vote is on disk.
-        self.send(sender, Message::VoteReply { term: self.hard.term, granted });
+        // `send` holds either back until the term and the vote are on disk.
+        match granted {
+            true => self.send_vote(sender),
+            false => self.send(sender, Message::VoteReply { term: self.hard.term, granted }),
+        }
     }
 
     pub(crate) fn on_vote_reply(

@@ -195,6 +195,7 @@ impl Replica {
         commit: Index,
     ) -> Result<(), StepError> {
         self.hear_leader(sender)?;
+        let round = self.promise(round);
         // This log may differ after the last entry that it has acknowledged.
         let commit = if mutant!("commit_of_unverified_entries") {
             commit

@@ -2,8 +2,9 @@
 //!
 //! Reading order: [`types`] (terms, indexes, entries), [`message`] and [`effects`] (what goes in
 //! and out), [`replica`] (the state machine and its invariants). Then by topic: `election`,
-//! `follower`, `replication`, `reads`, `transfer`, `change`, `snapshot`, `contacts`, `bandwidth`.
-//! These use `role`, `progress`, `log`, `wal_progress`, `apply_progress`, `quorum` and `clock`.
+//! `follower`, `replication`, `reads`, `lease`, `transfer`, `change`, `snapshot`, `contacts`,
+//! `bandwidth`. These use `role`, `progress`, `log`, `wal_progress`, `apply_progress`, `quorum` and
+//! `clock`.
 //!
 //! Beside the replica: [`wire`] (the bytes of messages) and [`wal`] (the log on disk), which does
 //! all its IO through [`disk`]. `sim` runs everything in a simulated cluster.
@@ -27,6 +28,7 @@ pub mod disk;
 pub mod effects;
 mod election;
 mod follower;
+mod lease;
 mod log;
 pub mod membership;
 pub mod message;
@@ -52,6 +54,7 @@ pub use change::{Change, ChangeError};
 pub use config::{Config, ConfigError, Incarnation, Limits, Timing};
 pub use contacts::{Contact, Roster, Standing};
 pub use effects::{Alarm, Append, Effects, LogRange, LogRead, ReadToken, RoleChange, RoleKind};
+pub use lease::PROMISE_MS;
 pub use membership::{Member, Membership, MembershipError, Suffrage};
 pub use message::{Envelope, Message};
 pub use reads::ReadError;

@@ -93,11 +93,11 @@ pub enum Message {
         /// leader's log.
         hint: LogId,
     },
-    /// The leader is alive. Also confirms leadership for linearizable reads.
+    /// The leader is alive. Also confirms leadership for reads, and renews the lease.
     Heartbeat {
         /// The leader's term.
         term: Term,
-        /// The newest read round; 0 before the first.
+        /// The newest round; 0 before the first. `lease` defines the three highest bits.
         round: u64,
         /// The last entry that the receiver has acknowledged.
         matched: LogId,
@@ -112,7 +112,7 @@ pub enum Message {
     HeartbeatReply {
         /// The sender's current term.
         term: Term,
-        /// `round` of the heartbeat.
+        /// `round` of the heartbeat, perhaps with a promise (see `lease`).
         round: u64,
         /// The last index that agrees with the leader's log, durable or not.
         accepted: Index,

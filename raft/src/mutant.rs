@@ -1,24 +1,24 @@
 //! Deliberate faults in the replica and the log. They show that the simulator would find them.
 //!
-//! `mutant!("name")` marks a place where a fault can be switched on. Without the feature `mutants`
-//! it is the literal `false` and adds no code. With the feature, each thread can switch on one
-//! fault by name.
+//! `mutant!("name")` marks a place where a fault can be switched on. In unit tests and with the
+//! feature `mutants`, each thread can switch on one fault by name. Otherwise it is the literal
+//! `false` and adds no code.
 
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(any(test, feature = "mutants")))]
 macro_rules! mutant {
     ($name:literal) => {
         false
     };
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(any(test, feature = "mutants"))]
 macro_rules! mutant {
     ($name:literal) => {
         $crate::mutant::is_on($name)
     };
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(any(test, feature = "mutants"))]
 mod chosen {
     use std::cell::Cell;
 
@@ -36,5 +36,5 @@ mod chosen {
     }
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(any(test, feature = "mutants"))]
 pub(crate) use chosen::{choose, is_on};

@@ -61,6 +61,8 @@ pub(crate) struct PeerAnswers {
     pub(crate) contact_ms: u64,
     /// The highest read round that the peer has answered.
     pub(crate) round: u64,
+    /// The uptime until which the leader relies on the peer's promise (see `lease`).
+    pub(crate) lease_until_ms: u64,
     /// The highest index that the peer has accepted, durable or not.
     pub(crate) accepted: Index,
     /// When `accepted` last rose, or when something was sent while nothing was under way.
@@ -104,6 +106,7 @@ impl PeerProgress {
             answers: PeerAnswers {
                 contact_ms: now_ms,
                 round: 0,
+                lease_until_ms: 0,
                 accepted: Index(0),
                 moved_ms: now_ms,
                 denials: 0,

@@ -51,6 +51,10 @@ impl Reads {
         self.round_last
     }
 
+    pub(crate) fn start_round(&mut self) {
+        self.round_last += 1;
+    }
+
     fn take_all(&mut self) -> Vec<ReadToken> {
         let mut tokens: Vec<ReadToken> =
             self.rounds.drain(..).flat_map(|round| round.tokens).collect();
@@ -91,16 +95,22 @@ impl Replica {
             return;
         }
         if !mutant!("read_round_used_twice") || reads.round_last == 0 {
-            reads.round_last += 1;
+            reads.start_round();
         }
         let tokens = std::mem::take(&mut reads.waiting);
         reads.rounds.push_back(Round { id: reads.round_last, index: commit, tokens });
+        self.note_round();
+        self.heartbeat_voters();
+        self.finish_reads();
+    }
+
+    pub(crate) fn heartbeat_voters(&mut self) {
+        let Role::Leader(leader) = &self.role else { return };
         let voters: Vec<usize> =
             (0..leader.peers.len()).filter(|at| leader.peers[*at].is_voter()).collect();
         for at in voters {
             self.heartbeat(at);
         }
-        self.finish_reads();
     }
 
     /// Releases the reads of all rounds that a quorum has answered.

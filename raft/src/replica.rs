@@ -10,7 +10,7 @@
 //! all their proposals go to each peer in one message and to disk in one append.
 //!
 //! The other methods are in files by topic: `election`, `follower`, `replication`, `reads`,
-//! `transfer`, `change`, `snapshot`, `contacts`, `bandwidth`, `slow_disk`.
+//! `lease`, `transfer`, `change`, `snapshot`, `contacts`, `bandwidth`, `slow_disk`.
 
 use crate::apply_progress::ApplyProgress;
 use crate::bandwidth::BandwidthOptions;
@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::config::{Config, ConfigError, INDEX_MAX, Incarnation, TERM_MAX};
 use crate::contacts::Contacts;
 use crate::effects::{Alarm, Append, Effects, LogRange, RoleChange, RoleKind};
+use crate::lease::Promises;
 use crate::log::{RaftLog, entry_bytes};
 use crate::membership::{Membership, MembershipError, MembershipHistory};
 use crate::message::{Envelope, Message};
@@ -223,6 +224,7 @@ pub struct Replica {
     /// known. Voters with slow disks may still elect it.
     pub(crate) overdue_votes: Option<Votes>,
     pub(crate) clock: Clock,
+    pub(crate) promises: Promises,
     pub(crate) commit: Index,
     pub(crate) apply_progress: ApplyProgress,
     pub(crate) wal_progress: WalProgress,
@@ -292,6 +294,7 @@ impl Replica {
             role: Role::Follower(FollowerState::default()),
             overdue_votes: None,
             clock,
+            promises: Promises::default(),
             // Applied entries are committed. The leader tells what else is.
             commit: applied,
             apply_progress: ApplyProgress::new(applied),
@@ -345,8 +348,10 @@ impl Replica {
         self.set_time(now_ms);
         if !self.clock.started {
             self.clock.started = true;
+            self.assume_promise();
             self.timers_start();
         }
+        self.count_withheld_vote();
         match self.role {
             Role::Leader(_) => self.tick_leader(),
             _ => self.tick_follower(),
@@ -366,7 +371,7 @@ impl Replica {
     pub fn next_deadline_ms(&self) -> u64 {
         match &self.role {
             Role::Leader(leader) => self.leader_deadline_ms(leader),
-            _ => self.clock.election_due_ms,
+            _ => self.clock.election_due_ms.min(self.withheld_vote_due_ms()),
         }
     }
 
@@ -378,6 +383,9 @@ impl Replica {
         self.check_envelope(&envelope)?;
         let Envelope { from, from_incarnation, message, .. } = envelope;
         let sender = PeerIdentity { id: from, incarnation: from_incarnation };
+        if let Message::Heartbeat { term, round, .. } = message {
+            self.hear_release(term, round);
+        }
         if let Some(message) = self.check_term(&sender, message)? {
             self.dispatch(&sender, message)?;
         }

@@ -4,6 +4,7 @@
 use crate::bandwidth::{APPENDS_MAX, BandwidthOptions, PROBE_BYTES_MAX};
 use crate::config::Limits;
 use crate::effects::{Alarm, LogRange, LogRead};
+use crate::lease::{Lease, round_number};
 use crate::log::{RaftLog, entry_bytes};
 use crate::message::{Envelope, Message};
 use crate::progress::{PeerProgress, PeerState};
@@ -27,6 +28,7 @@ impl LeaderState {
             heartbeat_due_ms: now_ms,
             commit_rose_ms: now_ms,
             reads: Reads::default(),
+            lease: Lease::default(),
             transfer: None,
             declined: None,
             stalled_ms: None,
@@ -281,10 +283,10 @@ impl Replica {
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let highest_round = leader.reads.highest_round();
         let peer = leader.peer(sender)?;
-        if accepted > last || round > highest_round {
+        if accepted > last || round_number(round) > highest_round {
             return Err(StepError::Malformed("answers what was never sent"));
         }
-        peer.answers.round = peer.answers.round.max(round);
+        peer.answers.round = peer.answers.round.max(round_number(round));
         peer.bandwidth.asked_ms = None;
         peer.accept(accepted, now_ms);
         peer.syncs.hear(accepted, peer.matched, now_ms, resend_ms);
@@ -318,6 +320,7 @@ impl Replica {
             }
             _ => {}
         }
+        self.count_promise(sender, round);
         self.finish_reads();
         Ok(())
     }
@@ -390,6 +393,7 @@ impl Replica {
             // A learner may have caught up meanwhile.
             self.complete_members();
             self.promote_waiting();
+            self.start_lease_round();
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let notify = now_ms.saturating_sub(leader.commit_rose_ms) >= timing.commit_notify_ms;
@@ -406,10 +410,11 @@ impl Replica {
         }
     }
 
-    /// Sends a heartbeat with the newest read round to the peer at position `at`.
+    /// Sends a heartbeat with the newest round to the peer at position `at`.
     pub(crate) fn heartbeat(&mut self, at: usize) {
+        let lease_bits = self.lease_bits();
         let Role::Leader(leader) = &mut self.role else { return };
-        let round = leader.reads.highest_round();
+        let round = leader.reads.highest_round() | lease_bits;
         let peer = &mut leader.peers[at];
         // The peer commits no further than it has acknowledged.
         let commit = self.commit.min(peer.matched);

@@ -1,6 +1,7 @@
 //! The roles of a replica, each with the state that belongs only to that role.
 
 use crate::effects::RoleKind;
+use crate::lease::Lease;
 use crate::progress::PeerProgress;
 use crate::quorum::{self, Tally};
 use crate::reads::Reads;
@@ -42,6 +43,8 @@ pub(crate) struct FollowerState {
     pub(crate) acknowledged: Index,
     /// The index of the configuration that the leader uses, from its last heartbeat.
     pub(crate) leader_membership: Index,
+    /// The leader's last heartbeat has asked for a promise, or released one.
+    pub(crate) leader_uses_leases: bool,
     /// An Append was not answered yet. The answer is sent when its entries are durable.
     pub(crate) answer_owed: bool,
 }
@@ -82,6 +85,7 @@ pub(crate) struct LeaderState {
     /// later.
     pub(crate) commit_rose_ms: u64,
     pub(crate) reads: Reads,
+    pub(crate) lease: Lease,
     pub(crate) transfer: Option<Transfer>,
     /// The target of the last transfer that failed; the next one prefers another voter.
     pub(crate) declined: Option<NodeId>,

@@ -88,6 +88,7 @@ impl Replica {
             return;
         };
         transfer.is_notified = true;
+        self.release_voters();
         self.send(&to, Message::TimeoutNow { term: self.hard.term });
     }
 
@@ -97,6 +98,7 @@ impl Replica {
         let now_ms = self.clock.now_ms;
         let Role::Leader(leader) = &mut self.role else { return };
         if let Some(transfer) = leader.transfer.take_if(|transfer| now_ms >= transfer.until_ms) {
+            leader.lease.is_released = false;
             leader.declined = Some(transfer.target.clone());
             self.out.effects.transfer_failed = Some(transfer.target);
         }
@@ -119,6 +121,7 @@ impl Replica {
         else {
             return;
         };
+        self.release_voters();
         self.send(&to, Message::TimeoutNow { term: self.hard.term });
     }
 }

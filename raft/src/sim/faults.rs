@@ -26,6 +26,20 @@ impl World {
             return;
         }
         self.carry_out_fault(action);
+        if number.is_multiple_of(2) {
+            self.reset_connections();
+        }
+    }
+
+    /// The nodes notice at once which links are cut, as if the processes behind them had ended.
+    pub(super) fn reset_connections(&mut self) {
+        for from in 0..self.nodes.len() {
+            for to in 0..self.nodes.len() {
+                if from != to && !self.network.is_whole(from, to) {
+                    self.input(to, Input::LostContact(self.nodes[from].id.clone()));
+                }
+            }
+        }
     }
 
     pub(super) fn carry_out_fault(&mut self, action: Action) {

@@ -84,6 +84,11 @@ pub const MUTANTS: &[Mutant] = &[
     mutant("read_without_quorum", "77"),
     mutant("read_before_the_term_commits", "78"),
     mutant("read_round_used_twice", "79"),
+    mutant("vote_despite_a_promise", "80"),
+    mutant("promise_lost_in_a_restart", "80"),
+    mutant("lease_kept_in_a_transfer", "80"),
+    mutant("lease_from_non_voters", "80"),
+    mutant("echo_taken_for_a_promise", "80"),
     mutant("slow_appends_sent_again", "own"),
 ];
 

@@ -3,7 +3,7 @@
 
 use super::apply::{Applier, Job as ApplyJob};
 use super::check::shadow::{Log, Shadow};
-use super::check::{changes, memory, promises};
+use super::check::{changes, lease, memory, promises};
 use super::log::LogThread;
 use super::machine::{Machine, State};
 use super::network::Packet;
@@ -83,6 +83,12 @@ impl NodeClock {
         self.base_us = self.local_us(now_us) + jump_us;
         self.since_us = now_us;
         self.permille = permille;
+    }
+
+    /// Whether it has run at nearly the right rate for longer than any lease lasts.
+    pub(super) fn is_steady(&self, now_us: u64) -> bool {
+        (950..=1050).contains(&self.permille)
+            && (self.since_us == 0 || now_us - self.since_us > 1_000_000)
     }
 
     /// The global time at which this clock will show `local_ms`.
@@ -290,6 +296,7 @@ impl World {
             return;
         }
         process.iteration_us = None;
+        process.replica.set_lease_clocks(local_ms, local_ms);
         let ticks_first = self.now_us.is_multiple_of(2);
         match ticks_first {
             true => process.replica.tick(local_ms),
@@ -638,6 +645,7 @@ impl World {
             self.checks.history.check_leader(replica);
             self.trace.note(self.now_us, || format!("n{at} leads term {term}"));
         }
+        lease::check(&self.nodes, self.checks.election.highest_term(), self.now_us);
     }
 
     pub(super) fn send_snapshot(&mut self, at: usize, peer: NodeId) {

@@ -64,6 +64,10 @@ impl World {
         if self.plan.ordered != 0 {
             replica.expect_ordered_appends();
         }
+        // In every third run, every other node is of a release without leases.
+        if self.plan.seed % 3 != 2 || at.is_multiple_of(2) {
+            replica.use_leases();
+        }
         replica.expect_pause(self.plan.pause_ms);
         if node.is_behind {
             replica.distrust_state_machine();

@@ -1,6 +1,7 @@
 //! Records what happened in a run: always as a hash, and as text on request.
 
 use super::random::{mix, mix_bytes};
+use crate::lease::round_number;
 use crate::{Envelope, Message};
 use std::io::Write;
 
@@ -66,10 +67,10 @@ fn describe(envelope: &Envelope) -> String {
         Message::AppendReply { matched, .. } => format!("matched {matched}"),
         Message::AppendReject { prev, hint, .. } => format!("no {prev}, hint {hint}"),
         Message::Heartbeat { round, matched, commit, .. } => {
-            format!("round {round} matched {matched} commit {commit}")
+            format!("round {} matched {matched} commit {commit}", round_number(*round))
         }
         Message::HeartbeatReply { round, accepted, matched, .. } => {
-            format!("round {round} accepted {accepted} matched {matched}")
+            format!("round {} accepted {accepted} matched {matched}", round_number(*round))
         }
         Message::TimeoutNow { .. } => String::new(),
         Message::Moved { id, last, address, .. } => format!("{id} to {address} with {last}"),

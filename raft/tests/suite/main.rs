@@ -4,6 +4,7 @@
 mod contacts;
 mod hostile;
 mod incarnations;
+mod lease;
 mod lost_entries;
 mod propose_cost;
 mod rules;

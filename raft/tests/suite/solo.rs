@@ -97,6 +97,13 @@ impl Solo {
     }
 
     pub fn with(config: Config, terms: &[u64], term: u64, members: Vec<Member>) -> Solo {
+        let mut solo = Solo::unstarted(config, terms, term, members);
+        solo.replica.tick(1000);
+        solo
+    }
+
+    /// A replica before its first tick.
+    pub fn unstarted(config: Config, terms: &[u64], term: u64, members: Vec<Member>) -> Solo {
         let log: Vec<Entry> =
             terms.iter().zip(1..).map(|(term, index)| entry(*term, index)).collect();
         let hard = HardState { term: Term(term), voted_for: None };
@@ -105,10 +112,8 @@ impl Solo {
         found.memberships.push((Index(0), Membership::new(members).unwrap()));
         log.iter().for_each(|e| found.scan(e).unwrap());
         found.entries = log.clone();
-        let mut replica = Replica::new(config, found).unwrap();
-        replica.tick(1000);
         Solo {
-            replica,
+            replica: Replica::new(config, found).unwrap(),
             messages: Vec::new(),
             committed: Vec::new(),
             log,

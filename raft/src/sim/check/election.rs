@@ -69,6 +69,11 @@ impl Election {
         }
     }
 
+    /// The highest term that has had a leader.
+    pub(in crate::sim) fn highest_term(&self) -> Term {
+        self.leaders.last_key_value().map_or(Term(0), |(term, _)| *term)
+    }
+
     pub(in crate::sim) fn count(&self) -> u64 {
         self.leaders.len() as u64
     }

@@ -4,6 +4,7 @@
 pub(super) mod changes;
 pub(super) mod election;
 pub(super) mod history;
+pub(super) mod lease;
 pub(super) mod linear;
 pub(super) mod liveness;
 pub(super) mod log_matching;

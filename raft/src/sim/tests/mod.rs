@@ -2,6 +2,7 @@
 //! seeds.
 
 mod chaos;
+mod lease;
 mod scripts;
 
 use super::plan::Plan;
