@@ -146,7 +146,8 @@ fn simulate(level: command::FeatureLevel, seed: u64) -> Report {
         Kind::Faulty => ms(100),
         Kind::Rebuilding => ms(200),
     };
-    let mut workload = Workload::new(think, plan.kind == Kind::Calm);
+    let has_steady_clocks = !plan.faults.contains(&Fault::WrongClock);
+    let mut workload = Workload::new(think, plan.kind == Kind::Calm, has_steady_clocks);
     workload.poll(&mut world, true);
     while world.step(end) {
         workload.poll(&mut world, true);

@@ -100,7 +100,10 @@ impl World {
             Fault::Partition => {
                 let side =
                     if count > 3 && self.rng.percent(50) { vec![at, other] } else { vec![at] };
-                self.isolate(&side);
+                match time.as_micros().is_multiple_of(2) {
+                    true => self.isolate(&side),
+                    false => self.isolate_with_resets(&side),
+                }
                 self.after(time, |world| world.network.heal());
             }
             Fault::OneWay => {

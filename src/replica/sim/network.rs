@@ -164,6 +164,14 @@ impl World {
         }
     }
 
+    /// The same, as a firewall does it that resets the connections. The others notice at once.
+    pub fn isolate_with_resets(&mut self, side: &[usize]) {
+        self.isolate(side);
+        for other in (0..self.hosts.len()).filter(|other| !side.contains(other)) {
+            side.iter().for_each(|one| self.break_connections(*one, other));
+        }
+    }
+
     /// Runs `arrive` in the process on `to`, unless the bytes are lost. Returns how long they take.
     pub fn transmit(
         &mut self,

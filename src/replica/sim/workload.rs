@@ -109,16 +109,18 @@ struct Client {
 
 pub struct Workload {
     clients: Vec<Client>,
-    /// Nothing is wrong with the cluster. Then weak reads see all acknowledged writes, and nothing
-    /// may fail but a transaction that began without the write lock.
+    /// Nothing is wrong with the cluster. Then nothing may fail but a transaction that began
+    /// without the write lock.
     is_calm: bool,
+    /// Leases hold, so weak reads see all acknowledged writes.
+    has_steady_clocks: bool,
     /// The longest time between two requests of a client.
     think: Duration,
     pub history: Vec<Operation>,
 }
 
 impl Workload {
-    pub fn new(think: Duration, is_calm: bool) -> Workload {
+    pub fn new(think: Duration, is_calm: bool, has_steady_clocks: bool) -> Workload {
         let client = |_| Client {
             doing: ClientState::Resting,
             operation: Operation::default(),
@@ -130,6 +132,7 @@ impl Workload {
         Workload {
             clients: (0..CLIENTS + SPARE_CLIENTS).map(client).collect(),
             is_calm,
+            has_steady_clocks,
             think,
             history: Vec::new(),
         }
@@ -150,7 +153,7 @@ impl Workload {
             }
             if is_resting {
                 if may_begin && working <= CLIENTS {
-                    client.begin(world, self.is_calm);
+                    client.begin(world, self.has_steady_clocks);
                 }
                 continue;
             }
@@ -190,14 +193,16 @@ impl Client {
         world.after(time, |_| {});
     }
 
-    fn begin(&mut self, world: &mut World, is_calm: bool) {
+    fn begin(&mut self, world: &mut World, has_steady_clocks: bool) {
         let (began, at) = (world.serial(), world.rng.index(world.hosts.len()));
         self.began = world.now;
         self.operation = Operation { began, outcome: Outcome::Failed, ..Operation::default() };
         let what = match world.rng.below(10) {
-            _ if std::mem::take(&mut self.has_just_written) => self.read_back(world, at),
+            _ if std::mem::take(&mut self.has_just_written) => {
+                self.read_back(world, at, has_steady_clocks)
+            }
             0..3 => self.begin_write(world, at),
-            3..8 => self.begin_read(world, at, is_calm),
+            3..8 => self.begin_read(world, at, has_steady_clocks),
             _ => self.begin_transaction(world, at),
         };
         self.operation.name = format!("#{began} ({what} on n{at})");
@@ -222,7 +227,7 @@ impl Client {
         what
     }
 
-    fn begin_read(&mut self, world: &mut World, at: usize, is_calm: bool) -> String {
+    fn begin_read(&mut self, world: &mut World, at: usize, has_steady_clocks: bool) -> String {
         use Consistency::{Auto, Linearizable, None, Strong, Weak};
         let level = world.rng.pick(&[
             None,
@@ -237,7 +242,7 @@ impl Client {
         let written = self.written.filter(|_| level == None && world.rng.percent(50));
         self.operation.follows = written.map(|(item, _)| item);
         self.operation.is_linearizable = matches!(level, Linearizable | Strong);
-        self.operation.sees_acknowledged = is_calm && level == Weak;
+        self.operation.sees_acknowledged = has_steady_clocks && level == Weak;
         // The list that has just been written is the likeliest to be stale.
         let list = match self.written {
             Some(((list, _), _)) if world.rng.percent(70) => list,
@@ -249,11 +254,18 @@ impl Client {
         format!("read of list {list} at level {level:?}")
     }
 
-    /// A read right after an acknowledgement is the likeliest to be stale.
-    fn read_back(&mut self, world: &mut World, at: usize) -> String {
+    /// A read right after an acknowledgement is the likeliest to be stale, most of all a weak one
+    /// on a leader that has been replaced.
+    fn read_back(&mut self, world: &mut World, at: usize, has_steady_clocks: bool) -> String {
         let ((list, _), _) = self.written.expect("it has written");
-        self.operation.is_linearizable = true;
-        let options = RequestOptions { timeout: secs(3), ..options(Consistency::Linearizable) };
+        let replaced = world.nodes().find(|(at, it)| it.is_leader() && world.leader() != Some(*at));
+        let (at, level) = match replaced.filter(|_| has_steady_clocks) {
+            Some((replaced, _)) => (replaced, Consistency::Weak),
+            None => (at, Consistency::Linearizable),
+        };
+        self.operation.is_linearizable = level == Consistency::Linearizable;
+        self.operation.sees_acknowledged = true;
+        let options = RequestOptions { timeout: secs(3), ..options(level) };
         self.doing = ClientState::Read { reply: world.query(at, &select(list), options), list };
         format!("read of list {list} after its write")
     }

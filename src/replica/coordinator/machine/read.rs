@@ -160,7 +160,11 @@ impl Read {
                 }
                 self.attempts += 1;
                 self.election.end();
-                Step::Ask { level: self.level, timeout }
+                // A leader of 0.7.0 would answer a weak read even if it has been replaced.
+                let uses_leases = node.freshness.leader_uses_leases.load(Ordering::Acquire);
+                let confirms = self.is_weak() && !uses_leases;
+                let level = if confirms { ReadLevel::Linearizable } else { self.level };
+                Step::Ask { level, timeout }
             }
             Err(Error::LeaderNotFound) if self.redirect && !node.expects_transfer() => {
                 Step::Finish(Err(Error::RedirectUnknown))
@@ -178,9 +182,6 @@ impl Read {
         self.attempts = 0;
         self.stamp = None;
         self.election.end();
-        let leads_from = Index(node.raft.leads_from.load(Ordering::Acquire));
-        let is_current =
-            node.applier.applied.get() >= leads_from || mutant!("weak_read_of_a_new_leader");
         match (self.level, check_ready(node)) {
             (ReadLevel::Strong, _) => Step::Barrier,
             (_, Err(error)) => Step::Finish(Err(error)),
@@ -188,11 +189,8 @@ impl Read {
                 Some(commit) => self.await_index(commit, None, ReadPermit::default()),
                 None => Step::Confirm,
             },
-            // A leader that was suspended may have been replaced without knowing it.
-            (ReadLevel::Weak, _) if node.unconfirmed_lead_age().is_some() => Step::Confirm,
-            (ReadLevel::Weak, _) if is_current => Step::Finish(Ok(ReadPermit::default())),
-            // A new leader may not have applied yet what the one before it has acknowledged.
-            (ReadLevel::Weak, _) => Step::Await { index: leads_from, term: None, timeout },
+            (ReadLevel::Weak, _) if node.has_lease() => serve_weak(timeout, node),
+            (ReadLevel::Weak, _) => Step::Confirm,
         }
     }
 
@@ -204,6 +202,10 @@ impl Read {
     ) -> Step {
         debug_assert!(self.level != ReadLevel::Strong, "a strong read goes through the log");
         match index {
+            // It need not wait for the commit index, which a long write may hold up.
+            Ok(_) if self.is_weak() => {
+                serve_weak(self.deadline.saturating_duration_since(now), node)
+            }
             Ok(index) => self.await_index(index, None, ReadPermit::default()),
             Err(NodeError::NotLeader) if node.expects_transfer() => Step::Route,
             Err(NodeError::NotLeader)
@@ -351,6 +353,16 @@ impl Read {
     }
 }
 
+/// A weak read on a node that is known to have led since the read arrived. It has applied all that
+/// it has acknowledged itself, but perhaps not yet what the leader before it has.
+fn serve_weak(timeout: Duration, node: &SharedState) -> Step {
+    let leads_from = Index(node.raft.leads_from.load(Ordering::Acquire));
+    match node.applier.applied.get() >= leads_from || mutant!("weak_read_of_a_new_leader") {
+        true => Step::Finish(Ok(ReadPermit::default())),
+        false => Step::Await { index: leads_from, term: None, timeout },
+    }
+}
+
 /// Fails until the node has applied the log that it had at its start. Reads would be stale before.
 pub fn check_ready(node: &SharedState) -> Result<(), Error> {
     match node.applier.caught_up.load(Ordering::Acquire) {
@@ -447,6 +459,17 @@ mod tests {
         assert_eq!(linearizable.applied(now, Err(late.clone()), &node), failed);
         let (mut weak, idle, _) = behind(ReadLevel::Weak);
         assert_eq!(weak.applied(now + SECOND, Err(late), &idle), failed);
+    }
+
+    #[test]
+    fn a_leader_without_leases_is_asked_to_confirm_a_weak_read() {
+        let now = Instant::now();
+        for (uses_leases, level) in [(false, ReadLevel::Linearizable), (true, ReadLevel::Weak)] {
+            let (mut read, node) = read(now, ReadLevel::Weak);
+            node.freshness.leader_uses_leases.store(uses_leases, Ordering::Release);
+            let ask = Step::Ask { level, timeout: 5 * SECOND };
+            assert_eq!(read.routed(now, Ok(Destination::Leader), &node), ask);
+        }
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub trait ServeReads {
     fn only_reads(&self, request: &Request) -> Result<bool, Error>;
 
     /// Runs `done` when a local read of this level may run. That is at once for level none, and for
-    /// level weak on the leader.
+    /// level weak on a leader with a lease.
     ///
     /// A strong read takes a position in the log, and runs when that position is applied here. So
     /// it sees every write before it, but its SQL never runs on the applier.

@@ -375,6 +375,8 @@ impl Inbound {
             let make_response = || CallAnswer::Readable { term: leader.term(), index, logged };
             if is_stamped { Stamp::attach(&leader, make_response) } else { make_response() }
         };
+        // The lease comes first, so that `leads_from` is not of an earlier term.
+        let has_lease = level == ReadLevel::Weak && node.shared().has_lease();
         // A stamp must cover what earlier leaders have acknowledged.
         let needs_applied = level == ReadLevel::Weak
             || level == ReadLevel::Linearizable && node.level().stamps_reads();
@@ -383,11 +385,14 @@ impl Inbound {
             _ if needs_applied && node.applied() < node.leads_from() => {
                 reply.send(not_ready(&Error::StoreNotReady.to_string()));
             }
-            ReadLevel::Weak if node.shared().unconfirmed_lead_age().is_none() => {
-                reply.send(readable(node.applied(), None));
-            }
+            ReadLevel::Weak if has_lease => reply.send(readable(node.applied(), None)),
             ReadLevel::Weak | ReadLevel::Linearizable => node.read_index(Box::new(move |index| {
                 reply.send(match index {
+                    // A weak read does not wait for a long write that is only committed.
+                    Ok(_) if level == ReadLevel::Weak => {
+                        let node = coordinator.replica.reading_node();
+                        readable(node.applied().max(node.leads_from()), None)
+                    }
                     Ok(index) => readable(index, None),
                     Err(error) => failure(&coordinator, &error),
                 });

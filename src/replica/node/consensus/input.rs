@@ -20,6 +20,8 @@ pub(crate) struct Now {
     pub at: Instant,
     /// Unlike `at`, this clock also advances while the machine is suspended.
     pub boot: Instant,
+    /// The clock of `at` once more, when the inputs of the round had all arrived.
+    pub received: Instant,
     /// Microseconds since the Unix epoch.
     pub wall_us: i64,
 }

@@ -129,7 +129,7 @@ impl Consensus {
         Consensus {
             replica,
             state,
-            now: Now { at: started, boot: started, wall_us: 0 },
+            now: Now { at: started, boot: started, received: started, wall_us: 0 },
             effects: Effects::default(),
             clock,
             log,
@@ -168,6 +168,7 @@ impl Consensus {
         self.now = now;
         self.detect_pause();
         self.replica.expect_ordered_appends();
+        self.replica.use_leases();
         self.replica.tick(0);
         if self.state.copy.quarantine.is_marked() {
             self.state.copy.pins.cancel();
@@ -193,6 +194,7 @@ impl Consensus {
             false => self.replica.set_time(self.now_ms()),
             true => self.replica.tick(self.now_ms()),
         }
+        self.set_lease_clocks();
         self.detect_pause();
         self.withdraw_writes();
         inputs.for_each(|input| self.take(input, links));
@@ -295,7 +297,11 @@ impl Consensus {
     }
 
     fn now_ms(&self) -> u64 {
-        self.now.at.saturating_duration_since(self.state.facts.started.0).as_millis() as u64
+        self.ms_of(self.now.at)
+    }
+
+    fn ms_of(&self, moment: Instant) -> u64 {
+        moment.saturating_duration_since(self.state.facts.started.0).as_millis() as u64
     }
 
     fn take(&mut self, input: RaftInput, links: &dyn Links) {
@@ -375,6 +381,7 @@ impl Consensus {
         if let Some(change) = asked.role.take() {
             self.role_changed(&change);
         }
+        self.publish_lease();
         if let Some(target) = asked.transfer_failed.take() {
             self.transfer_failed(&target);
         }

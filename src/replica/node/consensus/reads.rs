@@ -1,11 +1,13 @@
 //! Linearizable reads: the leader confirms with a quorum that it still leads, and names the index
 //! that the reader must have applied. This is Raft's ReadIndex, behind `NodeHandle::read_index`.
+//! Weak reads need no confirmation while the leader has a lease, which is published here.
 
 use super::{Consensus, Effects};
 use crate::node::handle::{NodeError, ReadDone};
 use ferrolite_base::sys::mutant::mutant;
 use raft::{Index, ReadError, ReadToken};
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 
 #[derive(Default)]
 pub(super) struct Reads {
@@ -37,6 +39,18 @@ impl Consensus {
             Err(ReadError::Busy) => self.effects.respond(done, Err(NodeError::EnqueueTimeout)),
         }
         token
+    }
+
+    pub(super) fn set_lease_clocks(&mut self) {
+        let uptime_ms = self.state.boot_ms(self.now.boot);
+        self.replica.set_lease_clocks(uptime_ms, self.ms_of(self.now.received));
+    }
+
+    /// Call it after `leads_from` is published, which a read with a lease relies on.
+    pub(super) fn publish_lease(&self) {
+        let freshness = &self.state.freshness;
+        freshness.lease_until_ms.store(self.replica.lease_until_ms(), Ordering::Release);
+        freshness.leader_uses_leases.store(self.replica.leader_uses_leases(), Ordering::Release);
     }
 
     /// The commit index, if this leader is a quorum by itself and has committed in its term.

@@ -58,7 +58,7 @@ impl Bench {
         };
         let mut consensus = Consensus::new(replica, state, EntryClock::new(0, 0), log, false);
         consensus.enable_validation();
-        consensus.start(Now { at: now, boot: now, wall_us: 0 });
+        consensus.start(Now { at: now, boot: now, received: now, wall_us: 0 });
         let mut bench = Bench {
             consensus,
             now,
@@ -79,7 +79,7 @@ impl Bench {
     /// Rounds are so far apart that no proposal waits for the next batch.
     fn round<const N: usize>(&mut self, inputs: [RaftInput; N]) {
         self.now += Duration::from_millis(5);
-        let now = Now { at: self.now, boot: self.now, wall_us: 0 };
+        let now = Now { at: self.now, boot: self.now, received: self.now, wall_us: 0 };
         self.wakes_at = self.consensus.round(now, inputs.into_iter(), &NoLinks).until;
         for effect in self.consensus.effects() {
             match effect {

@@ -6,10 +6,11 @@
 use super::NodeState;
 use super::shared::SharedState;
 use ferrolite_base::sys::clock;
+use ferrolite_base::sys::mutant::mutant;
 use parking_lot::Mutex;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// A lagging replica's staleness is exact to about one part in this many, which bounds the memory.
@@ -22,6 +23,11 @@ pub struct Freshness {
     led_ms: AtomicU64,
     /// When the raft thread counts as paused, so that another node may lead. 0: no other node can.
     leads_until_ms: AtomicU64,
+    /// The end of this leader's lease; 0: it has none. It is written before any effect of its round
+    /// is carried out, such as a vote for another node.
+    pub(in crate::node) lease_until_ms: AtomicU64,
+    /// This node follows a leader that answers weak reads only with a lease or a quorum.
+    pub(crate) leader_uses_leases: AtomicBool,
     /// The commit index, while this node leads as the only voter. A linearizable read needs no
     /// confirmation then. It is written before any effect of its round is carried out.
     pub(crate) sole_voter_commit: Mutex<Option<Index>>,
@@ -91,6 +97,14 @@ impl NodeState {
 }
 
 impl SharedState {
+    /// Whether this node leads, and no other can have been elected yet. A read that has arrived
+    /// before this call may then run however late: a pause cannot add to what it must see.
+    pub(crate) fn has_lease(&self) -> bool {
+        let now = if mutant!("lease_ignores_a_suspend") { clock::now() } else { clock::boot_now() };
+        self.boot_ms(now) < self.freshness.lease_until_ms.load(Ordering::Acquire)
+            || mutant!("weak_read_without_a_lease")
+    }
+
     /// On a leader that was suspended or stopped, and that no quorum has confirmed since: how long
     /// ago it last knew that it leads.
     pub fn unconfirmed_lead_age(&self) -> Option<Duration> {

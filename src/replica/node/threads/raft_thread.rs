@@ -116,6 +116,7 @@ impl RaftThread {
             }
             self.inputs.push(input);
         }
+        let now = Now { received: clock::now(), ..now };
         let wait = self.consensus.round(now, self.inputs.drain(..), &self.peers);
         self.carry_out();
         Some(wait)
@@ -161,5 +162,6 @@ impl RaftThread {
 }
 
 fn now() -> Now {
-    Now { at: clock::now(), boot: clock::boot_now(), wall_us: clock::wall_us() }
+    let at = clock::now();
+    Now { at, boot: clock::boot_now(), received: at, wall_us: clock::wall_us() }
 }

@@ -13,6 +13,7 @@ mod histories;
 mod hot;
 mod kit;
 mod leadership;
+mod lease;
 mod long_writes;
 mod membership;
 mod priority;

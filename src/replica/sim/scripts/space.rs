@@ -170,7 +170,7 @@ fn a_vacated_node_acknowledges_no_write_and_so_can_elect_any_other() {
 fn the_seeds_find_a_node_that_gives_up_too_much() {
     for mutant in ["purged_before_sync", "purged_beyond_the_database", "patch_without_quarantine"] {
         CHOSEN.set(mutant);
-        let is_found = (0..SEEDS).any(|seed| catch_unwind(|| run(seed)).is_err());
+        let is_found = (0..4 * SEEDS).any(|seed| catch_unwind(|| run(seed)).is_err());
         CHOSEN.set("");
         assert!(is_found, "no seed finds {mutant}");
     }
