@@ -2,8 +2,8 @@
 //! appends. So linearizability needs no search: no operation may come after one in this order that
 //! started after it had ended.
 //!
-//! Reads of level `weak` and `none` must still be a prefix, and reads of level `none` on one node
-//! must not go back.
+//! Reads of level `weak` and `none` must still be a prefix. A `weak` read must have all that was
+//! acknowledged before it, and reads of level `none` on one node must not go back.
 
 use super::Verdict;
 use crate::client::Outcome;
@@ -18,7 +18,7 @@ pub fn check(
     finals: &BTreeMap<u64, Vec<Value>>,
 ) -> Verdict {
     let mut verdict =
-        Verdict::new("append: lists linearizable, weak reads prefixes, none monotonic");
+        Verdict::new("append: lists linearizable, weak reads current, none monotonic");
     check_final(&mut verdict, appends, finals);
     let empty = Vec::new();
     let mut stale: BTreeMap<&str, u64> = BTreeMap::new();
@@ -65,6 +65,9 @@ pub fn check(
             match read.level {
                 "linearizable" | "strong" => ops.push(placed),
                 // Another read may have seen a write that is not acknowledged yet.
+                "weak" if is_stale(&placed, &ops[..appended]) => {
+                    verdict.violation(format!("misses an acknowledged value: {read:?}"))
+                }
                 level => {
                     *stale.entry(level).or_default() +=
                         u64::from(is_stale(&placed, &ops[..appended]))
@@ -182,10 +185,9 @@ mod tests {
             &[read("linearizable", &[1], 4, 8), read("linearizable", &[1, 2], 4, 8)],
             &[1, 2]
         ));
-        assert!(
-            holds(&appends, &[read("weak", &[], 10, 11), read("none", &[], 10, 11)], &[1, 2]),
-            "stale is allowed"
-        );
+        assert!(holds(&appends, &[read("none", &[], 10, 11)], &[1, 2]), "stale is allowed");
+        let back = [read("weak", &[1, 2], 6, 7), read("weak", &[1], 8, 11)];
+        assert!(holds(&appends, &back, &[1, 2]), "the second value is not acknowledged yet");
         let open = AppendOp { verdict: Outcome::Unknown("?".into()), ..append(3, 0, 1) };
         assert!(holds(&[appends[0].clone(), open.clone()], &[], &[1]));
         assert!(
@@ -206,6 +208,7 @@ mod tests {
             !holds(&appends, &[read("linearizable", &[1, 2], 1, 4)], &[1, 2]),
             "from the future"
         );
+        assert!(!holds(&appends, &[read("weak", &[1], 10, 11)], &[1, 2]), "a stale weak read");
         assert!(!holds(&appends, &[read("weak", &[2], 7, 8)], &[1, 2]), "no prefix");
         let back = [read("none", &[1], 6, 7), read("none", &[], 8, 9)];
         assert!(!holds(&appends, &back, &[1, 2]), "goes back");
