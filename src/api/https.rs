@@ -5,7 +5,7 @@ use crate::engine::Encrypt;
 use ferrolite_base::config::HttpsConfig;
 use ferrolite_base::telemetry::logging::Rarely;
 use ferrolite_base::telemetry::vars;
-use ferrolite_base::tls::{ClientCheck, HttpsServer, Reminder, Session, check_authorities};
+use ferrolite_base::tls::{HttpsServer, Reminder, Session};
 use serde_json::{Value, json};
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -35,41 +35,26 @@ impl Https {
             reminder: Reminder::default(),
             failure_logged: Rarely::default(),
         };
-        if let (Some(path), None) = (&config.authorities, &config.clients) {
-            check_authorities(path)?;
-        }
         https.log_settings();
         https.remind();
         Ok(https)
     }
 
     fn log_settings(&self) {
-        let HttpsConfig { files, authorities, clients } = &self.config;
+        let HttpsConfig { files, clients } = &self.config;
         let mut line = format!(
             "secure HTTPS server enabled with cert {}, key {}",
             files.certificate.display(),
             files.key.display()
         );
-        if let Some(path) = authorities {
-            line += &format!(", CA cert {}", path.display());
+        if let Some(check) = clients {
+            line += &format!(", CA cert {}", check.authorities.display());
         }
         line += if clients.is_some() { ", mutual TLS enabled" } else { ", mutual TLS disabled" };
         if let Some(name) = clients.as_ref().and_then(|check| check.common_name.as_ref()) {
             line += &format!(", required client common name {name:?}");
         }
         log::info!(target: "http", "{line}");
-        if authorities.is_some() && clients.is_none() {
-            log::warn!(
-                target: "http",
-                "clients need no certificate: -http-ca-cert has no effect without -http-verify-client"
-            );
-        }
-        if clients.as_ref().is_some_and(ClientCheck::admits_strangers) {
-            log::warn!(
-                target: "http",
-                "clients need only a certificate of any public authority: name your own with -http-ca-cert"
-            );
-        }
     }
 
     /// The files that [`Https::reload`] reads.
@@ -103,12 +88,12 @@ impl Https {
 
     /// The part `http.tls` of `/status`.
     pub fn status(&self) -> Value {
-        let HttpsConfig { files, authorities, clients } = &self.config;
+        let HttpsConfig { files, clients } = &self.config;
         let client_auth =
             if clients.is_some() { "RequireAndVerifyClientCert" } else { "NoClientCert" };
         json!({
             "enabled": "true",
-            "ca_file": authorities.as_ref().map_or_else(String::new, |path| path.display().to_string()),
+            "ca_file": clients.as_ref().map_or_else(String::new, |it| it.authorities.display().to_string()),
             "cert_days_left": self.server.days_left(),
             "cert_file": files.certificate.display().to_string(),
             "client_auth": client_auth,

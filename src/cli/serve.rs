@@ -26,7 +26,7 @@ pub(super) const COMMAND: Command = Command {
         ),
         (
             "One of three machines that find each other on the local network",
-            "-disco-mode=lan -bootstrap-expect=3 -cluster-key=lan.key data",
+            "-disco-mode=lan -bootstrap-expect=3 -cluster-key=lan.key -auth=users.json -join-as=node data",
         ),
         ("Flags from a file", "-config=ferrolite.toml data"),
     ],

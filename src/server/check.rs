@@ -1,6 +1,6 @@
 //! `ferrolite check`: the steps of a start that only read, and what the others would need.
 
-use super::{directory, warnings};
+use super::{directory, open_ports, warnings};
 use anyhow::{Context, Error, Result, bail};
 use ferrolite_base::config::{Config, ServerConfig};
 use ferrolite_base::sys::machine::in_use;
@@ -40,18 +40,12 @@ pub(crate) fn run(config: &ServerConfig) {
             .or_else(|| directory::refusal(config))
             .map_or_else(|| owner(config), |why| bail!(why)),
     );
-    report(addresses(config, &config.http.addr, "http").map(|found| {
-        if found.iter().any(|address| !address.ip().is_loopback()) {
-            warn_of_open_api(config);
-        }
-    }));
+    report(open_ports::refusal(config).map_or(Ok(()), |why| bail!(why)));
+    report(addresses(config, &config.http.addr, "http").map(drop));
+    warn_of_plain_http(config);
     report(match &config.follow {
         Some(follow) => Upstream::new(follow, config.metered_link).map(drop).map_err(Error::msg),
-        None => addresses(config, &config.raft.addr, "raft").map(|found| {
-            if found.iter().any(|address| !address.ip().is_loopback()) {
-                super::warn_of_openness(config);
-            }
-        }),
+        None => addresses(config, &config.raft.addr, "raft").map(drop),
     });
     report(disco::check(config).map_err(Error::msg));
     if let Some(value) = super::start::cdc_config(config) {
@@ -72,14 +66,12 @@ pub(crate) fn run(config: &ServerConfig) {
     backups.errors.iter().for_each(|error| log::error!("{error}"));
 }
 
-fn warn_of_open_api(config: &Config) {
-    let reachable = format!("other machines can reach -http-addr {}", config.http.addr);
-    let https = config.http.https.as_ref();
-    if config.auth.file.is_none() && https.is_none_or(|https| https.clients.is_none()) {
-        log::warn!("{reachable}, and it has no users: set -auth, or use ferrolite init");
-    }
-    if https.is_none() {
-        log::warn!("{reachable}, and it has no HTTPS: set -http-cert, or use ferrolite init");
+fn warn_of_plain_http(config: &Config) {
+    let address = &config.http.addr;
+    if config.http.https.is_none() && open_ports::is_reachable(address) {
+        log::warn!(
+            "other machines can reach -http-addr {address}, and it has no HTTPS: set -http-cert, or use ferrolite init"
+        );
     }
 }
 

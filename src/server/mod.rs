@@ -3,8 +3,8 @@
 //!
 //! A node is a *member* of a Raft cluster (`start`, `startup`), or an *edge replica*, which follows
 //! a cluster over HTTP (`edge`). Both start the `api`, and a member also `optional` services.
-//! `check`, `directory`, `lost_disk` and `warnings` find mistakes before a start. `stop` is the
-//! graceful stop of both kinds.
+//! `check`, `directory`, `lost_disk`, `open_ports` and `warnings` find mistakes before a start.
+//! `stop` is the graceful stop of both kinds.
 //!
 //! # Threads
 //!
@@ -76,6 +76,7 @@ pub(crate) mod check;
 mod directory;
 mod edge;
 mod lost_disk;
+mod open_ports;
 mod optional;
 mod start;
 pub(crate) mod startup;
@@ -94,6 +95,7 @@ use ferrolite_base::auth::{
     AccessControl, AccessDecision, CredentialFile, Credentials, OwnUser, Permission,
 };
 use ferrolite_base::config::address::{is_only_here, split_host_port};
+use ferrolite_base::config::command_line::MISUSED;
 use ferrolite_base::config::{Config, Launch, NodeProtection, OtlpConfig, ServerConfig};
 use ferrolite_base::sys::admission::LARGE_RESULTS_MAX;
 use ferrolite_base::sys::cancel::Cancel;
@@ -102,7 +104,7 @@ use ferrolite_base::sys::reload::Reloader;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::sys::{budget, busy_poll};
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_base::tls::{NodeCertificates, NodeTls};
+use ferrolite_base::tls::NodeTls;
 use ferrolite_replica::cluster;
 use ferrolite_replica::cluster::addresses::lan_address;
 use ferrolite_replica::coordinator::Coordinator;
@@ -132,8 +134,12 @@ const _: () = assert!(limits::ENTRY_RESULT_BYTES_MAX <= DEFAULT_RESULT_BYTES_MAX
 const _: () = assert!(limits::VALUE_BYTES_MAX as usize <= DEFAULT_RESULT_BYTES_MAX);
 
 /// Runs a node until a signal stops it. Returns the exit status: 0 after a signal, also one during
-/// the start; 1 when it could not start.
+/// the start; 1 when it could not start; 2 when a port would be open to everybody.
 pub(crate) fn serve(config: &ServerConfig, launch: &Launch) -> i32 {
+    if let Some(refusal) = open_ports::refusal(config) {
+        log::error!(target: "rqlited", "{refusal}");
+        return MISUSED;
+    }
     match run_until_signal(config, launch) {
         Ok(()) => {
             log::info!(target: "rqlited", "{} server stopped", launch.program);
@@ -442,37 +448,7 @@ fn protect(config: &Config, reloader: &Reloader) -> Result<Option<Arc<NodeTls>>>
     Ok(Some(tls))
 }
 
-/// Warns if everybody who reaches the port of the nodes can take part in the cluster.
-fn warn_of_openness(config: &Config) {
-    let address = &config.raft.addr;
-    match &config.cluster.protection {
-        NodeProtection::Key(_) => {}
-        NodeProtection::None => log::warn!(
-            target: "mux",
-            "the traffic between nodes is not encrypted, and whoever reaches {address} can read and change all data. To protect it, make a key \
-             with: ferrolite key > cluster.key -- then start every node with: -cluster-key cluster.key"
-        ),
-        NodeProtection::Certificates(NodeCertificates { callers: Some(check), .. })
-            if check.admits_strangers() =>
-        {
-            log::warn!(
-                target: "mux",
-                "whoever reaches {address} with a certificate of any public authority can read and change all data: name the authority of \
-                 your nodes with -node-ca-cert"
-            );
-        }
-        NodeProtection::Certificates(settings) if settings.callers.is_some() => {}
-        NodeProtection::Certificates(_) => log::warn!(
-            target: "mux",
-            "the traffic between nodes is encrypted, but whoever reaches {address} can read and \
-             change all data, because callers need no certificate. To require one, start every \
-             node with -node-verify-client"
-        ),
-    }
-}
-
-/// Resolves the addresses to listen on. `flags` is `http` or `raft`, for the warning.
-fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
+fn look_up(addr: &str) -> Result<Vec<SocketAddr>> {
     // `[::]` usually covers IPv4 too, and binding `0.0.0.0` then fails harmlessly. The latter is
     // for machines without IPv6, or with `net.ipv6.bindv6only`.
     let hosts: &[&str] = if addr.starts_with(':') { &["[::]", "0.0.0.0"] } else { &[""] };
@@ -481,6 +457,12 @@ fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
         let found = format!("{host}{addr}").to_socket_addrs();
         addresses.extend(found.context(format!("failed to listen on {addr}"))?);
     }
+    Ok(addresses)
+}
+
+/// Resolves the addresses to listen on. `flags` is `http` or `raft`, for the warning.
+fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
+    let addresses = look_up(addr)?;
     if let Some((host, port)) = split_host_port(addr)
         && is_only_here(host, &addresses)
     {

@@ -212,12 +212,6 @@ fn start_net(
     let inbound = Inbound::new(Arc::clone(coordinator), Arc::clone(access));
     let failed = format!("failed to listen on {}", config.raft.addr);
     let listeners = listen(&config.raft.addr, "raft", &failed)?;
-    let is_reachable = listeners
-        .iter()
-        .any(|listener| listener.local_addr().is_ok_and(|address| !address.ip().is_loopback()));
-    if is_reachable {
-        super::warn_of_openness(config);
-    }
     let kind = if tls.is_some() { "TLS " } else { "" };
     let options = NetOptions {
         connect_timeout: config.cluster.connect_timeout,

@@ -65,6 +65,7 @@ def idle(server: str, seconds: int) -> Row:
         source = source_in(folder, server, [], True)
         source.flags += certificate(folder, "EC", f"IP:{near.address}")[0]
         source.host, source.port = near.address, 4001
+        source.variables["FERROLITE_TRUST_NETWORK"] = "true"
         stack.callback(source.kill)
         source.launch()
         edge = edge_of(source, "boat", "-metered-link", "-follow-ca-cert", os.path.join(folder, "EC.pem"))

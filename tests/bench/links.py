@@ -46,6 +46,7 @@ class Lab:
         name = f"n{len(self.nodes)}"
         node = Node(program, "serve", os.path.join(self.folder, name), self.flags + flags, name=name)
         node.raft = f"{site.address}:{7000 + len(self.nodes)}"
+        node.variables["FERROLITE_TRUST_NETWORK"] = "true"
         self.nodes.append(node)
         node.start()
         return node

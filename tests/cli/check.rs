@@ -217,7 +217,8 @@ fn a_file_of_another_user_is_named_with_its_owner_and_the_remedy() {
 fn an_address_without_a_host_covers_each_family_that_the_machine_has() {
     let dir = TempDir::new("both-families");
     let port = crate::support::node::free_port();
-    let mut launch = Launch::new(&dir.path().join("data"), &[&format!("-http-addr=:{port}")]);
+    let mut launch = Launch::new(&dir.path().join("data"), &[&format!("-http-addr=:{port}")])
+        .flag("-trust-network");
     launch.http_port = port;
     let _node = launch.start();
     assert_eq!(TcpStream::connect(("::1", port)).is_ok(), are_there(&[IPV6]));
@@ -245,4 +246,46 @@ fn the_pages_of_a_stopped_node_are_verified() {
     fs::remove_file(launch.dir.join("db.sqlite-sums")).expect("it is there");
     let (status, text) = check(&launch, &[]);
     assert!(status == 0 && text.contains("pages without a checksum"), "{text}");
+}
+
+#[test]
+fn a_port_beyond_loopback_checks_its_callers_or_the_node_does_not_start() {
+    needs!("openssl");
+    let (dir, pki) = (TempDir::new("open-ports"), Pki::new());
+    let (pair, ca) = (pki.server("node"), pki.path("ca.pem"));
+    let tls = |side| format!("-{side}-cert={} -{side}-key={}", pair.certificate, pair.key);
+    let users = file(&dir, "auth", "[]");
+    let key = ferrolite_base::tls::ClusterKey::generate().expect("random").to_line();
+    let key = file(&dir, "cluster-key", &key);
+    let launch = Launch::new(&dir.path().join("data"), &[]);
+    let api = format!("-http-addr=:{}", launch.http_port);
+    let raft = format!("-raft-addr=0.0.0.0:{0} -raft-adv-addr=localhost:{0}", launch.raft_port);
+    let (https, between) = (format!("{api} {}", tls("http")), format!("{raft} {}", tls("node")));
+    for (flags, missing) in [
+        (api.clone(), &["-auth"][..]),
+        (format!("{api} -follow=http://localhost:1"), &["-auth"]),
+        (https.clone(), &["-auth"]),
+        (format!("{api} {raft}"), &["-auth", "-cluster-key"]),
+        (format!("{api} {raft} {users}"), &["-cluster-key"]),
+        (between.clone(), &["-node-ca-cert"]),
+        (format!("{between} -node-ca-cert={ca} -node-verify-client=false"), &["-node-ca-cert"]),
+        (format!("{between} -node-ca-cert={ca}"), &[]),
+        (format!("{https} -http-ca-cert={ca}"), &[]),
+        (format!("{api} {raft} {users} {key}"), &[]),
+        (format!("{api} {raft} -trust-network"), &[]),
+    ] {
+        let flags = Vec::from_iter(flags.split(' '));
+        let (status, report) = check(&launch, &flags);
+        assert_eq!(status, i32::from(!missing.is_empty()), "{flags:?}: {report}");
+        let Some(error) = report.lines().find_map(|it| it.strip_prefix("error: ")) else {
+            continue;
+        };
+        for flag in ["-auth", "-cluster-key", "-node-ca-cert"] {
+            assert_eq!(error.contains(flag), missing.contains(&flag), "{flags:?}: {error}");
+        }
+        assert!(error.contains("ferrolite init") && error.contains("-trust-network"), "{error}");
+        let exit = Launch::new(&launch.dir, &flags).spawn().wait_exit();
+        assert!(exit.code == Some(2) && exit.log.contains(error), "{}", exit.log);
+        assert!(!launch.dir.exists());
+    }
 }

@@ -482,7 +482,8 @@ fn checks_run_in_order() {
                 || (*first_number == 27 && (29..=31).contains(later_number))
                 || (*first_number == 33 && *later_number == 32)
                 || (names(first) == ["node-verify-common-name"]
-                    && names(later) == ["node-verify-client"]);
+                    && (names(later) == ["node-verify-client"]
+                        || names(later) == ["node-ca-cert"]));
             // Advertised addresses replace bind addresses, and -bootstrap-expect changes the
             // meaning of -join.
             let stands_in = names(first).iter().any(|name| {

@@ -276,7 +276,7 @@ fn check_warns_of_a_reachable_address_without_users_or_https() {
     succeed(&dir, "ferrolite init site localhost");
     for (flags, expected) in [
         ("", [false, false]),
-        ("-http-addr :4001", [true, true]),
+        ("-http-addr :4001 -trust-network", [true, true]),
         ("-http-addr :4001 -auth site/localhost/users.json", [false, true]),
         ("-config site/localhost", [false, false]),
     ] {

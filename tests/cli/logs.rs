@@ -87,7 +87,9 @@ fn rust_log_filters_the_lines() {
 fn the_links_at_the_start_have_a_host_and_a_flag_for_the_port_is_suggested() {
     let dir = TempDir::new("log-links");
     let port = free_port();
-    let node = Launch::new(&dir.path().join("data"), &[&format!("-http-addr=:{port}")]).spawn();
+    let node =
+        Launch::new(&dir.path().join("data"), &[&format!("-http-addr=:{port}"), "-trust-network"])
+            .spawn();
     node.wait_for_log(&format!("http://localhost:{port}/console/"));
     let wrong =
         Command::new(env!("CARGO_BIN_EXE_ferrolite")).args(["serve", "--port", "1"]).output();

@@ -3,7 +3,6 @@
 
 use crate::support::encryption::{assert_kept_out, assert_works, new_key, showing};
 use crate::support::group::{FEW_JOINS, Group, LIMIT, execute_until_done, local_rows, status};
-use crate::support::node::free_port;
 use crate::support::pki::{EC, Pair, Pki};
 use crate::support::{Launch, TempDir, needs, poll};
 use serde_json::json;
@@ -122,32 +121,10 @@ fn one_certificate_that_signs_itself_serves_all_nodes_if_it_is_trusted() {
             );
         }
     }
+    assert_eq!(status(group.node(0), "mux.protection.callers_checked"), json!(true));
     let mut group = group;
     group.add(&[&pair[0], &pair[1], "-node-no-verify"]);
     group.wait_voters(4);
-}
-
-#[test]
-fn a_node_warns_if_a_certificate_of_any_public_authority_lets_callers_in() {
-    needs!("openssl");
-    let (dir, pki) = (TempDir::new("public-authorities"), Pki::new());
-    let pair = pki.server("node");
-    let [certificate, key] = showing(&pair);
-    let https = [
-        format!("-http-cert={}", pair.certificate),
-        format!("-http-key={}", pair.key),
-        "-http-verify-client".to_owned(),
-    ];
-    // Nobody else reaches a node that listens only on 127.0.0.1.
-    let port = free_port();
-    let (everywhere, here) =
-        (format!("-raft-addr=0.0.0.0:{port}"), format!("-raft-adv-addr=127.0.0.1:{port}"));
-    let mut flags = vec![&*certificate, &key, "-node-verify-client", &everywhere, &here];
-    flags.extend(https.iter().map(String::as_str));
-    let node = Launch::new(&dir.path().join("data"), &flags).spawn();
-    for line in ["with -node-ca-cert", "with -http-ca-cert"] {
-        node.wait_for_log(line);
-    }
 }
 
 /// Takes away what the replica `n2` has, and checks that it gets and may do nothing more.

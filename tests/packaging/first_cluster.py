@@ -113,7 +113,7 @@ def have_sum(desk: Machine, nodes: list[Machine], total: int) -> None:
 def refuses_strangers(desk: Machine) -> None:
     for login, path in [("", "db/query?q=SELECT+1"), ("", "metrics"), ("-u admin:wrong", "status"), ("-u $RQLITE_USER", "db/backup")]:
         desk.sees("401", f"{APP}curl -s -w '%{{http_code}}' -o /dev/null --cacert my*/ca.pem {login} $RQLITE_HOST/{path}")
-    desk.sees("cluster-key", "! ferrolite serve -raft-addr 10.88.0.9:4002 -join db1:4002 -join-attempts 1 stranger 2>&1")
+    desk.sees("cluster-key", "! ferrolite serve -trust-network -raft-addr 10.88.0.9:4002 -join db1:4002 -join-attempts 1 stranger 2>&1")
     expect("10.88.0.9:4002" not in desk.sh(ADMIN + "ferrolite status -json"), "a stranger has joined")
 
 

@@ -180,7 +180,7 @@ pub const ROWS: &[Row] = &[
         .takes("ID,..."),
     row("auth", Text(""), Http, Active,
         "Path of the JSON file that names users, passwords or their hashes (see ferrolite hash-password), and permissions. \
-        It is reloaded when it changes. Empty: no authentication.").takes(FILE).common(),
+        It is reloaded when it changes. An API that other machines can reach needs it.").takes(FILE).common(),
     row("auto-backup", Text(""), Services, Active,
         "Path of the JSON file that configures periodic or continuous backups (point-in-time recovery): destination, interval, retention. \
         A URL such as file:///var/backups/app or s3://bucket/path?keep=30d gives continuous backups without a file.")
@@ -264,7 +264,7 @@ pub const ROWS: &[Row] = &[
     row("http-allow-origin", Text(""), Http, Active,
         "CORS: value of the Access-Control-Allow-Origin header. Empty: no such header.").takes("ORIGIN"),
     row("http-ca-cert", Text(""), Http, HTTPS,
-        "Path of the PEM CA bundle that verifies client certificates, for -http-verify-client. Empty: the system's.").takes(FILE),
+        "Path of the PEM CA bundle that must have signed the certificate of every HTTPS client (mTLS).").takes(FILE),
     row("http-cert", Text(""), Http, HTTPS,
         "Path of the PEM certificate for HTTPS. Intermediate certificates may follow it. Needs -http-key.").takes(FILE).common(),
     row("http-key", Text(""), Http, HTTPS, "Path of the PEM private key for HTTPS. Needs -http-cert.").takes(FILE).common(),
@@ -276,9 +276,9 @@ pub const ROWS: &[Row] = &[
         "How long a stopping node keeps serving while /readyz fails. Open transactions then get -http-shutdown-timeout, or 3 s if this is 0."),
     ours("http-shutdown-timeout", Duration(10 * SECOND), Http,
         "How long a graceful stop waits for requests in progress, and with -http-shutdown-delay for transactions."),
-    row("http-verify-client", Bool(false), Http, HTTPS, "Require a valid certificate from HTTPS clients (mTLS)."),
+    row("http-verify-client", Bool(false), Http, HTTPS, "Require a valid certificate from HTTPS clients (mTLS). Needs -http-ca-cert, which implies it."),
     row("http-verify-common-name", Text(""), Http, HTTPS,
-        "Common name that an HTTPS client's certificate must carry. Needs -http-verify-client.").takes("NAME"),
+        "Common name that an HTTPS client's certificate must carry. Needs -http-ca-cert.").takes("NAME"),
     ours("http-workers", Int(64), Http, "Largest number of threads that handle requests."),
     ours("idempotency-keys-max", Uint(0), Sqlite,
         "Largest number of idempotency keys that the cluster keeps; beyond it, a write with a new key is refused. 0 means no limit. \
@@ -298,7 +298,7 @@ pub const ROWS: &[Row] = &[
     ours("metered-link", Bool(false), Cluster,
         "For a read replica or an edge replica that pays for every byte: while nothing is written, it gets about one heartbeat a minute."),
     row("node-ca-cert", Text(""), NodeTls, Active,
-        "Path of the PEM CA bundle that verifies other nodes. Empty: the system's.").takes(FILE),
+        "Path of the PEM CA bundle that verifies other nodes, also those that call this one. Empty: the system's verify the called nodes.").takes(FILE),
     row("node-cert", Text(""), NodeTls, Active,
         "Path of the PEM certificate that this node presents to other nodes. Turns on TLS between nodes. Needs -node-key.").takes(FILE),
     row("node-id", Text(""), General, Active,
@@ -306,9 +306,9 @@ pub const ROWS: &[Row] = &[
     row("node-key", Text(""), NodeTls, Active, "Path of the PEM private key of -node-cert.").takes(FILE),
     row("node-no-verify", Bool(false), NodeTls, Active, "Accept any certificate from the nodes that this one calls."),
     row("node-verify-client", Bool(false), NodeTls, Active,
-        "Require a valid certificate from nodes that call this one (mTLS)."),
+        "Require a valid certificate from nodes that call this one (mTLS). Needs -node-ca-cert, which implies it."),
     row("node-verify-common-name", Text(""), NodeTls, Active,
-        "Common name that a calling node's certificate must carry. Needs -node-verify-client.").takes("NAME"),
+        "Common name that a calling node's certificate must carry. Needs -node-ca-cert.").takes("NAME"),
     row("node-verify-server-name", Text(""), NodeTls, Active,
         "Host name expected in the certificate of every node that this one calls.").takes("NAME"),
     row("otlp-ca-cert", Text(""), Services, Active, "Path of the PEM CA bundle that verifies the collector.").takes(FILE),
@@ -379,6 +379,9 @@ pub const ROWS: &[Row] = &[
     ours("transaction-mode", Text("standard"), Sqlite,
         "How transactions begin. standard: as in SQLite. concurrent: BEGIN and BEGIN IMMEDIATE run as BEGIN CONCURRENT, without the write lock. \
         exclusive: BEGIN runs as BEGIN IMMEDIATE. A user's transaction_mode in the -auth file overrides it.").takes("standard|concurrent|exclusive"),
+    ours("trust-network", Bool(false), Http,
+        "Start although other machines can reach the API without -auth, or the Raft port without -cluster-key or certificates. \
+        Whoever reaches such a port can read and change all data. On all voters, it also lets a cluster that has had users run without them."),
     ours("verify-int", Duration(24 * HOUR), Services,
         "Time between divergence checks, in which the leader compares all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
@@ -479,6 +482,7 @@ mod tests {
                 "time-zone",
                 "transaction-idle",
                 "transaction-mode",
+                "trust-network",
                 "verify-int",
                 "write-lock-idle",
                 "write-lock-wait",

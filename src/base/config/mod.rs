@@ -67,6 +67,8 @@ pub struct AuthConfig {
     pub file: Option<PathBuf>,
     /// The user of that file as whom this node joins and leaves its cluster.
     pub join_as: Option<String>,
+    /// `-trust-network`: a port that other machines can reach need not check its callers.
+    pub trusts_network: bool,
 }
 
 /// The HTTP API.
@@ -94,8 +96,6 @@ pub struct HttpConfig {
 #[derive(Debug, Clone)]
 pub struct HttpsConfig {
     pub files: CertificateFiles,
-    /// The file of `-http-ca-cert`.
-    pub authorities: Option<PathBuf>,
     /// How client certificates are verified. `None`: clients need none.
     pub clients: Option<ClientCheck>,
 }
@@ -148,14 +148,10 @@ impl NodeProtection {
         let Some(own) = certificate_files(raw, "node-cert", "node-key") else {
             return NodeProtection::None;
         };
-        let callers = ClientCheck {
-            authorities: path(raw, "node-ca-cert"),
-            common_name: text(raw, "node-verify-common-name"),
-        };
         NodeProtection::Certificates(NodeCertificates {
             own,
             authorities: path(raw, "node-ca-cert"),
-            callers: raw.bool("node-verify-client").then_some(callers),
+            callers: client_check(raw, "node"),
             server_name: text(raw, "node-verify-server-name"),
             verifies: !raw.bool("node-no-verify"),
         })
@@ -365,7 +361,11 @@ impl Config {
         Ok(Config {
             data_dir,
             node_id: resolve::node_id(raw).to_string(),
-            auth: AuthConfig { file: path(raw, "auth"), join_as: text(raw, "join-as") },
+            auth: AuthConfig {
+                file: path(raw, "auth"),
+                join_as: text(raw, "join-as"),
+                trusts_network: raw.bool("trust-network"),
+            },
             http: HttpConfig::from_flags(raw),
             cluster: ClusterConfig::from_flags(raw),
             raft: RaftConfig::from_flags(raw),
@@ -447,12 +447,7 @@ impl HttpConfig {
 impl HttpsConfig {
     fn from_flags(raw: &RawFlags) -> Option<HttpsConfig> {
         let files = certificate_files(raw, "http-cert", "http-key")?;
-        let authorities = path(raw, "http-ca-cert");
-        let clients = raw.bool("http-verify-client").then(|| ClientCheck {
-            authorities: authorities.clone(),
-            common_name: text(raw, "http-verify-common-name"),
-        });
-        Some(HttpsConfig { files, authorities, clients })
+        Some(HttpsConfig { files, clients: client_check(raw, "http") })
     }
 }
 
@@ -547,6 +542,12 @@ fn path(raw: &RawFlags, name: &str) -> Option<PathBuf> {
 
 fn certificate_files(raw: &RawFlags, certificate: &str, key: &str) -> Option<CertificateFiles> {
     Some(CertificateFiles { certificate: path(raw, certificate)?, key: path(raw, key)? })
+}
+
+fn client_check(raw: &RawFlags, side: &str) -> Option<ClientCheck> {
+    let authorities = path(raw, &format!("{side}-ca-cert"))?;
+    let common_name = text(raw, &format!("{side}-verify-common-name"));
+    resolve::verifies_clients(raw, side).then_some(ClientCheck { authorities, common_name })
 }
 
 fn count(raw: &RawFlags, name: &str) -> usize {

@@ -55,6 +55,15 @@ pub fn node_id(raw: &RawFlags) -> &str {
     unless_empty(raw.text("node-id"), if finds_itself(raw) { "" } else { raft_adv_addr(raw) })
 }
 
+/// Whether callers need a certificate. `side` is `http` or `node`.
+pub fn verifies_clients(raw: &RawFlags, side: &str) -> bool {
+    let switch = format!("{side}-verify-client");
+    match raw.is_given(&switch) {
+        true => raw.bool(&switch),
+        false => !raw.text(&format!("{side}-ca-cert")).is_empty(),
+    }
+}
+
 pub fn raft_timing_ns(raw: &RawFlags) -> RaftTimingNs {
     let unless_zero = |name: &str, default_ns: i64| match raw.duration_ns(name) {
         0 => default_ns,

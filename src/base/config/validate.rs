@@ -109,7 +109,7 @@ fn tls_pairs(raw: &RawFlags) -> Check {
         let name = format!("{side}-verify-common-name");
         let needs = format!("{side}-verify-client");
         refuse_if(
-            !raw.text(&name).is_empty() && !raw.bool(&needs),
+            !raw.text(&name).is_empty() && !resolve::verifies_clients(raw, side),
             format!("-{name} requires -{needs}"),
         )?;
     }
@@ -233,6 +233,22 @@ fn node_tls(raw: &RawFlags) -> Check {
     Ok(())
 }
 
+/// Anybody can get a certificate from one of the system's authorities, so they verify no caller.
+fn client_authorities(raw: &RawFlags) -> Check {
+    for side in ["http", "node"] {
+        refuse_if(
+            resolve::verifies_clients(raw, side) && raw.text(&format!("{side}-ca-cert")).is_empty(),
+            format!(
+                "-{side}-verify-client requires -{side}-ca-cert: name the CA that signs the callers' certificates"
+            ),
+        )?;
+    }
+    refuse_if(
+        !raw.text("http-ca-cert").is_empty() && !resolve::verifies_clients(raw, "http"),
+        "-http-ca-cert only verifies clients, and cannot be used with -http-verify-client=false",
+    )
+}
+
 /// Rules for flags that rqlite does not have or does not check.
 fn own_checks(raw: &RawFlags) -> Check {
     node_tls(raw)?;
@@ -248,6 +264,7 @@ fn own_checks(raw: &RawFlags) -> Check {
             format!("-{name} requires -http-cert and -http-key"),
         )?;
     }
+    client_authorities(raw)?;
     // Nodes of other clusters on the same network must stay apart.
     refuse_if(
         raw.text("disco-mode") == "lan" && raw.text("cluster-key").is_empty(),

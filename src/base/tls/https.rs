@@ -81,7 +81,7 @@ impl HttpsServer {
 
     /// The files that [`HttpsServer::reload`] reads.
     pub fn files(&self) -> Vec<PathBuf> {
-        let authorities = self.clients.as_ref().and_then(|check| check.authorities.clone());
+        let authorities = self.clients.as_ref().map(|check| check.authorities.clone());
         [self.files.certificate.clone(), self.files.key.clone()]
             .into_iter()
             .chain(authorities)
@@ -99,7 +99,7 @@ impl HttpsServer {
 }
 
 fn trust(clients: Option<&ClientCheck>) -> Result<Trust, SetupError> {
-    clients.map_or(Ok(Trust::Anybody), |check| Trust::authorities(check.authorities.as_deref()))
+    clients.map_or(Ok(Trust::Anybody), |check| Trust::authorities(Some(&check.authorities)))
 }
 
 fn context(
@@ -128,7 +128,7 @@ fn context(
     if let Some(check) = clients {
         demand_client(&mut builder, check)?;
     }
-    let ca_file = clients.and_then(|check| check.authorities.as_deref());
+    let ca_file = clients.map(|check| &*check.authorities);
     let first = FirstToExpire::find(&certificate.chain, &files.certificate, ca_file)?;
     Ok((builder.build().into_context(), first))
 }

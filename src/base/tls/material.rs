@@ -29,19 +29,12 @@ pub struct CertificateFiles {
 }
 
 /// What a server demands of its clients' certificates.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCheck {
-    /// The PEM file of the authorities. `None`: those of the system.
-    pub authorities: Option<PathBuf>,
+    /// The PEM file of the authorities.
+    pub authorities: PathBuf,
     /// The common name that a client's certificate must have. `None`: any.
     pub common_name: Option<String>,
-}
-
-impl ClientCheck {
-    /// Whether a certificate of any public authority is enough. Anybody can get one.
-    pub fn admits_strangers(&self) -> bool {
-        self.authorities.is_none() && self.common_name.is_none()
-    }
 }
 
 /// A certificate with its private key, read and checked.
@@ -116,20 +109,6 @@ pub(super) fn read_certificates(path: &Path) -> Result<Vec<X509>, SetupError> {
     }
 }
 
-/// Checks the PEM file of some authorities that are not used.
-///
-/// # Errors
-/// The file cannot be read or holds no certificate.
-pub fn check_authorities(file: &Path) -> Result<(), String> {
-    read_certificates(file).map(drop).map_err(String::from)
-}
-
-/// The authorities in a PEM file, or those of the system.
-fn authorities(file: Option<&Path>) -> Result<X509Store, SetupError> {
-    let found = file.map(read_certificates).transpose()?.unwrap_or_default();
-    Ok(store_of(&found, file.is_none())?)
-}
-
 /// A store of trusted certificates. `with_system`: the system's authorities too.
 pub(super) fn store_of(trusted: &[X509], with_system: bool) -> Result<X509Store, ErrorStack> {
     let mut store = X509StoreBuilder::new()?;
@@ -178,7 +157,7 @@ pub(super) fn demand_client(
     context: &mut SslContextBuilder,
     check: &ClientCheck,
 ) -> Result<(), SetupError> {
-    context.set_verify_cert_store(authorities(check.authorities.as_deref())?)?;
+    context.set_verify_cert_store(store_of(&read_certificates(&check.authorities)?, false)?)?;
     if let Some(name) = &check.common_name {
         context.set_ex_data(*DEMANDED_NAME, name.clone());
     }

@@ -46,7 +46,7 @@ pub use authority::Authority;
 pub use expiry::Reminder;
 pub use https::HttpsServer;
 pub use key::{ClusterKey, ClusterKeys};
-pub use material::{Certificate, CertificateFiles, ClientCheck, check_authorities};
+pub use material::{Certificate, CertificateFiles, ClientCheck};
 pub use nodes::{NodeCertificates, NodeTls};
 pub use outgoing::{ClientSettings, Connector};
 pub use session::Session;

@@ -264,7 +264,7 @@ impl Credentials {
         match self {
             Credentials::KeyFile(path) => vec![path.clone()],
             Credentials::Certificates(settings) => {
-                let callers = settings.callers.as_ref().and_then(|check| check.authorities.clone());
+                let callers = settings.callers.as_ref().map(|check| check.authorities.clone());
                 let mut files = vec![settings.own.certificate.clone(), settings.own.key.clone()];
                 files.extend(settings.authorities.clone());
                 files.extend(callers.filter(|path| Some(path) != settings.authorities.as_ref()));
@@ -302,7 +302,7 @@ fn with_certificates(settings: &NodeCertificates) -> Result<Contexts, SetupError
     let trusted = of_called.map(read_certificates).transpose()?.unwrap_or_default();
     let mut outgoing = client_context(&trusted, settings.verifies, Some(&certificate))?;
     set_between_nodes(&mut outgoing)?;
-    let of_callers = settings.callers.as_ref().and_then(|check| check.authorities.as_deref());
+    let of_callers = settings.callers.as_ref().map(|check| &*check.authorities);
     let ca_files = of_called.into_iter().chain(of_callers);
     Ok(Contexts {
         incoming: incoming.build().into_context(),

@@ -84,7 +84,7 @@ fn nodes_check_certificates_as_configured() {
         own: pki.issue("localhost"),
         authorities: Some(pki.authority()),
         callers: Some(ClientCheck {
-            authorities: Some(pki.authority()),
+            authorities: pki.authority(),
             common_name: Some("localhost".to_owned()),
         }),
         server_name: None,
@@ -149,7 +149,7 @@ fn the_codes_of_openssl_lead_to_the_right_advice() {
     let pki = Pki::create();
     let node = |name| {
         let (own, authorities) = (pki.issue(name), Some(pki.authority()));
-        let callers = Some(ClientCheck { authorities: authorities.clone(), common_name: None });
+        let callers = Some(ClientCheck { authorities: pki.authority(), common_name: None });
         let settings =
             NodeCertificates { own, authorities, callers, server_name: None, verifies: true };
         NodeTls::with_certificates(settings).expect("valid files")

@@ -234,7 +234,7 @@ fn redirects_are_left_to_the_caller() {
 #[test]
 fn certificates_are_checked_and_shown() {
     let (pki, other) = (Pki::create(), Pki::create());
-    let check = ClientCheck { authorities: Some(pki.authority()), common_name: None };
+    let check = ClientCheck { authorities: pki.authority(), common_name: None };
     let server = |check| {
         let tls = HttpsServer::new(pki.issue("localhost"), check).expect("valid files");
         Server::start_https(tls, |_, _| reply("200 OK", "", "secure"))

@@ -62,15 +62,7 @@ fn nothing_is_reached_without_certificate_and_permission() {
     let list = r#"[{"username": "ann", "password": "a", "perms": ["all"]}]"#;
     std::fs::write(&users, list).expect("writable");
     let ca = pki.path("ca.pem");
-    let more = [
-        "-auth",
-        &users,
-        "-http-ca-cert",
-        &ca,
-        "-http-verify-client",
-        "-http-verify-common-name",
-        "right",
-    ];
+    let more = ["-auth", &users, "-http-ca-cert", &ca, "-http-verify-common-name", "right"];
     let server = Server::spawn(&[&server.flags()[..], &more].concat());
     let good = client(&pki, Some(&right));
     let ann = Some(("ann", "a"));
@@ -122,6 +114,18 @@ fn flags_that_would_leave_the_api_open_are_refused() {
         (
             &["-http-cert", "c", "-http-key", "k", "-http-verify-common-name", "x"],
             "-http-verify-common-name requires -http-verify-client",
+        ),
+        (
+            &["-http-cert=c", "-http-key=k", "-http-verify-client"],
+            "-http-verify-client requires -http-ca-cert",
+        ),
+        (
+            &["-node-cert=c", "-node-key=k", "-node-verify-client"],
+            "-node-verify-client requires -node-ca-cert",
+        ),
+        (
+            &["-http-cert=c", "-http-key=k", "-http-ca-cert=a", "-http-verify-client=false"],
+            "-http-ca-cert only verifies clients",
         ),
     ] {
         let exit = Server::spawn(flags).node.wait_exit();

@@ -89,13 +89,10 @@ fn unusable_files_stop_the_start_and_are_named() {
             exit.log
         );
     }
-    // Also the authorities are read at the start, whether they are used or not.
-    for verify in ["-http-verify-client", "-http-verify-client=false"] {
-        let missing = pki.path("none.pem");
-        let flags = [&other.flags()[..], &["-http-ca-cert", &missing, verify]].concat();
-        let exit = Server::spawn(&flags).node.wait_exit();
-        assert!(exit.log.contains("none.pem: No such file"), "{}", exit.log);
-    }
+    let missing = pki.path("none.pem");
+    let flags = [&other.flags()[..], &["-http-ca-cert", &missing]].concat();
+    let exit = Server::spawn(&flags).node.wait_exit();
+    assert!(exit.log.contains("none.pem: No such file"), "{}", exit.log);
 }
 
 #[test]

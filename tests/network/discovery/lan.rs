@@ -68,7 +68,7 @@ impl Network {
                 env!("CARGO_BIN_EXE_ferrolite"),
                 "serve",
             ])
-            .args(["-disco-mode", "lan", "-cluster-key"])
+            .args(["-trust-network", "-disco-mode", "lan", "-cluster-key"])
             .arg(dir.path().join(key))
             .args(["-bootstrap-expect", &expect.to_string()])
             .arg(path("data"))

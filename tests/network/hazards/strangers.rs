@@ -280,8 +280,10 @@ fn a_cluster_with_certificates_hears_only_its_own() {
     needs!("openssl");
     let (pki, foreign) = (Pki::new(), Pki::new());
     let (own, authority) = (pki.server("node"), Some(pki.path("ca.pem").into()));
-    let check =
-        ClientCheck { authorities: authority.clone(), common_name: Some("node".to_owned()) };
+    let check = ClientCheck {
+        authorities: pki.path("ca.pem").into(),
+        common_name: Some("node".to_owned()),
+    };
     let tls = NodeTls::with_certificates(NodeCertificates {
         own: own.files(),
         authorities: authority,

@@ -138,7 +138,7 @@ def behind_nat(world: World) -> None:
     members, authority = world.cluster(3, ballast_kb=2000), Authority(world)
     device = internet.device(world, balancer(world, members, authority, PUBLIC), authority)
     world.keep_writing()
-    device.flags += ["-http-addr", f"0.0.0.0:{device.port}", "-http-adv-addr", f"{internet.shop.address}:{device.port}"]
+    device.flags += ["-trust-network", "-http-addr", f"0.0.0.0:{device.port}", "-http-adv-addr", f"{internet.shop.address}:{device.port}"]
     device.start()
     for address in (ROUTER, internet.shop.address):
         with contextlib.closing(socket.socket()) as probe:
@@ -157,7 +157,7 @@ def through_an_http_proxy(world: World) -> None:
     [source], authority = world.cluster(ballast_kb=500), Authority(world)
     plain_url, config = f"http://{PUBLIC}:{source.port}", world.folder / "tinyproxy.conf"
     source.terminate()
-    source.flags += ["-http-addr", f"0.0.0.0:{source.port}", "-http-adv-addr", f"{PUBLIC}:{source.port}"]
+    source.flags += ["-trust-network", "-http-addr", f"0.0.0.0:{source.port}", "-http-adv-addr", f"{PUBLIC}:{source.port}"]
     source.start()
     config.write_text("Port 3128\nListen 10.0.0.1\nBasicAuth gate keeper\nLogLevel Warning\n")
     proxy = "http://gate:keeper@10.0.0.1:3128"
@@ -206,7 +206,7 @@ def a_slow_device_does_not_hold_up_the_others(world: World) -> None:
     internet = Internet()
     [source] = world.cluster(1, "-memory-budget", "128MB")
     source.terminate()
-    source.flags += ["-http-addr", f"0.0.0.0:{source.port}", "-http-adv-addr", f"{PUBLIC}:{source.port}"]
+    source.flags += ["-trust-network", "-http-addr", f"0.0.0.0:{source.port}", "-http-adv-addr", f"{PUBLIC}:{source.port}"]
     source.start()
     fast, slow = world.device("fast", source.url), Device(world, "slow", f"http://{PUBLIC}:{source.port}", [])
     slow.site = internet.shop

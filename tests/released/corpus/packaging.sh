@@ -2,7 +2,8 @@
 # shellcheck shell=bash disable=SC2016
 
 ## set up
-export DATA_DIR=$PWD/data
+# The changelog's step for nodes that listen on all addresses without users.
+export DATA_DIR=$PWD/data FERROLITE_TRUST_NETWORK=true
 entrypoint=(bash release/packaging/container/docker-entrypoint.sh)
 serves() { wait_for_nodes && ferrolite shell -list 'CREATE TABLE IF NOT EXISTS t(v)' .leader && stop && rm -r data; }
 ferrolite key >cluster.key

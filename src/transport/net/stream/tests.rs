@@ -69,7 +69,7 @@ fn a_connection_with_an_alert_is_not_open() {
         let settings = NodeCertificates {
             own: pki.issue("localhost"),
             authorities: Some(ours.authority()),
-            callers: Some(ClientCheck { authorities: Some(ours.authority()), common_name: None }),
+            callers: Some(ClientCheck { authorities: ours.authority(), common_name: None }),
             server_name: Some("localhost".to_owned()),
             verifies: true,
         };
