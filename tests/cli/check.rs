@@ -289,3 +289,19 @@ fn a_port_beyond_loopback_checks_its_callers_or_the_node_does_not_start() {
         assert!(!launch.dir.exists());
     }
 }
+
+#[test]
+fn only_the_owner_and_the_group_can_read_a_new_data_directory() {
+    let dir = TempDir::new("data-mode");
+    let open = |path: &Path| fs::set_permissions(path, fs::Permissions::from_mode(0o755));
+    let mode_after_start = |path: &Path| {
+        let umask = ["sh", "-c", r#"umask 022 && exec "$@""#, "sh"];
+        Launch::new(path, &[]).starter(umask).start().terminate();
+        path.metadata().expect("it is there").permissions().mode() & 0o777
+    };
+    let [missing, empty] = ["missing", "empty"].map(|name| dir.path().join(name));
+    fs::create_dir(&empty).and_then(|()| open(&empty)).expect("writable");
+    assert_eq!([mode_after_start(&missing), mode_after_start(&empty)], [0o750; 2]);
+    open(&missing).expect("it is ours");
+    assert_eq!(mode_after_start(&missing), 0o755, "a directory with data keeps its mode");
+}

@@ -40,6 +40,7 @@ use raft::{
 };
 use std::fmt;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -107,7 +108,7 @@ impl Node {
     /// # Errors
     /// Another process holds it (at once, without waiting), or it cannot be made.
     pub fn lock(data_dir: &Path) -> io::Result<Lock> {
-        create_durably(data_dir).map_err(naming(data_dir))?;
+        create_data_dir(data_dir).map_err(naming(data_dir))?;
         let disk = Arc::new(FsDisk::open(&data_dir.join(WAL_DIR))?);
         // Do this only with the lock: another process may use these files.
         ferrolite_sql::transfer::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
@@ -196,9 +197,25 @@ impl Node {
     }
 }
 
+/// Creates a data directory, or takes an empty one, and closes it to all but its owner and group.
+/// One that holds files keeps the mode that the operator has given it.
+pub fn create_data_dir(dir: &Path) -> io::Result<()> {
+    create_durably(dir)?;
+    let mode = dir.metadata()?.permissions().mode();
+    let is_empty = std::fs::read_dir(dir)?.flatten().all(|it| it.file_name() == "lost+found");
+    // A mounted volume may belong to root, or have no modes.
+    if is_empty
+        && mode & 0o007 != 0
+        && let Err(error) = std::fs::set_permissions(dir, PermissionsExt::from_mode(mode & !0o007))
+    {
+        log::warn!(target: "store", "other users of this machine can read {}, whose mode cannot be changed: {error}", dir.display());
+    }
+    Ok(())
+}
+
 /// Creates a directory and those above it, each durable in its parent. Otherwise a power cut could
 /// remove the whole directory with all its data.
-pub fn create_durably(dir: &Path) -> io::Result<()> {
+fn create_durably(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use ferrolite_base::sys::files::{if_found, remove_if_there};
 use ferrolite_base::sys::random;
 use ferrolite_replica::node::database::Database;
 use ferrolite_replica::node::history::epoch::{Cause, Epoch, Forks};
-use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR, create_durably};
+use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR, create_data_dir};
 use ferrolite_replica::node::upgrade::first_settings;
 use ferrolite_sql::{Writer, WriterOptions};
 use raft::disk::FsDisk;
@@ -56,7 +56,7 @@ impl Target {
                 dir.display()
             )));
         }
-        create_durably(dir).context(failed)?;
+        create_data_dir(dir).context(failed)?;
         let target = Target { dir: dir.to_owned(), existed };
         target.clear().context(failed)?;
         std::fs::create_dir(target.work_dir()).context(failed)?;

@@ -10,7 +10,7 @@ use ferrolite_base::config::ExtensionsConfig;
 use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::machine::disk;
 use ferrolite_base::text::size::friendly;
-use ferrolite_replica::node::startup::open::create_durably;
+use ferrolite_replica::node::startup::open::create_data_dir;
 use ferrolite_sql::extensions;
 use ferrolite_sql::load::{LoadSource, Upload};
 use ferrolite_sql::sqlite::overlay::JOURNAL_BYTES;
@@ -194,7 +194,7 @@ impl Target {
         if outermost.is_some_and(|dir| dir.starts_with(&source)) {
             return Err(Failed(format!("{} is inside the directory of rqlite.", dir.display())));
         }
-        create_durably(dir).context(failed)?;
+        create_data_dir(dir).context(failed)?;
         let target = Target { dir: dir.to_owned(), existed, is_done: false };
         target.clear();
         std::fs::create_dir(target.dir.join(WORK_DIR)).context(failed)?;
