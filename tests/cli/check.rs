@@ -103,7 +103,7 @@ fn all_errors_are_reported_in_the_words_of_a_start() {
 fn a_node_with_slips_starts_and_logs_the_same_warnings() {
     let dir = TempDir::new("check-slips");
     let users = r#"[{"username":"a ","password":"b","perms":["all"]},
-                    {"username":"*","perms":["all"],"permissions":[]}]"#;
+                    {"username":"*","perms":["all","reed"]}]"#;
     let flags = [
         &*file(&dir, "auth", users),
         &file(&dir, "cdc-config", r#"{"endpoint":"stdout","transmit_timeout":5}"#),

@@ -177,7 +177,7 @@ struct User {
     transaction_mode: Option<String>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 struct Membership {
     roles: Vec<String>,
 }
@@ -228,20 +228,12 @@ fn read_entry(
     for (key, _) in item.as_object().into_iter().flatten() {
         if !is_comment(key) && !KEYS.iter().any(|known| known.eq_ignore_ascii_case(key)) {
             let known = "username, password, perms, roles, expires and transaction_mode";
-            warn(&format!("{key:?} is ignored; the keys are {known}"));
+            return Err(error(format!("{key:?} is unknown; the keys are {known}")));
         }
     }
     let mistakes = [lint_name(&username), lint_password(&username, user.password.as_deref())];
     mistakes.into_iter().flatten().for_each(&mut warn);
-    let member = match read_keys::<Membership>(item, &KEYS[5..]) {
-        Ok(member) if member.roles.is_empty() => member,
-        // A file from before there were roles may use the key for notes of its own.
-        _ if roles.is_empty() => {
-            warn(r#""roles" is ignored, because the file defines no role"#);
-            Membership::default()
-        }
-        read => read.map_err(|cause| error(cause.into()))?,
-    };
+    let member: Membership = read_keys(item, &KEYS[5..]).map_err(|cause| error(cause.into()))?;
     if user.perms.is_empty() && member.roles.is_empty() && user.password.is_some() {
         warn(r#"no "perms", so that this user may do no more than everybody"#);
     }
@@ -332,6 +324,15 @@ mod tests {
                  exclusive, not \"immediate\"",
             ),
             (
+                r#"[{"username": "a", "expire": "2020-01-01"}]"#,
+                "entry 1 (user \"a\"): \"expire\" is unknown; the keys are username, password, \
+                 perms, roles, expires and transaction_mode",
+            ),
+            (
+                r#"[{"username": "a", "roles": ["admin"]}]"#,
+                "entry 1 (user \"a\"): there is no role \"admin\"",
+            ),
+            (
                 "[{\"username\": \"a\", \"Username\": \"b\"}]",
                 "entry 1: it has both \"Username\" and \"username\"",
             ),
@@ -378,10 +379,7 @@ mod tests {
     fn likely_mistakes_are_warnings_that_show_no_password() {
         let entry = |name, password| format!(r#""username":"{name}","password":"{password}""#);
         for (members, expected) in [
-            (entry("a", "s3cret") + r#","permissions":["all"]"#, r#""permissions" is ignored"#),
             (entry("a", "s3cret") + r#","perms":["all"]"#, r#""perms" twice"#),
-            (entry("a", "s3cret") + r#","roles":["admin"]"#, r#""roles" is ignored"#),
-            (entry("a", "s3cret") + r#","Roles":"admin""#, r#""roles" is ignored"#),
             (entry("a ", "s3cret"), "the name begins or ends with white space"),
             (entry("\u{a0}a", "s3cret"), "the name begins or ends with white space"),
             (entry("a:b", "s3cret"), "colon"),
