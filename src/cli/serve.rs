@@ -151,8 +151,11 @@ pub(super) fn warn_of_flags(raw: &RawFlags, config: &Config) {
     for (flag, why) in &config.without_effect {
         log::warn!(target: logging::PROCESS, "-{flag} has no effect in this version: {why}");
     }
-    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for warning in warnings::find(raw).into_iter().chain(variables.filter_map(sources::misspelt)) {
+    let words = Vec::from_iter(std::env::args_os().map(|it| it.to_string_lossy().into_owned()));
+    let unknown = std::env::vars_os().filter_map(|(name, value)| {
+        sources::unknown(&name.to_string_lossy(), &value.to_string_lossy(), &words)
+    });
+    for warning in warnings::find(raw).into_iter().chain(unknown) {
         log::warn!(target: logging::PROCESS, "{warning}");
     }
 }

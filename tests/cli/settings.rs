@@ -119,7 +119,7 @@ fn check_hides_secrets() {
 }
 
 #[test]
-fn other_variables_do_no_harm_and_a_typo_gets_a_warning() {
+fn each_unknown_variable_gets_a_warning_unless_kubernetes_sets_it() {
     let dir = with_file("other-variables", "");
     let mut names = Vec::new();
     for service in ["", "HTTP_", "RAFT_", "HEADLESS_", "CONFIG_", "AUTH_", "NODE_", "0_"] {
@@ -127,8 +127,7 @@ fn other_variables_do_no_harm_and_a_typo_gets_a_warning() {
             "PORT SERVICE_HOST SERVICE_PORT SERVICE_PORT_HTTP PORT_4001_TCP PORT_4001_TCP_ADDR";
         names.extend(injected.split(' ').map(|end| format!("FERROLITE_{service}{end}")));
     }
-    let ours = "VERSION FOLLOW_CREDENTIALS FLAGS DATA_DIR IMAGE PORT_1 URL TOKEN BIN COMMIT BUILD_TIME \
-                SQLITE_DIR TOOLCHAIN SEEDS LEVEL CHECKS CASES MOMENTS REGENERATE TEST_SERVER TEST_SEED";
+    let ours = "VERSION FOLLOW_CREDENTIALS TOKEN HOSTS";
     names.extend(ours.split(' ').map(|end| format!("FERROLITE_{end}")));
     let variables: Vec<_> = names.iter().map(|name| (&**name, "tcp://127.0.0.1:1")).collect();
     let line = "check -config f.toml data";
@@ -138,6 +137,19 @@ fn other_variables_do_no_harm_and_a_typo_gets_a_warning() {
     let (status, text) = run(&dir, &[("FERROLITE_NODEID", "a")], line);
     let warning = "FERROLITE_NODEID is ignored. Did you mean FERROLITE_NODE_ID?";
     assert!(status == 0 && text.contains(warning), "{text}");
+    for (name, value, is_named) in [
+        ("FERROLITE_USERS", "s3cret", true),
+        ("FERROLITE_HTTP_PORT", "4001", true),
+        ("FERROLITE_SERVICE_NAME", "db", true),
+        ("FERROLITE_FLAGS", "-auth users.json", true),
+        ("FERROLITE_FLAGS", "-config f.toml", false),
+        ("FERROLITE_DATA_DIR", "/mnt/db", true),
+        ("FERROLITE_DATA_DIR", "data", false),
+    ] {
+        let (status, text) = run(&dir, &[(name, value)], line);
+        assert_eq!((status, text.contains(name)), (0, is_named), "{name}={value}: {text}");
+        assert!(!text.contains("s3cret"), "{text}");
+    }
 }
 
 /// The image passes its defaults as flags, which would override everything else.

@@ -3,8 +3,7 @@
 //! Nodes, other commands, `curl` and scripts all inherit the environment of this process. So it is
 //! cleared once, before `main`. A test that wants a variable gives it to its own child.
 
-use ferrolite_base::config::flags::FLAGS;
-use ferrolite_base::config::sources::misspelt;
+use ferrolite_base::config::sources::meant_variable;
 
 // The harness has no hook that runs before its threads start, but the C runtime has.
 #[used]
@@ -24,9 +23,7 @@ extern "C" fn clear() {
 fn is_setting(name: &str) -> bool {
     let lower = name.to_ascii_lowercase().replace('_', "-");
     if let Some(flag) = lower.strip_prefix("ferrolite-") {
-        return FLAGS.iter().any(|it| it.name == flag)
-            || flag == "ca-cert"
-            || misspelt(name.to_owned()).is_some();
+        return flag == "ca-cert" || meant_variable(name).is_some();
     }
     ["RUST_LOG", "NO_COLOR", "NOTIFY_SOCKET", "SQLITE_TMPDIR"].contains(&name)
         || ["RQLITE_", "CONSUL_"].iter().any(|prefix| name.starts_with(prefix))

@@ -193,18 +193,45 @@ fn read_entry(key: &str, value: &DeValue) -> Result<(usize, FlagValue), String> 
     Ok((at, read(&ROWS[at], &text)?))
 }
 
-/// A warning, if the name of a variable is nearly that of a flag. Others are no mistake: scripts
-/// and drivers have variables with the same prefix.
-pub fn misspelt(variable: String) -> Option<String> {
+/// The variable of a flag that this name is, or nearly is.
+pub fn meant_variable(variable: &str) -> Option<String> {
     let name = variable.strip_prefix(PREFIX)?.to_ascii_lowercase().replace('_', "-");
-    // Kubernetes injects NAME_PORT... and NAME_SERVICE_... for each Service.
-    if name.split('-').any(|word| matches!(word, "port" | "service")) {
-        return None;
-    }
-    let flag = suggest::closest(&name, FLAGS.iter().map(|flag| flag.name))?;
-    let meant = variable_of(flag);
-    (meant != variable && !WITHOUT_VARIABLE.contains(&flag))
-        .then(|| format!("the variable {variable} is ignored. Did you mean {meant}?"))
+    let flags = FLAGS.iter().map(|flag| flag.name).chain([flags::OTLP_ALIAS]);
+    suggest::closest(&name, flags).map(variable_of)
+}
+
+/// A warning, if a variable has our prefix and no effect. `words` is the command line.
+pub fn unknown(variable: &str, value: &str, words: &[String]) -> Option<String> {
+    let name = variable.strip_prefix(PREFIX)?;
+    let meant = meant_variable(variable);
+    let is_known = match name {
+        // Those of clients, which a shell may have too.
+        "CA_CERT" | "HOSTS" | "TOKEN" => true,
+        // `cargo run` passes on what the build script has set.
+        "BUILD_TIME" | "COMMIT" | "TOOLCHAIN" => true,
+        // The systemd unit puts these on the command line. Nothing else does.
+        "DATA_DIR" | "FLAGS" => value
+            .split_whitespace()
+            .all(|part| words.iter().any(|word| word.contains(part.trim_matches(['"', '\''])))),
+        // The tests pass their own settings on to every program that they start.
+        #[cfg(feature = "testing")]
+        _ if name.starts_with("TEST_") || ["REQUIRE_ALL", "CI_CACHE"].contains(&name) => true,
+        _ => meant.as_deref() == Some(variable) || is_of_kubernetes(variable, value),
+    };
+    let hint = meant.map_or_else(String::new, |meant| format!(". Did you mean {meant}?"));
+    (!is_known && !value.is_empty()).then(|| format!("the variable {variable} is ignored{hint}"))
+}
+
+/// Kubernetes sets such variables for each Service, such as one with the name `ferrolite`.
+fn is_of_kubernetes(variable: &str, value: &str) -> bool {
+    let is_link = |(_, end): (&str, &str)| match Vec::from_iter(end.split('_'))[..] {
+        [""] => value.contains("://"),
+        ["", _, "TCP" | "UDP" | "SCTP", ..] => true,
+        _ => false,
+    };
+    variable.ends_with("_SERVICE_HOST")
+        || variable.contains("_SERVICE_PORT")
+        || variable.match_indices("_PORT").any(|(at, it)| is_link(variable.split_at(at + it.len())))
 }
 
 /// A value as the log and `check` show it: without inline JSON and the secrets of URLs.
@@ -290,7 +317,7 @@ mod tests {
             complete(&mut raw, |name| (name == own).then(|| text.into())).expect("valid");
             assert_eq!(raw.is_given(flag.name), !WITHOUT_VARIABLE.contains(&flag.name), "{own}");
             assert!(!own.contains("_PORT") && !own.contains("_SERVICE_"), "{own}");
-            assert_eq!(misspelt(own), None);
+            assert_eq!(unknown(&own, text, &[]), None);
         }
     }
 }
