@@ -201,6 +201,7 @@ impl Front {
         // These responses reveal whether the password is right, even if the route is open to all.
         let shows_user = || {
             route.permissions == [Permission::Changes]
+                || route.permissions == [Permission::Execute] && access.lets_everybody_only_write()
                 || head.headers.get("idempotency-key").is_some()
         };
         let verdict = match verdict {

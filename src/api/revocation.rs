@@ -14,7 +14,7 @@
 use crate::engine::{Authorization, Executor};
 use crate::params::{Flag, Params};
 use crate::router::Route;
-use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Operation, Permission};
+use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Permission};
 use ferrolite_base::command::Grants;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
@@ -81,13 +81,9 @@ impl Needs {
 
 /// The tables that a caller may read now.
 pub(crate) fn readable(access: &AccessControl, caller: &Credentials) -> Arc<Grants> {
-    let callers = caller.clone().into();
-    let grants = access.grants(&callers, Operation::Query);
-    let reads_all = grants.is_ok() && access.permits_all(&callers, Operation::Query);
-    grants
-        .ok()
-        .flatten()
-        .unwrap_or_else(|| Arc::new(Grants::new(Default::default(), reads_all, false)))
+    access
+        .readable(caller)
+        .unwrap_or_else(|| Arc::new(Grants::new(Default::default(), true, false)))
 }
 
 /// Whether the client decides how long the rows of its response keep coming.

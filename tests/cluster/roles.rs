@@ -1,6 +1,7 @@
 //! Roles on real nodes whose credentials files differ. `tests/outside/grants` has the matrix of
 //! rights, statements and routes.
 
+use crate::support::changes::Listener;
 use crate::support::group::{Group, LIMIT};
 use crate::support::{Node, TempDir, poll};
 use base64::Engine;
@@ -14,6 +15,8 @@ fn users(dir: &TempDir, name: &str, tables: Value) -> String {
         {"username": "*", "perms": ["ready", "status", "join"]},
         {"username": "admin", "password": "p", "perms": ["all"]},
         {"username": "writer", "password": "p", "perms": ["execute"]},
+        {"username": "clerk", "password": "p", "perms": ["execute", "changes"], "roles": ["sensor"]},
+        {"username": "watcher", "password": "p", "perms": ["changes"]},
         {"username": "pump", "password": "p", "roles": ["sensor"]},
     ]);
     let path = dir.path().join(name);
@@ -112,4 +115,74 @@ fn below_level_5_grants_allow_no_write() {
     }
     assert!(transact(group.node(0), "pump", "a").contains("feature level 5"));
     assert_eq!(counts(group.node(0)), json!([0, 0, 0]));
+}
+
+#[test]
+fn returning_shows_a_user_with_execute_only_what_that_user_may_read() {
+    let dir = TempDir::new("roles-returning");
+    let group = Group::start("returning", 2, &[&users(&dir, "users", json!({"a": ["read"]}))]);
+    let create = "CREATE TABLE a(v); CREATE TABLE b(v); INSERT INTO a VALUES('open'); \
+                  INSERT INTO b VALUES('s3cret')";
+    assert!(!post(group.node(0), "admin", "/db/execute", None, json!([create])).contains("error"));
+    for (user, sql, expected) in [
+        ("writer", "UPDATE b SET v = v RETURNING v", "permission denied for table b"),
+        ("writer", "UPDATE b SET v = v WHERE v <> 'returning'", ""),
+        ("clerk", "DELETE FROM b returning *", "permission denied for table b"),
+        (
+            "clerk",
+            "UPDATE a SET v = (SELECT v FROM b) RETURNING v",
+            "permission denied for table b",
+        ),
+        ("clerk", "UPDATE a SET v = v RETURNING v", "open"),
+        ("admin", "UPDATE b SET v = v RETURNING v", "s3cret"),
+    ] {
+        let execute = json!({"type": "execute", "stmt": {"sql": sql}});
+        let begin = json!({"type": "execute", "stmt": {"sql": "BEGIN"}});
+        let close = json!({"type": "close"});
+        let mut routes = vec![
+            ("/db/execute", json!([sql])),
+            ("/db/execute?transaction", json!(["CREATE TABLE IF NOT EXISTS c(v)", sql])),
+            ("/v2/pipeline", json!({"requests": [execute, close]})),
+            ("/v2/pipeline", json!({"requests": [begin, execute, close]})),
+        ];
+        routes.extend((user != "writer").then(|| ("/db/request", json!([sql]))));
+        for (path, body) in routes {
+            for node in [group.node(0), group.node(1)] {
+                let answer = post(node, user, path, None, body.clone());
+                let is_right = match expected {
+                    "" => !answer.contains("error") && answer.contains("affected"),
+                    _ => answer.contains(expected),
+                };
+                assert!(is_right, "{user}, {path}, {body}: {answer}");
+                assert_eq!(answer.contains("s3cret"), user == "admin", "{user}, {path}: {answer}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_subscriber_who_may_read_none_of_its_tables_is_refused() {
+    let dir = TempDir::new("roles-changes");
+    let auth = users(&dir, "users", json!({"a": ["read"], "b": ["insert"]}));
+    let node = Node::start(&dir.path().join("data"), &[&auth, "-changes-size=32MB"]);
+    post(&node, "admin", "/db/execute", None, json!(["CREATE TABLE a(v); CREATE TABLE b(v)"]));
+    let open = |user: &str, target: &str| {
+        let header = format!("Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:p")));
+        Listener::open(node.port(), target, &header).expect("the node answers")
+    };
+    for (user, target, is_refused) in [
+        ("watcher", "/db/changes", true),
+        ("clerk", "/db/changes?tables=b", true),
+        ("clerk", "/db/changes?tables=a,b", false),
+        ("admin", "/db/changes?tables=b", false),
+    ] {
+        let status = open(user, target).err().map(|refusal| refusal.0);
+        assert_eq!(status, is_refused.then_some(401), "{user}, {target}");
+    }
+    let mut stream = open("clerk", "/db/changes").expect("it may read a");
+    users(&dir, "users", json!({"b": ["insert"]}));
+    poll("the end of the stream", LIMIT, || {
+        post(&node, "admin", "/db/execute", None, json!(["INSERT INTO a VALUES(1)"]));
+        stream.next().is_none().then_some(())
+    });
 }

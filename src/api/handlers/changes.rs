@@ -13,7 +13,7 @@ use crate::reply::{self, ApiReply};
 use crate::{headers, results};
 use ferrolite_base::auth::{AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::command::change::Change;
-use ferrolite_base::command::{Grants, Request, Statement};
+use ferrolite_base::command::{Grants, Request, Right, Statement};
 use ferrolite_base::sys::oneshot;
 use ferrolite_base::text::quote;
 use ferrolite_replica::coordinator::routing::peers::NodeReport;
@@ -43,6 +43,8 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
 const ERROR_KEY: &[u8] = b"\"error\":";
 
 const TEXT_REFUSED: &str = "the users of this node have changed: you are no longer authorized";
+const TEXT_UNREADABLE: &str = "besides the permission changes, the user needs the permission query, \
+                               or a role that may read one of the tables";
 const TEXT_BEHIND: &str =
     "this node is far behind that id and cannot reach the leader: try again, or try another node";
 const TEXT_COMING: &str = "the change stream is starting: try again in a moment";
@@ -62,8 +64,11 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     };
     let mut rights = Rights::of(&call);
     if rights.check() != AccessDecision::Permitted {
-        let reason = crate::explain::unauthorized(&[Permission::Changes], &call.caller);
-        return reply.send(reply::with(reply::empty(401), headers::REASON, reason));
+        return reply.send(reply::with(
+            reply::empty(401),
+            headers::REASON,
+            TEXT_UNREADABLE.to_owned(),
+        ));
     }
     if let Some(sql) = call.params.q.clone() {
         return reply.send(stream(LiveQuery::of(call, follower, sql), rights));
@@ -204,6 +209,8 @@ struct Rights {
     caller: Credentials,
     origin: Origin,
     needed: &'static [Permission],
+    /// The tables that the client has chosen. Empty: all.
+    tables: Vec<String>,
     /// The version of the users that permit it.
     version: Option<u64>,
     /// `None`: the client sees the changes of all tables.
@@ -219,7 +226,8 @@ impl Rights {
         let api = Arc::clone(&call.api);
         let caller = call.caller.clone();
         let origin = Origin::new(call.request.peer.ip());
-        Rights { api, caller, origin, needed, version: None, grants: None }
+        let tables = call.params.tables.clone();
+        Rights { api, caller, origin, needed, tables, version: None, grants: None }
     }
 
     /// Costs nothing until the users change.
@@ -229,9 +237,15 @@ impl Rights {
         if self.version == version {
             return AccessDecision::Permitted;
         }
-        // In this order: a user who is removed in between has no grants, but is refused.
-        self.grants = access.grants_on_changes(&self.caller);
-        let verdict = access.authorize(&self.caller, Some(self.origin), self.needed);
+        self.grants = access.readable(&self.caller);
+        let sees_something = self.grants.as_ref().is_none_or(|grants| match &self.tables[..] {
+            [] => grants.allow_reads(),
+            tables => tables.iter().any(|table| grants.allow(table, Right::Read)),
+        });
+        let verdict = match access.authorize(&self.caller, Some(self.origin), self.needed) {
+            AccessDecision::Permitted if !sees_something => AccessDecision::Refused,
+            verdict => verdict,
+        };
         if verdict == AccessDecision::Permitted {
             self.version = version;
         }

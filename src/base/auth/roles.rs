@@ -185,21 +185,31 @@ impl AccessControl {
             && matches!(self.grants(&caller.clone().into(), Operation::Execute), Ok(Some(it)) if !it.allow_writes())
     }
 
-    /// The grants that limit which changes a caller sees, who has the permission `changes`.
-    pub fn grants_on_changes(&self, caller: &Credentials) -> Option<Arc<Grants>> {
+    /// The grants that say which tables a caller may read. `None`: all.
+    pub fn readable(&self, caller: &Credentials) -> Option<Arc<Grants>> {
         let authenticator = self.authenticator.as_ref()?;
         let users = Arc::clone(&authenticator.users.read());
-        let grants =
-            match (users.named.get(caller.username()), &users.everybodys_grants) {
-                // A name alone can only take rights away.
-                (Some(user), common)
-                    if common.is_none() || authenticator.is_known(caller, None) =>
-                {
-                    if user.sees_all_changes { None } else { user.grants.as_ref() }
-                }
-                (_, common) => common.as_ref(),
-            };
-        grants.map(|it| it.get())
+        let may_query = |it: Permissions| it.include(Permissions::of(&[Permission::Query]));
+        if may_query(users.everybody) {
+            return None;
+        }
+        let is_known = authenticator.is_known(caller, None);
+        let grants = match users.named.get(caller.username()).filter(|_| is_known) {
+            Some(user) if may_query(user.permissions) => return None,
+            Some(user) => &user.grants,
+            None => &users.everybodys_grants,
+        };
+        let nothing = || Arc::new(Grants::new(TableRights::default(), false, false));
+        Some(grants.as_ref().map_or_else(nothing, |it| it.get()))
+    }
+
+    /// Whether everybody may write, but only a right password gets the rows of `RETURNING`.
+    pub fn lets_everybody_only_write(&self) -> bool {
+        self.authenticator.as_ref().is_some_and(|it| {
+            let everybody = it.users.read().everybody;
+            let has = |permission| everybody.include(Permissions::of(&[permission]));
+            has(Permission::Execute) && !has(Permission::Query)
+        })
     }
 
     /// Stands for the user to whom an idempotency key belongs. All callers who are no user count as
@@ -299,9 +309,9 @@ mod tests {
         );
         assert_eq!(access.grants(&callers("x"), Operation::Execute), Err(Unauthorized));
         assert!(!access.permits_all(&callers("x"), Operation::Execute));
-        assert_eq!(access.grants_on_changes(&caller("cdc", "p")), None);
-        assert_eq!(access.grants_on_changes(&caller("admin", "x")), of_everybody);
-        assert_eq!(access.grants_on_changes(&caller("admin", "p")), None);
+        assert_eq!(access.readable(&caller("cdc", "p")), of_everybody);
+        assert_eq!(access.readable(&caller("admin", "x")), of_everybody);
+        assert_eq!(access.readable(&caller("admin", "p")), None);
         assert_eq!(access.key_owner(&callers("x")), access.key_owner(&Callers::default()));
         assert_ne!(access.key_owner(&callers("p")), access.key_owner(&Callers::default()));
     }

@@ -287,8 +287,7 @@ fn users_with_the_same_roles_share_their_grants() {
         r#"[{"role": "r", "tables": {"t": ["read"]}}, {"username": "a", "password": "p", "roles": ["r"]},
             {"username": "b", "password": "p", "roles": ["r"]}]"#,
     );
-    let [a, b] =
-        ["a", "b"].map(|name| access.grants_on_changes(&caller(name, "p")).expect("a role"));
+    let [a, b] = ["a", "b"].map(|name| access.readable(&caller(name, "p")).expect("a role"));
     assert!(Arc::ptr_eq(&a, &b));
 }
 

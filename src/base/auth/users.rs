@@ -9,7 +9,7 @@ use super::attempts::Attempts;
 use super::cache::CredentialCache;
 use super::password::{Password, PasswordHash};
 use super::roles::{Combinations, LazyGrants, Role};
-use super::{CredentialFile, Credentials, EVERYBODY, Permission, Permissions};
+use super::{CredentialFile, Credentials, EVERYBODY, Permissions};
 use crate::config::TransactionMode;
 use crate::sys::random;
 use std::collections::{HashMap, HashSet};
@@ -25,8 +25,6 @@ pub(super) struct User {
     pub permissions: Permissions,
     /// The user's grants together with everybody's. `None` if the user is not restricted.
     pub grants: Option<Arc<LazyGrants>>,
-    /// The user's own entry has the permission `changes`, and no grants.
-    pub sees_all_changes: bool,
     /// When the user expires, in microseconds since the Unix epoch.
     pub expires_us: Option<i64>,
     pub transaction_mode: Option<TransactionMode>,
@@ -112,10 +110,7 @@ impl Users {
             if grants.is_some() {
                 users.ever_restricted.insert(entry.username.clone());
             }
-            let sees_all_changes = entry.role.tables.is_empty()
-                && permissions.include(Permissions::of(&[Permission::Changes]));
             let user = User {
-                sees_all_changes,
                 password,
                 proven: OnceLock::new(),
                 permissions,

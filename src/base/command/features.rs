@@ -123,4 +123,6 @@ features! {
     keeps_strings_as_text: NINTH,
     /// A request can have a `ResponseLimit`.
     logs_response_limits: NINTH,
+    /// Grants can limit what `RETURNING` shows to a user with the permission `execute`.
+    guards_returning: NINTH,
 }

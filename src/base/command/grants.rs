@@ -1,8 +1,8 @@
 //! What a user may do with the rows of each table, and its bytes (feature level 5). Pure functions.
 //!
-//! Layout (integers little-endian; `len` is a u32): flags u8 (1 reads freely, 2 writes freely),
-//! rights on all tables u8 (1 read, 2 insert, 4 update, 8 delete), tables len, each: name len +
-//! UTF-8, rights u8.
+//! Layout (integers little-endian; `len` is a u32): flags u8 (1 reads freely, 2 writes freely,
+//! from level 9 on 4 guards RETURNING), rights on all tables u8 (1 read, 2 insert, 4 update,
+//! 8 delete), tables len, each: name len + UTF-8, rights u8.
 
 use super::DecodeError;
 use super::bytes::{Input, encode_bytes, encode_length};
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 const TABLE_BYTES_MIN: usize = 5;
+const WRITE_BITS: u8 = 0b1110;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
@@ -70,6 +71,8 @@ pub struct Grants {
     reads_freely: bool,
     /// The user has the permission `execute`.
     writes_freely: bool,
+    /// See [`Grants::guarding_returning`].
+    guards_returning: bool,
     digest: NonZeroU64,
 }
 
@@ -78,12 +81,32 @@ impl Grants {
         if reads_freely {
             tables.grant(TableRights::ALL_TABLES, Right::Read);
         }
-        let mut grants = Grants { tables, reads_freely, writes_freely, digest: NonZeroU64::MIN };
+        let digest = NonZeroU64::MIN;
+        Grants { tables, reads_freely, writes_freely, guards_returning: false, digest }.digested()
+    }
+
+    fn digested(self) -> Grants {
         let mut bytes = Vec::new();
-        grants.encode(&mut bytes);
-        let hash = blake3::hash(&bytes);
-        grants.digest |= LE::read_u64(hash.as_bytes());
-        grants
+        self.encode(&mut bytes);
+        Grants { digest: NonZeroU64::MIN | LE::read_u64(blake3::hash(&bytes).as_bytes()), ..self }
+    }
+
+    /// For a user with the permission `execute`, who may read what these grants allow. Every write
+    /// is allowed, but one that returns rows needs `read` on all tables that it uses.
+    pub fn guarding_returning(&self) -> Grants {
+        let mut grants = Grants { writes_freely: true, guards_returning: true, ..self.clone() };
+        grants.tables.on_all |= WRITE_BITS;
+        grants.digested()
+    }
+
+    pub fn guards_returning(&self) -> bool {
+        self.guards_returning
+    }
+
+    /// Whether there is any table that the user may read.
+    pub fn allow_reads(&self) -> bool {
+        let mut rights = self.tables.named.values().chain([&self.tables.on_all]);
+        rights.any(|rights| rights & Right::Read.bit() != 0)
     }
 
     pub fn allow(&self, table: &str, right: Right) -> bool {
@@ -124,20 +147,26 @@ impl Grants {
     pub fn intersection(&self, other: &Grants) -> Grants {
         let on = |grants: &Grants, table: Option<&str>| {
             let rights = table.map_or(grants.tables.on_all, |table| grants.tables.on(table));
-            rights | if grants.writes_freely { 0b1110 } else { 0 }
+            rights | if grants.writes_freely { WRITE_BITS } else { 0 }
         };
         let both = |table: Option<&str>| on(self, table) & on(other, table);
         let names = self.tables.named.keys().chain(other.tables.named.keys());
         let named = names.map(|table| (table.clone(), both(Some(table)))).collect();
-        Grants::new(
+        let grants = Grants::new(
             TableRights { on_all: both(None), named },
             self.reads_freely && other.reads_freely,
             self.writes_freely && other.writes_freely,
-        )
+        );
+        let guards_returning = self.guards_returning || other.guards_returning;
+        Grants { guards_returning, ..grants }.digested()
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.push(u8::from(self.reads_freely) | u8::from(self.writes_freely) << 1);
+        out.push(
+            u8::from(self.reads_freely)
+                | u8::from(self.writes_freely) << 1
+                | u8::from(self.guards_returning) << 2,
+        );
         out.push(self.tables.on_all);
         encode_length(out, self.tables.named.len());
         for (table, rights) in &self.tables.named {
@@ -151,12 +180,17 @@ impl Grants {
             bits if bits >> count == 0 => Ok(bits),
             bits => Err(DecodeError::Tag(bits)),
         };
-        let flags = bits(input, 2)?;
+        let flags = bits(input, 3)?;
         let on_all = bits(input, 4)?;
         let named =
             (0..input.count(TABLE_BYTES_MIN)?).map(|_| Ok((input.text()?, bits(input, 4)?)));
         let tables = TableRights { on_all, named: named.collect::<Result<_, DecodeError>>()? };
-        Ok(Grants::new(tables, flags & 1 != 0, flags & 2 != 0))
+        let grants = Grants::new(tables, flags & 1 != 0, flags & 2 != 0);
+        Ok(if flags & 4 == 0 {
+            grants
+        } else {
+            Grants { guards_returning: true, ..grants }.digested()
+        })
     }
 }
 

@@ -261,8 +261,8 @@ fn search(
         Index::find(connection, &is_named)?
             .ok_or_else(|| failed(&format!("no such vector index: {name}")))?;
     // The name of the index may be a parameter, so this cannot be judged before.
-    if let Some(grants) =
-        grants::in_force().filter(|it| !(it.writes_freely() && connection.runs_write()))
+    if let Some(grants) = grants::in_force()
+        .filter(|it| it.guards_returning() || !(it.writes_freely() && connection.runs_write()))
     {
         grants::require(&grants, &table_name, Right::Read)
             .map_err(|it| SqliteError::in_sql(&it.text))?;

@@ -116,12 +116,14 @@ pub(crate) fn judge(
     let has_rows = statement.column_count() > 0;
     // SQLite does not call `PRAGMA journal_mode` read-only.
     let writes = !(statement.is_readonly() || statement.is_explain() || leading == Leading::Pragma);
+    let is_dml = matches!(leading, Leading::Dml | Leading::With);
     let is_free = match writes || !has_rows {
+        true if has_rows && is_dml && grants.guards_returning() => false,
         true => grants.writes_freely(),
         false => grants.reads_freely() && leading != Leading::Pragma,
     };
     if !is_free {
-        if writes && !matches!(leading, Leading::Dml | Leading::With) {
+        if writes && !is_dml {
             return Err(schema_refusal());
         }
         let uses = connection.inspect(statement.sql())?;

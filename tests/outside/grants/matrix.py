@@ -89,7 +89,8 @@ class Matrix:
     def judge(self, case: Case, refused: User | None, allowed: User | None, with_variant: bool) -> bool:
         """The same text runs before and after the admin's, so that neither finds the other's verdict in a cache. Returns false if the
         statement fails for the admin."""
-        if case.route.is_execute and refused and "execute" in refused.perms:
+        # The queue returns no rows.
+        if case.route.is_execute and refused and "execute" in refused.perms and (case.route.is_silent or not case.statement.writes):
             refused = None
         if case.route.is_execute:
             for reader in (user for user in (refused, allowed) if user and user.may_only_read):

@@ -33,14 +33,14 @@ class User:
     perms: tuple[str, ...] = ()
 
     def has(self, table: str, right: str) -> bool:
-        return bool({(table, right), ("*", right)} & self.grants) or (right == "read" and "query" in self.perms)
+        return bool({(table, right), ("*", right)} & self.grants) or ("query" if right == "read" else "execute") in self.perms
 
     @property
     def may_only_read(self) -> bool:
         return "execute" not in self.perms and all(right == "read" for _, right in self.grants)
 
     def is_unrestricted(self, statement: Statement) -> bool:
-        return ("execute" if statement.writes else "query") in self.perms
+        return ("execute" if statement.writes else "query") in self.perms and "RETURNING" not in statement.sql
 
     def lacks(self, statement: Statement) -> set[Grant]:
         return set() if self.is_unrestricted(statement) else {need for need in statement.needs if not self.has(*need)}

@@ -201,15 +201,16 @@ def the_change_stream_shows_only_readable_tables(cluster: Realm) -> None:
             everything = events(ADMIN, node, parameters)
             expect({event["table"] for event in everything} >= {"open", "secret", "docs", "child"}, True, "the admin's events")
             expect(events("ann", node, parameters), [event for event in everything if event["table"] == "open"], "events")
-            for name in ("all", "plain", "query"):
+            for name in ("all", "query"):
                 expect(events(name, node, parameters), everything, f"events of {name}")
         named = events("ann", node, "&tables=secret,open")
         if "op" in named[0]:
             expect({event["table"] for event in named}, {"open"}, "events of named tables")
         else:
             expect_refusal(answer_of(named), "secret:read", "events of named tables")
-    with closing(Events(cluster.caller("plain"), "q=" + quote("SELECT * FROM secret"))) as stream:
-        expect(stream.response.status, 401, "a live query with only the permission changes")
+    for parameters in ("", "q=" + quote("SELECT * FROM secret")):
+        with closing(Events(cluster.caller("plain"), parameters)) as stream:
+            expect(stream.response.status, 401, "a stream with only the permission changes")
 
 
 @scenario

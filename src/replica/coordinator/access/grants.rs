@@ -4,14 +4,17 @@
 //! A read is judged by the credentials file of the node that runs it. A write is judged by what
 //! both the node that has received it and the leader grant. Replicas need only the entry.
 //!
+//! The rows of `RETURNING` count as a read of the node that has received the write.
+//!
 //! A transaction is validated under the grants at its commit. If a statement is no longer allowed,
 //! it fails as a conflict.
 
 use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::{Error, access};
 use ferrolite_base::auth::{AccessControl, Callers, Operation};
-use ferrolite_base::command::{Action, Command, Grants, Payload, Sender, codec};
+use ferrolite_base::command::{Action, Command, Grants, Payload, Sender, Statement, codec};
 use ferrolite_sql::Restriction;
+use ferrolite_sql::language::tokens::{self, Tokens};
 use std::sync::{Arc, OnceLock};
 
 pub struct Permissions {
@@ -97,6 +100,52 @@ impl Permissions {
         let knows_owners = has_key && self.replica.node()?.level().logs_senders();
         let owner = if knows_owners { access.key_owner(callers) } else { None };
         Ok(Sender { grants, owner })
+    }
+
+    /// As [`Permissions::sender`], for a client of this node that gets the results.
+    pub(in crate::coordinator) fn own_sender(
+        &self,
+        action: &Action,
+        callers: &Callers,
+        has_key: bool,
+    ) -> Result<Sender, Error> {
+        let mut sender = self.sender(action, callers, has_key)?;
+        if sender.grants.as_ref().is_none_or(|it| it.writes_freely()) {
+            sender.grants = self.guard_of(action, callers).or(sender.grants);
+        }
+        Ok(sender)
+    }
+
+    pub(in crate::coordinator) fn guard_of(
+        &self,
+        action: &Action,
+        callers: &Callers,
+    ) -> Option<Arc<Grants>> {
+        match action {
+            Action::Execute(request) | Action::Request(request) => {
+                self.guard(request.statements.iter(), callers)
+            }
+            Action::Batch(batch) => self.guard(batch.steps.iter().map(|it| &it.statement), callers),
+            _ => None,
+        }
+    }
+
+    /// The grants that keep `RETURNING` from showing a user with the permission `execute` what that
+    /// user may not read. `None`: these statements need none.
+    pub(in crate::coordinator) fn guard<'a>(
+        &self,
+        statements: impl IntoIterator<Item = &'a Statement>,
+        callers: &Callers,
+    ) -> Option<Arc<Grants>> {
+        let access = self.access.get().filter(|access| access.is_on())?;
+        let has_returning = |Statement { sql, .. }: &Statement| {
+            tokens::mentions(sql, "returning") && Tokens::new(sql).any(|it| it.is("returning"))
+        };
+        if !statements.into_iter().any(has_returning) || !self.replica.level().guards_returning() {
+            return None;
+        }
+        let readable = access.readable(&callers.as_slice().first().cloned().unwrap_or_default())?;
+        Some(Arc::new(readable.guarding_returning()))
     }
 
     /// Adds what this node's own file says to a write that another node has forwarded.

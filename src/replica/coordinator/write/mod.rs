@@ -127,7 +127,7 @@ impl Coordinator {
             WriteRoute::Declined => return,
         };
         let callers = options.callers.clone();
-        let id = match self.permissions.sender(&action, &callers, id.is_from_client()) {
+        let id = match self.permissions.own_sender(&action, &callers, id.is_from_client()) {
             Ok(sender) => id.sent_by(sender),
             Err(error) => return done(Err(error)),
         };
@@ -173,7 +173,8 @@ impl Coordinator {
                 || self.restart.stopping.is_frozen()
                 || node.is_write_lock_taken();
             // A user's grants travel in the request id, so they need one too.
-            let is_plain = !self.permissions.may_have_grants(&options.callers);
+            let is_plain = !self.permissions.may_have_grants(&options.callers)
+                && self.permissions.guard_of(&action, &options.callers).is_none();
             if options.idempotency_key.is_none() && !once && is_plain && !may_move {
                 let activity = activity::begin_write(node, options.client(), &action);
                 let wait_max = lock_wait_max(options.timeout);
@@ -206,7 +207,7 @@ impl Coordinator {
             None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
         };
         let id = id.and_then(|id| {
-            let sender = self.permissions.sender(&action, &callers, key.is_some())?;
+            let sender = self.permissions.own_sender(&action, &callers, key.is_some())?;
             Ok(id.sent_by(sender))
         });
         match id {

@@ -186,7 +186,10 @@ impl Job {
                 );
                 return Err(SqlError::new(Code::TOO_LARGE, text).into());
             }
-            kind if kind.writes() => self.check_permitted(Operation::Execute)?,
+            kind if kind.writes() => self.check_permitted(Operation::Execute)?.or_else(|| {
+                let statement = &self.steps[at].statement;
+                self.session.coordinator.permissions.guard([statement], &self.options.callers)
+            }),
             _ => self.check_permitted(Operation::Query)?,
         };
         let _restriction = Restriction::to(grants.as_ref());
