@@ -36,6 +36,7 @@ use ferrolite_base::text::file::to_utf8;
 use ferrolite_replica::cluster::disco::Discovery;
 use ferrolite_replica::coordinator::queue::QueueWrites;
 use ferrolite_replica::coordinator::{Backend, Consistency, file_bytes_max};
+use ferrolite_replica::node::upgrade::LACKS_USERS;
 use ferrolite_services::changes::Hub;
 use ferrolite_services::edge::outbox::Outbox;
 use ferrolite_services::edge::outbox::batch::{BATCH_BYTES_MAX, WRITES_PATH};
@@ -288,6 +289,11 @@ impl Front {
 fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
     let streams = &services.streams;
     let coordinator = &services.streams.coordinator;
+    // A supervisor's probe of life passes, because a restart would not help.
+    let is_probe_of_life = || route.path == router::READYZ && call.params.has(Flag::NoLeader);
+    if call.api.backend.lacks_users() && !is_probe_of_life() {
+        return reply.send(streams::readable(route, reply::text_error(503, LACKS_USERS)));
+    }
     call.feature_level = coordinator.replica.level();
     // An edge replica refuses what needs the leader, and reads locally by default.
     let refusal = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect));

@@ -69,7 +69,7 @@ fn audit_lines_name_the_user_and_the_address() {
 fn wrong_passwords_that_come_through_another_node_are_rate_limited() {
     let dir = TempDir::new("audit-users");
     let auth = auth_flag(&dir, &["ready", "status", "join-read-only"]);
-    let mut group = Group::start("guesses", 1, &[&auth]);
+    let mut group = Group::start("guesses", 1, &[&auth, "-trust-network"]);
     // It has no users, so only the leader checks.
     group.add(&["-raft-non-voter"]);
     let (leader, other) = (group.node(0), group.node(1));

@@ -32,6 +32,7 @@ mod recovery;
 mod rejoining;
 mod remote;
 mod repairs;
+mod required_users;
 mod reserved;
 mod roles;
 mod serving;

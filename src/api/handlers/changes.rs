@@ -19,6 +19,7 @@ use ferrolite_base::text::quote;
 use ferrolite_replica::coordinator::routing::peers::NodeReport;
 use ferrolite_replica::coordinator::{Consistency, ReadPurpose, RequestOptions};
 use ferrolite_replica::node::history::change_list;
+use ferrolite_replica::node::upgrade::LACKS_USERS;
 use ferrolite_services::changes::endings::{TEXT_OFF, foreign, gone};
 use ferrolite_services::changes::{Basis, Follower, Next, is_foreign, is_visible};
 use ferrolite_sql::changes::{Cursor, INDEX_END};
@@ -267,6 +268,7 @@ struct Guarded<S> {
 impl<S: Source> Feed for Guarded<S> {
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep {
         let step = match self.rights.check() {
+            _ if self.rights.api.backend.lacks_users() => end(out, LACKS_USERS),
             AccessDecision::Permitted => self.feed.next(out, bell, self.rights.grants.as_deref()),
             AccessDecision::Refused => end(out, TEXT_REFUSED),
             AccessDecision::Later(wait) => FeedStep::Wait(wait),

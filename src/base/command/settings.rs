@@ -55,6 +55,8 @@ pub struct Settings {
     pub lacks_fk_choice: bool,
     /// `-idempotency-keys-max`. 0 below level 4, where it is not a setting.
     pub keys_max: u64,
+    /// All voters have run with `-auth`, so a member without it serves nothing. From level 9 on.
+    pub requires_users: bool,
     /// `-time-zone`. UTC below level 9.
     pub zone: Zone,
 }
@@ -78,6 +80,7 @@ impl Settings {
     pub fn within_level(mut self) -> Settings {
         if self.level < FeatureLevel::NINTH {
             self.lacks_fk_choice = false;
+            self.requires_users = false;
             self.zone = Zone::default();
             if self.keys_max == Settings::KEYS_UNLIMITED {
                 self.keys_max = Settings::KEYS_EVICTED_AFTER;
@@ -105,13 +108,14 @@ impl Settings {
     }
 
     /// Level u8, foreign keys u8. The level says what follows it: from level 4 on, `keys_max` u64,
-    /// and from level 9 on, the zone.
+    /// and from level 9 on, `requires_users` u8 and the zone.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![self.level.0, self.fk_choice().map_or(Self::FK_UNCHOSEN, u8::from)];
         if self.level >= FeatureLevel::FOURTH {
             bytes.extend_from_slice(&self.keys_max.to_le_bytes());
         }
         if self.level >= FeatureLevel::NINTH {
+            bytes.push(self.requires_users.into());
             self.zone.encode(&mut bytes);
         }
         bytes
@@ -139,6 +143,10 @@ impl Settings {
             }
         }
         if is_ninth {
+            settings.requires_users = match input.u8()? {
+                flag @ 0..=1 => flag == 1,
+                other => return Err(DecodeError::Tag(other)),
+            };
             settings.zone = Zone::decode(&mut input)?;
         }
         input.end()?;
@@ -175,8 +183,12 @@ mod tests {
     #[test]
     fn level_9_adds_the_missing_choice_and_the_zone() {
         let zone = Zone::named("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let ninth =
-            Settings { lacks_fk_choice: true, zone, ..Settings::new(FeatureLevel::NINTH, false) };
+        let ninth = Settings {
+            lacks_fk_choice: true,
+            requires_users: true,
+            zone,
+            ..Settings::new(FeatureLevel::NINTH, false)
+        };
         let bytes = ninth.encode();
         assert_eq!(Settings::decode(&bytes), Ok(ninth.clone()));
         assert!((0..bytes.len()).all(|end| Settings::decode(&bytes[..end]).is_err()));

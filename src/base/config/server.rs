@@ -90,6 +90,8 @@ pub struct ClusterFlags {
     pub keys_max: u64,
     /// `-time-zone`, with the rules that this machine has for it.
     pub zone: Option<Zone>,
+    /// `-auth`.
+    pub has_users: bool,
 }
 
 impl ClusterFlags {
@@ -100,6 +102,7 @@ impl ClusterFlags {
             keys_max: unless_zero(raw.uint("idempotency-keys-max"))
                 .unwrap_or(Settings::KEYS_UNLIMITED),
             zone: zone.and_then(|name| Zone::named(name).ok()),
+            has_users: !raw.text("auth").is_empty(),
         }
     }
 }

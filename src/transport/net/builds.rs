@@ -36,6 +36,10 @@ pub struct Profile {
     pub zone: Option<(String, u32)>,
     /// `-idempotency-keys-max`. Builds below feature level 4 do not tell it.
     pub keys_max: Option<u64>,
+    /// `-auth`. Releases up to 0.7.0 do not tell it.
+    pub has_users: Option<bool>,
+    /// `-trust-network`.
+    pub trusts_network: bool,
     /// Another engine has applied a part of the log that may still be replayed or compared.
     pub has_new_engine: bool,
     /// `-skip-entry`, which the other nodes may lack.
@@ -102,6 +106,8 @@ impl Profile {
             "time_zone": self.zone.as_ref().map(|(name, _)| name),
             "time_zone_crc": self.zone.as_ref().map(|(_, checksum)| checksum),
             "idempotency_keys_max": self.keys_max.map(Settings::shown_keys_max),
+            "has_users": self.has_users,
+            "trusts_network": self.trusts_network,
             "new_engine": self.has_new_engine,
             "skips_entry": self.skips_entry,
         })
@@ -132,6 +138,8 @@ impl Profile {
                 Some(0) => Some(Settings::KEYS_UNLIMITED),
                 keys => keys.filter(|keys| Settings::KEYS_ALLOWED.contains(keys)),
             },
+            has_users: reported["has_users"].as_bool(),
+            trusts_network: reported["trusts_network"] == true,
             has_new_engine: reported["new_engine"] == true,
             skips_entry: reported["skips_entry"] == true,
             clock: reported["clock_us"].as_i64().map(|clock_us| (clock_us, Instant::now())),

@@ -184,7 +184,7 @@ alarms! {
         => "Repair DNS, Consul or etcd, or the settings for it.";
     Settings("settings", "upgrade", None)
         "A flag of this node differs from the \
-         [cluster's setting](cluster.md#settings-of-the-whole-cluster), or waits for an upgrade."
+         [cluster's setting](cluster.md#settings-of-the-whole-cluster), or waits for an upgrade. Or a member lacks `-auth`."
         => "Start all nodes with the same value, or finish the upgrade.";
     UpgradeCheck("upgrade_check", "upgrade", DAY)
         "While nodes ran different builds, their replicas differed or could not be compared."

@@ -139,6 +139,11 @@ pub trait ReportStatus {
         false
     }
 
+    /// Whether this member must serve nothing, because only it has no users.
+    fn lacks_users(&self) -> bool {
+        false
+    }
+
     /// What encrypts the traffic between nodes; `None` if nothing does.
     fn node_tls(&self) -> Option<&NodeTls> {
         None
@@ -258,6 +263,10 @@ impl ReportStatus for Coordinator {
 
     fn has_lost_cluster(&self) -> bool {
         self.is_cut_off.load(std::sync::atomic::Ordering::Relaxed) && self.leader().is_none()
+    }
+
+    fn lacks_users(&self) -> bool {
+        self.replica.member().is_some_and(|node| node.lacks_users())
     }
 
     fn node_tls(&self) -> Option<&NodeTls> {

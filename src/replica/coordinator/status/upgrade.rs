@@ -36,6 +36,7 @@ impl Service for UpgradeReport {
             "held_by": roster.holds(silent.as_ref().map(|id| &*id.0)),
             "foreign_keys": roster.in_force.foreign_keys,
             "asks_about_foreign_keys": roster.in_force.asks_about_keys(),
+            "requires_users": roster.in_force.requires_users,
             "time_zone": roster.in_force.zone.name(),
             "mixed_engines": roster.has_mixed_engines(),
             "nodes": nodes.collect::<Map<_, _>>(),

@@ -26,6 +26,7 @@
 //!
 //! - `-fk`, `-time-zone`, `-idempotency-keys-max` and the extensions change when all members
 //!   agree.
+//! - Whether members need `-auth` follows the voters. It changes no result, but must outlast them.
 //! - `-changes-size` and `-changes-age` are the leader's, which also logs each scheduled vacuum.
 //! - `-write-steps-max` and `-write-queue-tx` are those of the node that receives the request.
 
@@ -36,6 +37,7 @@ mod roster;
 mod transition;
 
 pub use last_build::refusal;
+pub use roster::LACKS_USERS;
 pub(crate) use roster::Roster;
 pub(crate) use transition::Transition;
 
@@ -131,6 +133,12 @@ impl NodeHandle {
         self.state.upgrade.in_force.lock().clone()
     }
 
+    /// Whether this is a member without `-auth` in a cluster that has users.
+    pub fn lacks_users(&self) -> bool {
+        let state = &self.state.upgrade;
+        state.flags.get().is_some_and(|it| !it.has_users) && state.in_force.lock().requires_users
+    }
+
     /// The feature level at the applied index. It never falls.
     pub fn level(&self) -> FeatureLevel {
         self.state.upgrade.level()
@@ -187,6 +195,8 @@ impl Upgrade {
             lacks_fk_flag: flags.foreign_keys.is_none(),
             zone: flags.zone.as_ref().map(|zone| (zone.name().to_owned(), zone.checksum())),
             keys_max: Some(flags.keys_max),
+            has_users: Some(flags.has_users),
+            trusts_network: config.auth.trusts_network,
             has_new_engine: engine_after > Index(0)
                 && engine_after >= hashed.min(store.found.first.index),
             skips_entry: store.skip.is_some(),
@@ -320,7 +330,7 @@ impl Upgrade {
         let now = self.roster(node);
         let is_confirmed = unconfirmed.is_none() && now.profiles().count() == now.entries.len();
         if !is_confirmed {
-            return false;
+            return self.lead_voters(node);
         }
         let restored = first_settings::of_restore(&self.dir).unwrap_or_else(|error| {
             log::warn!(target: "store", "{} cannot be read: {error}", first_settings::FILE);
@@ -330,6 +340,17 @@ impl Upgrade {
         let Some(settings) = now.change(self.flags.zone.as_ref(), origin) else { return false };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         verify::propose(node, Action::Configure(settings), deadline).is_ok()
+    }
+
+    /// Proposes what the voters alone decide, so that a read replica that is away delays nothing.
+    fn lead_voters(&mut self, node: &NodeHandle) -> bool {
+        let roster = self.roster(node);
+        let mut others = roster.entries.iter().filter(|entry| entry.votes() && !entry.is_own);
+        if roster.change_of_users().is_none() || !others.all(|entry| self.ask(node, entry)) {
+            return false;
+        }
+        let Some(settings) = self.roster(node).change_of_users() else { return false };
+        verify::propose(node, Action::Configure(settings), Instant::now() + PROPOSE_TIMEOUT).is_ok()
     }
 
     /// Refreshes old profiles on a follower, which unlike the leader is not connected to everyone.

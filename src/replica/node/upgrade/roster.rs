@@ -6,6 +6,10 @@ use ferrolite_base::command::{FeatureLevel, Settings, Zone};
 use ferrolite_transport::net::{NetHandle, Profile};
 use raft::{Member, NodeId, Suffrage};
 
+/// What a member without `-auth` tells its clients and its operator.
+pub const LACKS_USERS: &str = "this node serves nothing, because its cluster has users and it was started without -auth. \
+     Add that flag, or turn the users off by starting all voters with -trust-network";
+
 pub(crate) struct RosterEntry {
     pub member: Member,
     pub is_own: bool,
@@ -81,9 +85,25 @@ impl Roster {
             foreign_keys: choice == Some(true),
             lacks_fk_choice: choice.is_none(),
             keys_max: self.keys_max(level),
+            requires_users: self.requires_users(),
             zone: zone.clone(),
         };
         Some(wanted.within_level()).filter(|it| level.logs_settings() && *it != self.in_force)
+    }
+
+    /// The part of [`Roster::change`] that needs only the profiles of the voters.
+    pub fn change_of_users(&self) -> Option<Settings> {
+        let wanted = Settings { requires_users: self.requires_users(), ..self.in_force.clone() };
+        Some(wanted.within_level()).filter(|it| *it != self.in_force)
+    }
+
+    fn requires_users(&self) -> bool {
+        let all_voters = |has: fn(&Profile) -> bool| {
+            let mut voters = self.entries.iter().filter(|entry| entry.votes());
+            voters.all(|entry| entry.profile.as_ref().is_some_and(has))
+        };
+        !all_voters(|it| it.trusts_network)
+            && (self.in_force.requires_users || all_voters(|it| it.has_users == Some(true)))
     }
 
     /// The value that all members ask for, if there is one.
@@ -155,7 +175,19 @@ impl Roster {
     /// What the operator of this node must know about the flags that are settings of the cluster.
     pub fn flag_warnings(&self) -> Vec<String> {
         let warnings = [self.foreign_keys_warning(), self.keys_max_warning(), self.zone_warning()];
-        warnings.into_iter().flatten().collect()
+        warnings.into_iter().flatten().chain(self.users_warnings()).collect()
+    }
+
+    /// Such a member cannot show its own alarms, so the others name it.
+    fn users_warnings(&self) -> impl Iterator<Item = String> {
+        let lacks_users = |entry: &&RosterEntry| {
+            self.in_force.requires_users
+                && entry.profile.as_ref().is_some_and(|it| it.has_users == Some(false))
+        };
+        self.entries.iter().filter(lacks_users).map(|entry| match entry.is_own {
+            true => LACKS_USERS.to_owned(),
+            false => format!("node {} serves nothing, because it has no -auth", entry.member.id),
+        })
     }
 
     fn keys_max_warning(&self) -> Option<String> {

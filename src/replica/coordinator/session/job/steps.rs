@@ -9,6 +9,7 @@ use crate::coordinator::session::hot::WantedLock;
 use crate::coordinator::session::transaction::{self, StepRun, Transaction};
 use crate::coordinator::session::{Answer, Session, Stage};
 use crate::coordinator::{Error, access};
+use crate::node::upgrade::LACKS_USERS;
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::outcome::VALUES_BYTES_MAX;
 use ferrolite_base::command::{Code, Description, Grants, SqlError, StepRows};
@@ -80,6 +81,10 @@ impl Job {
             && let Some(refusal) = self.session.coordinator.replica.edge_refusal(false)
         {
             return Err(refusal.into());
+        }
+        // A WebSocket may have been open before the cluster got users.
+        if self.session.coordinator.replica.opened().is_some_and(|node| node.lacks_users()) {
+            return Err(SqlError::new(Code::UNAVAILABLE, LACKS_USERS));
         }
         let access = &self.session.access;
         let callers = &self.options.callers;
