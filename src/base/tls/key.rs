@@ -4,7 +4,7 @@
 //! A key file has one key in each line, the newest first, as `ferrolite key` prints them. Empty
 //! lines and lines with `#` at the start are skipped. To change the key, add the new one as the
 //! first line on every node, and later remove the old one from every node. A node accepts every key
-//! in its file.
+//! in its file. A key may also be 64 hexadecimal digits, which a Helm template can make.
 
 use super::error::SetupError;
 use crate::sys::random;
@@ -54,6 +54,9 @@ impl ClusterKey {
     }
 
     fn from_line(line: &str) -> Option<ClusterKey> {
+        if let Ok(digits) = blake3::Hash::from_hex(line) {
+            return Some(ClusterKey { secret: digits.into() });
+        }
         let bytes = URL_SAFE_NO_PAD.decode(line.strip_prefix(PREFIX)?).ok()?;
         let (secret, check) = bytes.split_at_checked(SECRET_BYTES)?;
         let key = ClusterKey { secret: secret.try_into().ok()? };
@@ -133,6 +136,13 @@ mod tests {
         let keys = ClusterKeys::parse(Path::new("key"), &text).expect("valid");
         assert_eq!(keys.all(), [new.clone(), old.clone()]);
         assert_ne!(new.name(), old.name());
+    }
+
+    #[test]
+    fn a_key_may_be_64_hexadecimal_digits() {
+        let digits = "a7".repeat(SECRET_BYTES);
+        assert_eq!(ClusterKey::from_line(&digits), Some(ClusterKey { secret: [0xa7; 32] }));
+        assert_eq!(ClusterKey::from_line(&digits[2..]), None);
     }
 
     #[test]
