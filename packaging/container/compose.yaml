@@ -1,4 +1,5 @@
 # Three nodes on localhost:4001, 4003 and 4005. Build the image first: see docs/install.md.
+# The user is admin, and `docker compose exec node1 cat /etc/ferrolite/password` prints its password.
 # `--profile replica` adds a read replica on 4007, and `--profile edge` an edge replica on 4009.
 name: ferrolite
 
@@ -10,6 +11,8 @@ x-container: &container
 
 x-node: &node
   <<: *container
+  environment:
+    FERROLITE_PASSWORD_FILE: /etc/ferrolite/password
   command:
     - -bootstrap-expect=3
     - -join=node1:4002,node2:4002,node3:4002
@@ -21,10 +24,19 @@ x-node: &node
   stop_grace_period: 30s
 
 services:
-  # Makes the cluster key at the first start, and exits.
+  # Makes the cluster key and the password at the first start, and exits. FERROLITE_PASSWORD sets a password of your own.
   key:
     <<: *container
-    command: [sh, -c, "umask 077; test -s cluster.key || { ferrolite key >new && sync new && mv new cluster.key; }"]
+    command:
+      - sh
+      - -ec
+      - |
+        umask 077
+        keep() { sync new && mv new "$$1"; }
+        test -s cluster.key || { ferrolite key >new; keep cluster.key; }
+        test -s password || { od -An -N16 -tx1 /dev/urandom | tr -d ' ' >new; keep password; }
+        test -z "$$FERROLITE_PASSWORD" || { printenv FERROLITE_PASSWORD >new; keep password; }
+    environment: [FERROLITE_PASSWORD]
     network_mode: none
     healthcheck:
       disable: true
@@ -54,17 +66,15 @@ services:
       - -cluster-key=/etc/ferrolite/cluster.key
     ports: ["127.0.0.1:${FERROLITE_PORT_REPLICA:-4007}:4001"]
     volumes: ["replica:/rqlite/file", "key:/etc/ferrolite:ro"]
-  # With FERROLITE_FOLLOW, `up edge` runs it alone, as a device of another cluster.
+  # With FERROLITE_FOLLOW and FERROLITE_FOLLOW_CREDENTIALS, `up edge` runs it alone, as a device of another cluster.
   edge:
-    <<: *container
+    <<: *node
     profiles: [edge]
     hostname: ${FERROLITE_EDGE_NAME:-edge}
     command: ["-follow=${FERROLITE_FOLLOW:-http://node1:4001,http://node2:4001,http://node3:4001}"]
-    environment: [FERROLITE_FOLLOW_CREDENTIALS]
-    restart: unless-stopped
-    stop_grace_period: 30s
+    environment: [FERROLITE_PASSWORD_FILE=/etc/ferrolite/password, FERROLITE_FOLLOW_CREDENTIALS]
     ports: ["127.0.0.1:${FERROLITE_PORT_EDGE:-4009}:4001"]
-    volumes: ["edge:/rqlite/file"]
+    volumes: ["edge:/rqlite/file", "key:/etc/ferrolite:ro"]
 
 volumes:
   key:

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Starts a node, with default flags from the environment variables of rqlite's image.
 # `check` tests that configuration instead. Other arguments that begin with neither `run` nor a flag
-# are a command to run.
+# are a command to run. FERROLITE_PASSWORD or FERROLITE_PASSWORD_FILE gives the node the user admin.
 set -euo pipefail
 
 command=serve
@@ -49,6 +49,50 @@ case ${enable_fk,,} in
 0 | f | false | n | no | off) default fk false ;;
 *) default fk true ;;
 esac
+
+# Whether any of these flags is set.
+has() {
+    local flag
+    for flag; do setting "$flag" >/dev/null && return; done
+    return 1
+}
+
+add_admin() {
+    local password=${FERROLITE_PASSWORD-} secrets quoted
+    if [ -n "${FERROLITE_PASSWORD_FILE-}" ]; then
+        [ -z "$password" ] || fail "Set only one of FERROLITE_PASSWORD and FERROLITE_PASSWORD_FILE"
+        [[ -f $FERROLITE_PASSWORD_FILE && -r $FERROLITE_PASSWORD_FILE ]] || fail "FERROLITE_PASSWORD_FILE names no file that user $UID can read"
+        password=$(<"$FERROLITE_PASSWORD_FILE")
+        password=${password%$'\r'}
+    fi
+    [[ -n $password && $password != *[[:cntrl:]]* ]] || fail "The password must be one line that is not empty"
+    ! has auth || fail "Set only one of -auth and a password: the user admin belongs into the file of -auth"
+    # The root may be read-only, and the volume is no place for a password.
+    secrets=$(mktemp -d -p "${TMPDIR:-/dev/shm}")
+    quoted=${password//\\/\\\\}
+    (
+        umask 077
+        printf '[{"username": "admin", "password": "%s", "perms": ["all"]}, {"username": "*", "perms": ["ready"]}]\n' \
+            "${quoted//\"/\\\"}" >"$secrets/users.json"
+    )
+    defaults+=("-auth=$secrets/users.json")
+    if has follow; then
+        has follow-credentials || export FERROLITE_FOLLOW_CREDENTIALS=admin:$password
+    elif has join disco-mode; then
+        default join-as "" admin
+    elif ! has cluster-key node-cert trust-network; then
+        # A single node has no peers, so a key that nobody knows closes its Raft port.
+        (umask 077 && ferrolite key >"$secrets/cluster.key")
+        defaults+=("-cluster-key=$secrets/cluster.key")
+    fi
+}
+
+if [ -n "${FERROLITE_PASSWORD-}${FERROLITE_PASSWORD_FILE-}" ]; then
+    add_admin
+    unset FERROLITE_PASSWORD FERROLITE_PASSWORD_FILE
+elif [[ $http != localhost:* && $http != 127.* ]] && ! has auth http-ca-cert trust-network; then
+    echo "This container has no users. For the user admin, set FERROLITE_PASSWORD or FERROLITE_PASSWORD_FILE." >&2
+fi
 
 for variable in SQLITE_EXTENSIONS CUSTOM_SQLITE_EXTENSIONS_PATH; do
     if [ -n "${!variable-}" ] && given_value extensions-path >/dev/null; then

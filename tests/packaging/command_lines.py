@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Starts a voter, a read replica and an edge replica with the command line of each artefact: unit, image, Compose file and chart.
 
-Only paths and addresses are changed, so it needs no container and no root. Each node must serve a row and stop cleanly.
+Only paths and addresses are changed, so it needs no container and no root. Each node must serve a row and stop cleanly. With the
+addresses of the image, `ferrolite check` must find no error, and only users get the row.
 It installs helm and docker-compose with micromamba if they are missing. Exit status 0 if all passed.
 """
 
@@ -23,6 +24,7 @@ from pynode import ERRORS, NO_ANSWER, Json, Node, login
 from pypackages import install
 from pyscript import (
     ROOT,
+    Failed,
     arguments,
     conclude,
     expect,
@@ -35,6 +37,7 @@ from pyscript import (
 
 PACKAGING = ROOT / "packaging"
 ENTRYPOINT = str(PACKAGING / "container/docker-entrypoint.sh")
+PASSWORD = 'a "b" \\ $c &'
 # The flags that a user adds for each kind of node.
 KINDS = {"voter": "", "replica": "-raft-non-voter -join voter:4002", "edge": "-follow http://voter:4001"}
 
@@ -51,6 +54,9 @@ class Host(Node):
     def command(self) -> list[str]:
         return [self.server, *self.words]
 
+    def mapped(self, word: str) -> str:
+        return re.sub(r"/(etc/ferrolite|var/lib/ferrolite|rqlite/file)\b", rf"{self.root}\g<0>", word)
+
     def answers(self, path: str) -> None:
         def is_ok() -> bool:
             expect(self.is_running(), f"{self.name} has ended with status {self.process.returncode}")
@@ -65,6 +71,7 @@ class Site:
     def __init__(self, server: str, python: str, folder: Path) -> None:
         self.server, self.python, self.folder = server, python, folder
         self.hosts: dict[str, Host] = {}
+        self.kinds = list(KINDS)
         # Settings of the caller must not reach the artefacts.
         self.variables = {"PATH": os.environ["PATH"], "HOME": str(folder)}
 
@@ -79,8 +86,7 @@ class Site:
             return f"127.0.0.1:{named.port if match[2] == '1' else named.raft_port}"
 
         def mapped(word: str) -> str:
-            word = re.sub(r"([\w.-]*):400([12])\b", address, word)
-            word = re.sub(r"/(etc/ferrolite|var/lib/ferrolite|rqlite/file)\b", rf"{host.root}\g<0>", word)
+            word = host.mapped(re.sub(r"([\w.-]*):400([12])\b", address, word))
             # The name of the voters' service.
             first = next(iter(self.hosts.values()))
             return re.sub(r'"name":"[\w.-]+"', f'"name":"127.0.0.1","port":{first.raft_port}', word)
@@ -93,11 +99,16 @@ class Site:
         """Runs the script of the image, and launches what that would run."""
         tools = host.root / "bin"
         tools.mkdir()
-        for name, text in {"hostname": f"echo {host.name}", "ferrolite": r'''printf '%s\n' ferrolite "$@"'''}.items():
+        # Instead of serving, it prints its command line and the variable that the script may set.
+        program = f"""[ "$1" = serve ] || exec '{self.server}' "$@"; printf '%s\\n' ferrolite "$@" "=${{FERROLITE_FOLLOW_CREDENTIALS-}}" """
+        for name, text in {"hostname": f"echo {host.name}", "ferrolite": program}.items():
             (tools / name).write_text(f"#!/bin/sh\n{text}\n")
             (tools / name).chmod(0o755)
-        host.variables |= variables
-        self.launch(host, output("bash", ENTRYPOINT, *words, env={"PATH": f"{tools}:{os.defpath}", **variables}).splitlines())
+        env = {"PATH": f"{tools}:{os.defpath}", "TMPDIR": str(host.root)} | {name: host.mapped(value) for name, value in variables.items()}
+        *line, credentials = output("bash", ENTRYPOINT, *words, env=env).splitlines()
+        host.variables |= {name: value for name, value in variables.items() if "PASSWORD" not in name} | {"FERROLITE_FOLLOW_CREDENTIALS": credentials[1:]}
+        output(self.server, "check", *map(host.mapped, line[2:]), env=self.variables | host.variables)
+        self.launch(host, line)
 
     def serve_and_stop(self) -> None:
         hosts = list(self.hosts.values())
@@ -106,9 +117,11 @@ class Site:
         hosts[0].execute(["CREATE TABLE price(v)", "INSERT INTO price VALUES(100)"])
         for host in hosts:
             wait(f"{host.name} has the row", lambda host=host: host.query("SELECT v FROM price", level="none") == [[100]], despite=ERRORS)
+            status = host.call("GET", "/db/query?level=none&q=SELECT+v+FROM+price", headers={})[0]
+            expect(status == (401 if host.headers else 200), f"{host.name} gives a stranger status {status}")
         members = hosts[0].ask("/nodes?nonvoters")
         kinds = [("voter" if members[host.name]["voter"] else "replica") if host.name in members else "edge" for host in hosts]
-        expect(list(dict.fromkeys(kinds)) == list(KINDS), f"the nodes are of the kinds {kinds}")
+        expect(list(dict.fromkeys(kinds)) == self.kinds, f"the nodes are of the kinds {kinds}")
         for host in reversed(hosts):
             host.stop()
 
@@ -140,22 +153,53 @@ def unit(site: Site) -> None:
 
 
 def image(site: Site) -> None:
-    [default] = re.findall(r"^CMD (.*)", (PACKAGING / "container/Dockerfile").read_text(), re.MULTILINE)
+    key = output(site.server, "key")
     for kind, flags in KINDS.items():
-        site.entrypoint(site.add(kind), flags.split() or json.loads(default), {})
+        host = site.add(kind)
+        host.headers = login("admin", PASSWORD)
+        write_secret(host.root / "etc/ferrolite/key", key)
+        write_secret(host.root / "etc/ferrolite/password", PASSWORD + "\n")
+        password = {"FERROLITE_PASSWORD": PASSWORD} if kind == "voter" else {"FERROLITE_PASSWORD_FILE": "/etc/ferrolite/password"}
+        site.entrypoint(host, [*flags.split(), *["-cluster-key=/etc/ferrolite/key"] * (kind != "edge")], password)
+
+
+def single(site: Site) -> None:
+    """One `docker run`, which needs a password and nothing else."""
+    [default] = re.findall(r"^CMD (.*)", (PACKAGING / "container/Dockerfile").read_text(), re.MULTILINE)
+    try:
+        site.entrypoint(site.add("open"), json.loads(default), {})
+    except Failed as refusal:
+        expect("-trust-network" in str(refusal), str(refusal))
+    else:
+        raise Failed("the image starts without a password")
+    site.hosts.clear()
+    site.kinds = ["voter"]
+    host = site.add("voter")
+    host.headers = login("admin", PASSWORD)
+    site.entrypoint(host, json.loads(default), {"FERROLITE_PASSWORD": PASSWORD})
 
 
 def compose(site: Site) -> None:
     file = str(PACKAGING / "container/compose.yaml")
     services = json.loads(output("docker-compose", "-f", file, "--profile=*", "config", "--format=json", env=site.variables))["services"]
     (volume := site.folder / "key").mkdir()
-    (volume / "ferrolite").symlink_to(site.server)
-    output("bash", ENTRYPOINT, *services.pop("key")["command"], cwd=volume, env={"PATH": f"{volume}:{os.defpath}"})
+    (site.folder / "ferrolite").symlink_to(site.server)
+    # `config` prints a dollar sign as the file has it.
+    command = [word.replace("$$", "$") for word in services.pop("key")["command"]]
+
+    def make_secrets(**variables: str) -> dict[str, str]:
+        output("bash", ENTRYPOINT, *command, cwd=volume, env={"PATH": f"{site.folder}:{os.defpath}", **variables})
+        return {path.name: path.read_text() for path in volume.iterdir()}
+
+    first = make_secrets()
+    expect(len(first["password"]) > 32 and make_secrets() == first, "a second start has changed the key or the password")
+    expect(make_secrets(FERROLITE_PASSWORD=PASSWORD) == first | {"password": PASSWORD + "\n"}, "FERROLITE_PASSWORD is not taken")
     ordered = sorted(services.values(), key=lambda service: service.get("profiles", []) == ["edge"])
     for host, service in [(site.add(service["hostname"]), service) for service in ordered]:
         for mount in service["volumes"]:
             if mount["source"] == "key":
-                shutil.copy(volume / "cluster.key", f"{host.root}{mount['target']}")
+                shutil.copytree(volume, f"{host.root}{mount['target']}", dirs_exist_ok=True)
+        host.headers = login("admin", PASSWORD)
         site.entrypoint(host, service["command"], {name: value for name, value in service.get("environment", {}).items() if value})
 
 
@@ -223,7 +267,7 @@ def main() -> None:
     if not (shutil.which("helm") and shutil.which("docker-compose")):
         output("micromamba", "create", "-qy", "-p", f"{options.work}/conda", "-c", "conda-forge", "kubernetes-helm", "docker-compose")
     python = install(options.work, ["PyYAML==6.0.3"])
-    artefacts = [unit, image, compose, chart]
+    artefacts = [unit, image, single, compose, chart]
     with folder_in_memory() as folder, ThreadPoolExecutor(len(artefacts)) as pool:
         sites = [Site(options.server, python, Path(folder, start.__name__)) for start in artefacts]
         for site in sites:

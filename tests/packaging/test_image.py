@@ -4,6 +4,8 @@ import os
 
 from kit import IMAGE, Api, Case, run, until
 
+ADMIN = "admin:secret"
+
 
 def healthy(container):
     until("the health check", lambda: [run("podman", "healthcheck", "run", container)])
@@ -11,13 +13,13 @@ def healthy(container):
 
 class Image(Case):
     def node(self, *words):
-        return self.container("--network=host", "--read-only", "--read-only-tmpfs=false", *words)
+        return self.container("--network=host", "--read-only", "--read-only-tmpfs=false", "--env=FERROLITE_PASSWORD=secret", *words)
 
     def test_the_variables_of_rqlite_and_a_read_only_root(self):
         variables = ["NODE_ID=a b", "HTTP_ADDR=0.0.0.0:5001", "RAFT_ADDR=0.0.0.0:5002", "ENABLE_FK=1"]
         variables += ["RAFT_ADV_ADDR=127.0.0.1:5002", "DATA_DIR=/rqlite/file/x", "START_DELAY=1"]
         node = self.node("--hostname=box", *[f"--env={text}" for text in variables], IMAGE)
-        api = Api("http://127.0.0.1:5001").ready()
+        api = Api("http://127.0.0.1:5001", ADMIN).ready()
         leader = api.json("/leader")
         self.assertEqual(
             [leader["id"], leader["addr"], leader["api_addr"]], ["a b", "127.0.0.1:5002", "http://box:5001"]
@@ -33,11 +35,12 @@ class Image(Case):
 
     def test_enable_fk_can_turn_foreign_keys_off(self):
         self.node("--env=ENABLE_FK=false", IMAGE)
-        settings = Api("http://127.0.0.1:4001").ready().json("/status?key=upgrade")
+        settings = Api("http://127.0.0.1:4001", ADMIN).ready().json("/status?key=upgrade")
         self.assertEqual([settings["foreign_keys"], settings["asks_about_foreign_keys"]], [False, False])
 
     def test_the_defaults_cover_ipv4_and_ipv6(self) -> None:
-        self.assertRegex(run("podman", "run", "--rm", "--network=none", IMAGE, "check"), "0 errors")
+        self.assertIn("FERROLITE_PASSWORD", run("podman", "run", "--rm", "--network=none", IMAGE, status=2))
+        self.assertRegex(run("podman", "run", "--rm", "--network=none", "--env=FERROLITE_PASSWORD=p", IMAGE, "check"), "0 errors")
         node = self.node("--hostname=localhost", IMAGE)
         for host in ["127.0.0.1", "[::1]"]:
             Api(f"http://{host}:4001").ready()
@@ -46,11 +49,11 @@ class Image(Case):
     def test_flags_win_over_variables(self):
         flags = ["--node-id", "flag", "-http-addr", "127.0.0.2:5001", "-raft-addr=127.0.0.2:5002"]
         node = self.node("--env=NODE_ID=variable", "--user=12345:0", IMAGE, "run", *flags)
-        self.assertEqual(Api("http://127.0.0.2:5001").ready().json("/leader")["id"], "flag")
+        self.assertEqual(Api("http://127.0.0.2:5001", ADMIN).ready().json("/leader")["id"], "flag")
         healthy(node)
 
     def test_a_node_without_a_leader_is_not_healthy(self):
-        node = self.container("--network=none", IMAGE, "-bootstrap-expect=3", "-join=127.0.0.1:4002")
+        node = self.container("--network=none", IMAGE, "-trust-network", "-bootstrap-expect=3", "-join=127.0.0.1:4002")
         until("503", lambda: "503" in run("podman", "exec", node, "sh", "-c", "! healthcheck.sh"))
 
     def test_extensions_are_found_by_name(self):
@@ -59,7 +62,7 @@ class Image(Case):
             run("cc", "-shared", f"-Wl,-soname,{name}", "-o", f"{name}.so", "e.c", cwd=self.dir)
         run("python3", "-m", "zipfile", "-c", "one.zip", "one.so", cwd=self.dir)
         self.dir.chmod(0o755)
-        words = ["--network=none", "--env=SQLITE_EXTENSIONS=one"]
+        words = ["--network=none", "--env=FERROLITE_TRUST_NETWORK=true", "--env=SQLITE_EXTENSIONS=one"]
         self.assertIn("one does not exist", run("podman", "run", "--rm", *words, IMAGE, status=1))
         words += ["-v", f"{self.dir}:/opt/extensions:ro"]
         words += ["--env=CUSTOM_SQLITE_EXTENSIONS_PATH=/opt/extensions/two.so", IMAGE]
@@ -79,7 +82,8 @@ class Image(Case):
 
         self.addCleanup(compose, "down", "-v")
         compose("up", "-d", "--pull=never")
-        nodes = {f"node{n}": Api(f"http://127.0.0.1:500{n}").ready() for n in "123"}
+        admin = "admin:" + compose("exec", "-T", "node1", "cat", "/etc/ferrolite/password")
+        nodes = {f"node{n}": Api(f"http://127.0.0.1:500{n}", admin).ready() for n in "123"}
         nodes["node1"].has_members(3)
         self.assertIn("key", nodes["node1"].json("/status?key=mux.protection")["by"])
         nodes["node1"].insert(range(100))
