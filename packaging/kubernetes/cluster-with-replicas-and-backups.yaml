@@ -121,7 +121,7 @@ spec:
         app.kubernetes.io/instance: "ferrolite"
         app.kubernetes.io/component: voter
       annotations:
-        checksum/pod: 145b98ed9d7a7d3e6912c48e2dbb04b9fc9cceb300253fb1b6f337b4570d10cd
+        checksum/pod: 0a2f22657484f933cb29f2925196d0dabac9714977a1dfa004e76916269f2624
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -160,6 +160,8 @@ spec:
             - -http-shutdown-delay=5s
             - -bootstrap-expect=$(BOOTSTRAP_EXPECT)
             - -auto-backup=/etc/ferrolite/backup.json
+            - -auth=/etc/ferrolite/users.json
+            - "-join-as=node"
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -206,6 +208,9 @@ spec:
               - secret:
                   name: "ferrolite-key"
                   items: [{key: cluster.key, path: cluster.key}]
+              - secret:
+                  name: "ferrolite-users"
+                  items: [{key: users.json, path: users.json}]
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -277,6 +282,8 @@ spec:
             - -http-shutdown-delay=5s
             - -raft-non-voter
             - -raft-cluster-remove-shutdown
+            - -auth=/etc/ferrolite/users.json
+            - "-join-as=node"
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -318,5 +325,8 @@ spec:
               - secret:
                   name: "ferrolite-key"
                   items: [{key: cluster.key, path: cluster.key}]
+              - secret:
+                  name: "ferrolite-users"
+                  items: [{key: users.json, path: users.json}]
         - name: data
           emptyDir: {}

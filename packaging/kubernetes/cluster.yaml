@@ -86,7 +86,7 @@ spec:
         app.kubernetes.io/instance: "ferrolite"
         app.kubernetes.io/component: voter
       annotations:
-        checksum/pod: a1ac2cc93ab70749bbb30a8d545666b25a728d3b3a823657827d0e663cb0842a
+        checksum/pod: b10c116b8c8749e1ea88072afb5f5dd37d9ed195738c10f36af90963ba9c6b00
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -124,6 +124,8 @@ spec:
             - -raft-reap-read-only-node-timeout=24h
             - -http-shutdown-delay=5s
             - -bootstrap-expect=$(BOOTSTRAP_EXPECT)
+            - -auth=/etc/ferrolite/users.json
+            - "-join-as=node"
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -167,6 +169,9 @@ spec:
               - secret:
                   name: "ferrolite-key"
                   items: [{key: cluster.key, path: cluster.key}]
+              - secret:
+                  name: "ferrolite-users"
+                  items: [{key: users.json, path: users.json}]
   volumeClaimTemplates:
     - metadata:
         name: data

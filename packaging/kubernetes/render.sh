@@ -6,7 +6,8 @@ out=${1:-$here}
 
 render() {
     echo "# Generated from the Helm chart by render.sh. See docs/install.md."
-    helm template ferrolite "$here/../helm/ferrolite" --set clusterKey.existingSecret=ferrolite-key "$@" |
+    helm template ferrolite "$here/../helm/ferrolite" --set clusterKey.existingSecret=ferrolite-key \
+        --set auth.existingSecret=ferrolite-users,auth.joinAs=node "$@" |
         sed '/^# Source:/d; /^$/d'
 }
 

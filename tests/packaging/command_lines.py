@@ -214,7 +214,7 @@ def render(site: Site, release: str, values: Json) -> list[tuple[Host, Json]]:
     for it in (it for it in objects if it["kind"] == "StatefulSet"):
         spec = it["spec"]["template"]["spec"]
         for variable in spec["containers"][0]["env"]:
-            if reference := variable["valueFrom"].get("configMapKeyRef"):
+            if reference := variable.get("valueFrom", {}).get("configMapKeyRef"):
                 variable["value"] = maps[reference["name"]][reference["key"]]
         for number in range(it["spec"]["replicas"]):
             host = site.add(f"{it['metadata']['name']}-{number}")
@@ -226,11 +226,11 @@ def render(site: Site, release: str, values: Json) -> list[tuple[Host, Json]]:
 
 
 def chart(site: Site) -> None:
-    admin = {"username": "admin", "password": "secret", "perms": ["all"]}
-    van = {"username": "van", "password": "k9S", "perms": ["replicate"]}
-    hub = {"readReplicas": 1, "clusterKey": {"value": output(site.server, "key")}, "auth": {"users": [admin, van], "joinAs": "admin"}}
-    shop = {"follow": {"urls": ["http://hub-ferrolite-0:4001"], "credentials": "van:k9S"}, "auth": {"users": [admin]}}
-    pods = render(site, "hub", hub | {"replicas": 1}) + render(site, "shop", shop | {"replicas": 1})
+    """The hub has what the chart generates, and the shop users of its own."""
+    pods = render(site, "hub", {"replicas": 1, "readReplicas": 1})
+    [admin] = [it for it in json.loads((pods[0][0].root / "etc/ferrolite/users.json").read_text()) if it["username"] == "admin"]
+    follow = {"urls": ["http://hub-ferrolite-0:4001"], "credentials": f"admin:{admin['password']}"}
+    pods += render(site, "shop", {"replicas": 1, "follow": follow, "auth": {"users": [admin]}})
     # The voter is last: a pod that waits for it must pass for alive.
     for host, container in reversed(pods):
         fields = {"metadata.name": host.name, "metadata.namespace": "default"}
@@ -238,7 +238,7 @@ def chart(site: Site) -> None:
         words = container["args"]
         for name, value in variables.items():
             words = [word.replace(f"$({name})", value) for word in words]
-        host.headers = login("admin")
+        host.headers = login("admin", admin["password"])
         site.entrypoint(host, words, variables)
         host.answers(container["livenessProbe"]["httpGet"]["path"])
     for host, container in pods:

@@ -21,6 +21,7 @@ from kit import IMAGE, Api, Case, run, until
 
 CHART = "packaging/helm/ferrolite"
 PLAIN = Path("packaging/kubernetes")
+GENERATED = "/api/v1/namespaces/shop/secrets/ferrolite-generated"
 GATEWAY = "10.77.0.1"
 FLUSH_ARP = ["ip", "neighbour", "flush", "all"]
 
@@ -207,15 +208,16 @@ class Values(Case):
             notes = run(*words, "--set=clusterKey.existingSecret=key", "-f-", input=values)
             self.assertEqual("backups, but no restore" in notes, warns, values)
 
-    def test_an_upgrade_that_could_lose_the_quorum_is_refused(self) -> None:
-        running = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "ferrolite"}}
+    def api_server(self) -> tuple[dict[str, Any], list[str]]:
+        """Returns its answers by path, and the flags with which Helm upgrades a release there."""
         groups = [{"name": g, "versions": [{"groupVersion": f"{g}/v1", "version": "v1"}]} for g in ["apps", "policy"]]
         answers: dict[str, Any] = {
             "/version": {"major": "1", "minor": "33", "gitVersion": "v1.33.0"},
             "/api": {"versions": ["v1"]},
             "/apis": {"groups": groups},
+            GENERATED: None,
         }
-        kinds = {"v1": ["Service", "ConfigMap", "Pod"], "apps/v1": ["StatefulSet"], "policy/v1": ["PodDisruptionBudget"]}
+        kinds = {"v1": ["Service", "ConfigMap", "Pod", "Secret"], "apps/v1": ["StatefulSet"], "policy/v1": ["PodDisruptionBudget"]}
         for version, names in kinds.items():
             resources = [{"name": kind.lower() + "s", "namespaced": True, "kind": kind} for kind in names]
             path = f"/apis/{version}" if "/" in version else "/api/v1"
@@ -238,6 +240,36 @@ class Values(Case):
         flags = ["--is-upgrade", "--dry-run=server", "--namespace=shop", f"--kubeconfig={os.devnull}"]
         flags += [f"--kube-apiserver=http://127.0.0.1:{server.server_port}", "--disable-openapi-validation"]
         self.enterContext(mock.patch.dict(os.environ, KUBECACHEDIR=str(self.dir)))
+        return answers, flags
+
+    def test_generated_secrets_are_kept_and_never_added_unasked(self) -> None:
+        answers, flags = self.api_server()
+        answers["/apis/apps/v1/namespaces/shop/statefulsets/ferrolite"] = None
+
+        def helm(values: str, *more: str, status: int = 0) -> str:
+            return str(run("helm", "template", "ferrolite", CHART, "-f-", *more, input=values, status=status))
+
+        def generated(values: str, *more: str) -> Any:
+            objects = [it for it in yaml.safe_load_all(helm(values, *more)) if it]
+            return next((it for it in objects if it["metadata"]["name"] == "ferrolite-generated"), {"data": {}})
+
+        first, key = generated("{}"), "clusterKey: {existingSecret: key}"
+        self.assertFalse(first["data"].items() & generated("{}")["data"].items())
+        self.assertEqual(set(generated("trustNetwork: true")["data"]), {"cluster.key"})
+        self.assertIn("would split the cluster", helm("trustNetwork: true", *flags, status=1))
+        self.assertIn("has no users", helm(key, *flags, status=1))
+        for answer in ["trustNetwork: true", "extraArgs: [-auth=/users]", "auth: {existingSecret: users, joinAs: node}"]:
+            self.assertEqual(generated(f"{{{key}, {answer}}}", *flags)["data"], {})
+        self.assertIn("password", generated(f"{{{key}, auth: {{generate: true}}}}", *flags)["data"])
+        answers[GENERATED] = first
+        for values in ["{}", "trustNetwork: true", "auth: {generate: true}"]:
+            self.assertEqual(generated(values, *flags)["data"], first["data"])
+        self.assertEqual(generated("auth: {generate: false}", *flags)["data"], {"cluster.key": first["data"]["cluster.key"]})
+
+    def test_an_upgrade_that_could_lose_the_quorum_is_refused(self) -> None:
+        running = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "ferrolite"}}
+        answers, flags = self.api_server()
+        answers[GENERATED] = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "kept"}, "data": {"password": "cA=="}}
         template = self.objects("{}")["StatefulSet"]["spec"]["template"]
 
         def pod(state: str) -> dict[str, Any] | None:
@@ -300,14 +332,14 @@ class Chart(Case):
         for file in PLAIN.glob("*.yaml"):
             self.assertEqual(file.read_text(), (self.dir / file.name).read_text(), "run render.sh")
 
-    def test_edge_replicas_need_no_secret_and_keep_their_volumes(self) -> None:
+    def test_edge_replicas_need_no_key_and_keep_their_volumes(self) -> None:
         manifests = self.render({"follow": {"urls": ["https://db.example.com"]}})
         self.assertIn("volumeClaimTemplates", manifests)
         self.assertNotIn("voter", manifests)
 
     def test_wrong_values_are_explained(self):
         for values, text in {
-            "replicas=3": "the nodes need a key",
+            "auth.generate=true,auth.existingSecret=s": "set only one",
             "clusterKey.value=k,clusterKey.existingSecret=s": "set only one",
             "clusterKey.value=k,auth.existingSecret=s": "auth.joinAs",
             "clusterKey.value=k,replicas=0": "at least 1",
@@ -315,24 +347,26 @@ class Chart(Case):
             self.assertIn(text, run("helm", "template", CHART, "--set", values, status=1))
 
     def test_pods_move_lose_a_volume_and_become_five(self):
-        pods = Pods(self, {"ferrolite-key": {"cluster.key": new_key()}})
+        users = json.dumps([{"username": "node", "password": "n", "perms": ["all"]}, {"username": "*", "perms": ["ready"]}])
+        pods = Pods(self, {"ferrolite-key": {"cluster.key": new_key()}, "ferrolite-users": {"users.json": users}})
         manifests = (PLAIN / "cluster.yaml").read_text()
         pods.apply(manifests)
-        pods.api("ferrolite-0").insert(range(50))
+        pods.api("ferrolite-0", "node:n").insert(range(50))
         pods.delete(*pods.containers, grace=0)
         pods.apply(manifests)
         pods.delete("ferrolite-0", grace=0)
         shutil.rmtree(self.dir / "ferrolite-0")
         pods.apply(manifests)
 
-        manifests = self.render({"replicas": 5, "clusterKey": {"existingSecret": "ferrolite-key"}})
+        auth = {"existingSecret": "ferrolite-users", "joinAs": "node"}
+        manifests = self.render({"replicas": 5, "clusterKey": {"existingSecret": "ferrolite-key"}, "auth": auth})
         pods.apply(manifests)
         for number in [2, 1, 0]:
             pods.delete(f"ferrolite-{number}")
             pods.apply(manifests)
-        pods.api("ferrolite-4").has_members(5)
+        pods.api("ferrolite-4", "node:n").has_members(5)
         for pod in pods.containers:
-            pods.api(pod).has_rows(50)
+            pods.api(pod, "node:n").has_rows(50)
 
     def test_users_https_read_replicas_backup_and_restore(self):
         request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout tls.key -out tls.crt"

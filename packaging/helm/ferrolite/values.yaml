@@ -22,21 +22,27 @@ follow:
   # Or a Secret with the entry follow.secret.
   existingSecret: ""
 
-# Encrypts the traffic between nodes. Set one of the two.
+# Encrypts the traffic between nodes. Without either value, the first install generates a key in the Secret NAME-generated.
+# Tools that only run `helm template`, such as Argo CD, would get a new key and password each time: give them Secrets of your own.
 clusterKey:
   # The output of `ferrolite key`: --set-file clusterKey.value=cluster.key
   value: ""
   # A Secret with the entry cluster.key.
   existingSecret: ""
 
-# Without users, whoever reaches the service may do everything.
+# Without users of your own, the first install generates the user admin. Its password is in the Secret NAME-generated.
 auth:
+  # true adds that user to an installed release, and false removes it.
+  generate: null
   # As in the file of -auth. The chart lets everybody ask /readyz, for the probes.
   users: []
   # Or a Secret with the entry users.json, in which the user "*" has the permission "ready".
   existingSecret: ""
   # The user as whom nodes join and leave. Needs the permissions join, join-read-only and remove.
   joinAs: ""
+
+# Lets the nodes start without users, so that whoever reaches the pods may do everything. To remove users, set this in an upgrade of its own first.
+trustNetwork: false
 
 # HTTPS for clients.
 tls:

@@ -10,13 +10,15 @@ import subprocess
 import threading
 from pathlib import Path
 
-from pynode import NO_ANSWER
+from pynode import NO_ANSWER, login
 from pyscript import ROOT, Failed, expect, output, wait
 
 CHART = "packaging/helm/ferrolite"
 LIMIT_S = 900
 # The pods share a few cores, and no image may be pulled.
 SMALL = "--set resources.requests.cpu=10m,image.pullPolicy=Never --set 'extraArgs={-busy-poll=0}'"
+# Each scenario has a thread, and this holds the credentials of its client.
+client = threading.local()
 
 
 def manual(heading, language="sh"):
@@ -32,7 +34,7 @@ def until(what, probe):
 def call(address, path, body=None, method=None):
     """One request on a new connection, never repeated. Returns the status and the text."""
     with contextlib.closing(http.client.HTTPConnection(address, 4001, timeout=60)) as connection:
-        connection.request(method or ("POST" if body else "GET"), path, body and json.dumps(body), {"Content-Type": "application/json"})
+        connection.request(method or ("POST" if body else "GET"), path, body and json.dumps(body), {"Content-Type": "application/json"} | client.headers)
         answer = connection.getresponse()
         return answer.status, answer.read().decode()
 
@@ -56,6 +58,7 @@ class Release:
         config = shutil.copy(os.environ["KUBECONFIG"], folder / "kubeconfig")
         Path(config).chmod(0o600)
         self.env = os.environ | {"KUBECONFIG": str(config), "PATH": f"{folder}/bin:{os.environ['PATH']}"}
+        client.headers = {}
         self.sh(f"""
             kubectl create namespace {name}
             kubectl label namespace {name} pod-security.kubernetes.io/enforce=restricted
@@ -75,9 +78,16 @@ class Release:
         """Runs the manual's commands, and returns the chart's notes."""
         commands = manual("Kubernetes")[0].replace("REGISTRY", "localhost").replace("TAG", "1").replace(CHART, chart)
         notes = self.sh(f"{commands.strip()} {SMALL} {flags}")
+        if chart == CHART:
+            self.log_in()
         self.settle()
         self.create_table()
         return notes
+
+    def log_in(self):
+        password = self.sh(manual("Kubernetes")[1])
+        client.headers = login("admin", password)
+        self.env["RQLITE_USER"] = f"admin:{password}"
 
     def upgrade(self, flags):
         return self.sh(f"helm upgrade ferrolite {CHART} --reuse-values {flags}")
@@ -126,14 +136,15 @@ class Release:
         """A client writes through the Service meanwhile, and none of its requests may fail."""
         address, done, errors, before = self.service(), threading.Event(), [], len(self.written)
 
-        def client():
+        def write_on(headers):
+            client.headers = headers
             while not done.wait(0.3):
                 try:
                     self.write(address)
                 except (Failed, *NO_ANSWER) as error:
                     errors.append(repr(error))
 
-        thread = threading.Thread(target=client, daemon=True)
+        thread = threading.Thread(target=write_on, args=[client.headers], daemon=True)
         thread.start()
         try:
             yield

@@ -12,22 +12,50 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 import pyscript
 from pyscript import ROOT, Failed, expect
-from release import CHART, Release, call, is_ready, local_rows, manual, sql, until
+from release import (
+    CHART,
+    Release,
+    call,
+    client,
+    is_ready,
+    local_rows,
+    manual,
+    sql,
+    until,
+)
 
-RELEASE_0_6_0 = "ec1be476"
+RELEASE_0_7_0 = "bae9ac86"
 BACKUPS = "Back up and restore in Kubernetes"
 NODE = "10.200.0.1"
 S3_USER, S3_SECRET = "ferrolite", "not-a-secret"
 
 
 def upgrade(release):
-    """From the chart of 0.6.0, and then to five voters and back."""
-    release.sh(f"mkdir old; git -C '{ROOT}' archive {RELEASE_0_6_0} packaging/helm | tar -x -C old")
-    release.install("--set readReplicas=1", chart=f"old/{CHART}")
+    """From the chart of 0.7.0 without users, then to generated users, and then to five voters and back."""
+    release.sh(f"mkdir old; git -C '{ROOT}' archive {RELEASE_0_7_0} packaging/helm | tar -x -C old")
+    release.sh("ferrolite key > cluster.key; kubectl create secret generic ferrolite-key --from-file=cluster.key")
+    # Both images have the current program, which must act as that of 0.7.0 at first.
+    as_old = """--set-json 'envFrom=[{"configMapRef": {"name": "old"}}]'"""
+    release.sh("kubectl create configmap old --from-literal=FERROLITE_TRUST_NETWORK=true")
+    release.install(f"--set readReplicas=1,clusterKey.existingSecret=ferrolite-key {as_old}", chart=f"old/{CHART}")
+    try:
+        said = release.upgrade("--set image.tag=2")
+    except Failed as refusal:
+        said = str(refusal)
+    expect("this release has no users" in said, said)
     with release.writing():
-        release.upgrade("--set image.tag=2")
+        release.upgrade("--set image.tag=2,trustNetwork=true --set-json 'envFrom=[]'")
         release.settle()
-    release.say("the chart of 0.6.0 is upgraded")
+    release.say("the chart of 0.7.0 is upgraded")
+
+    release.upgrade("--set trustNetwork=false,auth.generate=true")
+    release.log_in()
+    release.settle()
+    release.has_all_writes()
+    admin, client.headers = client.headers, {}
+    expect(call(release.service(), "/db/query?q=SELECT+1")[0] == 401, "a stranger can read")
+    client.headers = admin
+    release.say("it has users")
 
     before = release.processes(3)
     with release.writing():

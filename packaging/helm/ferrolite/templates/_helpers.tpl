@@ -108,10 +108,53 @@ So when it first stops a ready voter, only those with a lower number can still b
 {{- toJson $files -}}
 {{- end }}
 
+{{/*
+The files that the chart generates, as a JSON object. Each keeps the content that it has in Kubernetes. An installed release gets none unasked:
+a new key would split its cluster, and new users would lock its clients out. Only secret.yaml may use the content, which differs in each call.
+*/}}
+{{- define "ferrolite.generated" -}}
+{{- $name := include "ferrolite.name" . -}}
+{{- $kept := dig "data" dict (lookup "v1" "Secret" .Release.Namespace (print $name "-generated")) -}}
+{{- $isInstalled := or .Release.IsUpgrade (not (empty (lookup "apps/v1" "StatefulSet" .Release.Namespace $name))) -}}
+{{- $files := dict -}}
+{{- with .Values -}}
+  {{- if not (or .follow.urls .clusterKey.value .clusterKey.existingSecret) -}}
+    {{- if and $isInstalled (not (hasKey $kept "cluster.key")) -}}
+      {{- fail "the nodes need the key that they run with, because a new one would split the cluster: set clusterKey as before, or pass --reuse-values" -}}
+    {{- end -}}
+    {{- $_ := set $files "cluster.key" (get $kept "cluster.key" | b64dec | default (randBytes 32 | sha256sum)) -}}
+  {{- end -}}
+  {{- $flags := list .extraArgs .env | toJson | lower | replace "_" "-" -}}
+  {{- $hasUsers := or .auth.users .auth.existingSecret (regexMatch `"(--?|ferrolite-)(auth|config|http-ca-cert)["=]` $flags) -}}
+  {{- $isOpen := or .trustNetwork (regexMatch `"(--?|ferrolite-)trust-network["=]` $flags) -}}
+  {{- $generates := .auth.generate -}}
+  {{- if kindIs "invalid" $generates -}}
+    {{- $generates = and (not $hasUsers) (or (hasKey $kept "password") (not (or $isOpen $isInstalled))) -}}
+    {{- if not (or $generates $hasUsers $isOpen) -}}
+      {{- fail "this release has no users, and its nodes no longer start that way. Set auth.generate=true for a user admin with a new password, which your clients must then send, or set auth.users. Or set trustNetwork=true, so that whoever reaches the pods can still read and change all data" -}}
+    {{- end -}}
+  {{- else if and $generates $hasUsers -}}
+    {{- fail "auth.generate cannot be used with users of your own: set only one" -}}
+  {{- end -}}
+  {{- if $generates -}}
+    {{- range $file := list "password" "node-password" -}}
+      {{- $_ := set $files $file (get $kept $file | b64dec | default (randAlphaNum 32)) -}}
+    {{- end -}}
+    {{- $admin := dict "username" "admin" "password" $files.password "perms" (list "all") -}}
+    {{- $node := dict "username" "node" "password" (get $files "node-password") "perms" (list "join" "join-read-only" "remove") -}}
+    {{- $_ := set $files "users.json" (list $admin $node (dict "username" "*" "perms" (list "ready")) | toJson) -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $files -}}
+{{- end }}
+
 {{/* The name of the Secret for each file in /etc/ferrolite, as a JSON object. */}}
 {{- define "ferrolite.secrets" -}}
 {{- $own := include "ferrolite.files" . | fromJson -}}
 {{- $secrets := dict -}}
+{{- range $file, $_ := pick (include "ferrolite.generated" . | fromJson) "cluster.key" "users.json" -}}
+  {{- $_ := set $secrets $file (print (include "ferrolite.name" $) "-generated") -}}
+{{- end -}}
 {{- $sections := dict "cluster.key" "clusterKey" "follow.secret" "follow" "users.json" "auth" "backup.json" "backup" "restore.json" "restore" "tls.crt" "tls" "tls.key" "tls" -}}
 {{- range $file, $section := $sections -}}
   {{- $existing := (get $.Values $section).existingSecret -}}
@@ -126,8 +169,6 @@ So when it first stops a ready voter, only those with a lower number can still b
     {{- fail "with follow.urls all pods are edge replicas: readReplicas, backup, restore and extraVoterArgs belong to the cluster that they follow" -}}
   {{- end -}}
   {{- $secrets = omit $secrets "cluster.key" -}}
-{{- else if not (hasKey $secrets "cluster.key") -}}
-  {{- fail "the nodes need a key: run `ferrolite key > cluster.key` and pass --set-file clusterKey.value=cluster.key, or set clusterKey.existingSecret" -}}
 {{- end -}}
 {{- toJson $secrets -}}
 {{- end }}

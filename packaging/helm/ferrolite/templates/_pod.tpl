@@ -76,7 +76,8 @@
             {{- if hasKey $secrets "users.json" }}
             - -auth=/etc/ferrolite/users.json
             {{- if not $follows }}
-            - {{ required "with users, auth.joinAs must name the one as whom nodes join" $.Values.auth.joinAs | print "-join-as=" | quote }}
+            {{- $joinAs := ternary "node" $.Values.auth.joinAs (eq (get $secrets "users.json") (print $cluster "-generated")) }}
+            - {{ required "with users, auth.joinAs must name the one as whom nodes join" $joinAs | print "-join-as=" | quote }}
             {{- end }}
             {{- end }}
             {{- if hasKey $secrets "tls.crt" }}
@@ -94,6 +95,10 @@
             {{- if $votes }}
             - name: BOOTSTRAP_EXPECT
               valueFrom: {configMapKeyRef: {name: {{ $name }}-bootstrap, key: replicas}}
+            {{- end }}
+            {{- /* An older image ignores the variable, but would refuse the flag. */}}
+            {{- if $.Values.trustNetwork }}
+            - {name: FERROLITE_TRUST_NETWORK, value: "true"}
             {{- end }}
             {{- with $.Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- range $key, $value := pick $.Values "envFrom" "resources" }}
