@@ -14,8 +14,8 @@ pub(crate) const COMMAND: Command = Command {
         flag(
             "set-aside",
             "ID",
-            "If a clone of the cluster has made backups too: move the history with this ID to \
-         set-aside-ID/ in the same destination.",
+            "Move the backups of the cluster or the history with this ID to set-aside-ID/ in the \
+         same destination, so that a restore no longer offers them.",
         ),
     ],
     notes: &[SOURCE],

@@ -69,7 +69,7 @@ pub(crate) const COMMAND: Command = Command {
          whose Raft log is damaged can be the source. It is not changed.",
         "Then start one node on the directory, with its usual flags or folder. It is the first node \
          of a new cluster, and the others join it with empty directories. To rehearse, start it \
-         without -config and -auto-backup, so that the next restore cannot choose its backups.",
+         without -config and -auto-backup, so that it adds no backups to those of the real cluster.",
     ],
     ..Command::new("restore", main)
 };

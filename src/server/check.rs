@@ -60,7 +60,7 @@ pub(crate) fn run(config: &ServerConfig) {
     }
     report(load_extensions(config));
     report(scan(config));
-    report(super::lost_disk::check_start_alone(&super::lost_disk::guard(config)));
+    report(super::lost_disk::check(config));
     let backups = ferrolite_services::backup::check::check(config);
     backups.warnings.iter().for_each(|warning| log::warn!("{warning}"));
     backups.errors.iter().for_each(|error| log::error!("{error}"));

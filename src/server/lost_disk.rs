@@ -1,81 +1,124 @@
-//! Keeps a node with a folder of `ferrolite init` from starting a second cluster. An empty data
-//! directory looks the same at the first start and after the loss of a disk. But after a loss, the
-//! other members still call the node, and the destination holds backups.
+//! Keeps a node that can know of data from beginning without it. An empty data directory looks the
+//! same at the first start and after the loss of a disk. But after a loss, the other members still
+//! call the node, and the destination holds backups.
 
 use anyhow::{Context, Result, bail};
-use ferrolite_base::config::ServerConfig;
+use ferrolite_base::config::{Config, DiscoMode, ServerConfig};
+use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_replica::cluster::Cluster;
-use ferrolite_replica::cluster::recovery::claimed::CLAIM_FILE;
+use ferrolite_replica::cluster::open::knows_of_cluster;
+use ferrolite_replica::cluster::recovery::{claimed, peers_json};
+use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::Node;
-use ferrolite_services::backup::check::holds_archive;
-use std::time::Duration;
+use ferrolite_services::backup::existing::would_be_left_behind;
+use ferrolite_services::backup::rqlite::first_start;
+use std::time::{Duration, Instant};
 
-/// This covers an election timeout, a pause between two connections, and the handshake.
-const LISTEN_TIME: Duration = Duration::from_secs(4);
+/// The pause between two questions to a destination that does not respond.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const REASON: &str = "this node has no data, but -auto-backup holds the backups of a cluster";
 const ADVICE: &str = "If that cluster is lost, stop one node, empty its data directory, and run \
-                      ferrolite restore into it. For a new cluster, choose another destination";
+                      ferrolite restore into it; or give the nodes -auto-restore with that \
+                      destination. To begin anew, choose another destination, or move the backups \
+                      away";
 
-/// Returns the configuration with which the node may start. If the node knows other hosts and its
-/// cluster has made backups, that one only joins.
-pub(super) fn guard(config: &ServerConfig) -> ServerConfig {
-    let mut guarded = config.clone();
-    let others = others(config);
-    // A destination that is down must not keep a node from its cluster.
-    if may_found_empty(config) && !others.is_empty() && has_backups(config) == Ok(true) {
-        let why = guarded.only_joins.insert(format!("{REASON}, so it only joins. {ADVICE}"));
-        log::warn!(target: "rqlited", "{why}");
-        guarded.base.cluster.bootstrap_expect = 0;
-        guarded.base.cluster.join = others;
+/// Blocks until it is known whether the node may found a cluster. True: it must join the one that
+/// its flags lead to. `listening`: since when other nodes can call it.
+pub(super) fn only_joins(
+    config: &ServerConfig,
+    cluster: &Cluster,
+    coordinator: &Coordinator,
+    listening: Instant,
+) -> Result<bool> {
+    if !may_found(config) {
+        return Ok(false);
     }
-    guarded
+    coordinator.seeks_cluster();
+    let is_claimed = |time| cluster.listen_for_claim(time).context("failed to wait for a cluster");
+    let mut logged = None;
+    loop {
+        let has_backups = would_be_left_behind(config, &cluster.canceller());
+        let time = match &has_backups {
+            Err(_) => RETRY_PAUSE,
+            Ok(_) if listens(config) => claimed::listen_time().saturating_sub(listening.elapsed()),
+            Ok(_) => Duration::ZERO,
+        };
+        // The opener follows a claim by itself, and needs no destination for that.
+        if (listens(config) || has_backups.is_err()) && is_claimed(time)? {
+            return Ok(has_backups != Ok(false) && !knows_of_cluster(&config.data_dir));
+        }
+        let why = match &has_backups {
+            Ok(false) => return Ok(false),
+            Ok(true) if !has_peers(config) => bail!(refusal()),
+            Ok(true) => format!("{REASON}, so it only joins. {ADVICE}"),
+            Err(error) => uncertainty(error),
+        };
+        if logged.replace(why.clone()).as_ref() != Some(&why) {
+            log::warn!(target: "rqlited", "{why}");
+        }
+        coordinator.explain_search(why);
+        if has_backups.is_ok() || cluster.finds_member() {
+            return Ok(true);
+        }
+    }
 }
 
-/// Gives the node's cluster time to call, because an old folder lacks the hosts that came later.
-pub(super) fn await_call(config: &ServerConfig, cluster: &Cluster) -> Result<()> {
-    if !may_found_empty(config) {
+/// For `ferrolite check`: fails if the node would not start, unless a cluster calls it.
+pub(super) fn check(config: &ServerConfig) -> Result<()> {
+    if !may_found(config) {
         return Ok(());
     }
-    log::info!(target: "rqlited", "this node has no data: waiting {LISTEN_TIME:?} for a cluster that knows it");
-    match cluster.listen_for_claim(LISTEN_TIME).context("failed to wait for a cluster")? {
-        true => Ok(()),
-        false => check_start_alone(config),
+    match (would_be_left_behind(config, &Cancel::default()), has_peers(config)) {
+        (Ok(false), _) => {}
+        (Ok(true), false) => bail!(refusal()),
+        (Ok(true), true) => log::warn!("{REASON}, so it only joins. {ADVICE}"),
+        (Err(error), false) => bail!(uncertainty(&error)),
+        (Err(error), true) => log::warn!("{}", uncertainty(&error)),
     }
+    Ok(())
 }
 
-/// Fails if the node knows no other host, and may have had a cluster before.
-pub(super) fn check_start_alone(config: &ServerConfig) -> Result<()> {
-    if !may_found_empty(config) || !others(config).is_empty() {
-        return Ok(());
-    }
-    match has_backups(config) {
-        Ok(false) => Ok(()),
-        Ok(true) => bail!(
-            "{REASON}, so it starts no second one. If there are other hosts, start them, or copy \
-             this host's folder from the site again. {ADVICE}"
-        ),
-        Err(error) => bail!(
-            "cannot tell from -auto-backup whether this node has had a cluster: {error}. If it \
-             never has, you can start it once with -auto-backup=\"\""
-        ),
-    }
+fn refusal() -> String {
+    format!(
+        "{REASON}, so it starts no second one. If that cluster has other nodes, start them, and \
+         give this one -join, or its folder from the site again. {ADVICE}"
+    )
 }
 
-fn has_backups(config: &ServerConfig) -> Result<bool, String> {
-    config.services.auto_backup.as_deref().map_or(Ok(false), holds_archive)
+fn uncertainty(error: &str) -> String {
+    format!(
+        "this node has no data, and forms no cluster until -auto-backup tells whether it has had \
+         one: {error}. If it never has, you can start it once with -auto-backup=\"\""
+    )
 }
 
-fn others(config: &ServerConfig) -> Vec<String> {
-    config.cluster.join.iter().filter(|it| **it != config.raft.adv_addr).cloned().collect()
+/// Whether the directory holds a database, or tells of the cluster that has it.
+pub(super) fn has_data(config: &Config) -> bool {
+    let dir = &config.data_dir;
+    Node::exists(dir).unwrap_or(false)
+        || dir.join(first_start::DATABASE_FILE).exists()
+        || peers_json::is_there(dir)
+        || knows_of_cluster(dir)
 }
 
-fn may_found_empty(config: &ServerConfig) -> bool {
+fn may_found(config: &ServerConfig) -> bool {
     let cluster = &config.cluster;
-    config.has_folder
-        && (cluster.join.is_empty() || cluster.bootstrap_expect > 0)
-        && cluster.disco.is_none()
+    (cluster.join.is_empty() || cluster.bootstrap_expect > 0)
+        && !cluster.non_voter
         && config.follow.is_none()
-        && config.services.auto_restore.is_none()
-        && !Node::exists(&config.data_dir).unwrap_or(false)
-        && !config.data_dir.join(CLAIM_FILE).exists()
+        && !has_data(config)
+}
+
+fn has_peers(config: &ServerConfig) -> bool {
+    let cluster = &config.cluster;
+    cluster.disco.is_some() || cluster.join.iter().any(|it| *it != config.raft.adv_addr)
+}
+
+/// A node that needs others to form a cluster asks them for theirs, and a key-value service names
+/// the leader. But an old folder lacks the hosts that came later.
+fn listens(config: &ServerConfig) -> bool {
+    let cluster = &config.cluster;
+    let mode = cluster.disco.as_ref().map(|disco| disco.mode);
+    let has_registry = matches!(mode, Some(DiscoMode::ConsulKv | DiscoMode::EtcdKv));
+    !has_registry && (cluster.bootstrap_expect <= 1 || config.has_folder)
 }

@@ -171,7 +171,6 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
         server.stop(config, &events.second_signal);
         return Ok(());
     }
-    let config = &lost_disk::guard(config);
     let mut watch = lan_address::Watch::before_start();
     // A member restarts within this process after `Event::Claimed` and `Event::Moved`.
     loop {

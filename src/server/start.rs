@@ -34,6 +34,7 @@ use ferrolite_sql::{build_check, extensions};
 use ferrolite_transport::net::{Net, NetOptions};
 use ferrolite_transport::otlp::{Otlp, OtlpSettings};
 use std::sync::Arc;
+use std::time::Instant;
 
 const BACKUPS_FAILED: &str = "failed to start auto-backups";
 
@@ -56,7 +57,6 @@ pub(super) fn start(
     if config.services.auto_backup.is_some() {
         coordinator.demands.accept();
     }
-    config.only_joins.iter().for_each(|why| coordinator.explain_search(why.clone()));
     super::watch_expiry(&coordinator, https.clone(), tls.clone());
     let net = start_net(config, &coordinator, &access, tls)?;
     let ask = Arc::new(NetAsk::new(net.handle(), user));
@@ -82,9 +82,9 @@ pub(super) fn start(
         config.queue.capacity, config.queue.batch_size, config.queue.timeout.unwrap_or_default(),
     );
 
+    let listening = Instant::now();
     plans.check_destination()?;
-    super::lost_disk::await_call(config, &cluster)?;
-    let startup = Startup {
+    let startup = |only_joins| Startup {
         config,
         lock,
         cluster: &cluster,
@@ -93,8 +93,10 @@ pub(super) fn start(
         restore: plans.restore.as_ref(),
         restore_error: plans.restore_error.clone(),
         is_archived: plans.archive.is_some(),
+        only_joins,
     };
-    let node = match startup.run() {
+    let only_joins = super::lost_disk::only_joins(config, &cluster, &coordinator, listening);
+    let node = match only_joins.and_then(|only_joins| startup(only_joins).run()) {
         // The address has changed, and the next start in this process needs the ports.
         Err(error) if cluster.canceller().is_cancelled() && !events.has_signal() => {
             Stop::for_restart(config, &api).finish_clients(api, |_| ()).stop();
@@ -309,11 +311,19 @@ impl Background {
         let sending = sending.transpose()?;
         let last_backup =
             periodic.as_ref().map(Plan::last_backup).or(archive.as_ref().map(Archive::last_backup));
-        let start = |plan: Plan| plan.start(coordinator, node.handle(), config.data_dir.clone());
+        let start = |plan: Plan| {
+            plan.start(coordinator, core.cluster.clone(), node.handle(), config.data_dir.clone())
+        };
         let backups = periodic.map(start).transpose().context(BACKUPS_FAILED)?;
         let archiving = match archive {
             Some(archive) => archive
-                .start(coordinator, node.handle(), &config.data_dir, config.db.foreign_keys)
+                .start(
+                    coordinator,
+                    core.cluster.clone(),
+                    node.handle(),
+                    &config.data_dir,
+                    config.db.foreign_keys,
+                )
                 .map(Some)
                 .map_err(Error::msg),
             None => History::forget(&config.data_dir).map(|()| None).map_err(Error::from),

@@ -49,6 +49,8 @@ pub(crate) struct Startup<'a> {
     pub restore_error: Option<String>,
     /// Continuous backups need the log.
     pub is_archived: bool,
+    /// The node has no data, and must not found a cluster (`lost_disk`).
+    pub only_joins: bool,
 }
 
 struct DataDir {
@@ -90,8 +92,10 @@ impl Startup<'_> {
             };
             found.unwrap_or(ForkPoint::of_restore(Index(0), None))
         });
-        let (mut store, mut formation) =
-            self.cluster.run(|cx| self.opener().run(cx, exists, by_hand))?;
+        let (mut store, mut formation) = self.cluster.run(|cx| match self.only_joins {
+            true => self.opener().only_join(cx),
+            false => self.opener().run(cx, exists, by_hand),
+        })?;
         if let Origin::Formed { membership, .. } = &formation.origin {
             store.found(membership, changes, replaced).context(FAILED)?;
         }
@@ -133,14 +137,8 @@ impl Startup<'_> {
         let last_write_us = store.last_write_us();
         let was_unused = is_unused(&mut store, &formation)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).context(FAILED)?;
-        let restores = self.restore.is_some();
         let profiles = Box::new(self.net.handle());
-        self.cluster.watch_histories(Watched {
-            node: node.handle(),
-            profiles,
-            was_unused,
-            restores,
-        });
+        self.cluster.watch_histories(Watched { node: node.handle(), profiles, was_unused });
         self.share_leadership(&node);
         *node.handle().shared().write_lock.times.lock() = self.config.write_lock_times;
         *node.handle().shared().transaction_mode.lock() = self.config.transaction_mode;
@@ -226,7 +224,7 @@ impl Startup<'_> {
         }
         net.builds().when_restored(cluster, move || {
             if lineage::Origin::read(&dir, cluster).is_none()
-                && let Err(error) = lineage::Origin::default().write(&dir, cluster)
+                && let Err(error) = lineage::Origin::write_unknown(&dir, cluster)
             {
                 log::warn!(target: "store", "{}: {error}", dir.join(lineage::ORIGIN_FILE).display());
             }

@@ -35,10 +35,22 @@ pub(crate) fn misuse(config: &Config) -> Option<String> {
     let cluster = &config.cluster;
     // An unreadable directory may hold data, and has an error of its own.
     let is_new = !Node::exists(dir).unwrap_or_else(|it| it.kind() != std::io::ErrorKind::NotFound);
-    if !is_new || peers_json::is_there(dir) || cluster.bootstrap_expect > 0 {
+    if !is_new || peers_json::is_there(dir) {
         return None;
     }
-    if cluster.non_voter && cluster.join.is_empty() && cluster.disco.is_none() {
+    let is_alone = cluster.join.is_empty() && cluster.disco.is_none();
+    let expected = cluster.bootstrap_expect;
+    if expected > 0 {
+        // Such a directory joins the cluster that it names, or has a more precise refusal.
+        let is_empty = !super::lost_disk::has_data(config);
+        return (is_alone && expected > 1 && is_empty).then(|| {
+            format!(
+                "-bootstrap-expect {expected} needs -join or -disco-mode, or this node cannot find \
+                 the others. For a single node, leave it out"
+            )
+        });
+    }
+    if cluster.non_voter && is_alone {
         return Some(StartError::Cluster(FormError::NonVoterAlone).to_string());
     }
     let all: Option<Vec<String>> = cluster.join.iter().map(|it| of_join_address(it)).collect();

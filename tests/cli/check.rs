@@ -107,7 +107,7 @@ fn a_node_with_slips_starts_and_logs_the_same_warnings() {
     let flags = [
         &*file(&dir, "auth", users),
         &file(&dir, "cdc-config", r#"{"endpoint":"stdout","transmit_timeout":5}"#),
-        "-bootstrap-expect=3",
+        "-changes-age=1h",
     ];
     let launch = Launch::new(&dir.path().join("data"), &flags);
     let node = launch.start();

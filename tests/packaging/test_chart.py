@@ -194,20 +194,6 @@ class Values(Case):
         self.assertEqual(three["StatefulSet"]["spec"]["template"], five["StatefulSet"]["spec"]["template"])
         self.assertEqual([it["ConfigMap"]["data"] for it in (three, five)], [{"replicas": "3"}, {"replicas": "5"}])
 
-    def test_backups_without_a_restore_get_a_warning(self) -> None:
-        for values, warns in {
-            "{}": False,
-            "backup: {existingSecret: b}": True,
-            "backup: {config: {type: file}}": True,
-            "extraVoterArgs: [-auto-backup=s3://b]": True,
-            "env: [{name: FERROLITE_AUTO_BACKUP, value: s3://b}]": True,
-            "{backup: {existingSecret: b}, restore: {existingSecret: b}}": False,
-            "{backup: {existingSecret: b}, extraVoterArgs: [-auto-restore=s3://b]}": False,
-        }.items():
-            words = ["helm", "install", "ferrolite", CHART, "--dry-run=client", f"--kubeconfig={os.devnull}"]
-            notes = run(*words, "--set=clusterKey.existingSecret=key", "-f-", input=values)
-            self.assertEqual("backups, but no restore" in notes, warns, values)
-
     def api_server(self) -> tuple[dict[str, Any], list[str]]:
         """Returns its answers by path, and the flags with which Helm upgrades a release there."""
         groups = [{"name": g, "versions": [{"groupVersion": f"{g}/v1", "version": "v1"}]} for g in ["apps", "policy"]]

@@ -76,6 +76,12 @@ impl Site {
         self.launch_with(name, &["-auto-backup"])
     }
 
+    /// A cluster that has begun without the destination, so that it ignores the backups there.
+    pub fn stranger(&self, name: &str) -> Launch {
+        self.launch_with(name, &[]).start().terminate();
+        self.launch(name)
+    }
+
     pub fn rebuild(&self, name: &str) -> Launch {
         self.launch_with(name, &["-auto-backup", "-auto-restore"])
     }

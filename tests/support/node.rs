@@ -128,6 +128,8 @@ impl Launch {
             .arg(format!("-raft-addr=127.0.0.1:{}", self.raft_port))
             .args(&self.flags)
             .arg(&self.dir)
+            // A new node founds its cluster at once. An empty value restores its wait for a claim.
+            .env("TEST_NO_LISTENING", "1")
             .envs(self.env.iter().map(|(n, v)| (n, v)))
             .stdin(Stdio::null())
             .stdout(out.try_clone().expect("a descriptor is free"))

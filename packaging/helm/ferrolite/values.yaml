@@ -55,7 +55,7 @@ backup:
   # Or a Secret with the entry backup.json.
   existingSecret: ""
 
-# The backup with which a new cluster begins. Set it beside `backup`, or the loss of all volumes leaves an empty database.
+# The backup with which a new cluster begins. Set it beside `backup`, or pods that have lost all volumes wait for it.
 restore:
   # The content of the file of -auto-restore: that of `backup`, with continue_if_missing: true for the first start.
   config: {}

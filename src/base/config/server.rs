@@ -36,8 +36,6 @@ pub struct ServerConfig {
     pub has_body_limit: bool,
     /// `-config` names a folder.
     pub has_folder: bool,
-    /// Why the node forms no cluster, although its flags allow that.
-    pub only_joins: Option<String>,
     /// `-http-shutdown-delay`. `None`: the node stops without a drain.
     pub shutdown_delay: Option<Duration>,
     /// `-strict-requests`.
@@ -64,7 +62,6 @@ impl ServerConfig {
             transaction_idle: duration(raw.duration_ns("transaction-idle")),
             write_timeout: interval(raw, "db-write-timeout"),
             memory_budget: size::parse(raw.text("memory-budget")),
-            only_joins: None,
             has_folder: super::sources::folder(raw).is_some(),
             has_body_limit: raw.is_given("http-max-body-size"),
             shutdown_delay: interval(raw, "http-shutdown-delay"),

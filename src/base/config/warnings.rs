@@ -15,8 +15,8 @@ pub fn find(raw: &RawFlags) -> Vec<String> {
     let expected = raw.int("bootstrap-expect");
     if expected > 1 && raw.list("join").is_empty() && !is_set("disco-mode") {
         warnings.push(format!(
-            "-bootstrap-expect {expected} has no effect without -join or -disco-mode: this node cannot find its peers, and a new one \
-             forms a cluster of its own"
+            "-bootstrap-expect {expected} has no effect without -join or -disco-mode: this node cannot find its peers, and does not \
+             start without data"
         ));
     }
     warnings.extend(raw.list("join").iter().filter_map(|address| of_join_address(address)));

@@ -67,6 +67,8 @@ pub struct ClusterSettings {
     pub reap_read_only_after: Option<Duration>,
     /// The node leaves the cluster when it stops (`-raft-cluster-remove-shutdown`).
     pub leaves_at_stop: bool,
+    /// It has `-auto-restore`.
+    pub restores: bool,
 }
 
 impl ClusterSettings {
@@ -80,6 +82,7 @@ impl ClusterSettings {
             reap_after: config.raft.reap_timeout,
             reap_read_only_after: config.raft.reap_read_only_timeout,
             leaves_at_stop: config.raft.cluster_remove_shutdown,
+            restores: config.services.auto_restore.is_some(),
         }
     }
 }

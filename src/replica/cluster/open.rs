@@ -126,13 +126,15 @@ impl Opener {
             }
             // With `-bootstrap-expect` or a key-value service, it could found a cluster too.
             log::warn!(target: "store", "waiting for a leader to join: {refusal}");
-            self.coordinator.seeks_cluster();
-            return self
-                .bootstrapper
-                .join_any(cx, None, false)
-                .map(cx, move |_, formed| self.create(formed));
+            return self.only_join(cx);
         }
         self.open_as_it_is(cx, exists)
+    }
+
+    /// Joins the cluster that the flags lead to, however long that takes. The node has no log.
+    pub fn only_join(self, cx: &Context) -> Step<Opened> {
+        self.coordinator.seeks_cluster();
+        self.bootstrapper.join_any(cx, None, false).map(cx, move |_, formed| self.create(formed))
     }
 
     fn open_as_it_is(self, cx: &Context, exists: bool) -> Step<Opened> {
@@ -410,6 +412,12 @@ impl Opener {
             Ok(created)
         })
     }
+}
+
+/// Whether the directory of a node without a log tells of a cluster, so that the node founds none.
+pub fn knows_of_cluster(dir: &Path) -> bool {
+    !matches!((Superseded::read(dir), claimed::read(dir)), (Ok(None), Ok(None)))
+        || refuse_empty_start(dir).is_err()
 }
 
 /// A node that has set its data aside must not begin an empty cluster in its place.

@@ -147,7 +147,7 @@ impl World {
         }
         let profiles = self.introduce(at);
         let process = self.process(at);
-        let watched = Watched { node: process.node.clone(), profiles, was_unused, restores: false };
+        let watched = Watched { node: process.node.clone(), profiles, was_unused };
         process.cluster.state.watch_histories(watched);
         process.cluster.attach(clock::now(), Arc::new(process.node.clone()), &formation);
     }

@@ -80,15 +80,6 @@ pub fn url_with_retention(url: &str, keep: &str) -> Result<String, String> {
     })
 }
 
-/// Whether any cluster has made continuous backups to the destination of this `-auto-backup`.
-pub fn holds_archive(file: &Path) -> Result<bool, String> {
-    let Some(settings) = Settings::read(file)? else { return Ok(false) };
-    let storage = settings.location.open_directory(&Cancel::default());
-    let bases = storage.and_then(|storage| storage.list(continuous::BASES, PROBE_TIME_MAX));
-    let bases = bases.map_err(|error| error.to_string())?;
-    Ok(bases.iter().any(|entry| continuous::BaseName::parse(&entry.name).is_some()))
-}
-
 /// An error, or perhaps a warning.
 type CheckResult = Result<Option<String>, BackupError>;
 
@@ -176,7 +167,7 @@ fn source(file: &Path, has_data: bool) -> CheckResult {
     let if_missing = IfMissing::read(file)?;
     match continuous::restorable(&settings.location, &keys, &Cancel::default()) {
         Err(error)
-            if settings.continue_on_failure && !error.is_key()
+            if settings.continue_on_failure && !error.needs_operator()
                 || if_missing.is_some_and(|it| it.permits(&error)) =>
         {
             Ok(Some(format!("a new cluster would start empty: {error}")))

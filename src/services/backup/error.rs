@@ -26,6 +26,9 @@ pub enum BackupError {
     /// A reason that has no cause.
     #[error("{0}")]
     Failed(String),
+    /// There are backups, but an operator must say which of them are meant.
+    #[error("{0}")]
+    Undecided(String),
     /// The destination has responded, and holds nothing. Credentials for continuous backups may
     /// lack the right to list periodic ones.
     #[error("{text}")]
@@ -46,6 +49,17 @@ impl BackupError {
     /// Whether the cause is a wrong or missing key.
     pub fn is_key(&self) -> bool {
         is_key(self)
+    }
+
+    /// Whether the backups may be sound, and a restore only lacks a key or an operator's choice.
+    pub fn needs_operator(&self) -> bool {
+        match self {
+            BackupError::Undecided(_) | BackupError::Forked(_) => true,
+            BackupError::Context { cause, .. } | BackupError::Advised { cause, .. } => {
+                cause.downcast_ref().map_or(self.is_key(), BackupError::needs_operator)
+            }
+            _ => self.is_key(),
+        }
     }
 }
 

@@ -1,21 +1,22 @@
-//! Which cluster has the newest data at a destination, for both kinds of backup.
+//! Which cluster owns a destination, for both kinds of backup. A restore takes the owner's data.
 //!
-//! Within a cluster, term and log index give the order. Every restore and recovery begins a new
-//! epoch (`node::history::epoch`), whose backups name the clusters that it replaces and how far
-//! each had come. Clocks decide only for backups of release 0.1, which name none.
+//! **A cluster owns a destination until it has stopped, and one that was restored from it takes
+//! over.** Two clusters that have run side by side are rivals, as are unrelated ones. A restore
+//! lists rivals and takes none, until an operator restores one of them or sets the others aside.
 //!
-//! A restored cluster wins over its ancestor, even if it went back in time, once its first backup
-//! is complete. A restore lists the choices and takes none if the ancestor has stored writes after
-//! that backup, or if unrelated clusters have data. Among files without metadata, such as rqlite's,
-//! it takes the one that `METADATA.json` names, or else the latest.
+//! Every restore and recovery begins a new epoch (`node::history::epoch`), whose backups name the
+//! clusters that it replaces and how far each had come. Either side can witness an overlap: the
+//! successor asks the voters of its ancestors before its first backup ([`replaced_by`]), and an
+//! ancestor that finds a successor's backups records that it has [`outlived`] it.
 //!
-//! A rehearsed restore looks like a real one, except that the ancestor goes on. So an ancestor
-//! without new writes records that it has [`outlived`] its successor, which also makes a restore
-//! list the choices. The successor wins again with its next write.
+//! Within a cluster, term and log index give the order. Clocks decide only for backups of release
+//! 0.1, which name no ancestors. Among files without metadata, such as rqlite's, a restore takes
+//! the one that `METADATA.json` names, or else the latest.
 
-use ferrolite_base::sys::clock;
+use ferrolite_replica::cluster::Cluster;
+use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::epoch::{self, Cause, Descent, Epoch};
-use raft::{ClusterId, Index};
+use raft::{ClusterId, Index, Suffrage};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -26,10 +27,11 @@ pub const ORIGIN_FILE: &str = epoch::FILE;
 pub const REPLACED_MAX: usize = epoch::ANCESTORS_MAX;
 /// How the error begins when there is a choice.
 pub const AMBIGUOUS: &str = "cannot tell which backup is the newest";
-/// After a real restore, the old cluster may run for a moment beside the new one.
-const OVERLAP_US: i64 = 600 * 1_000_000;
+/// The metadata of an object have no more room for addresses.
+const VOTERS_BYTES_MAX: usize = 320;
 
-/// Clusters, each with the last index that its backups held when it was replaced.
+/// Clusters, each with the last index that its backups held when it was replaced. It is 0 for
+/// one that was still running, so that none of its writes counts as replaced.
 pub type Replaced = BTreeMap<String, u64>;
 
 /// The backups of one cluster.
@@ -40,8 +42,11 @@ pub struct Timeline {
     pub last_write: u64,
     /// `None`: they do not say.
     pub replaces: Option<Replaced>,
-    /// The successors beside which it has gone on, each with its last write at that time.
+    /// The successors beside which it has gone on, each with the index up to which that counts.
+    /// Only release 0.7 has set a limit.
     pub outlives: Replaced,
+    /// Some Raft addresses of its voters. Releases up to 0.7 name none.
+    pub voters: Vec<String>,
     /// Time and term of the oldest state.
     pub first_state: (i64, u64),
     /// When the cluster began to make backups, and when it last had something new for them.
@@ -70,6 +75,9 @@ impl Timeline {
 
     /// Adds more backups of the same cluster.
     fn extend(&mut self, more: Timeline) {
+        if more.last_write >= self.last_write && !more.voters.is_empty() {
+            self.voters = more.voters;
+        }
         self.last_write = self.last_write.max(more.last_write);
         self.first_state = self.first_state.min(more.first_state);
         self.began_us = self.began_us.min(more.began_us);
@@ -120,50 +128,102 @@ pub fn rivalry(all: &[Timeline], cluster: &str) -> Option<String> {
     let rival =
         heads(all).into_iter().find(|head| head.cluster != cluster && head.last_write > 0)?;
     Some(format!(
-        "a restore would not choose this cluster ({cluster}), because the destination also holds backups of cluster {}: move those away, \
-         or give each cluster its own destination",
+        "a restore would not choose this cluster ({cluster}), because the destination also holds backups of cluster {}. Stop the \
+         unwanted one or give it another destination, and move its backups away with ferrolite backups -set-aside ID",
         rival.cluster
     ))
 }
 
-/// The new [`Timeline::outlives`] of a running cluster, if a restore would prefer a successor that
-/// has fallen silent. `is_wanted`: an operator has asked for a backup, so any successor counts.
-pub fn outlived(all: &[Timeline], cluster: &str, is_wanted: bool) -> Option<Replaced> {
-    // A successor may have overwritten its only backup.
-    let lost = Timeline { cluster: cluster.to_owned(), ..Timeline::default() };
-    let own = all.iter().find(|it| it.cluster == cluster).unwrap_or(&lost);
+/// The clusters that have taken over from `cluster`, and are not replaced themselves.
+pub fn successors<'a>(all: &'a [Timeline], cluster: &str) -> Vec<&'a Timeline> {
+    let own = own_timeline(all, cluster);
+    let is_replaced = all.iter().any(|it| it.cluster != cluster && it.supersedes(&own));
+    let descends = |it: &&Timeline| {
+        it.supersedes(&own) || it.replaces.as_ref().is_some_and(|all| all.contains_key(cluster))
+    };
+    heads(all)
+        .into_iter()
+        .filter(|it| is_replaced && it.cluster != cluster)
+        .filter(descends)
+        .collect()
+}
+
+/// A successor may have overwritten the only backup of a cluster.
+fn own_timeline(all: &[Timeline], cluster: &str) -> Timeline {
+    let found = all.iter().find(|it| it.cluster == cluster).cloned();
+    found.unwrap_or(Timeline { cluster: cluster.to_owned(), ..Timeline::default() })
+}
+
+/// The new [`Timeline::outlives`] of a running cluster, if a restore would prefer a successor.
+pub fn outlived(all: &[Timeline], cluster: &str) -> Option<Replaced> {
+    let own = own_timeline(all, cluster);
     let is_new = |it: &Timeline| {
-        let is_silent = it.began_us.max(it.ended_us) < clock::wall_us() - OVERLAP_US;
-        it.replaces.is_some() && it.supersedes(own) && (is_wanted || is_silent)
+        it.replaces.is_some() && it.supersedes(&own)
+            || own.outlives.get(&it.cluster).is_some_and(|until| *until < u64::MAX)
     };
     let outlived = all.iter().filter(|it| is_new(it) || own.outlives.contains_key(&it.cluster));
-    all.iter().any(is_new).then(|| outlived.map(|it| (it.cluster.clone(), it.last_write)).collect())
+    all.iter().any(is_new).then(|| outlived.map(|it| (it.cluster.clone(), u64::MAX)).collect())
+}
+
+/// [`Timeline::voters`] of this node's cluster.
+pub fn voters(node: &NodeHandle) -> Vec<String> {
+    let voters = node.members().into_iter().filter(|it| it.suffrage == Suffrage::Voter);
+    let mut bytes = 0;
+    let fits = |address: &String| {
+        bytes += address.len() + 1;
+        bytes <= VOTERS_BYTES_MAX
+    };
+    let is_plain = |address: &String| address.bytes().all(|it| it.is_ascii_graphic());
+    voters.map(|it| it.address.to_string()).filter(is_plain).take_while(fits).collect()
+}
+
+/// Tells which clusters run at some Raft addresses.
+pub trait Running: Send + Sync {
+    fn at(&self, addresses: Vec<String>) -> Vec<String>;
+}
+
+impl Running for Cluster {
+    fn at(&self, addresses: Vec<String>) -> Vec<String> {
+        self.running_clusters(addresses).iter().map(ClusterId::to_string).collect()
+    }
 }
 
 /// What the backups of `cluster` say that it replaces. Its first backup fixes this, and not the
 /// restore: the old cluster usually runs until the restored data have been checked.
-pub fn replaced_by(cluster: &str, origin: Option<&Origin>, all: &[Timeline]) -> Replaced {
+pub fn replaced_by(
+    cluster: &str,
+    epoch: Option<&Epoch>,
+    all: &[Timeline],
+    running: &dyn Running,
+) -> Replaced {
     let own = all.iter().find(|it| it.cluster == cluster);
-    let mut replaced = origin.map(|origin| origin.0.clone()).unwrap_or_default();
+    let mut replaced = epoch.map(|epoch| epoch.ancestors.clone()).unwrap_or_default();
     if let Some(recorded) = own.and_then(|own| own.replaces.clone()) {
         replaced.extend(recorded);
         return replaced;
     }
     let is_replaced = |other: &&Timeline| {
-        let is_source =
-            |origin: &Origin| origin.0.is_empty() || origin.0.contains_key(&other.cluster);
+        // A member may have heard only that its cluster was restored, and not from what.
+        let is_source = |epoch: &Epoch| {
+            epoch.ancestors.contains_key(&other.cluster)
+                || epoch.ancestors.is_empty() && !epoch.is_decided()
+        };
         other.cluster != cluster
-            && (origin.is_some_and(is_source) || own.is_some_and(|own| own.supersedes(other)))
+            && (epoch.is_some_and(is_source) || own.is_some_and(|own| own.supersedes(other)))
     };
     for other in all.iter().rev().filter(is_replaced).take(REPLACED_MAX) {
         let at = replaced.entry(other.cluster.clone()).or_default();
         *at = other.last_write.max(*at);
     }
+    let owners = heads(all).into_iter().filter(is_replaced);
+    for alive in running.at(owners.flat_map(|it| it.voters.clone()).collect()) {
+        replaced.entry(alive).and_modify(|at| *at = 0);
+    }
     replaced
 }
 
-/// The clusters that the source of a restore held. Empty: that is not known, and the restored
-/// cluster replaces those that its destination holds.
+/// The clusters that the source of a restore held. Empty: the source names none, or another
+/// node has done the restore.
 #[derive(Clone, Debug, Default)]
 pub struct Origin(pub Replaced);
 
@@ -190,8 +250,9 @@ impl Origin {
         Index(self.0.values().copied().max().unwrap_or(0))
     }
 
-    pub fn write(&self, dir: &Path, cluster: ClusterId) -> io::Result<()> {
-        self.epoch(cluster, Cause::Restore).write(dir)
+    /// Notes that `cluster` was restored, until its leader tells from what.
+    pub fn write_unknown(dir: &Path, cluster: ClusterId) -> io::Result<()> {
+        Origin::default().epoch(cluster, Cause::AutoRestore).write(dir)
     }
 
     pub(crate) fn epoch(&self, cluster: ClusterId, cause: Cause) -> Epoch {
@@ -239,36 +300,73 @@ mod tests {
         assert_eq!(names(&[a(9), timeline("x", 0, &[])]), "a", "the other one is empty");
     }
 
+    /// The clusters that run, each at the address of its name.
+    impl Running for &str {
+        fn at(&self, addresses: Vec<String>) -> Vec<String> {
+            addresses.into_iter().filter(|it| self.contains(it.as_str())).collect()
+        }
+    }
+
+    fn restored(source: &[Timeline]) -> Epoch {
+        Origin::of(source).epoch(ClusterId(1), Cause::Restore)
+    }
+
     #[test]
-    fn an_outlived_successor_is_a_rival_until_it_writes() {
-        let (a, mut b) = (timeline("a", 9, &[]), timeline("b", 5, &[("a", 9)]));
-        let found = |a: &Timeline, b: &Timeline, of, is_wanted| {
-            outlived(&[a.clone(), b.clone()], of, is_wanted)
-        };
-        let outlives = found(&a, &b, "a", false).expect("it has been silent since 1970");
-        assert_eq!(found(&a, &b, "b", true), None, "a successor outlives nobody");
-        b.ended_us = clock::wall_us();
-        assert_eq!(found(&a, &b, "a", false), None);
-        assert_eq!(found(&a, &b, "a", true).as_ref(), Some(&outlives));
+    fn an_outlived_successor_stays_a_rival() {
+        let (a, b) = (timeline("a", 9, &[]), timeline("b", 5, &[("a", 9)]));
+        let found = |a: &Timeline, of| outlived(&[a.clone(), b.clone()], of);
+        assert_eq!(found(&a, "b"), None, "a successor outlives nobody");
+        let outlives = found(&a, "a").expect("a restore would prefer the successor");
+        let limited = Timeline { outlives: Replaced::from([("b".into(), 5)]), ..a.clone() };
+        assert_eq!(found(&limited, "a").as_ref(), Some(&outlives), "a record of release 0.7");
         let a = Timeline { outlives, ..a };
-        assert_eq!(found(&a, &b, "a", true), None, "it is recorded once");
-        assert_eq!(names(&[a.clone(), b.clone()]), "ab");
-        assert_eq!(names(&[a, Timeline { last_write: 6, ..b }]), "b");
+        assert_eq!(found(&a, "a"), None, "it is recorded once");
+        assert_eq!(names(&[a, Timeline { last_write: 600, ..b }]), "ab");
+    }
+
+    #[test]
+    fn a_cluster_takes_over_only_from_its_source_and_only_if_that_has_stopped() {
+        let a = [Timeline { voters: vec!["a".into()], ..timeline("a", 9, &[]) }];
+        let owners = |epoch: Epoch, running: &str| {
+            let replaces = Some(replaced_by("b", Some(&epoch), &a, &running));
+            names(&[a[0].clone(), Timeline { replaces, ..timeline("b", 5, &[]) }])
+        };
+        assert_eq!(owners(restored(&a), ""), "b");
+        assert_eq!(owners(restored(&a), "a"), "ab", "a rehearsal");
+        assert_eq!(owners(restored(&[]), ""), "ab", "it was restored from a plain file");
+        let member = || Origin::default().epoch(ClusterId(1), Cause::AutoRestore);
+        assert_eq!([owners(member(), ""), owners(member(), "a")], ["b", "ab"]);
+    }
+
+    #[test]
+    fn a_rival_is_no_successor() {
+        let of_a = |all: &[Timeline]| -> String {
+            successors(all, "a").iter().map(|it| it.cluster.as_str()).collect()
+        };
+        let (a, b) = (timeline("a", 9, &[]), timeline("b", 5, &[("a", 9)]));
+        assert_eq!(of_a(&[a.clone(), timeline("r", 5, &[("a", 0)]), timeline("x", 1, &[])]), "");
+        assert_eq!(of_a(&[a.clone(), b.clone(), timeline("x", 1, &[])]), "b");
+        assert_eq!(of_a(&[a, b.clone(), timeline("c", 7, &[("a", 9), ("b", 5)])]), "c");
+        assert_eq!(of_a(&[b]), "b", "it has overwritten the only backup");
     }
 
     #[test]
     fn without_records_one_cluster_must_end_before_the_next_begins() {
         let all = [unrecorded("a", 1, 3), unrecorded("b", 4, 6)];
         assert_eq!(names(&all), "b");
-        assert_eq!(replaced_by("b", None, &all), Replaced::from([("a".into(), 9)]), "an upgrade");
+        assert_eq!(
+            replaced_by("b", None, &all, &""),
+            Replaced::from([("a".into(), 9)]),
+            "an upgrade"
+        );
         assert_eq!(names(&[unrecorded("a", 1, 5), unrecorded("b", 4, 6)]), "ab");
         assert_eq!(names(&[unrecorded("a", 7, 8), timeline("b", 1, &[("a", 9)])]), "b");
     }
 
     #[test]
     fn a_restore_also_replaces_ancestors_whose_backups_lie_elsewhere() {
-        let origin = Origin::of(&[timeline("b", 5, &[("a", 9)])]);
-        let replaces = Some(replaced_by("c", Some(&origin), &[timeline("a", 9, &[])]));
+        let origin = restored(&[timeline("b", 5, &[("a", 9)])]);
+        let replaces = Some(replaced_by("c", Some(&origin), &[timeline("a", 9, &[])], &""));
         assert_eq!(
             names(&[timeline("a", 9, &[]), Timeline { replaces, ..timeline("c", 1, &[]) }]),
             "c"
@@ -277,11 +375,11 @@ mod tests {
 
     #[test]
     fn the_first_backup_fixes_what_is_replaced() {
-        let origin = Origin::of(&[timeline("a", 7, &[])]);
+        let origin = restored(&[timeline("a", 7, &[])]);
         let expected = Replaced::from([("a".into(), 9)]);
         let before = [timeline("a", 9, &[]), timeline("x", 1, &[])];
-        assert_eq!(replaced_by("b", Some(&origin), &before), expected);
+        assert_eq!(replaced_by("b", Some(&origin), &before, &""), expected);
         let later = [timeline("a", 12, &[]), timeline("b", 5, &[("a", 9)])];
-        assert_eq!(replaced_by("b", Some(&origin), &later), expected);
+        assert_eq!(replaced_by("b", Some(&origin), &later, &""), expected);
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! - [`periodic`]: a whole SQLite file at intervals
 //! - [`continuous`]: base backups and the log, for point-in-time recovery
-//! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
+//! - `lineage`: which cluster owns a destination, and so which backup a restore takes
+//! - `existing`: whether a node without data would begin beside backups
 //! - `history`: tells the backups of a clone from those of its original
 //! - `audit`: whether the destination still has a backup as it was stored
 //! - `restore_test`: whether a backup gives the database that it was made of
@@ -29,6 +30,7 @@ pub mod destination;
 pub mod empty_start;
 pub(crate) mod encryption;
 pub(crate) mod error;
+pub mod existing;
 mod files;
 pub(crate) mod history;
 pub mod journals;

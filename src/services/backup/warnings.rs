@@ -96,7 +96,9 @@ fn of_any_file(text: &str, keys: &Object) -> Vec<String> {
     warnings.extend(times.iter().filter_map(|key| too_short(keys, key)));
     warnings.extend(Keys::from_settings(keys).ok().and_then(|keys| keys.exposure()));
     warnings.extend(Location::from_keys(keys).ok().and_then(|it| it.cluster).map(|id| {
-        format!("remove \"cluster\" after the restore, or the next one also returns to {id}")
+        format!(
+            "remove \"cluster\" after the restore, because the next one refuses to return to {id}"
+        )
     }));
     for (key, value) in keys.get("sub").and_then(Value::as_object).into_iter().flatten() {
         if value.as_str().is_some_and(|value| value.trim() != value) {

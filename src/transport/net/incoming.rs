@@ -305,6 +305,10 @@ impl Connection {
         let port = self.stream.remote().map_or(0, |remote| remote.port().into());
         let is_direct = frame.tag == port;
         let hello = Hello::decode(frame.payload);
+        // An empty node may be waiting for this, to learn that it must not found a cluster.
+        if let (Ok(hello), None) = (&hello, self.shared.cluster()) {
+            self.report_claim(hello, cluster, None);
+        }
         // Members connect as soon as this node is in their configuration. That may be before this
         // node has opened its log.
         let own_cluster = match hello.as_ref().is_ok_and(|hello| hello.lane.is_for_members()) {

@@ -276,17 +276,21 @@ impl LaneOut {
 
             pause: BACK_OFF_MIN,
             failures: 0,
+            is_absent: false,
             connect_time: Duration::ZERO,
         };
         let mut batch = VecDeque::new();
         let mut out = Vec::new();
         loop {
             let has_pinged = sender.liveness.as_ref().is_some_and(Liveness::has_pinged);
-            match self
-                .queue
-                .take(&mut batch, if has_pinged { CHECK_INTERVAL } else { IDLE_OUT_MAX })
-            {
+            // A member that returns without its data must hear of its cluster at once, also while
+            // Raft has nothing to send.
+            let keeps_calling =
+                sender.is_absent && self.lane == Lane::Control && !shared.traffic.is_metered();
+            let wait = if has_pinged { CHECK_INTERVAL } else { IDLE_OUT_MAX };
+            match self.queue.take(&mut batch, if keeps_calling { BACK_OFF_MIN } else { wait }) {
                 Taken::Closed => break,
+                Taken::Timeout if keeps_calling => _ = sender.connect(),
                 Taken::Timeout if self.direct.lock().used.elapsed() < IDLE_OUT_MAX => {
                     if let Some(why) = sender.why_unusable(false) {
                         sender.disconnect(Some(why));
@@ -354,6 +358,8 @@ struct Sender<'a> {
     pause: Duration,
     /// Connection attempts that have failed in a row.
     failures: u32,
+    /// Nobody has responded to the last one.
+    is_absent: bool,
     /// How long the last successful one took.
     connect_time: Duration,
 }
@@ -507,12 +513,14 @@ impl Sender<'_> {
                 self.connected = Some(connected);
                 self.pause = BACK_OFF_MIN;
                 self.failures = 0;
+                self.is_absent = false;
                 self.connect_time = began.elapsed();
                 true
             }
             Err(DialError::Cancelled) => false,
             Err(error) => {
                 let is_refusal = matches!(error, DialError::Refused(_));
+                self.is_absent = !is_refusal;
                 let text = error.to_string();
                 self.shared.problems.warn(&lane.id.0, &text);
                 lane.status.lock().last_error = Some(text);

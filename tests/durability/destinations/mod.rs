@@ -7,6 +7,7 @@ mod clocks;
 mod damage;
 mod encrypted;
 mod journals;
+mod lost_disk;
 mod lost_writes;
 mod minio;
 mod mounts;

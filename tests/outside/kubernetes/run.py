@@ -12,17 +12,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 import pyscript
 from pyscript import ROOT, Failed, expect
-from release import (
-    CHART,
-    Release,
-    call,
-    client,
-    is_ready,
-    local_rows,
-    manual,
-    sql,
-    until,
-)
+from release import CHART, Release, call, client, is_ready, local_rows, manual, until
 
 RELEASE_0_7_0 = "bae9ac86"
 BACKUPS = "Back up and restore in Kubernetes"
@@ -136,8 +126,7 @@ def back_up_and_lose_all(release):
 def restore(release):
     """With the manual's values, the data comes back by itself each time that all volumes are lost."""
     with_backups(release)
-    notes = release.install("-f values.yaml --set readReplicas=1")
-    expect("WARNING" not in notes, notes)
+    release.install("-f values.yaml --set readReplicas=1")
     for _ in range(2):
         back_up_and_lose_all(release)
         expect(until("a read", lambda: local_rows(release.service())) == release.written, "the restore lacks rows")
@@ -149,23 +138,19 @@ def restore(release):
 
 
 def late_restore(release):
-    """Without `restore` the chart warns, and an empty cluster forms. The manual's steps then restore the first one."""
+    """Without `restore`, pods that have lost all volumes wait. The manual's steps then restore the cluster."""
     with_backups(release)
-    notes = release.install("-f values.yaml --set restore.config=null")
-    expect("WARNING: there are backups, but no restore" in notes, notes)
-    first = json.loads(call(release.service(), "/status?key=lineage")[1])["cluster"]
-    back_up_and_lose_all(release)
-    release.create_table()
-    expect(local_rows(release.service()) == [], "the cluster is not empty")
-    sql(release.service(), "INSERT INTO t VALUES(-1)")
+    release.install("-f values.yaml --set restore.config=null")
+    release.write_some()
     release.sh(f"ferrolite backup-now {release.service()}:4001")
-    release.say("an empty cluster has made backups")
+    release.lose_volumes(0, 1, 2)
+    logs = "kubectl logs -l app.kubernetes.io/name=ferrolite --tail -1 --ignore-errors || true"
+    until("three voters that wait", lambda: release.sh(logs).count("so it only joins") >= 3)
+    expect(not any(is_ready(pod) for pod in release.pods().values()), "an empty cluster has formed")
 
-    release.sh(manual(BACKUPS)[1].replace("CLUSTER", first).replace("/shop", f"/{release.name}"))
+    release.sh(manual(BACKUPS)[1])
     release.settle()
     release.has_all_writes()
-    release.sh(manual(BACKUPS)[2])
-    release.settle()
     back_up_and_lose_all(release)
     release.has_all_writes()
 

@@ -203,11 +203,14 @@ def test_s3rver(server, work, folder):
     wrong.refused("SignatureDoesNotMatch", wrong.node("secret", "-auto-backup", interval="1s"))
     wrong.settings = s3_settings(proxy, **{**keys, "bucket": "none"})
     wrong.refused("NoSuchBucket", wrong.node("bucket", "-auto-backup", interval="1s"))
-    # A storage that cannot be reached now does not keep a node from its start.
+    # A storage that cannot be reached now does not keep a node with data from its start.
+    wrong.settings = s3_settings(proxy, **{**keys, "path": "unreachable"})
+    node = wrong.node("unreachable", "-auto-backup", interval="1s")
+    wrong.start(node)
+    node.terminate()
     proxy.close()
     emulator.stop()
-    wrong.settings = s3_settings(proxy, **keys)
-    wrong.start(wrong.node("unreachable", "-auto-backup", interval="1s"))
+    wrong.start(node)
 
 
 def sources_of_keys(proxy, folder):
@@ -254,6 +257,8 @@ def test_moto(server, work, folder):
     if proxy.keys_given < 2:
         raise Failed("the keys of the machine were not renewed")
     test.run_continuous(["clock", "expired", "region", "busy"])
+    # New clusters do not begin beside those backups.
+    test.settings = s3_settings(proxy, path="elsewhere/db.sqlite")
     for name, environment in sources_of_keys(proxy, folder).items():
         test.environment = {"HOME": folder, "AWS_EC2_METADATA_DISABLED": "true", **environment}
         # A node with keys that are not accepted does not start.

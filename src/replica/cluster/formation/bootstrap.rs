@@ -13,6 +13,8 @@ use crate::cluster::runtime::step::{
     CallResult, Context, FOREVER, Step, ask_all, check, jitter, look_up, random, sleep,
     wait_for_bootstrap,
 };
+use crate::coordinator::messages::response::HistoryReport;
+use crate::coordinator::messages::{HistoryQuestion, PeerRequest};
 use crate::node::Origin;
 use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use raft::{ClusterId, Incarnation};
@@ -46,6 +48,8 @@ pub(in crate::cluster) struct Bootstrap {
     founder_silent_since: Option<Instant>,
     /// The last log line about a failed lookup.
     lookup_failure: String,
+    /// The last log line about founders that differ in `-auto-restore`.
+    disagreement: String,
 }
 
 impl Bootstrap {
@@ -64,6 +68,7 @@ impl Bootstrap {
             notify_line: String::new(),
             founder_silent_since: None,
             lookup_failure: String::new(),
+            disagreement: String::new(),
         };
         bootstrap.pass(cx)
     }
@@ -241,12 +246,53 @@ impl Bootstrap {
             };
             let attempt = if may_form { self.shared.with_state(start) } else { None };
             match attempt {
-                Some(attempt) => self.attempt(cx, attempt),
+                Some(attempt) => self.compare_founders(cx, attempt),
                 None => {
                     wait_for_bootstrap(self.deadline.min(cx.now + jitter(PASS_INTERVAL, drawn)))
                         .then(cx, |cx, ()| self.pass(cx))
                 }
             }
+        })
+    }
+
+    /// Any founder may become the first leader, and one without `-auto-restore` would serve an
+    /// empty database. So all of them have that flag, or none.
+    fn compare_founders(mut self, cx: &Context, attempt: Attempt) -> Step<Formed> {
+        let mut others = attempt.members.clone();
+        others.retain(|member| *member.id != *cx.settings.node.0);
+        if others.is_empty() {
+            return self.attempt(cx, attempt);
+        }
+        let call = PeerRequest::History(HistoryQuestion::default()).encode();
+        let calls = others.iter().map(|other| (other.address.clone(), call.clone())).collect();
+        ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, responses| {
+            for (other, response) in others.iter().zip(responses) {
+                let restores = match &response {
+                    Ok(response) => HistoryReport::decode(Some(response)).restores,
+                    Err(_) => {
+                        let why = format!("node {}: {}", other.id, RequestError::from(response));
+                        return self.back_off(cx, &attempt, &why);
+                    }
+                };
+                let (own, other) = (&*cx.settings.node.0, other.id.as_str());
+                let (with, without) = match (cx.settings.restores, restores) {
+                    (true, Some(false)) => (own, other),
+                    (false, Some(true)) => (other, own),
+                    _ => continue,
+                };
+                let why = format!(
+                    "node {with} has -auto-restore, and node {without} has not, so they form no \
+                     cluster: give that flag to all nodes with -bootstrap-expect, or to none"
+                );
+                if why != self.disagreement {
+                    log::error!(target: BOOTSTRAP, "{why}");
+                }
+                cx.note_obstacle("-auto-restore", why.clone());
+                self.disagreement = why;
+                self.shared.with_state(|state| state.abandon(&attempt));
+                return sleep(PASS_INTERVAL).then(cx, |cx, ()| self.pass(cx));
+            }
+            self.attempt(cx, attempt)
         })
     }
 

@@ -88,6 +88,12 @@ impl Neighbour {
             && self.epoch.as_ref().is_some_and(|it| it.is_decided() && it.descends_from(cluster))
     }
 
+    /// Its cluster, if that has a leader. Only a voter forgets a leader that has fallen silent.
+    pub fn running_cluster(&self) -> Option<ClusterId> {
+        let is_led = self.leader.is_some() && self.voters.contains(&self.info.id);
+        self.info.cluster.filter(|_| self.info.is_leader || is_led)
+    }
+
     /// For messages.
     pub fn name(&self) -> String {
         format!("node {} at {}", printable(&self.info.id), self.address)
@@ -164,7 +170,11 @@ pub(in crate::cluster) fn on_history(
     }
     let epoch = Epoch::read_any(&cx.settings.data_dir).map(|it| it.to_json()).unwrap_or_default();
     let Some(own) = own_history(cx) else {
-        return Step::Done(HistoryReport::encode_closed(&cx.settings.address, &epoch));
+        return Step::Done(HistoryReport::encode_closed(
+            &cx.settings.address,
+            &epoch,
+            cx.settings.restores,
+        ));
     };
     if let Some((id, address)) = &question.clone
         && let Some(original) = own.members.iter().find(|it| *it.id.0 == **id)

@@ -1,12 +1,14 @@
 //! Repairs a common mistake: the data directory of a member was emptied, and the node is started
-//! without `-join`. It knows nothing of its cluster, so it creates a new one, with the same id and
-//! address as before, and clients write to it.
+//! without `-join`. It knows nothing of its cluster, and would create a new one.
 //!
 //! The node itself cannot notice this. But the members of the old cluster still connect to it, and
-//! their handshake names their cluster and this node (`net::incoming`). If such a member confirms
-//! this at its own address, the claim is saved and the node restarts (`server`). If clients have
-//! written nothing to the second cluster, the node then joins the first one again. Otherwise it
-//! serves no requests and says why.
+//! their handshake names their cluster and this node (`net::incoming`). So an empty node listens
+//! for such a *claim* before it founds a cluster, and joins the caller.
+//!
+//! A claim comes later if the members were down or cut off. If the caller confirms it at its own
+//! address, the claim is saved and the node restarts (`server`). If clients have written nothing to
+//! the second cluster, the node then joins the first one again. Otherwise it serves no requests and
+//! says why.
 //!
 //! A node does not give up its cluster for a claim if the cluster has other members or is old. In
 //! that case, perhaps someone has switched on a machine of a long forgotten cluster. Nor does it if
@@ -38,7 +40,17 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 const CLUSTER_AGE_MAX: Duration = Duration::from_secs(3600);
 /// How long the other node may take to confirm the claim.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-const LISTEN_INTERVAL: Duration = Duration::from_millis(100);
+const LISTEN_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long an empty node waits for a claim. Members call a lost one twice a second, or with gaps
+/// of this length if its machine does not respond at all.
+pub fn listen_time() -> Duration {
+    #[cfg(feature = "testing")]
+    if std::env::var_os("TEST_NO_LISTENING").is_some_and(|value| !value.is_empty()) {
+        return Duration::ZERO;
+    }
+    Duration::from_millis(1500)
+}
 
 #[derive(Serialize, Deserialize)]
 struct Saved {
@@ -117,10 +129,18 @@ impl ClaimChecker {
         match early {
             // The flags lead to that node, and can also complete an interrupted bootstrap with it.
             Some(claim) if cx.settings.flags.join.contains(&claim.address) => Step::Done(Ok(true)),
-            Some(claim) => Step::Done(write(&cx.settings.data_dir, &claim).map(|()| true)),
+            Some(claim) => {
+                let caller = vec![claim.address.clone()];
+                let asked = inquire(cx, caller, HistoryRequest::default(), CONFIRM_TIMEOUT);
+                asked.map(cx, move |cx, found| match found.first() {
+                    Some(other) if replaces_only_voter(cx, other, false) => Ok(false),
+                    _ => write(&cx.settings.data_dir, &claim).map(|()| true),
+                })
+            }
             None if cx.is_cancelled => Step::Done(Err(io::ErrorKind::Interrupted.into())),
             None if cx.now >= until => Step::Done(Ok(false)),
-            None => sleep(LISTEN_INTERVAL).then(cx, move |cx, ()| self.listen(cx, until)),
+            None => sleep(LISTEN_INTERVAL.min(until - cx.now))
+                .then(cx, move |cx, ()| self.listen(cx, until)),
         }
     }
 
@@ -147,7 +167,7 @@ impl ClaimChecker {
                     && other.info.cluster == Some(claim.cluster)
                     && (other.is_early_release || !other.voters.is_empty())
                     && !other.succeeds(cx.node().cluster())
-                    && !replaces_only_voter(cx, other)
+                    && !replaces_only_voter(cx, other, cx.holds_writes())
             });
             let will_restart = is_confirmed && accept_claim(cx, &claim);
             this.is_checking.store(will_restart, Ordering::Release);
@@ -165,9 +185,8 @@ fn may_give_up_cluster(cx: &Context, control: &dyn NodeControl) -> bool {
 }
 
 /// The other cluster can never have a leader again, and this node has data or is to get them.
-fn replaces_only_voter(cx: &Context, other: &Neighbour) -> bool {
-    other.voters == [&*cx.settings.node.0]
-        && (cx.holds_writes() || cx.watched().is_some_and(|it| it.restores))
+fn replaces_only_voter(cx: &Context, other: &Neighbour, has_data: bool) -> bool {
+    other.voters == [&*cx.settings.node.0] && (has_data || cx.settings.restores)
 }
 
 /// Returns whether this node will restart.

@@ -18,8 +18,6 @@ pub struct Watched {
     pub profiles: Box<dyn Profiles>,
     /// See [`Inventory`](crate::node::startup::inventory::Inventory).
     pub was_unused: bool,
-    /// It has `-auto-restore`.
-    pub restores: bool,
 }
 
 /// The settings of a process, and its node once that runs.

@@ -27,8 +27,6 @@ const TICK: Duration = Duration::from_secs(1);
 pub struct Demand {
     /// Nobody waits after this.
     pub until: Instant,
-    /// A stopping node asks, and no client.
-    pub is_last: bool,
     /// To drop it says that this node leads no longer.
     pub done_tx: Sender<Result<(), String>>,
 }
@@ -93,7 +91,7 @@ impl Coordinator {
     /// Completes the continuous backup of a leader that stops. It needs no quorum to send what it
     /// has applied. Blocks.
     pub fn demand_last_entries(&self, timeout: Duration) -> Result<(), Error> {
-        self.await_demand(clock::now() + timeout, true, || Ok(()))
+        self.await_demand(clock::now() + timeout, || Ok(()))
     }
 
     fn ask_leader(
@@ -103,8 +101,7 @@ impl Coordinator {
         timeout: Duration,
     ) -> Result<u64, Error> {
         let Route::Leader(leader) = self.route()? else {
-            let is_last = matches!(request, FetchRequest::LastBackup(_));
-            return self.back_up_here(timeout, is_last, || Ok(()));
+            return self.back_up_here(timeout, || Ok(()));
         };
         let response =
             self.ask_node(&leader.address, callers, request).map_err(|error| match error {
@@ -130,7 +127,6 @@ impl Coordinator {
     fn back_up_here(
         &self,
         timeout: Duration,
-        is_last: bool,
         tick: impl FnMut() -> io::Result<()>,
     ) -> Result<u64, Error> {
         if !self.demands.is_served.load(Ordering::Relaxed) {
@@ -139,17 +135,16 @@ impl Coordinator {
         let until = clock::now() + timeout.min(TIMEOUT_MAX);
         let node = confirm_leader(&self.replica)?;
         let index = node.shared().applier.changed_index.load(Ordering::Acquire);
-        self.await_demand(until, is_last, tick).map(|()| index)
+        self.await_demand(until, tick).map(|()| index)
     }
 
     fn await_demand(
         &self,
         until: Instant,
-        is_last: bool,
         mut tick: impl FnMut() -> io::Result<()>,
     ) -> Result<(), Error> {
         let (done_tx, done_rx) = bounded(1);
-        let sent = self.demands.tx.try_send(Demand { until, is_last, done_tx });
+        let sent = self.demands.tx.try_send(Demand { until, done_tx });
         sent.map_err(|_| failed("too many requests wait for a backup"))?;
         loop {
             match done_rx.recv_timeout(TICK) {
@@ -176,12 +171,11 @@ pub(in crate::coordinator) fn goes_on(coordinator: &Coordinator, member: &Member
 pub(in crate::coordinator) fn serve(
     coordinator: &Coordinator,
     timeout: Duration,
-    is_last: bool,
     feed: &mut dyn Feed,
 ) -> io::Result<()> {
     feed.begin()?;
-    let done = coordinator
-        .back_up_here(timeout, is_last, || feed.write_all(b" ").and_then(|()| feed.flush()));
+    let done =
+        coordinator.back_up_here(timeout, || feed.write_all(b" ").and_then(|()| feed.flush()));
     feed.write_all(&serde_json::to_vec(&done.map_err(|error| error.to_string()))?)
 }
 

@@ -54,6 +54,9 @@ pub(crate) struct HistoryReport {
     pub silent_ms: BTreeMap<String, u64>,
     /// The voters to which a follower cannot connect. Releases up to 0.5.0 name none.
     pub blocked: Vec<String>,
+    /// Whether a starting node has `-auto-restore`. Releases up to 0.7.0 do not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<bool>,
 }
 
 impl HistoryReport {
@@ -62,8 +65,10 @@ impl HistoryReport {
     }
 
     /// All that a node tells while its store is closed.
-    pub fn encode_closed(address: &str, epoch: &Value) -> CallAnswer {
-        CallAnswer::History(json!({"address": address, "epoch": epoch}).to_string())
+    pub fn encode_closed(address: &str, epoch: &Value, restores: bool) -> CallAnswer {
+        CallAnswer::History(
+            json!({"address": address, "epoch": epoch, "restores": restores}).to_string(),
+        )
     }
 
     /// The report is empty if the node has sent none.

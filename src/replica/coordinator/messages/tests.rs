@@ -135,5 +135,7 @@ fn responses_keep_their_form() {
     let closed = CallAnswer::History(r#"{"address":"h:1","epoch":null}"#.into());
     let report = HistoryReport::decode(Some(&closed));
     assert_eq!(report, HistoryReport { address: Some("h:1".into()), ..Default::default() });
-    assert_eq!(HistoryReport::encode_closed("h:1", &report.epoch), closed);
+    let closed = CallAnswer::History(r#"{"address":"h:1","epoch":null,"restores":true}"#.into());
+    assert_eq!(HistoryReport::encode_closed("h:1", &report.epoch, true), closed);
+    assert_eq!(HistoryReport::decode(Some(&closed)).restores, Some(true));
 }

@@ -204,9 +204,8 @@ impl Service for Inbound {
                 backup::serve(coordinator, options, feed).map_err(|error| error.to_string())
             }
             FetchRequest::Log(request) => log_fetch::serve(coordinator, request, feed),
-            request @ (FetchRequest::BackupNow(timeout) | FetchRequest::LastBackup(timeout)) => {
-                let is_last = matches!(request, FetchRequest::LastBackup(_));
-                backup_now::serve(coordinator, timeout, is_last, feed).map_err(text)
+            FetchRequest::BackupNow(timeout) | FetchRequest::LastBackup(timeout) => {
+                backup_now::serve(coordinator, timeout, feed).map_err(text)
             }
             FetchRequest::GoesOn => backup_now::serve_goes_on(coordinator, feed).map_err(text),
         }

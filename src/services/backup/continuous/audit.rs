@@ -134,7 +134,7 @@ impl Audit {
         self.detector.round(calls, destination, node, &watched).map_err(failed)?;
         if is_whole || self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
             let cluster = cluster.to_string();
-            let timelines = timeline::outlive(destination, &cluster, false).map_err(failed)?;
+            let timelines = timeline::outlive(destination, &cluster).map_err(failed)?;
             self.rivalry = lineage::rivalry(&timelines, &cluster);
         }
         self.rounds += 1;

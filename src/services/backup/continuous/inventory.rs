@@ -8,7 +8,7 @@ use super::table::{self, Part};
 use super::timeline;
 use crate::backup::destination::Destination;
 use crate::backup::encryption::{Keys, marker};
-use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::BackupError::{self, Failed, Undecided};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
 use crate::backup::periodic;
@@ -187,13 +187,44 @@ impl Inventory {
 
     /// What a cluster that is restored from here replaces.
     pub fn origin(&self) -> Origin {
+        Origin::of(&self.family())
+    }
+
+    /// The timelines, also those beside the one backup that the location may name.
+    fn family(&self) -> Vec<Timeline> {
         let family = self.periodic.iter().flat_map(PeriodicBackups::family);
-        Origin::of(&lineage::ordered(self.timelines.iter().cloned().chain(family)))
+        lineage::ordered(self.timelines.iter().cloned().chain(family))
+    }
+
+    /// A setting outlasts the restore for which it has named a cluster, and must not undo what has
+    /// been written since.
+    fn refuse_replaced(&self, cluster: &str, moment: Moment) -> Result<(), BackupError> {
+        let mut all = self.family();
+        match moment {
+            Moment::Newest => {}
+            Moment::Time(time_us) => all.retain(|it| it.began_us <= time_us),
+            Moment::Index(_) => return Ok(()),
+        }
+        let successors = lineage::successors(&all, cluster);
+        let successors = Vec::from_iter(successors.iter().map(|it| it.cluster.as_str()));
+        if successors.is_empty() {
+            return Ok(());
+        }
+        Err(Undecided(format!(
+            "the source names cluster {cluster} or one of its backups, but cluster {} has continued it. For the newest data, \
+             name only the destination. To go back on purpose, run ferrolite restore -cluster {cluster}",
+            successors.join(" or ")
+        )))
     }
 
     /// # Errors
     /// There is no such backup, or the operator must choose among those that the text lists.
     pub fn choose(&self, wanted: &RestoreTarget) -> Result<Choice<'_>, BackupError> {
+        if let (Some(pinned), None, None, None) =
+            (self.location.cluster, wanted.cluster, &wanted.backup, &wanted.history)
+        {
+            self.refuse_replaced(&pinned.to_string(), wanted.moment)?;
+        }
         let Some(id) = &wanted.history else { return self.choose_cluster(wanted) };
         match self.history(id)? {
             ChosenHistory::Continuous(cluster, fork) => {
@@ -210,10 +241,14 @@ impl Inventory {
     pub fn choose_at_start(&self) -> Result<Choice<'_>, BackupError> {
         let heads = lineage::heads(&self.timelines);
         if heads.len() < 2 || self.location.cluster.is_some() {
-            return self.choose(&RestoreTarget::NEWEST);
+            let choice = self.choose(&RestoreTarget::NEWEST)?;
+            if let Choice::Periodic(_, PeriodicBackup { id: Some(id), .. }) = choice {
+                self.refuse_replaced(&id.cluster, Moment::Newest)?;
+            }
+            return Ok(choice);
         }
         let offers: String = heads.iter().map(|it| format!("  cluster={}\n", it.cluster)).collect();
-        Err(Failed(format!(
+        Err(Undecided(format!(
             "{AMBIGUOUS}, and there are backups of several clusters: add one of these parameters to \
              the URL, or \"cluster\": \"ID\" to the file\n{offers}{}",
             self.table()
@@ -265,7 +300,7 @@ impl Inventory {
         let own = self.timelines.iter().find(|it| it.cluster == cluster.to_string());
         match last.filter(|last| last.id.is_none()).zip(own) {
             Some((last, own)) if last.made_us() > own.began_us.max(own.ended_us) => {
-                Err(Failed(format!(
+                Err(Undecided(format!(
                     "{AMBIGUOUS}. Choose one with ferrolite restore:\n  -cluster {cluster}\n  -backup {}\n{}",
                     last.entry.name,
                     self.table()

@@ -64,13 +64,14 @@ pub use inventory::RestoreTarget;
 pub use list::list;
 pub use log_listing::{ArchiveEnd, LoggedWrite, read_log};
 pub use move_history::set_aside;
+pub(crate) use name::SegmentName;
 pub use name::parse_cluster;
-pub(crate) use name::{BASES, BaseName, SegmentName};
 pub use output::Output;
 pub use progress::Meter;
 pub use restore::{RestoreOptions, restore};
 pub(crate) use segment::{OBJECT_BYTES_MAX as SEGMENT_BYTES_MAX, Segment};
 pub(crate) use settings::Settings;
+pub(crate) use timeline::written_timelines;
 pub use undo::Undo;
 pub use verify::verify;
 

@@ -7,8 +7,9 @@ use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
 use super::segment::Stored;
 use crate::backup::age::unix_us;
 use crate::backup::destination::{Destination, LIST_TIME_MAX};
-use crate::backup::lineage::{self, Origin, Replaced, Timeline};
+use crate::backup::lineage::{self, Replaced, Running, Timeline};
 use crate::backup::storage::{ASK_TIME_MAX, Error, Metadata, Storage};
+use ferrolite_replica::node::history::epoch::Epoch;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -29,7 +30,8 @@ pub fn name(cluster: ClusterId) -> String {
 pub fn record(
     destination: &Destination,
     cluster: ClusterId,
-    origin: Option<&Origin>,
+    epoch: Option<&Epoch>,
+    (voters, running): (&[String], &dyn Running),
     since_us: i64,
     empty_at: Option<Index>,
 ) -> Result<(String, bool), Error> {
@@ -38,7 +40,8 @@ pub fn record(
     let own = all.iter().find(|it| it.cluster == cluster);
     let record = json!({
         "format": FORMAT,
-        "replaces": lineage::replaced_by(&cluster, origin, &all),
+        "replaces": lineage::replaced_by(&cluster, epoch, &all, running),
+        "voters": voters,
         "began_us": own.map_or(since_us, |it| it.began_us),
         "empty_at": empty_at.map(|index| index.0),
         "pending": own.is_none(),
@@ -48,13 +51,9 @@ pub fn record(
 
 /// Records the successors that this running cluster has [`lineage::outlived`], if there are any.
 /// Returns the timelines from before that.
-pub fn outlive(
-    destination: &Destination,
-    cluster: &str,
-    is_wanted: bool,
-) -> Result<Vec<Timeline>, Error> {
+pub fn outlive(destination: &Destination, cluster: &str) -> Result<Vec<Timeline>, Error> {
     let all = read(destination, &[])?;
-    if let Some(outlives) = lineage::outlived(&all, cluster, is_wanted) {
+    if let Some(outlives) = lineage::outlived(&all, cluster) {
         let (name, text) = (format!("{TIMELINES}{cluster}{OUTLIVES}"), json!(outlives).to_string());
         destination.storage.put(
             &name,
@@ -96,7 +95,7 @@ pub fn read(destination: &Destination, periodic: &[Timeline]) -> Result<Vec<Time
     for (timeline, found) in all.iter_mut().zip(clusters.values()) {
         let mut seen: Vec<_> = records.iter().filter_map(|it| it.get(&timeline.cluster)).collect();
         seen.sort_unstable();
-        if found.empty_at().is_some_and(|index| found.is_idle_after(index, destination)) {
+        if found.is_empty(destination) {
             timeline.last_write = 0;
         } else if let Some(index) =
             seen.into_iter().find(|it| found.is_idle_after(**it, destination))
@@ -111,6 +110,16 @@ pub fn read(destination: &Destination, periodic: &[Timeline]) -> Result<Vec<Time
         }
     }
     Ok(lineage::ordered(all))
+}
+
+/// The timelines of the clusters whose backups may hold a write.
+pub fn written_timelines(destination: &Destination) -> Result<Vec<Timeline>, Error> {
+    let mut written = Vec::new();
+    for (cluster, mut found) in find(destination)? {
+        found.list_segments(&*destination.storage)?;
+        written.extend((!found.is_empty(destination)).then(|| found.timeline(cluster)));
+    }
+    Ok(written)
 }
 
 fn find(destination: &Destination) -> Result<BTreeMap<ClusterId, Found>, Error> {
@@ -173,6 +182,7 @@ impl Found {
             last_write: last.map_or(1, |(id, ..)| id.index.0),
             replaces: serde_json::from_value(self.record["replaces"].clone()).ok(),
             outlives: self.outlives.clone(),
+            voters: serde_json::from_value(self.record["voters"].clone()).unwrap_or_default(),
             first_state,
             began_us: active.chain(self.record["began_us"].as_i64()).min().unwrap_or(0),
             ended_us: last.map_or(0, |(_, time_us, stored_us)| time_us.min(stored_us)),
@@ -183,6 +193,10 @@ impl Found {
     fn index_at(&self, time_us: i64) -> Option<u64> {
         let stored = self.segments.iter().filter(|(_, stored_us)| *stored_us <= time_us);
         stored.map(|(name, _)| name.last.index.0).max()
+    }
+
+    fn is_empty(&self, destination: &Destination) -> bool {
+        self.empty_at().is_some_and(|index| self.is_idle_after(index, destination))
     }
 
     fn empty_at(&self) -> Option<u64> {

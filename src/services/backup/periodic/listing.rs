@@ -7,7 +7,7 @@
 use super::forks::{self, EXCLUDES, Fork};
 use super::objects::{Id, RECIPIENTS, split_stamp};
 use crate::backup::age::unix_us;
-use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::BackupError::{self, Undecided};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Replaced, Timeline};
 use crate::backup::storage::{ASK_TIME_MAX, Entry, Error, Metadata, Storage};
@@ -19,8 +19,9 @@ use std::time::{Duration, UNIX_EPOCH};
 const TERM: &str = "ferrolite-term";
 const REPLACES: &str = "ferrolite-replaces";
 pub(super) const OUTLIVES: &str = "ferrolite-outlives";
+pub(super) const VOTERS: &str = "ferrolite-voters";
 const AFTER: &str = "ferrolite-after";
-/// Its cluster has started empty, so it does not replace the backup with this
+/// Its cluster was not restored from, and so does not replace, the backup with this
 /// [`PeriodicBackup::label`].
 pub(super) const UNRESTORED: &str = "ferrolite-unrestored";
 pub(super) const UNSTAMPED: &str = "unstamped";
@@ -94,6 +95,13 @@ impl PeriodicBackup {
             last_write: index,
             replaces: pairs(REPLACES),
             outlives: pairs(OUTLIVES).unwrap_or_default(),
+            voters: self
+                .metadata
+                .get(VOTERS)
+                .iter()
+                .flat_map(|it| it.split('/'))
+                .map(Into::into)
+                .collect(),
             first_state: (made_us, 0),
             began_us: made_us,
             ended_us: made_us,
@@ -236,7 +244,7 @@ impl BackupListing {
             )
         };
         let lines: String = choices.into_iter().map(line).collect();
-        Err(Failed(format!("{AMBIGUOUS}. Choose one with ferrolite restore:{lines}")))
+        Err(Undecided(format!("{AMBIGUOUS}. Choose one with ferrolite restore:{lines}")))
     }
 
     /// The backup without metadata that the cluster of `backup` has failed to restore.

@@ -199,8 +199,8 @@ impl Restore {
             }
             Err(error) => {
                 vars::store::NUM_AUTO_RESTORES_FAILED.add(1);
-                // With the right key, the next start restores everything.
-                if !self.settings.continue_on_failure || error.is_key() {
+                // With the right key or choice, the next start restores everything.
+                if !self.settings.continue_on_failure || error.needs_operator() {
                     return Err(error.into());
                 }
                 // An empty cluster replaces nothing.

@@ -99,7 +99,7 @@ fn retention_that_cannot_delete_raises_an_alarm_until_it_can() {
 }
 
 #[test]
-fn a_new_node_with_incomplete_credentials_starts_and_signs_nothing() {
+fn with_incomplete_credentials_only_a_node_with_data_serves_and_none_signs() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     listener.set_nonblocking(true).expect("a socket");
     let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
@@ -114,7 +114,13 @@ fn a_new_node_with_incomplete_credentials_starts_and_signs_nothing() {
         let site = Site { destination, ..Site::new(&keys) };
         site.configure(&keys);
         let launch = site.launch("node").env("GOOGLE_APPLICATION_CREDENTIALS", site.path("no-key"));
-        let node = launch.env("AWS_ACCESS_KEY_ID", "a").env("AWS_SECRET_ACCESS_KEY", "b").start();
+        let launch = launch.env("AWS_ACCESS_KEY_ID", "a").env("AWS_SECRET_ACCESS_KEY", "b");
+        let new = launch.spawn();
+        new.wait_for_log("forms no cluster until -auto-backup tells");
+        new.wait_for_log(cause);
+        drop(new);
+        site.stranger("node");
+        let node = launch.start();
         node.wait_for_alarms(cause);
         match keys == periodic() {
             true => node.wait_for_log("$NO_SUCH_SECRET is not set"),
@@ -157,7 +163,7 @@ fn the_backups_of_another_cluster_raise_an_alarm_until_they_are_gone() {
         let site = Site::new(&keys);
         back_up(&site.launch("other").start(), 1);
         let others = site.files("nas");
-        let node = site.launch("node").start();
+        let node = site.stranger("node").start();
         back_up(&node, 2);
         wait_for_alarm(&node, alarm, "would not choose this cluster");
         others.iter().for_each(|name| std::fs::remove_file(site.path(name)).expect(name));

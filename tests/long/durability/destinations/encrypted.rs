@@ -140,9 +140,6 @@ fn a_node_with_only_a_public_key_keeps_its_backups_in_order() {
         node.terminate();
         // The old cluster stores an election after the restore, but no write.
         assert_eq!(site.restore_as("next", &["-identity", "key"]), Ok(2));
-        let next = site.launch("next").start();
-        back_up(&next, 3);
-        drop(next);
         let mut node = site.launch("node").start();
         if keys.get("continuous").is_some() {
             let applied = status(&node, "store.raft.applied_index").as_u64();
@@ -151,6 +148,7 @@ fn a_node_with_only_a_public_key_keeps_its_backups_in_order() {
             });
         }
         node.terminate();
+        back_up(&site.launch("next").start(), 3);
         let list = site.run(&["backups", "backup.json"]).expect("a list needs no key");
         assert!(!list.contains("not clear"), "{list}");
         assert_eq!(site.restore(&["-identity", "key"]), Ok(3));

@@ -235,7 +235,7 @@ fn a_growing_archive_is_rarely_listed_and_still_notices_a_rival() {
         since = if lists() == since.0 { since } else { (lists(), now()) };
         (since.1.elapsed() > Duration::from_secs(5)).then_some(())
     });
-    back_up(&site.launch("rival").start(), 2);
+    back_up(&site.stranger("rival").start(), 2);
     poll("the rival", 2 * LIMIT, || {
         back_up(&node, 1);
         backups(&node)["error"].as_str()?.contains("cluster").then_some(())
@@ -285,6 +285,6 @@ fn an_idle_archive_is_rarely_listed_and_still_notices_a_loss_and_a_rival() {
     assert_eq!(site.restore(&[]), Ok(1));
 
     wait_until_idle();
-    back_up(&site.launch("rival").start(), 2);
+    back_up(&site.stranger("rival").start(), 2);
     wait("the rival", &|| node.log().contains("would not choose this cluster"));
 }

@@ -1,10 +1,10 @@
 //! A restore gives the newest data, or lists the choices.
 
 use crate::support::destinations::{
-    COUNT, LIMIT, Site, back_up, backed_up, continuous, now, periodic, stamped, verified, with,
-    write,
+    COUNT, LIMIT, Site, back_up, backed_up, both_kinds, continuous, now, periodic, stamped,
+    verified, wait_for_alarm, with, write,
 };
-use crate::support::fault::{Fault, shift_clock};
+use crate::support::fault::Fault;
 use crate::support::group::{Group, status};
 use crate::support::{Launch, Node, poll};
 use serde_json::json;
@@ -34,15 +34,13 @@ fn rescued_rows_are_newer_than_the_abandoned_history() {
     assert_eq!(site.restore_as("rescued", &["-to-index", &index]), Ok(3));
     // The old cluster works while the operator looks at the rescued rows.
     back_up(&old, 1);
+    // A strong read is an entry of the log, but no write.
+    assert_eq!(old.number(COUNT), 1);
+    old.terminate();
     let rescued = site.launch("rescued").start();
     backed_up(&rescued);
     assert_eq!(site.restore(&[]), Ok(3));
     assert_eq!(site.restore(&["-to-time", &now()]), Ok(3));
-
-    // A strong read is an entry of the log, but no write.
-    assert_eq!(old.number(COUNT), 1);
-    old.terminate();
-    assert_eq!(site.restore(&[]), Ok(3));
 
     // Release 0.1 has not recorded any ancestry.
     std::fs::rename(site.path("nas/db/timelines"), site.path("aside")).expect("it is there");
@@ -115,7 +113,7 @@ fn unrelated_clusters_leave_the_choice_to_the_operator() {
     for keys in [stamped(), continuous()] {
         let site = Site::new(&keys);
         back_up(&site.launch("first").start(), 100);
-        let mut second = site.launch("second").start();
+        let mut second = site.stranger("second").start();
         second.terminate();
         assert_eq!(site.restore(&[]), Ok(100), "an empty cluster does not count");
         let second = second.launch().start();
@@ -178,7 +176,7 @@ fn the_source_of_a_restore_at_the_start_can_name_the_cluster() {
     for keys in [stamped(), continuous()] {
         let site = Site::new(&keys);
         let ids = [("first", 100), ("second", 1)].map(|(name, rows)| {
-            let node = site.launch(name).start();
+            let node = site.stranger(name).start();
             back_up(&node, rows);
             status(&node, "lineage.cluster").as_str().expect("an ID").to_owned()
         });
@@ -207,10 +205,13 @@ fn the_source_of_a_restore_at_the_start_can_name_the_cluster() {
         assert_eq!(node.number(COUNT), 100);
         back_up(&node, 5);
         assert!(node.log().contains("remove \"cluster\" after the restore"), "{}", node.log());
+        drop(node);
+        site.refuses_to_rebuild("still-pinned", "has continued it");
+        assert!(site.restore(&[]).is_err_and(|said| said.contains("has continued it")));
+        assert_eq!(site.restore(&["-cluster", &ids[0]]), Ok(100), "the operator means it");
         site.configure(&keys);
         assert_eq!(site.restore(&[]), Ok(5), "{keys}");
 
-        drop(node);
         std::fs::remove_dir_all(site.path("nas")).expect("it is there");
         std::fs::create_dir(site.path("nas")).expect("a directory");
         name(&ids[0]);
@@ -222,54 +223,93 @@ fn back_up_now(site: &Site, node: &Node) {
     site.run(&["backup-now", &format!("127.0.0.1:{}", node.port())]).expect("a backup");
 }
 
+fn cluster_id(node: &Node) -> String {
+    status(node, "lineage.cluster").as_str().expect("an ID").to_owned()
+}
+
 #[test]
-fn a_rehearsal_does_not_win_over_a_cluster_that_is_asked_for_a_backup() {
-    for keys in [periodic(), stamped(), continuous()] {
+fn a_rehearsal_beside_its_running_cluster_never_takes_over() {
+    let [stamped, continuous] = both_kinds();
+    // With these intervals, the real cluster does not look at the destination by itself.
+    for keys in [json!({"interval": "24h"}), stamped, continuous] {
         let site = Site::new(&keys);
         let mut real = site.launch("real").start();
-        back_up(&real, 3);
-        site.restore_as("rehearsal", &[]).expect("a backup");
-        let mut rehearsal = site.launch("rehearsal").start();
-        back_up(&rehearsal, 1);
-        rehearsal.terminate();
-        real.terminate();
-        assert_eq!(site.restore(&[]), Ok(1), "so far it looks like a real restore: {keys}");
-
-        let mut real = real.launch().start();
+        write(&real, 3);
         back_up_now(&site, &real);
+        let mut rehearsal = site.rebuild("rehearsal").start();
+        write(&rehearsal, 1);
+        back_up_now(&site, &rehearsal);
         real.kill9();
         assert_eq!(choices(&site), [1, 3], "{keys}");
+
+        rehearsal.terminate();
+        let rehearsal = rehearsal.launch().start();
+        write(&rehearsal, 2);
+        back_up_now(&site, &rehearsal);
+        assert_eq!(choices(&site), [2, 3], "it runs on alone: {keys}");
+        let id = cluster_id(&rehearsal);
+        drop(rehearsal);
+        site.configure(&with(keys.clone(), "continue_on_failure"));
         site.refuses_to_rebuild("unsure", "cannot tell which");
 
-        // Its election and its backup are no writes.
-        let rehearsal = rehearsal.launch().start();
-        back_up_now(&site, &rehearsal);
-        assert_eq!(choices(&site), [1, 3], "{keys}");
-        // It was a real restore after all.
-        back_up(&rehearsal, 2);
-        back_up_now(&site, &rehearsal);
-        assert_eq!(site.restore(&[]), Ok(2), "{keys}");
-        rehearsal.wait_for_alarms("no alarms");
+        site.run(&["backups", "-set-aside", &id, "backup.json"]).expect("it is there");
+        assert_eq!(site.restore(&[]), Ok(3), "{keys}");
+        let aside = match keys["continuous"] == true {
+            true => format!("nas/db/set-aside-{id}"),
+            false => format!("nas/set-aside-{id}/db"),
+        };
+        let aside = format!("file://{}", site.path(&aside).display());
+        let copy = Launch::new(&site.path("copy"), &["-auto-restore", &aside]).start();
+        assert_eq!(copy.number(COUNT), 2, "{keys}");
     }
 }
 
 #[test]
-fn a_cluster_that_runs_long_after_a_rehearsal_needs_no_command() {
-    for keys in [stamped(), continuous()] {
+fn a_cluster_that_runs_after_a_rehearsal_stays_a_choice() {
+    for keys in [periodic(), stamped(), continuous()] {
         let site = Site::new(&keys);
         back_up(&site.launch("real").start(), 3);
         site.restore_as("rehearsal", &[]).expect("a backup");
         back_up(&site.launch("rehearsal").start(), 1);
-        let real = shift_clock(site.launch("real"), 660).start();
+        assert_eq!(site.restore(&[]), Ok(1), "so far it is a real restore: {keys}");
+        let real = site.launch("real").start();
         poll("the choice", LIMIT, || {
             site.restore(&[]).err().filter(|it| it.contains("cannot tell"))
         });
+        real.wait_for_alarms("ferrolite backups -set-aside");
+        back_up_now(&site, &real);
         drop(real);
         assert_eq!(choices(&site), [1, 3], "{keys}");
+        back_up(&site.launch("rehearsal").start(), 2);
+        assert_eq!(choices(&site), [2, 3], "{keys}");
         // The restore of either ends the doubt.
         let restored = site.launch("restored").start();
         back_up(&restored, 5);
         back_up_now(&site, &restored);
         assert_eq!(site.restore(&[]), Ok(5), "{keys}");
+    }
+}
+
+#[test]
+fn only_a_cluster_that_was_restored_from_the_only_backup_overwrites_it() {
+    for has_metadata in [true, false] {
+        let site = Site::new(&periodic());
+        back_up(&site.launch("old").start(), 100);
+        if !has_metadata {
+            std::fs::remove_file(site.path("nas/METADATA.json")).expect("it is there");
+        }
+        let read = || std::fs::read(site.path("nas/db")).expect("it is there");
+        let only = read();
+        let stranger = site.stranger("stranger").start();
+        (1..=2).for_each(|rows| _ = back_up(&stranger, rows));
+        wait_for_alarm(&stranger, "periodic_backups", "away");
+        drop(stranger);
+        assert_eq!(choices(&site), [2, 100]);
+        assert_eq!(read(), only);
+
+        site.restore_as("heir", &["-backup", "db"]).expect("a backup");
+        back_up(&site.launch("heir").start(), 5);
+        assert_ne!(read(), only);
+        assert_eq!(site.restore(&[]), Ok(5));
     }
 }

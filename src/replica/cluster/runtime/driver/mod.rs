@@ -10,6 +10,7 @@ use super::step::{Context, Effect, Outcome, Step};
 use crate::cluster::addresses::probe::first_that_serves_http;
 use crate::cluster::disco::Discovery;
 use crate::cluster::formation::announce::refuse_to_join_elsewhere;
+use crate::cluster::histories::neighbours::{HistoryRequest, Neighbour, inquire};
 use crate::cluster::membership::service;
 use crate::cluster::open::{Files, Opener};
 use crate::cluster::{ClusterSettings, FormError, Formation, before_stop};
@@ -22,11 +23,14 @@ use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use ferrolite_transport::net::{Claimant, Hosts};
 use parking_lot::{Mutex, MutexGuard};
-use raft::NodeId;
+use raft::{ClusterId, NodeId};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+/// A machine that is gone delays the question for running clusters by this time.
+const RUNNING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster as this node sees it. It responds to calls of other nodes from the start of the
 /// process.
@@ -244,6 +248,22 @@ impl Cluster {
     /// joins that cluster.
     pub fn listen_for_claim(&self, time: Duration) -> std::io::Result<bool> {
         self.run(|cx| Arc::clone(&self.jobs.claims).listen(cx, cx.now + time))
+    }
+
+    /// Whether the flags lead to a member of a cluster now.
+    pub fn finds_member(&self) -> bool {
+        let targets = self.discovery.targets(&self.cancel).unwrap_or_default();
+        self.neighbours_at(targets).iter().any(|it| it.info.cluster.is_some())
+    }
+
+    fn neighbours_at(&self, addresses: Vec<String>) -> Vec<Neighbour> {
+        self.run(|cx| inquire(cx, addresses, HistoryRequest::default(), RUNNING_TIMEOUT))
+    }
+
+    /// The clusters that have a leader, according to their voters at these addresses. The calls
+    /// carry no password.
+    pub fn running_clusters(&self, addresses: Vec<String>) -> Vec<ClusterId> {
+        self.neighbours_at(addresses).iter().filter_map(Neighbour::running_cluster).collect()
     }
 
     /// Creates the machine that opens the store of this node.

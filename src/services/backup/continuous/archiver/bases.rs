@@ -11,12 +11,13 @@ use crate::backup::continuous::timeline;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
-use crate::backup::lineage::Origin;
+use crate::backup::lineage;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff};
 use crate::backup::task;
 use crossbeam_channel::{Receiver, TryRecvError};
 use ferrolite_base::telemetry::vars::archive as counters;
+use ferrolite_replica::node::history::epoch::Epoch;
 use ferrolite_replica::node::threads::applier_thread::now_us;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -209,12 +210,15 @@ impl Archiver {
     /// True: the record is pending, and must be sent again after the description.
     fn send_timeline(&mut self, base: &BaseName) -> Result<bool, BackupError> {
         let destination = &self.archive.destination;
-        let origin = Origin::read(&self.dir, base.cluster);
+        let epoch = Epoch::read(&self.dir, base.cluster);
+        let voters = lineage::voters(&self.node);
         let is_empty = self.node.shared().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());
-        let record =
-            || timeline::record(destination, base.cluster, origin.as_ref(), since_us, empty_at);
+        let record = || {
+            let peers = (&voters[..], &*self.running);
+            timeline::record(destination, base.cluster, epoch.as_ref(), peers, since_us, empty_at)
+        };
         let (record, is_pending) = self.calls.report.watched(record)?;
         self.calls.put(&timeline::name(base.cluster), record.as_bytes())?;
         Ok(is_pending)

@@ -39,6 +39,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::Mark;
 use crate::backup::last::LastBackup;
+use crate::backup::lineage::Running;
 use crate::backup::periodic::settings::mount_guard;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
@@ -144,6 +145,7 @@ impl Archive {
     pub fn start(
         self,
         coordinator: &Coordinator,
+        running: Arc<dyn Running>,
         node: NodeHandle,
         dir: &Path,
         foreign_keys: bool,
@@ -176,6 +178,7 @@ impl Archive {
         let archiver = Archiver {
             archive: self,
             coordinator: coordinator.shared_self(),
+            running,
             calls,
             node,
             dir: dir.to_owned(),
@@ -234,6 +237,7 @@ impl Position {
 struct Archiver {
     archive: Archive,
     coordinator: Arc<Coordinator>,
+    running: Arc<dyn Running>,
     calls: ReportingStorage,
     node: NodeHandle,
     /// The data directory.
@@ -350,10 +354,9 @@ impl Archiver {
         if let Some(sent) = self.send_until(demand.until) {
             self.publish(true);
             let mut checked = sent.and_then(|()| self.check_newest_objects());
-            if checked.is_ok() && !demand.is_last {
+            if checked.is_ok() {
                 let cluster = self.node.shared().facts.cluster.to_string();
-                let outlive =
-                    || super::timeline::outlive(&self.archive.destination, &cluster, true);
+                let outlive = || super::timeline::outlive(&self.archive.destination, &cluster);
                 checked = self.calls.report.watched(outlive).map(drop).map_err(BackupError::from);
             }
             let _ = demand.done_tx.send(checked.map_err(String::from));

@@ -4,12 +4,12 @@ use super::{LeaderState, Plan, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::audit::Finding;
 use crate::backup::destination::Destination;
-use crate::backup::periodic::listing::PeriodicBackup;
+use crate::backup::lineage;
 use crate::backup::periodic::{fetch, objects};
 use crate::backup::restore_test::{Failure, RestoreTest, Restored};
 use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, TRANSFER_TIME_MAX};
-use crate::backup::{empty_start, lineage};
 use ferrolite_base::telemetry::vars;
+use ferrolite_replica::node::history::epoch::Epoch;
 use raft::Index;
 use std::sync::Once;
 use std::time::SystemTime;
@@ -19,6 +19,7 @@ impl Uploader {
     pub(super) fn check_destination(&mut self) {
         let fork = self.refresh_listing().map(|()| self.detect_fork());
         self.leader_state.is_listing_current = fork.is_ok();
+        self.leader_state.is_listing_awaited = fork.as_ref().is_err_and(Error::may_pass);
         let restore_risk = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
             Ok(fork) => fork.or_else(|| self.rivalry()).or_else(|| self.unrestored_alarm()),
             Err(_) if self.plan.destination.cancel.is_cancelled() => return,
@@ -44,10 +45,14 @@ impl Uploader {
         };
         if self.leader_state.current.is_none() || self.leader_state.replaced.is_none() {
             // A member may have heard of the restore only after its start.
-            self.origin = lineage::Origin::read(&self.dir, self.node.shared().facts.cluster);
-            let replaced =
-                lineage::replaced_by(&self.cluster(), self.origin.as_ref(), &listing.timelines);
-            self.leader_state.replaced.get_or_insert_default().extend(replaced);
+            self.epoch = Epoch::read(&self.dir, self.node.shared().facts.cluster);
+            let (cluster, epoch) = (self.cluster(), self.epoch.as_ref());
+            let mut replaced =
+                lineage::replaced_by(&cluster, epoch, &listing.timelines, &*self.running);
+            let known = self.leader_state.replaced.get_or_insert_default();
+            // An ancestor that was seen running stays a rival.
+            replaced.retain(|cluster, _| known.get(cluster) != Some(&0));
+            known.extend(replaced);
         }
         self.leader_state.listing = listing;
         Ok(())
@@ -76,8 +81,9 @@ impl Uploader {
         };
         let storage = &self.plan.destination.storage;
         let found = listing.named(&current.name);
-        // Two idle clusters would overwrite each other for ever. `rivalry` tells of it.
+        // The next backup gets another name, and `rivalry` tells of it.
         if found.is_some_and(|it| it.id.is_some() && !it.is_of(&cluster)) {
+            self.leader_state.current = None;
             return Ok(());
         }
         let has_other_index =
@@ -108,48 +114,6 @@ impl Uploader {
         }
         state.loss = Some(loss);
         Ok(())
-    }
-
-    /// Whether the object without a time in its name may be a backup that this cluster has failed
-    /// to restore.
-    pub(super) fn may_hold_unrestored(&self) -> bool {
-        let LeaderState { listing, current, is_listing_current, .. } = &self.leader_state;
-        let name = &self.plan.name;
-        if self.plan.settings.timestamp || !empty_start::is_recorded(&self.dir) {
-            return false;
-        }
-        if !is_listing_current {
-            return current.as_ref().is_none_or(|it| it.name != *name);
-        }
-        let ancestors = self.origin.iter().flat_map(|origin| origin.0.keys().cloned());
-        let mut own = ancestors.chain([self.cluster()]);
-        listing.named(name).is_some_and(|found| !own.any(|cluster| found.is_of(&cluster)))
-    }
-
-    /// With `timestamp` nothing is overwritten. But a backup without metadata names no cluster, so
-    /// it would pass for an older one of this cluster.
-    pub(super) fn stamped_unrestored(&self) -> Option<&PeriodicBackup> {
-        let listing = &self.leader_state.listing;
-        if !self.plan.settings.timestamp {
-            return None;
-        }
-        match listing.newest_of(&self.cluster()) {
-            Some(own) => listing.unrestored_by(own),
-            None => listing
-                .backups
-                .last()
-                .filter(|it| it.id.is_none() && empty_start::is_recorded(&self.dir)),
-        }
-    }
-
-    fn unrestored_alarm(&self) -> Option<String> {
-        let name = match self.may_hold_unrestored() {
-            true => &self.plan.name,
-            false => &self.stamped_unrestored()?.entry.name,
-        };
-        Some(format!(
-            "this cluster has started empty, and does not replace the backup {name}: restore that into a new cluster, or move it away"
-        ))
     }
 
     fn rivalry(&self) -> Option<String> {
@@ -210,7 +174,7 @@ impl Uploader {
 
     pub(super) fn delete_old(&mut self) {
         if self.leader_state.detector.has_fork()
-            || self.stamped_unrestored().is_some()
+            || self.unrestored().is_some()
             || self.node.shared().damage.is_proven()
         {
             return;

@@ -6,11 +6,13 @@
 //!
 //! - `upload`: makes and stores one backup
 //! - `checks`: makes sure that a restore would yield that backup, and deletes older ones
+//! - `ownership`: whether a backup may take the place of the one that is there
 //! - `fork_detection`: finds backups of a clone, which has this cluster's ID but a diverging log
 //! - `report`: `/status` and the alarms
 
 mod checks;
 mod fork_detection;
+mod ownership;
 mod report;
 mod upload;
 
@@ -21,7 +23,7 @@ use crate::backup::age::unix_us;
 use crate::backup::destination::Destination;
 use crate::backup::error::Context;
 use crate::backup::last::LastBackup;
-use crate::backup::lineage::{self, Origin, Replaced};
+use crate::backup::lineage::{self, Replaced, Running};
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
 use crate::backup::storage::{Entry, Kind, MountGuard};
 use crate::backup::task;
@@ -32,6 +34,7 @@ use ferrolite_base::telemetry::vars;
 use ferrolite_base::text::duration;
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::history::epoch::Epoch;
 use ferrolite_sql::LogicalHash;
 use fork_detection::ForkDetector;
 use raft::Term;
@@ -115,14 +118,15 @@ impl Plan {
     pub fn start(
         self,
         coordinator: &Arc<Coordinator>,
+        running: Arc<dyn Running>,
         node: NodeHandle,
         dir: PathBuf,
     ) -> io::Result<Backups> {
         let cancel = self.destination.cancel.clone();
         let report = Arc::clone(&self.report);
-        let origin = Origin::read(&dir, node.shared().facts.cluster);
+        let epoch = Epoch::read(&dir, node.shared().facts.cluster);
         // Only a node without data runs `check`. Unless it was restored, its first backup can wait.
-        let is_new = origin.is_none() && report.access.is_proven();
+        let is_new = epoch.is_none() && report.access.is_proven();
         let first_wait = Wait::new(if is_new { self.settings.interval } else { Duration::ZERO });
         self.guard.arm(&dir);
         report.start(
@@ -135,10 +139,11 @@ impl Plan {
         let uploader = Uploader {
             plan: self,
             coordinator: Arc::clone(coordinator),
+            running,
             node,
             dir,
             report,
-            origin,
+            epoch,
             first_wait,
             leader_state: LeaderState::default(),
         };
@@ -177,6 +182,8 @@ struct LeaderState {
     listing: BackupListing,
     /// The last attempt to renew the listing has succeeded.
     is_listing_current: bool,
+    /// It has failed, but a later one may succeed.
+    is_listing_awaited: bool,
     replaced: Option<Replaced>,
     detector: ForkDetector,
     /// The next backup does not wait for the interval.
@@ -194,11 +201,12 @@ impl LeaderState {
 struct Uploader {
     plan: Plan,
     coordinator: Arc<Coordinator>,
+    running: Arc<dyn Running>,
     node: NodeHandle,
     dir: PathBuf,
     report: Arc<Report>,
     /// The clusters that this one replaces, if it was restored from a backup.
-    origin: Option<Origin>,
+    epoch: Option<Epoch>,
     /// The time until the first backup of a cluster is due.
     first_wait: Wait,
     leader_state: LeaderState,
@@ -246,9 +254,10 @@ impl Uploader {
             self.check_destination();
             // The check may have found that the backup is lost, or must be replaced.
             let is_urgent = std::mem::take(&mut self.leader_state.is_urgent);
-            let is_due = is_due || is_urgent || had_one && self.leader_state.current.is_none();
+            let is_lost = had_one && self.leader_state.current.is_none();
+            let is_due = is_due || is_urgent || is_lost || self.outlived().is_some();
             if is_due {
-                self.back_up(demands.iter().any(|it| !it.is_last));
+                self.back_up();
             }
             for demand in demands {
                 let _ = demand.done_tx.send(self.shortfall().map_or(Ok(()), Err));
@@ -284,7 +293,7 @@ impl Uploader {
         if self.leader_state.is_urgent {
             return Wait::new(Duration::ZERO);
         }
-        let is_displaced = !foreign.is_empty() || self.may_hold_unrestored();
+        let is_displaced = !foreign.is_empty() || self.is_name_taken();
         let newest =
             listing.backups.iter().filter(|it| !foreign.contains(&it.entry.name)).rfind(|it| {
                 it.is_of(&cluster) && (it.stamp_us.is_some() == settings.timestamp || is_displaced)
@@ -344,18 +353,18 @@ impl Uploader {
         state.problem.as_ref().or(loss).or(risk).cloned()
     }
 
-    /// Makes a backup if there is something new. `is_wanted`: an operator has asked for it.
-    fn back_up(&mut self, is_wanted: bool) {
-        let cluster = self.cluster();
-        let LeaderState { current, listing, .. } = &self.leader_state;
-        // Neither an empty database nor one that a restore has replaced may overwrite a backup.
-        let replaced =
-            listing.timelines.iter().filter_map(|it| it.replaces.as_ref()?.get(&cluster));
-        let covered = replaced.chain(current.as_ref().map(|current| &current.index)).max();
-        let index = self.changed_index();
-        let is_covered = index <= covered.copied().unwrap_or(0);
-        let outlives = lineage::outlived(&listing.timelines, &cluster, is_wanted);
-        let outlives = outlives.filter(|_| is_covered && index > 0);
+    /// The successors that a restore would prefer to this cluster, although it still runs.
+    fn outlived(&self) -> Option<Replaced> {
+        let outlived = lineage::outlived(&self.leader_state.listing.timelines, &self.cluster());
+        outlived.filter(|_| self.changed_index() > 0)
+    }
+
+    /// Makes a backup if there is something new.
+    fn back_up(&mut self) {
+        let current = &self.leader_state.current;
+        // An empty database needs no backup.
+        let is_covered = self.changed_index() <= current.as_ref().map_or(0, |it| it.index);
+        let outlives = self.outlived();
         if is_covered && outlives.is_none() {
             vars::uploader::NUM_UPLOADS_SKIPPED.add(1);
             self.report.state.lock().problem = None;

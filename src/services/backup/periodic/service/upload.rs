@@ -5,10 +5,10 @@ use super::{LatestBackup, LeaderState, Plan, Uploader};
 use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError;
-use crate::backup::lineage::{REPLACED_MAX, Replaced};
+use crate::backup::lineage::{self, REPLACED_MAX, Replaced};
 use crate::backup::periodic::forks;
 use crate::backup::periodic::listing::{
-    OUTLIVES, PeriodicBackup, UNRESTORED, UNSTAMPED, as_metadata,
+    OUTLIVES, PeriodicBackup, UNRESTORED, UNSTAMPED, VOTERS, as_metadata,
 };
 use crate::backup::periodic::objects::{self, Id, RECIPIENTS};
 use crate::backup::periodic::pipe::pipe;
@@ -36,6 +36,7 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 impl Uploader {
     pub(super) fn upload(&mut self, outlives: Option<&Replaced>) -> Result<(), BackupError> {
         let Destination { storage, keys, cancel } = self.plan.destination.clone();
+        self.await_owner()?;
         let was_encrypted =
             self.leader_state.listing.backups.last().and_then(PeriodicBackup::recipients).is_some();
         marker::admit(&*storage, &marker::beside(&self.plan.name), &keys, was_encrypted)?;
@@ -62,19 +63,24 @@ impl Uploader {
             });
             writer.end(made);
         })?;
-        let name = self.next_name(time, outlives.is_some());
+        let name = self.next_name(time);
         let kind = self.plan.settings.location.kind();
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
-        let replaced =
-            self.leader_state.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
+        let replaced = self
+            .leader_state
+            .replaced
+            .as_ref()
+            .or(self.epoch.as_ref().map(|epoch| &epoch.ancestors));
         metadata.extend(self.leader_state.listing.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.leader_state.detector.excluded, writer));
         metadata.extend(recipients);
         metadata.extend(outlives.map(|it| (OUTLIVES.to_owned(), as_metadata(it))));
-        if self.may_hold_unrestored() {
+        let voters = Some(lineage::voters(&self.node).join("/")).filter(|it| !it.is_empty());
+        metadata.extend(voters.map(|it| (VOTERS.to_owned(), it)));
+        if self.is_name_taken() {
             metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
-        } else if let Some(unrestored) = self.stamped_unrestored() {
+        } else if let Some(unrestored) = self.unrestored() {
             metadata.insert(UNRESTORED.to_owned(), unrestored.label());
         }
         let bytes = storage.put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX);
@@ -112,12 +118,18 @@ impl Uploader {
     }
 
     /// The hidden file that identifies a backup after a crash, until the description names it.
-    /// Scripts for rqlite expect no such files. `None`: `keep`, `verify` or a fork needs it.
+    /// Scripts for rqlite expect no such files. `None`: `keep` or `verify` needs it, or it
+    /// tells the backup from those of a fork or another cluster.
     pub(super) fn interim_metadata(&self, name: &str) -> Option<PathBuf> {
         let settings = &self.plan.settings;
         let location = &self.plan.settings.location;
-        let is_needed =
-            settings.keep.is_some() || settings.verify || self.leader_state.detector.has_fork();
+        let cluster = self.cluster();
+        let is_of_other =
+            |it: &PeriodicBackup| it.id.is_some() && !it.is_of(&cluster) && it.entry.name != name;
+        let is_needed = settings.keep.is_some()
+            || settings.verify
+            || self.leader_state.detector.has_fork()
+            || self.leader_state.listing.backups.iter().any(is_of_other);
         (location.kind() == Kind::File && !is_needed)
             .then(|| metadata_path(&Path::new(&location.to_string()).with_file_name(name), "meta"))
     }
@@ -171,17 +183,14 @@ impl Uploader {
             .collect()
     }
 
-    /// The backup of another history or a successor is never overwritten, nor one that was not
-    /// restored. Without `timestamp`, this one then keeps its one backup under a name with a time.
-    fn next_name(&self, time: SystemTime, is_replaced: bool) -> String {
+    /// The backup of another cluster or history is never overwritten. Without `timestamp`, this one
+    /// then keeps its one backup under a name with a time.
+    fn next_name(&self, time: SystemTime) -> String {
         let Plan { settings, name, .. } = &self.plan;
         let leader_state = &self.leader_state;
         match &leader_state.current {
             _ if settings.timestamp => self.free_name(time),
-            _ if !is_replaced
-                && !leader_state.detector.foreign.contains(name)
-                && !self.may_hold_unrestored() =>
-            {
+            _ if !leader_state.detector.foreign.contains(name) && !self.is_name_taken() => {
                 name.clone()
             }
             Some(current) if current.name != *name && !leader_state.is_shared(&current.name) => {
