@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::operate::play::{Played, Setting, play};
 use crate::operate::shrink::{contains, shrink};
 use crate::operate::text::{line, parse};
-use crate::operate::{Failure, Step, histories, life, members, space, stops};
+use crate::operate::{Failure, Step, histories, life, losses, members, space, stops};
 use crate::report::{Report, spread_ms};
 use crate::settings::Settings;
 use serde_json::json;
@@ -78,11 +78,14 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         "members" => operate::<members::Step>(args, "fast", report),
         "life" => operate::<life::Step>(args, "fast", report),
         "histories" => operate::<histories::Step>(args, "fast", report),
+        "losses" => operate::<losses::Step>(args, "fast", report),
         // Large writes keep the processors busy.
         "space" => operate::<space::Step>(args, "default", report),
         // An election that no stop has caused would fail requests.
         "stops" => operate::<stops::Step>(args, "default", report),
-        other => Err(format!("--about {other:?}: members, life, histories, space or stops")),
+        other => {
+            Err(format!("--about {other:?}: members, life, histories, losses, space or stops"))
+        }
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) fn nodes(list: &str, count: usize) -> Result<Vec<usize>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{histories, life, members, space, stops};
+    use super::super::{histories, life, losses, members, space, stops};
     use super::*;
 
     /// Checks the sequences of many seeds, and returns a checksum of their text.
@@ -66,10 +66,18 @@ mod tests {
             ]),
             repeat::<space::Step>(&["disk n1", "disk n8 8", "fill much", "fail n1 write"]),
             repeat::<stops::Step>(&["voters 0", "stop", "stop n1", "roll wait", "delay long"]),
+            repeat::<losses::Step>(&["lose all", "wipe"]),
         ];
         assert_eq!(
             checksums,
-            [137183905440628, 249348961003258, 146126966419696, 67741328885578, 116653945498954],
+            [
+                137183905440628,
+                249348961003258,
+                146126966419696,
+                67741328885578,
+                116653945498954,
+                210091297680478
+            ],
             "a plan has changed: so have the seeds that the README names"
         );
     }
