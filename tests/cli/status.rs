@@ -179,19 +179,25 @@ fn the_last_backup_is_when_the_destination_last_had_all_writes() {
 #[test]
 fn a_command_of_the_shell_says_that_it_has_changed_nothing() {
     let group = Group::start("status-unchanged", 1, &[]);
-    let says_so = |line: &str| {
+    let run = |line: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
         command.env_clear().args(["shell", &format!("127.0.0.1:{}", group.node(0).port()), line]);
-        let output = command.output().expect("the program runs");
+        command.output().expect("the program runs")
+    };
+    let says_so = |line: &str| {
+        let output = run(line);
         assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
         String::from_utf8_lossy(&output.stderr).contains("Nothing was changed")
     };
-    let dir = TempDir::new("status-empty");
+    let dir = TempDir::new("status-changed");
     let file = dir.path().join("backup.sql");
-    for (sql, is_unchanged) in [("", true), ("CREATE TABLE t(x);", false)] {
-        std::fs::write(&file, sql).expect("writable");
-        assert_eq!(says_so(&format!(".restore '{}'", file.display())), is_unchanged);
-    }
+    let restore = format!(".restore '{}'", file.display());
+    std::fs::write(&file, "").expect("writable");
+    let empty = run(&restore);
+    let is_explained = String::from_utf8_lossy(&empty.stderr).contains("nothing was loaded");
+    assert!(is_explained && !empty.status.success(), "{empty:?}");
+    std::fs::write(&file, "CREATE TABLE t(x);").expect("writable");
+    assert!(!says_so(&restore));
     assert!(!says_so(".snapshot"));
     poll("a snapshot without new entries", LIMIT, || says_so(".snapshot").then_some(()));
 }

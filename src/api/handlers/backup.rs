@@ -124,6 +124,7 @@ mod tests {
         );
         assert_eq!(parsed("fmt=sql&tables="), of(Format::Text { tables: Vec::new() }, false));
         assert_eq!(parsed("fmt=sql&vacuum"), None);
-        assert_eq!(parsed("fmt=delete&vacuum=0"), None);
+        assert_eq!(parsed("fmt=delete&vacuum=1"), None);
+        assert_eq!(parsed("fmt=delete&vacuum=0"), of(Format::Delete, false));
     }
 }
