@@ -58,6 +58,9 @@ def of_manual(name: str, page: str) -> Iterator[Example]:
             command = re.sub(r"^(cargo run --release --|target/release/ferrolite) ", "ferrolite ", with_local_addresses(command))
             if NEEDS_ANOTHER_HOST.search(command):
                 return
+            # It would wait for a query that the id on the page has not cancelled.
+            if command.startswith("wait %"):
+                continue
             if "^C" not in itertools.takewhile(lambda below: not below.startswith("$ "), lines[number - first + 1:]):
                 yield Example(f"{name}:{number}", command)
 

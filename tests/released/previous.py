@@ -48,6 +48,9 @@ YEAR, EPOCH = time.gmtime().tm_year, int(time.time()) // 10**7
 # What differs between two runs or two builds of one program. Times of other years, and whole durations, are data or settings.
 VARYING = {
     r'(ferrolite\.|version="|  )\d\.\d+\.\d\b': r"\1VERSION",
+    r"\bage1[0-9a-z]{58}\b": "KEY",
+    # OpenSSL shows its search for primes.
+    r"[.+*]{20,}": "PRIMES",
     r"(?<=Feature level: )\d+": "LEVEL",
     r'(commit[ =]"?)([0-9a-f]{7,}(-dirty)?|unknown)': r"\1ID",
     rf"\b{YEAR}(-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?|\d{{10}})|\b{EPOCH}\d{{7}}(\d{{3}})*\b": "TIME",
