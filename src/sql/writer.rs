@@ -185,9 +185,14 @@ impl Writer {
     /// The machine failed; the process must stop.
     pub fn begin_cluster(&mut self, cluster: ClusterId) -> Result<LogId, Fatal> {
         self.applier.record.cluster = cluster;
-        // Its members agree anew on the extensions that they use.
+        // Its members agree anew on the extensions that they use, and on whether they have users.
         self.applier.begin()?;
-        self.applier.with_foreign_keys_off(|a| InForce::default().write(&a.connection))?;
+        self.applier.with_foreign_keys_off(|applier| {
+            if std::mem::take(&mut applier.settings.requires_users) {
+                crate::own_table::settings::write(&applier.connection, &applier.settings)?;
+            }
+            InForce::default().write(&applier.connection)
+        })?;
         self.applier.commit("beginning a cluster")?;
         self.force_membership(&[])
     }

@@ -17,13 +17,14 @@ fn a_panic_in_a_thread_that_the_node_needs_ends_the_process() {
     let mut node = Node::start(&data, &[]);
     node.execute(r#"["CREATE TABLE t AS SELECT 7 AS x"]"#);
     node.kill9();
+    let auth = format!("-auth={}", users.display());
     for thread in ["timer", "revoke", "disk", "upgrade", "http-accept"] {
-        let launch = with_panic_in(thread, &dir).flag(&format!("-auth={}", users.display()));
+        let launch = with_panic_in(thread, &dir).flag(&auth);
         let mut node = launch.spawn();
         assert_eq!(node.wait_exit().signal, Some(libc::SIGABRT), "{}", node.log());
         node.wait_for_log(&format!("thread '{thread}' panicked"));
     }
-    assert_eq!(Node::start(&data, &[]).number("SELECT x FROM t"), 7);
+    assert_eq!(Node::start(&data, &[&auth]).number("SELECT x FROM t"), 7);
 }
 
 #[test]

@@ -26,8 +26,13 @@ pub(super) fn of_new_cluster() -> Settings {
 /// Notes that the database in `dir` comes from a backup. `source`: the settings that this records.
 pub fn note_restore(dir: &Path, source: Option<&Settings>) -> io::Result<()> {
     let level = FeatureLevel::NEWEST;
-    let newest =
-        |it: &Settings| Settings { level, keys_max: Settings::KEYS_UNLIMITED, ..it.clone() };
+    // Its own voters decide whether the new cluster has users, so that a rehearsal needs none.
+    let newest = |it: &Settings| Settings {
+        level,
+        keys_max: Settings::KEYS_UNLIMITED,
+        requires_users: false,
+        ..it.clone()
+    };
     durable::replace(dir, FILE, &source.map(newest).as_ref().map_or(Vec::new(), Settings::encode))
 }
 
