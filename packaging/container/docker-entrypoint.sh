@@ -57,6 +57,11 @@ has() {
     return 1
 }
 
+# A switch needs no value, so `setting` may give the argument behind it.
+trusts_network() {
+    has trust-network && [[ $(setting trust-network) != @(0|[fF]|[fF]alse|FALSE) ]]
+}
+
 add_admin() {
     local password=${FERROLITE_PASSWORD-} secrets quoted
     if [ -n "${FERROLITE_PASSWORD_FILE-}" ]; then
@@ -80,7 +85,7 @@ add_admin() {
         has follow-credentials || export FERROLITE_FOLLOW_CREDENTIALS=admin:$password
     elif has join disco-mode; then
         default join-as "" admin
-    elif ! has cluster-key node-cert trust-network; then
+    elif ! has cluster-key node-cert && ! trusts_network; then
         # A single node has no peers, so a key that nobody knows closes its Raft port.
         (umask 077 && ferrolite key >"$secrets/cluster.key")
         defaults+=("-cluster-key=$secrets/cluster.key")
@@ -90,7 +95,7 @@ add_admin() {
 if [ -n "${FERROLITE_PASSWORD-}${FERROLITE_PASSWORD_FILE-}" ]; then
     add_admin
     unset FERROLITE_PASSWORD FERROLITE_PASSWORD_FILE
-elif [[ $http != localhost:* && $http != 127.* ]] && ! has auth http-ca-cert trust-network; then
+elif [[ $http != localhost:* && $http != 127.* ]] && ! has auth http-ca-cert && ! trusts_network; then
     echo "This container has no users. For the user admin, set FERROLITE_PASSWORD or FERROLITE_PASSWORD_FILE." >&2
 fi
 

@@ -126,7 +126,7 @@ a new key would split its cluster, and new users would lock its clients out. Onl
   {{- end -}}
   {{- $flags := list .extraArgs .env | toJson | lower | replace "_" "-" -}}
   {{- $hasUsers := or .auth.users .auth.existingSecret (regexMatch `"(--?|ferrolite-)(auth|config|http-ca-cert)["=]` $flags) -}}
-  {{- $isOpen := or .trustNetwork (regexMatch `"(--?|ferrolite-)trust-network["=]` $flags) -}}
+  {{- $isOpen := or .trustNetwork (regexMatch `"(--?|ferrolite-)trust-network("|=[t1])` $flags) -}}
   {{- $generates := .auth.generate -}}
   {{- if kindIs "invalid" $generates -}}
     {{- $generates = and (not $hasUsers) (or (hasKey $kept "password") (not (or $isOpen $isInstalled))) -}}
