@@ -27,6 +27,7 @@ use ferrolite_replica::node::slow_log::SlowLog;
 use ferrolite_replica::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
 use ferrolite_services::backup::continuous::{self, Archive, Archiving, History};
 use ferrolite_services::backup::last::LastBackup;
+use ferrolite_services::backup::lineage;
 use ferrolite_services::backup::periodic::{Backups, Plan, Restore};
 use ferrolite_services::changes::cdc::{Cdc, Sending};
 use ferrolite_services::edge::Source;
@@ -311,15 +312,16 @@ impl Background {
         let sending = sending.transpose()?;
         let last_backup =
             periodic.as_ref().map(Plan::last_backup).or(archive.as_ref().map(Archive::last_backup));
+        let voters = Arc::new(lineage::Voters { cluster: core.cluster.clone(), net: net.handle() });
         let start = |plan: Plan| {
-            plan.start(coordinator, core.cluster.clone(), node.handle(), config.data_dir.clone())
+            plan.start(coordinator, voters.clone(), node.handle(), config.data_dir.clone())
         };
         let backups = periodic.map(start).transpose().context(BACKUPS_FAILED)?;
         let archiving = match archive {
             Some(archive) => archive
                 .start(
                     coordinator,
-                    core.cluster.clone(),
+                    voters.clone(),
                     node.handle(),
                     &config.data_dir,
                     config.db.foreign_keys,

@@ -16,10 +16,13 @@
 use ferrolite_replica::cluster::Cluster;
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::epoch::{self, Cause, Descent, Epoch};
+use ferrolite_transport::net::NetHandle;
 use raft::{ClusterId, Index, Suffrage};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The file with the [`Origin`] of a restored node, in its data directory.
 pub const ORIGIN_FILE: &str = epoch::FILE;
@@ -29,6 +32,7 @@ pub const REPLACED_MAX: usize = epoch::ANCESTORS_MAX;
 pub const AMBIGUOUS: &str = "cannot tell which backup is the newest";
 /// The metadata of an object have no more room for addresses.
 const VOTERS_BYTES_MAX: usize = 320;
+const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Clusters, each with the last index that its backups held when it was replaced. It is 0 for
 /// one that was still running, so that none of its writes counts as replaced.
@@ -177,14 +181,23 @@ pub fn voters(node: &NodeHandle) -> Vec<String> {
     voters.map(|it| it.address.to_string()).filter(is_plain).take_while(fits).collect()
 }
 
-/// Tells which clusters run at some Raft addresses.
+/// Tells whether the cluster of a timeline still runs.
 pub trait Running: Send + Sync {
-    fn at(&self, addresses: Vec<String>) -> Vec<String>;
+    fn runs(&self, timeline: &Timeline) -> bool;
 }
 
-impl Running for Cluster {
-    fn at(&self, addresses: Vec<String>) -> Vec<String> {
-        self.running_clusters(addresses).iter().map(ClusterId::to_string).collect()
+/// Asks the voters that a timeline names.
+pub struct Voters {
+    pub cluster: Arc<Cluster>,
+    pub net: NetHandle,
+}
+
+impl Running for Voters {
+    fn runs(&self, timeline: &Timeline) -> bool {
+        let running = self.cluster.running_clusters(timeline.voters.clone());
+        // A voter with another key cannot be asked, and has certainly not stopped.
+        running.iter().any(|it| it.to_string() == timeline.cluster)
+            || timeline.voters.iter().any(|it| self.net.is_refused_at(it, REFUSAL_TIME_MAX))
     }
 }
 
@@ -215,9 +228,8 @@ pub fn replaced_by(
         let at = replaced.entry(other.cluster.clone()).or_default();
         *at = other.last_write.max(*at);
     }
-    let owners = heads(all).into_iter().filter(is_replaced);
-    for alive in running.at(owners.flat_map(|it| it.voters.clone()).collect()) {
-        replaced.entry(alive).and_modify(|at| *at = 0);
+    for alive in heads(all).into_iter().filter(is_replaced).filter(|it| running.runs(it)) {
+        replaced.entry(alive.cluster.clone()).and_modify(|at| *at = 0);
     }
     replaced
 }
@@ -302,8 +314,8 @@ mod tests {
 
     /// The clusters that run, each at the address of its name.
     impl Running for &str {
-        fn at(&self, addresses: Vec<String>) -> Vec<String> {
-            addresses.into_iter().filter(|it| self.contains(it.as_str())).collect()
+        fn runs(&self, timeline: &Timeline) -> bool {
+            timeline.voters.contains(&timeline.cluster) && self.contains(&timeline.cluster)
         }
     }
 

@@ -9,7 +9,7 @@ use super::handshake::Lane;
 use super::incoming::NetAcceptor;
 use super::limits::STOP_MAX;
 use super::links::{self, Continuation};
-use super::outgoing::connect;
+use super::outgoing::{DialError, connect};
 use super::peer::PeerLanes;
 use super::renewal;
 use super::service::{CallError, NetError, NetIdentity, NetOptions, PeerLink, Service};
@@ -233,6 +233,14 @@ impl NetHandle {
             connect(shared, address, Lane::Probe, Some(id), deadline, &|| shared.is_stopping())
                 .ok()?;
         shared.builds.of(id).filter(|profile| profile.run == found.run)
+    }
+
+    /// Whether something answers at `address`, but does not let this node in, as with another key.
+    pub fn is_refused_at(&self, address: &str, timeout: Duration) -> bool {
+        let shared = &*self.shared;
+        let deadline = Instant::now() + timeout;
+        let found = connect(shared, address, Lane::Probe, None, deadline, &|| shared.is_stopping());
+        matches!(found, Err(DialError::Refused(_)))
     }
 
     /// The outgoing connections of this node.

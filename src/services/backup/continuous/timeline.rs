@@ -1,6 +1,7 @@
 //! The ancestry of the clusters at a continuous destination, for `backup::lineage`.
 //!
-//! `timelines/CLUSTER.json` is written with each base backup. Release 0.1 ignores it.
+//! `timelines/CLUSTER.json` is written with each base backup, and when the voters change.
+//! Release 0.1 ignores it.
 //! `timelines/CLUSTER.outlives` holds [`Timeline::outlives`]. Releases up to 0.6 ignore it.
 
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
@@ -8,7 +9,7 @@ use super::segment::Stored;
 use crate::backup::age::unix_us;
 use crate::backup::destination::{Destination, LIST_TIME_MAX};
 use crate::backup::lineage::{self, Replaced, Running, Timeline};
-use crate::backup::storage::{ASK_TIME_MAX, Error, Metadata, Storage};
+use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, Metadata, Storage};
 use ferrolite_replica::node::history::epoch::Epoch;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
@@ -49,19 +50,39 @@ pub fn record(
     Ok((record.to_string(), own.is_none()))
 }
 
+/// Makes the record name these voters, if there is one and it names others.
+pub fn note_voters(
+    destination: &Destination,
+    cluster: ClusterId,
+    voters: &[String],
+) -> Result<(), Error> {
+    let name = name(cluster);
+    let bytes = match destination.read_if_permitted(&name, RECORD_BYTES_MAX) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        bytes => bytes?,
+    };
+    let mut record: Value = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+    if record.is_object() && record["voters"] != json!(voters) {
+        record["voters"] = json!(voters);
+        put(destination, &name, &record)?;
+    }
+    Ok(())
+}
+
+fn put(destination: &Destination, name: &str, content: &Value) -> Result<(), Error> {
+    let text = content.to_string();
+    destination
+        .storage
+        .put(name, &mut text.as_bytes(), None, &Metadata::new(), ASK_TIME_MAX)
+        .map(drop)
+}
+
 /// Records the successors that this running cluster has [`lineage::outlived`], if there are any.
 /// Returns the timelines from before that.
 pub fn outlive(destination: &Destination, cluster: &str) -> Result<Vec<Timeline>, Error> {
     let all = read(destination, &[])?;
     if let Some(outlives) = lineage::outlived(&all, cluster) {
-        let (name, text) = (format!("{TIMELINES}{cluster}{OUTLIVES}"), json!(outlives).to_string());
-        destination.storage.put(
-            &name,
-            &mut text.as_bytes(),
-            None,
-            &Metadata::new(),
-            ASK_TIME_MAX,
-        )?;
+        put(destination, &format!("{TIMELINES}{cluster}{OUTLIVES}"), &json!(outlives))?;
     }
     Ok(all)
 }

@@ -82,6 +82,10 @@ impl PeriodicBackup {
         self.metadata.get(AFTER)?.parse().ok()
     }
 
+    pub(super) fn voters(&self) -> Vec<String> {
+        self.metadata.get(VOTERS).iter().flat_map(|it| it.split('/')).map(Into::into).collect()
+    }
+
     fn timeline(&self) -> Option<Timeline> {
         let Id { index, cluster } = self.id.clone()?;
         let made_us = self.made_us();
@@ -95,13 +99,7 @@ impl PeriodicBackup {
             last_write: index,
             replaces: pairs(REPLACES),
             outlives: pairs(OUTLIVES).unwrap_or_default(),
-            voters: self
-                .metadata
-                .get(VOTERS)
-                .iter()
-                .flat_map(|it| it.split('/'))
-                .map(Into::into)
-                .collect(),
+            voters: self.voters(),
             first_state: (made_us, 0),
             began_us: made_us,
             ended_us: made_us,

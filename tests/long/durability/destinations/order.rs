@@ -265,6 +265,44 @@ fn a_rehearsal_beside_its_running_cluster_never_takes_over() {
 }
 
 #[test]
+fn a_rehearsal_finds_a_cluster_that_has_moved_and_has_another_key() {
+    let [stamped, continuous] = both_kinds();
+    for keys in [json!({"interval": "24h"}), stamped, continuous] {
+        let site = Site::new(&keys);
+        let key = |digit: &str| {
+            std::fs::write(site.path(digit), digit.repeat(64)).expect("it can be written");
+            format!("-cluster-key={}", site.path(digit).display())
+        };
+        let mut real = site.launch("real").start();
+        write(&real, 3);
+        back_up_now(&site, &real);
+        real.terminate();
+        let mut real = site.launch("real").flag(&key("a")).start();
+        back_up_now(&site, &real);
+        let rehearsal = site.rebuild("rehearsal").flag(&key("b")).start();
+        write(&rehearsal, 1);
+        back_up_now(&site, &rehearsal);
+        real.kill9();
+        assert_eq!(choices(&site), [1, 3], "{keys}");
+    }
+}
+
+#[test]
+fn a_rehearsal_needs_none_of_the_users_of_its_cluster() {
+    let site = Site::new(&continuous());
+    let users = site.path("users.json");
+    std::fs::write(&users, r#"[{"username": "*", "perms": ["all"]}]"#).expect("it can be written");
+    let real = site.launch("real").flag(&format!("-auth={}", users.display())).start();
+    poll("a cluster that requires users", LIMIT, || {
+        let status = real.client().get("/status").ok()?.text();
+        status.contains(r#""requires_users":true"#).then_some(())
+    });
+    back_up(&real, 3);
+    site.restore_as("rehearsal", &[]).expect("a backup");
+    assert_eq!(Launch::new(&site.path("rehearsal"), &[]).start().number(COUNT), 3);
+}
+
+#[test]
 fn a_cluster_that_runs_after_a_rehearsal_stays_a_choice() {
     for keys in [periodic(), stamped(), continuous()] {
         let site = Site::new(&keys);

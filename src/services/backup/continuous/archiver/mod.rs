@@ -39,7 +39,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::Mark;
 use crate::backup::last::LastBackup;
-use crate::backup::lineage::Running;
+use crate::backup::lineage::{self, Running};
 use crate::backup::periodic::settings::mount_guard;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
@@ -185,6 +185,7 @@ impl Archive {
             history,
             state: None,
             admitted: None,
+            noted_voters: None,
             started: Instant::now(),
             log_end_missing_since: None,
             restore_test: None,
@@ -248,6 +249,8 @@ struct Archiver {
     state: Option<ArchiveState>,
     /// The term in which this node has last checked the marker of encryption.
     admitted: Option<Term>,
+    /// The voters that this node has last made sure of in the timeline's record, and in which term.
+    noted_voters: Option<(Term, Vec<String>)>,
     started: Instant,
     /// Since when this node has found no end of the log at the destination that it can continue.
     log_end_missing_since: Option<Instant>,
@@ -353,7 +356,8 @@ impl Archiver {
     fn serve_demand(&mut self, demand: &Demand) {
         if let Some(sent) = self.send_until(demand.until) {
             self.publish(true);
-            let mut checked = sent.and_then(|()| self.check_newest_objects());
+            let mut checked =
+                sent.and_then(|()| self.check_newest_objects()).and_then(|()| self.note_voters());
             if checked.is_ok() {
                 let cluster = self.node.shared().facts.cluster.to_string();
                 let outlive = || super::timeline::outlive(&self.archive.destination, &cluster);
@@ -436,6 +440,20 @@ impl Archiver {
         Ok(())
     }
 
+    /// A restored cluster asks these voters whether this one still runs.
+    fn note_voters(&mut self) -> Result<(), BackupError> {
+        let now = (self.node.term(), lineage::voters(&self.node));
+        if self.noted_voters.as_ref() != Some(&now) {
+            let (destination, cluster) =
+                (&self.archive.destination, self.node.shared().facts.cluster);
+            self.calls
+                .report
+                .watched(|| super::timeline::note_voters(destination, cluster, &now.1))?;
+            self.noted_voters = Some(now);
+        }
+        Ok(())
+    }
+
     fn leads(&self) -> bool {
         leading_term(&self.node).is_some() && !self.node.is_quarantined()
     }
@@ -454,7 +472,7 @@ impl Archiver {
             Some(mut state) => {
                 let done = self.lead(&mut state);
                 self.state = Some(state).filter(|state| !state.is_outdated);
-                done
+                done.and_then(|wait| self.note_voters().map(|()| wait))
             }
             None => self.begin(),
         });

@@ -172,6 +172,8 @@ struct LatestBackup {
     untested: Option<LogicalHash>,
     /// Whether retention has yet to delete the backups that this one supersedes.
     has_older: bool,
+    /// The voters that it names, whom a restored cluster asks whether this one still runs.
+    voters: Vec<String>,
 }
 
 /// What this node has found out as the leader of one term.
@@ -246,6 +248,8 @@ impl Uploader {
             let demands: Vec<_> = self.coordinator.demands.rx.try_iter().collect();
             let is_urgent = std::mem::take(&mut self.leader_state.is_urgent) || !demands.is_empty();
             let is_due = is_urgent || backup.left().is_zero();
+            // After a failure, it waits for the retry like any other backup.
+            let is_due = is_due || failures == 0 && self.names_other_voters();
             if !is_due && !check.left().is_zero() {
                 continue;
             }
@@ -326,6 +330,7 @@ impl Uploader {
             // The uploading process may have ended before it had tested the backup.
             untested: objects::content(&newest.metadata).filter(|_| settings.verify),
             has_older: true,
+            voters: newest.voters(),
         });
         Wait::new(time_to_next_backup(newest, settings.interval, unix_us(SystemTime::now())))
     }
@@ -359,13 +364,19 @@ impl Uploader {
         outlived.filter(|_| self.changed_index() > 0)
     }
 
+    /// Whether the newest backup names a node that is no voter, or lacks one.
+    fn names_other_voters(&self) -> bool {
+        let current = self.leader_state.current.as_ref();
+        current.is_some_and(|it| it.voters != lineage::voters(&self.node))
+    }
+
     /// Makes a backup if there is something new.
     fn back_up(&mut self) {
         let current = &self.leader_state.current;
         // An empty database needs no backup.
         let is_covered = self.changed_index() <= current.as_ref().map_or(0, |it| it.index);
         let outlives = self.outlived();
-        if is_covered && outlives.is_none() {
+        if is_covered && outlives.is_none() && !self.names_other_voters() {
             vars::uploader::NUM_UPLOADS_SKIPPED.add(1);
             self.report.state.lock().problem = None;
             return;

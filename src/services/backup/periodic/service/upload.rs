@@ -76,8 +76,8 @@ impl Uploader {
         metadata.extend(forks::metadata(entry, &self.leader_state.detector.excluded, writer));
         metadata.extend(recipients);
         metadata.extend(outlives.map(|it| (OUTLIVES.to_owned(), as_metadata(it))));
-        let voters = Some(lineage::voters(&self.node).join("/")).filter(|it| !it.is_empty());
-        metadata.extend(voters.map(|it| (VOTERS.to_owned(), it)));
+        let voters = lineage::voters(&self.node);
+        metadata.extend((!voters.is_empty()).then(|| (VOTERS.to_owned(), voters.join("/"))));
         if self.is_name_taken() {
             metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
         } else if let Some(unrestored) = self.unrestored() {
@@ -113,6 +113,7 @@ impl Uploader {
             listed: None,
             untested: hash,
             has_older: true,
+            voters,
         });
         Ok(())
     }
