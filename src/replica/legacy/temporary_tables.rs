@@ -37,6 +37,10 @@ fn creates_temporary(sql: &str) -> bool {
 
 /// `None`: the action makes no use of temporary tables, or would mean something else as steps.
 pub(crate) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
+    convert(action, action.request()?.transaction)
+}
+
+fn convert(action: &Action, is_transaction: bool) -> Option<(Batch, Plan)> {
     let (Action::Execute(request) | Action::Request(request)) = action else { return None };
     let may_create = |sql: &str| tokens::mentions(sql, "create") && tokens::mentions(sql, "temp");
     if request.queued || !request.statements.iter().any(|string| may_create(&string.sql)) {
@@ -47,20 +51,20 @@ pub(crate) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
         condition: after.and_then(|step| u32::try_from(step).ok()).map(Condition::Ok),
         statement: Statement { sql: sql.to_owned(), parameters: Vec::new() },
     };
-    let mut steps: Vec<_> = request.transaction.then(|| step("BEGIN", None)).into_iter().collect();
+    let mut steps: Vec<_> = is_transaction.then(|| step("BEGIN", None)).into_iter().collect();
     let mut strings = Vec::new();
     let mut has_created = false;
     let mut is_used = false;
     for string in request.statements.iter().filter(|string| !string.sql.is_empty()) {
         let first = steps.len();
         for sql in split::statements(&string.sql) {
-            let is_foreign_keys = request.transaction && tokens::mentions(sql, "foreign_keys");
+            let is_foreign_keys = is_transaction && tokens::mentions(sql, "foreign_keys");
             if is_foreign_keys || matches!(Kind::of(sql), Kind::Control(_) | Kind::Vacuum) {
                 return None;
             }
             is_used |= has_created;
             has_created |= creates_temporary(sql);
-            let follows = request.transaction || steps.len() > first;
+            let follows = is_transaction || steps.len() > first;
             steps.push(step(sql, follows.then(|| steps.len() - 1)));
         }
         match &mut steps[first..] {
@@ -70,7 +74,7 @@ pub(crate) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
         }
         strings.push(first..steps.len());
     }
-    let commit = request.transaction.then_some(steps.len());
+    let commit = is_transaction.then_some(steps.len());
     if let Some(commit) = commit {
         steps.push(step("COMMIT", Some(commit - 1)));
         let is_open = Condition::Not(Box::new(Condition::IsAutocommit));
@@ -91,9 +95,13 @@ pub(crate) fn write(
     options: &RequestOptions,
     done: WriteDone,
 ) {
+    // A retry may be atomic although its first attempt was not, or the reverse.
+    let count = batch.steps.len();
+    let other = convert(&action, plan.commit.is_none()).map(|(_, plan)| plan);
     let to_request_results = move |mut written: Written| {
         if let [StatementResult::Batch(result)] = &mut written.results[..] {
             let steps = std::mem::take(&mut result.steps);
+            let plan = other.filter(|_| steps.len() != count).unwrap_or(plan);
             written.results = plan.results(steps)?;
         }
         Ok(written)

@@ -365,7 +365,7 @@ fn assert_requests_repeat(frozen: &Frozen, name: &str, flags: &[&str]) {
         }
     }
     node.kill9();
-    frozen.assert_content(&frozen.launch(name, &[]).start(), name);
+    frozen.assert_content(&frozen.launch(name, &["-trust-network"]).start(), name);
 }
 
 /// Each kind of backup of each release that has them.
