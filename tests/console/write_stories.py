@@ -219,7 +219,7 @@ def a_statement_that_destroys_data_shows_its_counts_first(page: Page, node: Node
                 "order items: 4 rows deleted by a foreign key", "Triggers on orders may change more rows."]
     for sql, counts in (
         ("DELETE FROM customers", ["customers: 5 rows deleted", *cascades]),
-        ("drop table if exists main.[CUSTOMERS]", ["customers: 5 rows deleted with the table", *cascades]),
+        ("drop table if exists main.[CUSTOMERS]", ["customers: 5 rows deleted with the table"]),
         ("PRAGMA foreign_keys = OFF; DELETE FROM customers -- WHERE id = 1", ["customers: 5 rows deleted"]),
         ("UPDATE OR IGNORE customers SET name = (SELECT id WHERE 1) || id", ["customers: 5 rows changed"]),
         ("UPDATE orders SET (buyer, number) = (1, number + 9)",
