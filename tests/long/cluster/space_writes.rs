@@ -176,6 +176,8 @@ fn a_single_node_refuses_even_a_small_write_that_it_has_no_room_for() {
     let disk = disks[0].path();
     poll("a refused delete", LIMIT, || {
         leave(disk, 6 << 20);
+        // Until the node has truncated this file, each delete fits into it, and uses up the rows.
+        disk.join("db.sqlite-wal").metadata().ok().filter(|file| file.len() < 1 << 20)?;
         let before = local_rows(node, ROWS);
         let reply = post(
             node,
