@@ -1,7 +1,7 @@
 //! `ferrolite check`: the steps of a start that only read, and what the others would need.
 
 use super::{directory, open_ports, warnings};
-use anyhow::{Context, Error, Result, bail};
+use anyhow::{Context, Error, Result, bail, ensure};
 use ferrolite_base::config::{Config, ServerConfig};
 use ferrolite_base::sys::machine::in_use;
 use ferrolite_base::sys::reload::Reloader;
@@ -9,11 +9,12 @@ use ferrolite_replica::cluster::recovery::peers_json;
 use ferrolite_replica::cluster::{disco, identity};
 use ferrolite_replica::node::Node;
 use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR};
+use ferrolite_replica::node::upgrade::LACKS_USERS;
 use ferrolite_services::backup::work_dir::WorkDir;
 use ferrolite_services::edge::{self, Upstream};
-use ferrolite_sql::extensions;
 use ferrolite_sql::integrity::checksums;
 use ferrolite_sql::transfer::swap::is_interrupted;
+use ferrolite_sql::{extensions, peek_settings};
 use ferrolite_transport::client::{Client, ClientSettings};
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
@@ -41,6 +42,7 @@ pub(crate) fn run(config: &ServerConfig) {
             .map_or_else(|| owner(config), |why| bail!(why)),
     );
     report(open_ports::refusal(config).map_or(Ok(()), |why| bail!(why)));
+    report(users(config));
     report(addresses(config, &config.http.addr, "http").map(drop));
     warn_of_plain_http(config);
     report(match &config.follow {
@@ -64,6 +66,16 @@ pub(crate) fn run(config: &ServerConfig) {
     let backups = ferrolite_services::backup::check::check(config);
     backups.warnings.iter().for_each(|warning| log::warn!("{warning}"));
     backups.errors.iter().for_each(|error| log::error!("{error}"));
+}
+
+/// With `-trust-network`, this start may be a step of turning the users off.
+fn users(config: &ServerConfig) -> Result<()> {
+    let is_member = config.follow.is_none();
+    if is_member && config.auth.file.is_none() && !config.auth.trusts_network {
+        let settings = peek_settings(&config.data_dir.join(DATABASE_FILE));
+        ensure!(!settings.is_some_and(|it| it.requires_users), LACKS_USERS);
+    }
+    Ok(())
 }
 
 fn warn_of_plain_http(config: &Config) {

@@ -136,6 +136,7 @@ pub use integrity::structure::check_structure;
 pub use monitor::status::{DbStatus, FileSpace};
 pub use own_table::extensions::InForce;
 pub use own_table::record::skipped_max;
+pub use own_table::settings::peek_settings;
 pub use policy::grants::{Restriction, is_refusal};
 pub use policy::pragma::is_disallowed_pragma;
 pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};

@@ -1,8 +1,9 @@
 //! `ferrolite check`, and that a start comes to the same verdict.
 
+use crate::support::group::LIMIT;
 use crate::support::pki::{EC, Pki};
 use crate::support::tools::{IPV6, ROOT, are_there};
-use crate::support::{Launch, TempDir, needs};
+use crate::support::{Launch, Node, TempDir, needs, poll};
 use std::fs;
 use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -124,7 +125,7 @@ fn a_node_with_slips_starts_and_logs_the_same_warnings() {
     second.dir = dir.path().join("second");
     assert!(check(&second, &[]).1.contains("is in use, and no node runs on this data directory"));
     // A node with data does not need its `-join`.
-    assert_eq!(check(&launch, &["-join=http://localhost"]).0, 0);
+    assert_eq!(check(&launch, &[flags[0], "-join=http://localhost"]).0, 0);
 }
 
 #[test]
@@ -304,4 +305,30 @@ fn only_the_owner_and_the_group_can_read_a_new_data_directory() {
     assert_eq!([mode_after_start(&missing), mode_after_start(&empty)], [0o750; 2]);
     open(&missing).expect("it is ours");
     assert_eq!(mode_after_start(&missing), 0o755, "a directory with data keeps its mode");
+}
+
+#[test]
+fn check_finds_that_a_member_without_users_would_serve_nothing() {
+    let dir = TempDir::new("check-users");
+    let auth = file(&dir, "auth", r#"[{"username": "*", "perms": ["all"]}]"#);
+    let launch = Launch::new(&dir.path().join("a?b %41#"), &[&auth]);
+    let files = || {
+        let names = ["db.sqlite", "db.sqlite-wal", "db.sqlite-shm"];
+        names.map(|name| fs::read(launch.dir.join(name)).ok())
+    };
+    let is_refused = || {
+        let (status, said) = check(&launch, &[]);
+        status == 1 && said.contains("its cluster has users")
+    };
+    let mut node = launch.start();
+    poll("a refusal beside the running node", LIMIT, || is_refused().then_some(()));
+    for stop in [Node::kill9, |node: &mut Node| drop(node.terminate())] {
+        stop(&mut node);
+        let before = files();
+        assert!(is_refused() && files() == before);
+        for flag in [&auth, "-trust-network"] {
+            assert_eq!(check(&launch, &[flag]).0, 0, "{flag}");
+        }
+        node = launch.start();
+    }
 }

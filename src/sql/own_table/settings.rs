@@ -2,8 +2,9 @@
 
 use crate::fatal::Fatal;
 use crate::own_table;
-use crate::sqlite::Connection;
+use crate::sqlite::{Access, Connection, WAL_HEADER_BYTES};
 use ferrolite_base::command::Settings;
+use std::path::Path;
 
 const ROW_SETTINGS: i64 = 10;
 
@@ -12,6 +13,18 @@ pub fn read(connection: &Connection) -> Result<Option<Settings>, Fatal> {
         own_table::read_row(connection, ROW_SETTINGS, "reading the settings of the cluster")?;
     let settings = bytes.map(|bytes| Settings::decode(&bytes)).transpose();
     settings.map_err(|_| Fatal::new("the settings of the cluster cannot be read"))
+}
+
+/// The settings in a database that a node may be using. No file is changed or created.
+/// `None`: it has none, or they cannot be read.
+pub fn peek_settings(database: &Path) -> Option<Settings> {
+    let path = std::path::absolute(database).ok()?.display().to_string();
+    // SQLite cannot read a log of only its header without writing.
+    let has_log =
+        std::fs::metadata(format!("{path}-wal")).is_ok_and(|it| it.len() > WAL_HEADER_BYTES);
+    let escaped = path.replace('%', "%25").replace('?', "%3f").replace('#', "%23");
+    let uri = format!("file://{escaped}?{}=1", if has_log { "readonly_shm" } else { "immutable" });
+    read(&Connection::open(Path::new(&uri), Access::ReadOnlyUri, None).ok()?).ok()?
 }
 
 /// Writes the row inside the open transaction.

@@ -19,6 +19,8 @@ pub enum Access {
     /// For reading and writing. The file is created if it is missing.
     ReadWrite,
     ReadOnly,
+    /// Like `ReadOnly`, and the path is a URI.
+    ReadOnlyUri,
 }
 
 /// `SQLITE_LIMIT_*`.
@@ -71,6 +73,7 @@ impl Connection {
         let mode = match access {
             Access::ReadWrite => ffi::SQLITE_OPEN_READWRITE | ffi::SQLITE_OPEN_CREATE,
             Access::ReadOnly => ffi::SQLITE_OPEN_READONLY,
+            Access::ReadOnlyUri => ffi::SQLITE_OPEN_READONLY | ffi::SQLITE_OPEN_URI,
         };
         let flags = mode | ffi::SQLITE_OPEN_NOMUTEX | ffi::SQLITE_OPEN_EXRESCODE;
         super::memory::install();
