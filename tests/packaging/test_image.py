@@ -1,6 +1,7 @@
 """The container image, alone and through compose.yaml."""
 
 import os
+from urllib.error import HTTPError
 
 from kit import IMAGE, Api, Case, run, until
 
@@ -70,17 +71,39 @@ class Image(Case):
         ask = ["podman", "exec", self.container(*words), "ferrolite", "shell", ".extensions"]
         until("the extensions", lambda: run(*ask).split() == ["one.so", "two.so"])
 
-    def test_compose_loses_no_row_when_the_leader_is_replaced(self):
+    def compose(self):
+        """Gives a function that runs Compose on Podman."""
         socket = self.dir / "podman.sock"
         self.spawn("podman", "system", "service", "-t0", f"unix://{socket}")
         until("podman", socket.exists)
         env = {**os.environ, "DOCKER_HOST": f"unix://{socket}", "FERROLITE_IMAGE": IMAGE}
         env |= {f"FERROLITE_PORT_{n}": f"500{n}" for n in "123"}
 
-        def compose(*words):
-            return run("docker-compose", "-f", "packaging/container/compose.yaml", *words, env=env)
+        def compose(*words, file="packaging/container/compose.yaml", **variables):
+            return run("docker-compose", "-f", file, *words, env=env | variables)
 
         self.addCleanup(compose, "down", "-v")
+        return compose
+
+    def test_compose_is_upgraded_from_0_7_0_as_the_changelog_says(self):
+        compose, old = self.compose(), self.dir / "compose.yaml"
+        # Unless FERROLITE_OLD_IMAGE names the image of 0.7.0, this one acts as that.
+        trusting = "x-node: &node\n  environment: [FERROLITE_TRUST_NETWORK=true]"
+        old.write_text(run("git", "show", "bae9ac86:packaging/container/compose.yaml").replace("x-node: &node", trusting))
+        compose("up", "-d", "--pull=never", file=old, FERROLITE_IMAGE=os.environ.get("FERROLITE_OLD_IMAGE", IMAGE))
+        nodes = [Api(f"http://127.0.0.1:500{n}", ADMIN).ready() for n in "123"]
+        nodes[0].insert(range(100))
+        compose("down", file=old)
+        compose("up", "-d", "--pull=never", FERROLITE_PASSWORD="secret")
+        nodes[0].insert(range(100, 200))
+        for api in nodes:
+            api.ready().has_rows(200)
+            with self.assertRaisesRegex(HTTPError, "401"):
+                Api(api.url).value("SELECT count(*) FROM t")
+        nodes[0].has_equal_replicas(3)
+
+    def test_compose_loses_no_row_when_the_leader_is_replaced(self):
+        compose = self.compose()
         compose("up", "-d", "--pull=never")
         admin = "admin:" + compose("exec", "-T", "node1", "cat", "/etc/ferrolite/password")
         nodes = {f"node{n}": Api(f"http://127.0.0.1:500{n}", admin).ready() for n in "123"}
