@@ -7,15 +7,17 @@
 //! Every restore and recovery begins a new epoch (`node::history::epoch`), whose backups name the
 //! clusters that it replaces and how far each had come. Either side can witness an overlap: the
 //! successor asks the voters of its ancestors before its first backup ([`replaced_by`]), and an
-//! ancestor that finds a successor's backups records that it has [`outlived`] it.
+//! ancestor that finds a successor's backups records that it has [`outlived`] it. A successor cannot
+//! tell an unreachable ancestor from a lost one, so each leader looks every [`look_interval`].
 //!
 //! Within a cluster, term and log index give the order. Clocks decide only for backups of release
 //! 0.1, which name no ancestors. Among files without metadata, such as rqlite's, a restore takes
 //! the one that `METADATA.json` names, or else the latest.
 
+use super::storage::Kind;
 use ferrolite_replica::cluster::Cluster;
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::history::epoch::{self, Cause, Descent, Epoch};
+use ferrolite_replica::node::history::epoch::{self, Cause, Descent, Epoch, PlainFile};
 use ferrolite_transport::net::NetHandle;
 use raft::{ClusterId, Index, Suffrage};
 use std::collections::BTreeMap;
@@ -33,6 +35,11 @@ pub const AMBIGUOUS: &str = "cannot tell which backup is the newest";
 /// The metadata of an object have no more room for addresses.
 const VOTERS_BYTES_MAX: usize = 320;
 const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// How often a leader looks for the backups of other clusters. In a bucket, that costs money.
+pub fn look_interval(kind: Kind) -> Duration {
+    Duration::from_secs(if kind == Kind::File { 10 } else { 60 })
+}
 
 /// Clusters, each with the last index that its backups held when it was replaced. It is 0 for
 /// one that was still running, so that none of its writes counts as replaced.
@@ -216,10 +223,9 @@ pub fn replaced_by(
         return replaced;
     }
     let is_replaced = |other: &&Timeline| {
-        // A member may have heard only that its cluster was restored, and not from what.
         let is_source = |epoch: &Epoch| {
             epoch.ancestors.contains_key(&other.cluster)
-                || epoch.ancestors.is_empty() && !epoch.is_decided()
+                || !epoch.knows_source() && !epoch.is_decided()
         };
         other.cluster != cluster
             && (epoch.is_some_and(is_source) || own.is_some_and(|own| own.supersedes(other)))
@@ -234,10 +240,13 @@ pub fn replaced_by(
     replaced
 }
 
-/// The clusters that the source of a restore held. Empty: the source names none, or another
-/// node has done the restore.
+/// What the source of a restore held. It is empty if another node has done the restore.
 #[derive(Clone, Debug, Default)]
-pub struct Origin(pub Replaced);
+pub struct Origin {
+    pub clusters: Replaced,
+    /// See [`Epoch::file`].
+    pub file: Option<PlainFile>,
+}
 
 impl Origin {
     pub fn of(source: &[Timeline]) -> Origin {
@@ -254,12 +263,12 @@ impl Origin {
         if let Some((root, index)) = epoch::oldest(all) {
             replaced.entry(root).or_insert(index);
         }
-        Origin(replaced)
+        Origin { clusters: replaced, file: None }
     }
 
     /// The highest index that the replaced clusters are known to have used.
     pub fn last_index(&self) -> Index {
-        Index(self.0.values().copied().max().unwrap_or(0))
+        Index(self.clusters.values().copied().max().unwrap_or(0))
     }
 
     /// Notes that `cluster` was restored, until its leader tells from what.
@@ -268,13 +277,15 @@ impl Origin {
     }
 
     pub(crate) fn epoch(&self, cluster: ClusterId, cause: Cause) -> Epoch {
-        Epoch { cluster, ancestors: self.0.clone(), forks: epoch::Forks::new(), cause }
+        let Origin { clusters: ancestors, file } = self.clone();
+        Epoch { cluster, ancestors, forks: epoch::Forks::new(), file, cause }
     }
 
     /// `None`: this cluster was neither restored nor recovered. If the file is damaged, the next
     /// restore only has to ask.
     pub fn read(dir: &Path, cluster: ClusterId) -> Option<Origin> {
-        Epoch::read(dir, cluster).map(|epoch| Origin(epoch.ancestors))
+        Epoch::read(dir, cluster)
+            .map(|epoch| Origin { clusters: epoch.ancestors, file: epoch.file })
     }
 }
 
@@ -348,6 +359,7 @@ mod tests {
         assert_eq!(owners(restored(&[]), ""), "ab", "it was restored from a plain file");
         let member = || Origin::default().epoch(ClusterId(1), Cause::AutoRestore);
         assert_eq!([owners(member(), ""), owners(member(), "a")], ["b", "ab"]);
+        assert_eq!(owners(Epoch { file: Some((1, 1)), ..member() }, ""), "ab", "a plain file");
     }
 
     #[test]

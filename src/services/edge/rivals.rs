@@ -242,7 +242,8 @@ mod tests {
     /// The indexes of cluster N begin at N millions.
     fn history(id: u128, cause: Cause, ancestors: &[u128]) -> Description {
         let named = ancestors.iter().map(|it| (ClusterId(*it).to_string(), 1)).collect();
-        let epoch = Epoch { cluster: ClusterId(id), ancestors: named, forks: [].into(), cause };
+        let epoch =
+            Epoch { cluster: ClusterId(id), ancestors: named, forks: [].into(), file: None, cause };
         Description {
             cluster: epoch.cluster,
             epoch: Some(epoch).filter(|_| !ancestors.is_empty()),

@@ -59,6 +59,7 @@ fn neighbour(text: &str) -> Neighbour {
         cluster: NEW,
         forks: [(ancestor.clone(), (if has("lacks") { 9 } else { 10 }, None))].into(),
         ancestors: if has("file") { [].into() } else { [(ancestor, 10)].into() },
+        file: None,
         cause: if has("auto") {
             Cause::AutoRestore
         } else if has("recovered") {

@@ -365,7 +365,7 @@ fn remove(
 fn learn_epoch(cx: &Context, leader: &Neighbour) {
     let (dir, Some(epoch)) = (&cx.settings.data_dir, &leader.epoch) else { return };
     let own = Epoch::read(dir, epoch.cluster);
-    let epoch = match own.clone().filter(|own| !own.ancestors.is_empty()) {
+    let epoch = match own.clone().filter(Epoch::knows_source) {
         // A survivor that was behind has recorded the end of its own log as the fork.
         Some(own) => {
             Epoch { forks: own.forks.into_iter().chain(epoch.forks.clone()).collect(), ..own }

@@ -45,6 +45,10 @@ pub(crate) type Ancestors = BTreeMap<String, u64>;
 /// that entry may not have been committed.
 pub type Forks = BTreeMap<String, (u64, Option<u64>)>;
 
+/// A backup without metadata, such as rqlite's: its size, and when it was stored, in microseconds.
+/// That time is 0 if its destination cannot be listed.
+pub type PlainFile = (u64, i64);
+
 /// How a cluster relates to an epoch that may be its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Descent {
@@ -78,6 +82,8 @@ pub struct Epoch {
     pub ancestors: Ancestors,
     /// What it is proven to hold of its ancestors. After a restore, their backups may go further.
     pub forks: Forks,
+    /// The backup from which it was restored, if that names no cluster.
+    pub file: Option<PlainFile>,
     pub cause: Cause,
 }
 
@@ -123,8 +129,14 @@ impl Epoch {
             cluster,
             ancestors,
             forks,
+            file: None,
             cause: Cause::Recovery { parent, start, is_pending: false },
         }
+    }
+
+    /// A member may have heard only that its cluster was restored, and not from what.
+    pub fn knows_source(&self) -> bool {
+        !self.ancestors.is_empty() || self.file.is_some()
     }
 
     /// Whether an operator's command began it.
@@ -153,6 +165,9 @@ impl Epoch {
         let mut value =
             json!({"format": 1, "cluster": self.cluster.to_string(), "replaces": self.ancestors});
         value["forks"] = json!(self.forks);
+        if let Some(file) = self.file {
+            value["file"] = json!(file);
+        }
         match self.cause {
             Cause::Restore => {}
             Cause::AutoRestore => value["automatic"] = json!(true),
@@ -186,7 +201,8 @@ impl Epoch {
         {
             forks.entry(parent.to_string()).or_insert((*index, Some(start.term.0)));
         }
-        Some(Epoch { cluster: parse_cluster(&value["cluster"])?, ancestors, forks, cause })
+        let file = serde_json::from_value(value["file"].clone()).ok();
+        Some(Epoch { cluster: parse_cluster(&value["cluster"])?, ancestors, forks, file, cause })
     }
 
     /// Durable on return.

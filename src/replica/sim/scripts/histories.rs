@@ -426,6 +426,7 @@ fn a_replica_follows_its_restored_voter_even_if_the_backup_names_no_cluster() {
             cluster: world.cluster_of(0).unwrap(),
             ancestors: [].into(),
             forks: [].into(),
+            file: None,
             cause,
         };
         epoch.write(&world.hosts[0].dir).unwrap();
@@ -462,7 +463,7 @@ fn a_node_that_restored_by_itself_does_not_outvote_the_old_voters() {
     world.start(0);
     world.await_lead(0);
     let (cluster, ancestors) = (world.cluster_of(0).unwrap(), [(old.to_string(), 9)].into());
-    Epoch { cluster, ancestors, forks: [].into(), cause: Cause::AutoRestore }
+    Epoch { cluster, ancestors, forks: [].into(), file: None, cause: Cause::AutoRestore }
         .write(&world.hosts[0].dir)
         .unwrap();
     world.write(0, "CREATE TABLE t AS SELECT 7 AS x");

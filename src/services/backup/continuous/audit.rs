@@ -11,8 +11,9 @@ use super::timeline;
 use crate::backup::audit::Finding;
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::lineage;
-use crate::backup::storage::{Entry, Error};
+use crate::backup::storage::{Entry, Error, Kind};
 use ferrolite_replica::node::NodeHandle;
+use raft::ClusterId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -30,8 +31,7 @@ pub struct Expected {
     pub segments: BTreeMap<String, u64>,
     /// Read each new segment back, and each object that was rewritten.
     pub verify: bool,
-    /// The destination is a bucket.
-    pub lists_cost: bool,
+    pub kind: Kind,
 }
 
 impl Expected {
@@ -56,6 +56,9 @@ pub struct Audit {
     idle: Option<IdleWatch>,
     /// Until then, new segments are no reason to list a bucket.
     next_listing: Option<Instant>,
+    /// The base backups of other clusters at the last look, and when the next one is due.
+    foreign: Vec<BaseName>,
+    next_look: Option<Instant>,
 }
 
 /// The prefixes of the log chains that hold these segments.
@@ -78,7 +81,9 @@ impl Audit {
         node: &NodeHandle,
         expected: &Expected,
     ) -> Result<(), RestoreError> {
-        let sound = self.sound.take().filter(|it| expected.lists_cost && it.base == expected.base);
+        self.look(calls, destination, expected).map_err(failed)?;
+        let lists_cost = expected.kind != Kind::File;
+        let sound = self.sound.take().filter(|it| lists_cost && it.base == expected.base);
         self.idle.take_if(|_| sound.as_ref() != Some(expected));
         if sound.is_none() {
             self.next_listing = None;
@@ -96,6 +101,34 @@ impl Audit {
         }
         let is_sound = self.rivalry.is_none() && self.detector.fork.is_none();
         self.sound = is_sound.then(|| expected.clone());
+        Ok(())
+    }
+
+    /// Finds a successor with one list, however seldom the other checks are due.
+    fn look(
+        &mut self,
+        calls: &ReportingStorage,
+        destination: &Destination,
+        Expected { base, kind, .. }: &Expected,
+    ) -> Result<(), Error> {
+        let next = Instant::now() + lineage::look_interval(*kind);
+        let is_due = Instant::now() >= *self.next_look.get_or_insert(next);
+        if !is_due || !self.idle.as_mut().is_none_or(IdleWatch::take_turn) {
+            return Ok(());
+        }
+        let listed = calls.list(BASES)?;
+        let bases = listed.iter().filter_map(|entry| BaseName::parse(&entry.name));
+        let foreign: Vec<_> = bases.filter(|it| it.cluster != base.cluster).collect();
+        if foreign != self.foreign {
+            self.find_rivals(destination, base.cluster)?;
+        }
+        (self.foreign, self.next_look) = (foreign, Some(next));
+        Ok(())
+    }
+
+    fn find_rivals(&mut self, destination: &Destination, cluster: ClusterId) -> Result<(), Error> {
+        let cluster = cluster.to_string();
+        self.rivalry = lineage::rivalry(&timeline::outlive(destination, &cluster)?, &cluster);
         Ok(())
     }
 
@@ -133,9 +166,7 @@ impl Audit {
         }
         self.detector.round(calls, destination, node, &watched).map_err(failed)?;
         if is_whole || self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
-            let cluster = cluster.to_string();
-            let timelines = timeline::outlive(destination, &cluster).map_err(failed)?;
-            self.rivalry = lineage::rivalry(&timelines, &cluster);
+            self.find_rivals(destination, cluster).map_err(failed)?;
         }
         self.rounds += 1;
         Ok(())

@@ -39,7 +39,7 @@ pub fn fork_point(restore: &Restore, cancel: &Cancel) -> Option<ForkPoint> {
     let origin = inventory.origin();
     let kept = inventory.choose_at_start().ok().and_then(|choice| {
         let end = match choice {
-            Choice::Continuous(cluster, _) => *origin.0.get(&cluster.to_string())?,
+            Choice::Continuous(cluster, _) => *origin.clusters.get(&cluster.to_string())?,
             Choice::Periodic(..) => 0,
         };
         inventory.fork_point(&choice, Index(end)).into_values().next().map(|it| Index(it.0))
@@ -114,7 +114,7 @@ fn fetch(
             }
         }
     };
-    Ok((fetched, inventory.origin(), inventory.fork_point(&choice, end)))
+    Ok((fetched, inventory.origin_of(&choice), inventory.fork_point(&choice, end)))
 }
 
 fn open(path: &Path) -> Result<Fetched, BackupError> {

@@ -57,6 +57,15 @@ impl Recorder {
 }
 
 impl IdleWatch {
+    /// Gives the next turn to another list, if it has come.
+    pub fn take_turn(&mut self) -> bool {
+        let is_due = Instant::now() >= self.next;
+        if is_due {
+            self.next = Instant::now() + LIST_PAUSE;
+        }
+        is_due
+    }
+
     /// Repeats the next list, if that is due.
     pub fn is_unchanged(&mut self, calls: &ReportingStorage) -> bool {
         let Some((prefix, before)) = self.lists.front().filter(|_| Instant::now() >= self.next)

@@ -190,6 +190,17 @@ impl Inventory {
         Origin::of(&self.family())
     }
 
+    /// Like [`Inventory::origin`], with what only the chosen backup tells.
+    pub fn origin_of(&self, choice: &Choice<'_>) -> Origin {
+        let file = match choice {
+            Choice::Periodic(_, backup) if backup.id.is_none() => {
+                Some((backup.entry.bytes, backup.stored_us()))
+            }
+            _ => None,
+        };
+        Origin { file, ..self.origin() }
+    }
+
     /// The timelines, also those beside the one backup that the location may name.
     fn family(&self) -> Vec<Timeline> {
         let family = self.periodic.iter().flat_map(PeriodicBackups::family);

@@ -74,7 +74,7 @@ pub fn restore(options: &RestoreOptions, path: &Path) -> Result<(), BackupError>
         recovered => recovered,
     }?;
     let fork = inventory.fork_point(&choice, database.applied().id.index);
-    target.finish(database, &inventory.origin(), fork)?;
+    target.finish(database, &inventory.origin_of(&choice), fork)?;
     say(format_args!("Restored: {what}"));
     difference.map(BackupError::Failed).map_or(Ok(()), Err)
 }

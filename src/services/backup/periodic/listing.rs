@@ -12,6 +12,7 @@ use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Replaced, Timeline};
 use crate::backup::storage::{ASK_TIME_MAX, Entry, Error, Metadata, Storage};
 use ferrolite_base::text::time::utc_us;
+use ferrolite_replica::node::history::epoch::PlainFile;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -61,6 +62,11 @@ impl PeriodicBackup {
 
     pub fn is_of(&self, cluster: &str) -> bool {
         self.id.as_ref().is_some_and(|id| id.cluster == cluster)
+    }
+
+    pub(super) fn is_file(&self, (bytes, stored_us): PlainFile) -> bool {
+        let times = [stored_us, self.stored_us()];
+        bytes == self.entry.bytes && (times[0] == times[1] || times.contains(&0))
     }
 
     /// Identifies it in metadata, which cannot hold every name.
@@ -170,6 +176,15 @@ impl BackupListing {
         listing.backups.reverse();
         listing.sort();
         Ok(listing)
+    }
+
+    /// Whether the destination lists other backups by now, or cannot tell that by a list.
+    pub(super) fn is_outdated(&self, storage: &dyn Storage, name: &str) -> bool {
+        let known: BTreeMap<_, _> =
+            self.backups.iter().map(|it| (&it.entry.name, &it.entry)).collect();
+        self.unlisted.is_some()
+            || list(storage, name)
+                .is_ok_and(|now| known != now.iter().map(|it| (&it.name, it)).collect())
     }
 
     pub(super) fn sort(&mut self) {

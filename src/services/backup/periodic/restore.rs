@@ -282,8 +282,8 @@ impl Restore {
         let location = &self.settings.location;
         log::info!(target: "store", "this node is now leader, auto-restoring from {location}");
         // A cluster that is still empty may find its own backups. It is not its own ancestor.
-        let own = origin.0.remove(&cluster.to_string());
-        let has_ancestor = own.is_none() || !origin.0.is_empty();
+        let own = origin.clusters.remove(&cluster.to_string());
+        let has_ancestor = own.is_none() || !origin.clusters.is_empty();
         if has_ancestor {
             note(&origin, forks, dir, cluster)?;
         }

@@ -7,7 +7,7 @@ use crate::support::destinations::{
 use crate::support::fault::Fault;
 use crate::support::group::{Group, status};
 use crate::support::{Launch, Node, poll};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 
 #[test]
@@ -288,6 +288,34 @@ fn a_rehearsal_finds_a_cluster_that_has_moved_and_has_another_key() {
 }
 
 #[test]
+fn an_idle_cluster_that_its_rehearsal_cannot_reach_finds_that_itself() {
+    let [stamped, continuous] = both_kinds();
+    let play = |keys: Value| {
+        let site = Site::new(&keys);
+        let mut real = site.launch("real").start();
+        write(&real, 3);
+        back_up_now(&site, &real);
+        real.signal(libc::SIGSTOP);
+        let rehearsal = site.rebuild("rehearsal").start();
+        write(&rehearsal, 1);
+        back_up_now(&site, &rehearsal);
+        drop(rehearsal);
+        assert_eq!(site.restore(&[]), Ok(1), "so far it is a real restore: {keys}");
+        real.signal(libc::SIGCONT);
+        poll("the choice", LIMIT, || {
+            site.restore(&[]).err().filter(|it| it.contains("cannot tell"))
+        });
+        real.kill9();
+        assert_eq!(choices(&site), [1, 3], "{keys}");
+    };
+    std::thread::scope(|scope| {
+        for keys in [json!({"interval": "24h"}), stamped, continuous] {
+            scope.spawn(|| play(keys));
+        }
+    });
+}
+
+#[test]
 fn a_rehearsal_needs_none_of_the_users_of_its_cluster() {
     let site = Site::new(&continuous());
     let users = site.path("users.json");
@@ -349,5 +377,28 @@ fn only_a_cluster_that_was_restored_from_the_only_backup_overwrites_it() {
         back_up(&site.launch("heir").start(), 5);
         assert_ne!(read(), only);
         assert_eq!(site.restore(&[]), Ok(5));
+    }
+}
+
+#[test]
+fn a_cluster_from_an_unrelated_file_does_not_overwrite_the_only_backup() {
+    for is_automatic in [false, true] {
+        let site = Site::new(&json!({"interval": "100ms", "no_compress": true}));
+        back_up(&site.launch("other").start(), 1);
+        std::fs::rename(site.path("nas/db"), site.path("seed")).expect("it is there");
+        std::fs::remove_file(site.path("nas/METADATA.json")).expect("it is there");
+        back_up(&site.launch("old").start(), 100);
+        std::fs::remove_file(site.path("nas/METADATA.json")).expect("it is there");
+        let only = std::fs::read(site.path("nas/db")).expect("it is there");
+        let seed = format!("file://{}", site.path("seed").display());
+        match is_automatic {
+            true => {
+                drop(Launch::new(&site.path("new"), &["-auto-restore", &seed]).start().terminate())
+            }
+            false => drop(site.run(&["restore", &seed, "new"]).expect("a backup")),
+        }
+        back_up(&site.launch("new").start(), 2);
+        assert!(std::fs::read(site.path("nas/db")).ok() == Some(only), "it was overwritten");
+        assert_eq!(choices(&site), [2, 100]);
     }
 }

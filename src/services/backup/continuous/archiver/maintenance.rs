@@ -13,18 +13,17 @@ use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
-use crate::backup::storage::{Error, Kind};
-use crate::backup::{history, task};
+use crate::backup::storage::Error;
+use crate::backup::{history, lineage, task};
 use crossbeam_channel::{Receiver, TryRecvError};
 use ferrolite_base::telemetry::vars::archive as counters;
 use ferrolite_base::text::time::utc_us;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Audits are so many times `lag` apart, within these limits.
+/// Audits are so many times `lag` apart, at least this pause, and at most `look_interval`.
 const AUDIT_LAGS: u32 = 3;
 const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(1);
-const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// A file server that hangs can hold an audit for ever.
 const AUDIT_TIME_USUAL: Duration = Duration::from_secs(900);
 /// Between attempts to close gaps whose alarm has ended. A member that starts keeps its log longer.
@@ -258,12 +257,11 @@ impl Archiver {
             return Ok(());
         };
         let verify = self.archive.settings.verify;
-        let lists_cost = self.archive.settings.location.kind() != Kind::File;
         let expected = Expected {
             base: base.clone(),
             segments: maintenance.segments.clone(),
             verify,
-            lists_cost,
+            kind: self.archive.settings.location.kind(),
         };
         let calls = self.calls.for_another_thread();
         let destination = self.archive.destination.clone();
@@ -312,8 +310,8 @@ impl Archiver {
     ) {
         let maintenance = &mut state.maintenance;
         let pause = self.archive.settings.lag * AUDIT_LAGS;
-        maintenance.auditing.next =
-            Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, AUDIT_PAUSE_MAX));
+        let pause_max = lineage::look_interval(self.archive.settings.location.kind());
+        maintenance.auditing.next = Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, pause_max));
         let was_failing = maintenance.auditing.problem.take().is_some();
         match result {
             Ok(()) => maintenance.loss = None,

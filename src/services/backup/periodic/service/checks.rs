@@ -32,6 +32,13 @@ impl Uploader {
         state.restore_risk = restore_risk;
     }
 
+    /// A cheaper look than [`Uploader::check_destination`], which also reports the errors.
+    pub(super) fn has_destination_changed(&self) -> bool {
+        let Plan { destination, name, .. } = &self.plan;
+        self.leader_state.is_listing_current
+            && self.leader_state.listing.is_outdated(&*destination.storage, name)
+    }
+
     fn refresh_listing(&mut self) -> Result<(), Error> {
         let Plan { destination, name, .. } = &self.plan;
         let listing = match self.leader_state.listing.renewed(&*destination.storage, name) {

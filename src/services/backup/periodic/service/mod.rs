@@ -241,6 +241,8 @@ impl Uploader {
         let mut failures = 0;
         let mut backup = self.take_over();
         let mut check = Wait::new(Duration::ZERO);
+        let look_interval = lineage::look_interval(self.plan.settings.location.kind());
+        let mut look = Wait::new(look_interval);
         let cancel = self.plan.destination.cancel.clone();
         while !cancel.sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
             && leading_term(&self.node) == Some(term)
@@ -250,7 +252,12 @@ impl Uploader {
             let is_due = is_urgent || backup.left().is_zero();
             // After a failure, it waits for the retry like any other backup.
             let is_due = is_due || failures == 0 && self.names_other_voters();
-            if !is_due && !check.left().is_zero() {
+            let is_check_due = is_due || check.left().is_zero();
+            if !is_check_due && !look.left().is_zero() {
+                continue;
+            }
+            look = Wait::new(look_interval);
+            if !is_check_due && !self.has_destination_changed() {
                 continue;
             }
             let began = Wait::new(interval);

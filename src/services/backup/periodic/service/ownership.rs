@@ -2,9 +2,10 @@
 //! it (`lineage`) may do that. Any other one stores its backup under a name with a time.
 
 use super::{LeaderState, Uploader};
+use crate::backup::age::unix_us;
 use crate::backup::empty_start;
 use crate::backup::error::BackupError::{self, Failed};
-use crate::backup::lineage::Timeline;
+use crate::backup::lineage::{ORIGIN_FILE, Timeline};
 use crate::backup::periodic::listing::PeriodicBackup;
 use std::sync::atomic::Ordering;
 
@@ -36,14 +37,12 @@ impl Uploader {
     /// Whether this cluster has made the backup, or has taken over from the one that did.
     fn continues(&self, backup: &PeriodicBackup) -> bool {
         let LeaderState { listing, replaced, .. } = &self.leader_state;
-        // Empty: the source of the restore names no cluster, or only another node knows it.
-        let sources = self.epoch.as_ref().map(|epoch| &epoch.forks);
         let Some(other) = listing.timelines.iter().find(|it| backup.is_of(&it.cluster)) else {
             // A backup of this cluster may have lost its metadata, but cannot be older than it.
-            let created_us = self.node.shared().applier.created_us.load(Ordering::Relaxed);
-            let may_be_own = backup.entry.bytes == 0 || backup.stored_us() >= created_us;
+            let may_be_own = backup.entry.bytes == 0 || backup.stored_us() >= self.began_us();
+            let source = self.epoch.as_ref().and_then(|epoch| epoch.file);
             return !empty_start::is_recorded(&self.dir)
-                && (may_be_own || sources.is_some_and(|it| it.is_empty()));
+                && (may_be_own || source.is_some_and(|it| backup.is_file(it)));
         };
         let own = Timeline {
             cluster: self.cluster(),
@@ -51,8 +50,17 @@ impl Uploader {
             replaces: Some(replaced.clone().unwrap_or_default()),
             ..Timeline::default()
         };
+        // Empty: the source of the restore has several histories, or only another node knows it.
+        let sources = self.epoch.as_ref().map(|epoch| &epoch.forks);
         let is_source = sources.is_some_and(|it| it.is_empty() || it.contains_key(&other.cluster));
         other.cluster == own.cluster || is_source && own.supersedes(other)
+    }
+
+    /// When this cluster began. Restored data are older than their cluster.
+    fn began_us(&self) -> i64 {
+        let restored = self.dir.join(ORIGIN_FILE).metadata().and_then(|it| it.modified());
+        let created_us = self.node.shared().applier.created_us.load(Ordering::Relaxed);
+        restored.map_or(0, unix_us).max(created_us)
     }
 
     /// The backup without metadata that this cluster does not replace. It names no cluster, so it
