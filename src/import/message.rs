@@ -24,6 +24,8 @@ pub struct Message {
     pub is_limit: bool,
     /// A note says that values, rows or names do not arrive as the file has them.
     pub changes_data: bool,
+    /// The file has several readings, which the hints choose from. Nothing is stored until then.
+    pub is_question: bool,
 }
 
 /// An option, and the rest of a sentence that says what it does.
@@ -42,11 +44,16 @@ impl Message {
             hints: Vec::new(),
             is_limit: false,
             changes_data: false,
+            is_question: false,
         }
     }
 
     pub fn at(line: u64, text: impl Into<String>) -> Message {
         Message { line: Some(line), ..Message::new(text) }
+    }
+
+    pub fn question(self) -> Message {
+        Message { is_question: true, ..self }
     }
 
     pub fn changing(self) -> Message {
