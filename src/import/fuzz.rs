@@ -32,7 +32,7 @@ pub fn fuzz_file(bytes: &[u8]) {
     let options = Options::default();
     if let Ok(Some(mut dump)) = Dump::open(&input, "", &options) {
         let plan = dump.plan(None, &mut Sink, &mut |_, _| Ok(()));
-        if let Some(plan) = plan.ok().filter(|plan| plan.obstacle.is_none()) {
+        if let Some(plan) = plan.ok().filter(|plan| plan.check().is_ok()) {
             let outcome = dump.load(&plan, &mut Sink, &mut |_, _| Ok(()));
             assert_eq!(outcome.ignored, plan.rows, "{:?}", outcome.error);
         }

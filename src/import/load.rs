@@ -21,7 +21,7 @@ pub fn load<T: Database>(
 ) -> Outcome {
     let mut outcome = Outcome::default();
     let mut work = || -> Result<(), Message> {
-        plan.obstacle.clone().map_or(Ok(()), Err)?;
+        plan.check()?;
         if plan.is_new {
             run_all(target, vec![definition(plan)])?;
             outcome.has_created = true;

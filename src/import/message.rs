@@ -102,9 +102,21 @@ impl From<io::Error> for Message {
     }
 }
 
-/// Puts the notes that matter most first. Both groups keep their order.
+/// Puts the questions first, and then the notes about changed data. Each group keeps its order.
 pub fn changes_first(notes: &mut [Message]) {
-    notes.sort_by_key(|note| !note.changes_data);
+    notes.sort_by_key(|note| (!note.is_question, !note.changes_data));
+}
+
+/// Fails if a plan must store nothing, because it has an obstacle or questions.
+pub fn check(obstacle: Option<&Message>, notes: &[Message]) -> Result<(), Message> {
+    obstacle.cloned().map_or(Ok(()), Err)?;
+    match notes.iter().filter(|note| note.is_question).count() {
+        0 => Ok(()),
+        1 => Err(Message::new("1 question is open: add the option that answers it")),
+        open => Err(Message::new(format!(
+            "{open} questions are open: add the options that answer them"
+        ))),
+    }
 }
 
 /// The start of a value, in quotes and without control characters.

@@ -251,6 +251,11 @@ impl Plan {
         })
     }
 
+    /// Fails if nothing may be stored.
+    pub fn check(&self) -> Result<(), Message> {
+        crate::message::check(self.obstacle.as_ref(), &self.notes)
+    }
+
     /// Visits the records that are rows.
     pub(crate) fn read(&self, reader: &mut TableReader, visit: &mut Visit) -> Result<(), Message> {
         let mut role_of = roles(&self.layout, &self.options, reader.format());

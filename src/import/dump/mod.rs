@@ -210,9 +210,7 @@ impl Dump {
         let keeps_going = self.options.keeps_going;
         let mut builds = Vec::new();
         let mut work = || {
-            if let Some(obstacle) = &plan.obstacle {
-                return Err(obstacle.clone());
-            }
+            plan.check()?;
             let (before, after) = indexes::divide(plan, database);
             run_all(database, before)?;
             builds = after;

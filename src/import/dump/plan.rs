@@ -37,6 +37,11 @@ pub struct DumpPlan {
 }
 
 impl DumpPlan {
+    /// Fails if nothing may be stored.
+    pub fn check(&self) -> Result<(), Message> {
+        crate::message::check(self.obstacle.as_ref(), &self.notes)
+    }
+
     /// `only` names the one table to import.
     pub(super) fn make(
         engine: Engine,

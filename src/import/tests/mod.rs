@@ -72,7 +72,8 @@ pub fn import(bytes: &[u8], query: &str) -> (String, String) {
     let mut memory = Memory { values: Vec::new(), requests_left: usize::MAX };
     if let Some(error) = load(&mut reader, &plan, &mut memory, &mut |_, _| Ok(())).error {
         assert_eq!(memory.requests_left, usize::MAX, "a refused file writes nothing");
-        return (String::new(), reported(&error));
+        let questions = plan.notes.iter().filter(|note| note.is_question);
+        return (String::new(), questions.chain([&error]).map(reported).collect());
     }
     let mut table = plan.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(",");
     for row in memory.values.chunks(plan.columns.len()) {

@@ -61,13 +61,15 @@ export async function previewDump(file, engine) {
       const report = await upload(file, `dry_run&${options}`, asking.signal, ({ done, total }) => {
         Object.assign(bar, { max: total, value: done });
       });
-      const { tables = [], notes = [], cause } = report;
+      const { tables = [], notes = [], questions = [], cause } = report;
       const items = tables.map((table) => {
         const state = table.new ? "a new table" : "a table that exists";
         return h("li", {}, `${table.name}: ${rows(table.rows_in_file)} into ${state}`);
       });
       const alert = { class: "failure", role: "alert" };
       if (cause) result.append(h("p", alert, sentence(cause), cause.hints.flatMap(offer)));
+      for (const open of questions)
+        result.append(h("p", { class: "remark" }, sentence(open), open.hints.flatMap(offer)));
       result.append(h("ul", {}, items), ...remarks(notes));
       [shownNotes, start.disabled] = [notes.length, Boolean(cause)];
       start.focus();

@@ -158,7 +158,7 @@ export async function previewImport(file) {
  * @param {HTMLDetailsElement} folded
  */
 function decisions(report, options, change, folded) {
-  const { cause, notes = [], preview } = report;
+  const { cause, notes = [], questions = [], preview } = report;
   /** @param {boolean} isPart */
   const fields = (isPart) => {
     const wanted = CONTROLS.filter(([option]) => PARTS.includes(option) === isPart);
@@ -177,7 +177,9 @@ function decisions(report, options, change, folded) {
     folded,
     resets.length > 0 && h("div", { class: "bar" }, resets),
     cause && h("p", { class: "failure", role: "alert" }, withHints(cause, change)),
-    ...changesFirst(notes).map((note) => h("p", { class: "remark" }, withHints(note, change))),
+    ...[...questions, ...changesFirst(notes)].map((note) =>
+      h("p", { class: "remark" }, withHints(note, change)),
+    ),
     preview && firstRows(report, change),
   ].filter(Boolean);
 }

@@ -21,6 +21,7 @@ import { confirmLoss, sayWritten } from "./warning.js";
  * @property {string} [state]
  * @property {Message} [cause]
  * @property {Message[]} [notes]
+ * @property {Message[]} [questions]
  * @property {Message[]} [refusals]
  * @property {{ name: string, type: string }[]} [columns]
  * @property {{ name: string, new: boolean, rows_in_file: number }[]} [tables]
@@ -99,7 +100,7 @@ export async function runImport(file, table, query, shownNotes = Infinity) {
     const { cause, refused, ignored, refusals = [], state = "Nothing was imported" } = report;
     const news = remarks((report.notes ?? []).slice(shownNotes));
     if (cause || refused || ignored || news.length > 0) {
-      const causes = cause ? [...refusals, cause] : refusals;
+      const causes = cause ? [...refusals, ...(report.questions ?? []), cause] : refusals;
       const texts = [
         cause ? `${state}.` : success,
         refused ? `${rows(refused)} refused.` : "",

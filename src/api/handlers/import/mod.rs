@@ -159,7 +159,7 @@ impl Import {
         let plan = dump.plan(only, &mut self.cluster, &mut progress("reading", out))?;
         if self.params.is_dry {
             report::add_dump(report, &plan, None);
-            return plan.obstacle.map_or(Ok(()), Err);
+            return plan.check();
         }
         let outcome = dump.load(&plan, &mut self.cluster, &mut progress("writing", out));
         report::add_dump(report, &plan, Some(&outcome));
@@ -187,7 +187,7 @@ impl Import {
         report::add_plan(report, &plan);
         if *is_dry {
             report::add_preview(report, &plan.preview(&mut reader)?);
-            return plan.obstacle.map_or(Ok(()), Err);
+            return plan.check();
         }
         let outcome = ferrolite_import::load(
             &mut reader,

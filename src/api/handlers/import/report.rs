@@ -13,6 +13,15 @@ fn message(message: &Message) -> Value {
     json!({ "line": message.line, "text": message.text, "hints": hints.collect::<Value>() })
 }
 
+/// The hints of a question are its choices.
+fn add_notes<'a>(report: &mut Value, notes: impl IntoIterator<Item = &'a Message>) {
+    let (questions, notes): (Vec<_>, Vec<_>) = notes.into_iter().partition(|it| it.is_question);
+    report["notes"] = notes.into_iter().map(message).collect();
+    if !questions.is_empty() {
+        report["questions"] = questions.into_iter().map(message).collect();
+    }
+}
+
 pub fn add_choices(report: &mut Value, source: &TableReader) {
     for choice in &source.choices {
         report["choices"][choice.option] = json!(choice.names);
@@ -24,7 +33,7 @@ pub fn add_plan(report: &mut Value, plan: &Plan) {
     report["columns"] =
         columns.map(|column| json!({ "name": column.name, "type": column.type_name })).collect();
     report["decisions"] = plan.decisions.iter().cloned().collect();
-    report["notes"] = plan.notes.iter().map(message).collect();
+    add_notes(report, &plan.notes);
     report["rows_in_file"] = plan.rows.into();
 }
 
@@ -42,7 +51,7 @@ pub fn add_dump(report: &mut Value, plan: &DumpPlan, outcome: Option<&Outcome>) 
     });
     report["tables"] = tables.collect();
     let notes = plan.notes.iter().chain(outcome.iter().flat_map(|outcome| &outcome.notes));
-    report["notes"] = notes.map(message).collect();
+    add_notes(report, notes);
     report["rows_in_file"] = plan.rows.into();
     if outcome.is_none() {
         report["statements"] = json!(plan.statements);

@@ -1,7 +1,7 @@
 //! `.import` of a dump of PostgreSQL or MySQL.
 
 use super::target::Destination;
-use super::{finish, finish_dry_run, located, progress};
+use super::{finish, finish_dry_run, located, print_notes, progress};
 use crate::cli::shell::held::{Held, Load};
 use crate::cli::shell::results::Value;
 use crate::cli::shell::session::Session;
@@ -22,13 +22,13 @@ pub fn run(
     let mut bar = progress(session, "reading");
     let plan = dump.plan(only, &mut Destination::new(None, session), &mut bar);
     drop(bar);
-    let mut plan = plan.map_err(|error| anyhow!(located(file, error)))?;
+    let plan = plan.map_err(|error| anyhow!(located(file, error)))?;
     let tables = plan.tables().map(|(_, table)| table.name.clone()).collect();
     let follows_writes = session.held.as_ref().is_some_and(Held::has_writes);
     if !is_dry && !session.admit(tables, again)? {
         return Ok(());
     }
-    plan.notes.drain(..).for_each(|note| session.print_message(located(file, note)));
+    print_notes(session, file, &plan.notes);
     let format = dump.format();
     if is_dry {
         for statement in &plan.statements {
@@ -39,7 +39,7 @@ pub fn run(
             "{} rows would go into the database: format {format}; {tables}",
             plan.rows
         ));
-        return finish_dry_run(file, plan.obstacle, plan.refused);
+        return finish_dry_run(file, plan.check(), plan.refused);
     }
     session.schema_is_old = true;
     // Children may precede their parents, and a transaction cannot switch foreign keys off.

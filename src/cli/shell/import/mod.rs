@@ -150,6 +150,13 @@ fn located(file: &str, message: Message) -> String {
     format!("{file}{line}: {}", message.spelled(Spelling::Flag))
 }
 
+fn print_notes(session: &mut Session, file: &str, notes: &[Message]) {
+    for note in notes {
+        let mark = if note.is_question { "Question: " } else { "" };
+        session.print_message(format_args!("{mark}{}", located(file, note.clone())));
+    }
+}
+
 pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Arguments { file, is_dry, .. } = parse(arguments)?;
     let open = || open(file).map_err(|error| anyhow!(located(file, error.into())));
@@ -187,8 +194,8 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
     let existing = columns_of(session, table)?;
     let plan =
         Plan::make(&mut reader, options, table, &existing, &mut progress(session, "reading"));
-    let mut plan = plan.map_err(locate)?;
-    plan.notes.drain(..).for_each(|note| session.print_message(located(file, note)));
+    let plan = plan.map_err(locate)?;
+    print_notes(session, file, &plan.notes);
     if is_dry {
         session.print_message(format_args!(
             "{} rows would go into {table}: {}",
@@ -201,7 +208,7 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
             &names,
             rows.into_iter().map(|row| row.into_iter().map(cell).collect()).collect(),
         )?;
-        return finish_dry_run(file, plan.obstacle, plan.refused);
+        return finish_dry_run(file, plan.check(), plan.refused);
     }
 
     session.schema_is_old |= plan.is_new;
@@ -220,8 +227,8 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
 }
 
 /// Fails if the real import would fail or refuse rows.
-fn finish_dry_run(file: &str, obstacle: Option<Message>, refused: u64) -> Result<()> {
-    obstacle.map_or(Ok(()), |obstacle| Err(anyhow!(located(file, obstacle))))?;
+fn finish_dry_run(file: &str, check: Result<(), Message>, refused: u64) -> Result<()> {
+    check.map_err(|error| anyhow!(located(file, error)))?;
     ensure!(refused == 0, "{refused} rows would be refused");
     Ok(())
 }
