@@ -5,6 +5,6 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     for header in ["-- PostgreSQL database dump\n", "-- MySQL dump 10.13\n"] {
-        ferrolite_import::fuzz_file(&[header.as_bytes(), bytes].concat());
+        ferrolite_import::fuzz_file(&[header.as_bytes(), bytes, b"\n-- Dump completed"].concat());
     }
 });

@@ -75,10 +75,6 @@ impl Message {
         self.hint("type", format!("{name}:{kind}"), effect)
     }
 
-    pub fn encoding_hint(self, example: &str) -> Self {
-        self.hint("encoding", example, "or the like names another encoding")
-    }
-
     /// The text and the hints, without the line.
     pub fn spelled(&self, spelling: Spelling) -> String {
         let mut text = self.text.clone();

@@ -254,7 +254,7 @@ ROUTES: dict[str, Route] = {
     "load": posting("/db/load", Work.script),
     "split": posting("/db/sql?split", lambda work: [work.script()]),
     "import": posting("/db/import?table=w", csv),
-    "foreign dump": posting("/db/import?dry_run", lambda work: "-- PostgreSQL database dump\n" + work.schema + work.script()),
+    "foreign dump": posting("/db/import?dry_run", lambda work: "SET client_encoding = 'UTF8';\n" + work.schema + work.script()),
     "dump": dump,
     "queue": posting("/db/execute?queue&wait"),
     "cursor": posting("/v3/cursor", lambda work: {"batch": batch(work)["requests"][0]["batch"]}),

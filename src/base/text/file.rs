@@ -1,7 +1,7 @@
 //! Files of text that people write, such as a configuration. Editors and shells of Windows put a
 //! mark before the text, or write UTF-16.
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -27,34 +27,16 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
 }
 
 /// The kind of UTF-16 that a text has, if it says so with its first bytes.
-pub fn marked_utf16(begin: &[u8]) -> Option<&'static Encoding> {
+pub fn utf16(begin: &[u8]) -> Option<&'static Encoding> {
     Encoding::for_bom(begin).map(|(encoding, _)| encoding).filter(|encoding| *encoding != UTF_8)
 }
 
-/// Detects UTF-16 by its byte order mark, or else by the zero bytes in its first letters.
-pub fn utf16(begin: &[u8]) -> Option<&'static Encoding> {
-    match begin {
-        _ if is_utf32(begin) => None,
-        [1..=127, 0, 1..=255, 0, ..] => Some(UTF_16LE),
-        [0, 1..=127, 0, 1..=255, ..] => Some(UTF_16BE),
-        _ => marked_utf16(begin),
+/// Decodes a valid text that has a byte order mark. Everything else stays, without a copy.
+pub fn to_utf8(bytes: Vec<u8>) -> Vec<u8> {
+    match Encoding::for_bom(&bytes).map(|_| UTF_8.decode(&bytes)) {
+        Some((text, _, false)) => text.into_owned().into_bytes(),
+        _ => bytes,
     }
-}
-
-pub fn is_utf32(begin: &[u8]) -> bool {
-    begin.starts_with(b"\xff\xfe\0\0") || begin.starts_with(b"\0\0\xfe\xff")
-}
-
-/// Removes a byte order mark and converts valid UTF-16. Everything else stays, without a copy.
-pub fn to_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
-    if bytes.starts_with(b"\xef\xbb\xbf") {
-        bytes.drain(..3);
-    } else if let Some(encoding) = utf16(&bytes)
-        && let (text, false) = encoding.decode_with_bom_removal(&bytes)
-    {
-        return text.into_owned().into_bytes();
-    }
-    bytes
 }
 
 /// The error for a line that is not UTF-8.

@@ -3,7 +3,7 @@
 use super::file::{not_utf8, to_utf8};
 use std::io;
 
-/// Reads UTF-8 or UTF-16 with any line ends.
+/// Reads UTF-8, or UTF-16 with its mark, with any line ends.
 ///
 /// # Errors
 /// The first line that is neither.
@@ -78,10 +78,10 @@ mod tests {
             ("-- it's\rSELECT 'a\r''b', \"\r\";\r", "-- it's\nSELECT 'a\r''b', \"\r\";\n"),
             ("\u{feff}/* ' */\rSELECT 1;\r\n", "/* ' */\nSELECT 1;\r\n"),
             ("BEGIN;\nCREATE TABLE t(x -- a\rb\n)", "BEGIN;\nCREATE TABLE t(x -- a\rb\n)"),
-            ("-\0-\0\r\0;\0", "--\n;"),
         ] {
             assert_eq!(decode(sql.into()).expect("valid"), expected);
         }
+        assert_eq!(decode(b"\xff\xfe-\0-\0\r\0;\0".to_vec()).expect("valid"), "--\n;");
         let error = decode(b"--\r'\xe9'".to_vec()).expect_err("Latin-1");
         assert!(error.to_string().starts_with("line 2 "), "{error}");
     }

@@ -50,9 +50,9 @@ impl DefaultValue {
             |literal, bytes: &[u8]| Some(DefaultValue::Constant(literal, bytes.to_vec()));
         if let [charset, text] = words.0
             && (charset.text().starts_with('_') || charset.is("date") || charset.is("timestamp"))
-            && text.kind == Kind::Text
+            && matches!(text.kind, Kind::Text | Kind::Binary)
         {
-            return constant(Literal::Text, &text.bytes);
+            return DefaultValue::parse(Words(&words.0[1..]));
         }
         match words.0 {
             [only] if only.kind == Kind::Text => constant(Literal::Text, &only.bytes),

@@ -6,7 +6,7 @@ use super::reader::{Field, Literal};
 use super::time::{is_readable_time, zoned};
 use super::value::{Type, boolean, is_uuid, number};
 use crate::affinity::Affinity;
-use crate::message::Occurrences;
+use crate::message::{Message, Occurrences};
 use crate::number::significant_digits;
 use ferrolite_base::command::Value;
 
@@ -57,7 +57,7 @@ pub struct ColumnStats {
     /// How many of the values are spelled like each type.
     integers: u64,
     quoted: u64,
-    binaries: u64,
+    pub binaries: u64,
     booleans: u64,
     byteas: u64,
     bits: u64,
@@ -77,7 +77,8 @@ pub struct ColumnStats {
     pub current_times: Occurrences,
     pub expressions: Occurrences,
     pub zeros: Occurrences,
-    pub undecodable: Occurrences,
+    /// The error for the first value that is no text.
+    pub undecodable: Option<Box<Message>>,
 }
 
 fn add_occurrence(occurrences: &mut Occurrences, line: u64, bytes: &[u8]) {
@@ -140,8 +141,9 @@ impl ColumnStats {
         }
         let trimmed = bytes.trim_ascii();
         let Some(value) = number(trimmed).filter(|_| literal != Literal::Binary) else {
-            if literal != Literal::Binary && field.text().is_none() {
-                add_occurrence(&mut self.undecodable, line, bytes);
+            let is_text = literal != Literal::Binary || declared.is_some_and(Type::is_text);
+            if is_text && self.undecodable.is_none() && field.text().is_none() {
+                self.undecodable = Some(Box::new(field.undecodable(line)));
             }
             return add_occurrence(&mut self.not_numbers, line, bytes);
         };
@@ -207,7 +209,7 @@ impl ColumnStats {
             Some(Affinity::Integer | Affinity::Numeric) if all(self.bits) => Type::Bits,
             Some(Affinity::Integer | Affinity::Numeric | Affinity::Real) => Type::Decimal,
             _ if self.values == 0 => Type::AsWritten,
-            _ if !is_postgres && (self.binaries > 0 || self.undecodable.any()) => Type::Bytes,
+            _ if !is_postgres && (self.binaries > 0 || self.undecodable.is_some()) => Type::Bytes,
             _ if are_numbers && all(self.integers) => Type::Integer,
             _ if are_numbers => Type::Decimal,
             _ if all(self.quoted) => Type::Text,

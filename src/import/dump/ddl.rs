@@ -45,6 +45,8 @@ pub struct Definitions {
     pub time: u64,
     /// MySQL compares the texts of some table without regard to case.
     pub ignores_case: bool,
+    /// The dump, its byte order mark or the user has named the encoding.
+    pub has_encoding: bool,
     /// In bytes of the dump.
     pub longest_row: usize,
     /// An estimate of what all rows take in tables.

@@ -68,6 +68,8 @@ pub fn free_name(taken: &mut HashSet<String>, wanted: &str) -> String {
 pub struct Matcher<'a> {
     pub engine: Engine,
     pub options: &'a Options,
+    /// The dump, its byte order mark or the user has named the encoding.
+    pub has_encoding: bool,
     pub notes: Vec<Message>,
     pub obstacle: Option<Message>,
     /// At least so many rows will be refused.
@@ -157,7 +159,7 @@ impl Matcher<'_> {
                 );
             }
             self.check_nulls(table, column, &path, conversion);
-            self.report_values(table, column, &path, conversion, conversion.sql());
+            self.report_values(table, column, &path, conversion, None);
             Some(Target { name: own, type_name: conversion.sql().to_owned(), conversion })
         };
         table.columns.iter().map(target).collect()
@@ -259,7 +261,7 @@ impl Matcher<'_> {
                 }
                 other => other,
             };
-            self.report_values(table, column, &path, conversion, &own.type_name);
+            self.report_values(table, column, &path, conversion, Some(&own.type_name));
             Some(Target { name: own.name.clone(), type_name: own.type_name.clone(), conversion })
         };
         let targets = table.columns.iter().enumerate().map(target).collect();
@@ -288,12 +290,24 @@ impl Matcher<'_> {
         column: &Column,
         path: &str,
         conversion: Type,
-        type_name: &str,
+        existing_type: Option<&str>,
     ) {
+        let is_existing = existing_type.is_some();
         let seen = &column.seen;
-        let affinity = Affinity::of(type_name);
+        let affinity = Affinity::of(existing_type.unwrap_or(conversion.sql()));
         let of = &column.type_name;
         let engine = self.engine.name();
+        // MariaDB writes a BLOB like a text. A new column without a definition is certain to be
+        // one only if the encoding of texts is known.
+        let is_binary = matches!(conversion, Type::Bits | Type::Bytes | Type::Opaque)
+            && (column.declared.is_some() || is_existing || self.has_encoding || seen.binaries > 0);
+        if let Some(mut error) = seen.undecodable.as_deref().filter(|_| !is_binary).cloned() {
+            error.text = format!("{path}: {}", error.text);
+            self.refuse(match conversion {
+                Type::Bytes => error.hint("encoding", "utf-8", "stores the column as BLOBs"),
+                _ => error,
+            });
+        }
         let fate =
             format!("is stored as it is written, though {engine} would convert or refuse it");
         self.notes.extend(first(&seen.unconverted, path, &fate));
@@ -340,8 +354,6 @@ impl Matcher<'_> {
         }
         let fate = "stays a text that SQLite's date functions do not read";
         self.notes.extend(first(&seen.bad_times, path, fate));
-        let note = first(&seen.undecodable, path, "is not valid text, and is stored as a BLOB");
-        self.notes.extend(note.map(|note| note.encoding_hint("windows-1252")));
     }
 
     fn each(&mut self, values: &Values, path: &str, fate: &str) {

@@ -9,7 +9,6 @@ use super::dialect::{Dialect, Findings};
 use super::sql_or_table::{has_cr_lines, is_sql};
 use super::statements::IsCommand;
 use crate::read::UNPACKED_BYTES_MAX;
-use ferrolite_base::text::file::utf16;
 use ferrolite_base::text::script::after_comments;
 use ferrolite_sql::load::{is_encrypted, is_packed};
 use flate2::read::MultiGzDecoder;
@@ -104,8 +103,7 @@ fn recognise_script(
     if start.starts_with(b"PGDMP") || start.starts_with(b"toc.dat\0") {
         return Ok(Some((Recognised::Archive, None)));
     }
-    let encoding = utf16(&start);
-    let decoded = encoding.unwrap_or(encoding_rs::UTF_8).decode(&start).0;
+    let (decoded, encoding, _) = encoding_rs::UTF_8.decode(&start);
     let has_cr_lines = has_cr_lines(&decoded);
     let lines = decoded.split(|c| c == '\n' || c == '\r' && has_cr_lines);
     let lines = lines.map(|line| line.trim_end_matches('\r')).filter(|it| !has_start(it, &CHATTER));
@@ -119,10 +117,10 @@ fn recognise_script(
         return Ok(None);
     }
     // Of UTF-16 and of lines that end with CR alone, only the start is examined.
-    let content = match (encoding, has_cr_lines) {
+    let content = match (encoding == encoding_rs::UTF_8, has_cr_lines) {
         (_, true) => text.as_bytes().chain(content.take(0)),
-        (Some(_), _) => decoded.as_bytes().chain(content.take(0)),
-        (None, _) => start.as_slice().chain(content.take(u64::MAX)),
+        (false, _) => decoded.as_bytes().chain(content.take(0)),
+        (true, _) => start.as_slice().chain(content.take(u64::MAX)),
     };
     let mut escape = FirstEscape { content, next: Escape::None };
     let found = Findings::of(BufReader::new(&mut escape), is_command)?;

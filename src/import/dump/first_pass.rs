@@ -106,5 +106,7 @@ pub fn scan(
     if found.schema.tables.is_empty() && reader.line() == 1 {
         return Err(Message::new(format!("the dump has no line ends. {ADVICE_JOINED}")));
     }
+    reader.check_end()?;
+    found.has_encoding = reader.has_encoding;
     Ok(found)
 }

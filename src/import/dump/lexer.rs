@@ -44,8 +44,12 @@ pub struct Lexer<'a> {
     pub has_escapes: bool,
     /// That of strings, for the characters that an escape gives by their number.
     pub encoding: &'static Encoding,
-    /// The comment that begins a dump has not been followed by the one that ends it.
-    pub lacks_trailer: bool,
+    /// The dump begins with the byte order mark of UTF-8.
+    pub has_mark: bool,
+    /// The comments that begin a dump, and have not been followed by the one that ends it.
+    /// pg_dumpall nests them.
+    pub open_headers: usize,
+    pub has_trailer: bool,
     /// The last line that `rest_of_line` has read ends with a CR.
     pub has_read_cr: bool,
 }
@@ -67,10 +71,14 @@ impl<'a> Lexer<'a> {
             delimiter: b";".to_vec(),
             has_escapes: engine == Engine::Mysql,
             encoding: UTF_8,
-            lacks_trailer: false,
+            has_mark: false,
+            open_headers: 0,
+            has_trailer: false,
             has_read_cr: false,
         };
-        lexer.eat(b"\xef\xbb\xbf")?;
+        let mark = Encoding::for_bom(lexer.ahead(3)?);
+        lexer.has_mark = mark.is_some();
+        lexer.advance(mark.map_or(0, |(_, length)| length));
         lexer.ends_at_cr =
             engine == Engine::Postgres || has_cr_lines(&String::from_utf8_lossy(&lexer.buffer));
         Ok(lexer)
@@ -208,7 +216,11 @@ impl<'a> Lexer<'a> {
         let line = self.line_of_text()?;
         let comment = String::from_utf8_lossy(&line[..line.len().min(LOOKAHEAD_BYTES)]);
         let comment = comment.trim_start_matches(['-', ' ']).trim_end();
-        self.lacks_trailer = (self.lacks_trailer || is_header(comment)) && !is_trailer(comment);
+        self.open_headers += usize::from(is_header(comment));
+        if is_trailer(comment) {
+            self.open_headers = self.open_headers.saturating_sub(1);
+            self.has_trailer = true;
+        }
         Ok(())
     }
 

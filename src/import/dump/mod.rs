@@ -52,9 +52,8 @@ use crate::options::{Format, Named, Options};
 use crate::read::{self, Choice, Content, Input, Text};
 use crate::row_size::{self, LargeRows};
 use crate::target::{Database, run_all};
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use engine::{Recognised, TEXT_ARCHIVE, recognise, unsupported};
-use ferrolite_base::text::file::utf16;
 use reader::Reader;
 use std::io::{self, Read};
 
@@ -74,6 +73,17 @@ fn or_table(error: Message) -> Message {
     error.hint("format", "csv", "reads it as a table, if it is no SQL")
 }
 
+/// The bytes of a dump. Only UTF-16 is decoded as a whole, because the others may hold raw BLOBs.
+fn bytes<'a>(
+    content: &'a mut Content,
+    utf16: Option<&'static Encoding>,
+) -> io::Result<Box<dyn Read + 'a>> {
+    match utf16 {
+        Some(encoding) => Ok(Box::new(Decoded(Text::new(content, encoding)?, Vec::new()))),
+        None => content.open(),
+    }
+}
+
 impl Dump {
     /// Recognises a dump. Returns `None` if the file is not SQL, or the options name another
     /// format. `name` is the file's name, or empty.
@@ -90,13 +100,24 @@ impl Dump {
         };
         let mut notes: Vec<Message> = choices.iter().filter_map(Choice::note).collect();
         let start = content.start()?;
-        let utf16 = utf16(&start);
-        let is_named_table = match &*read::ending(name, &choices) {
+        let is_whole = content.open()?.read_exact(&mut vec![0; start.len() + 1]).is_err();
+        let encoding = Encoding::for_bom(&start).map(|(marked, _)| marked).or(options.encoding);
+        let utf16 = encoding.filter(|it| [UTF_16LE, UTF_16BE].contains(it));
+        let start = utf16.unwrap_or(UTF_8).decode(&start).0;
+        let ending = read::ending(name, &choices);
+        if (named.is_some() || ending == "sql") && is_whole && start.trim().is_empty() {
+            return Err(Message::new("the dump is empty"));
+        }
+        let is_named_table = match &*ending {
             "csv" | "tsv" => true,
             "sql" => false,
-            _ => sql_or_table::has_header(&utf16.unwrap_or(UTF_8).decode(&start).0),
+            _ => sql_or_table::has_header(&start),
         };
-        let recognised = recognise(content.open()?, is_named_table)?;
+        // A dump in UTF-16 has no raw BLOBs, so all of it must be text.
+        if utf16.is_some() || start.chars().take(4).any(|c| c == '\0') && ending == "sql" {
+            read::encoding(&mut content, utf16, &mut Vec::new())?;
+        }
+        let recognised = recognise(bytes(&mut content, utf16)?, is_named_table)?;
         let is_guessed = named.is_none() && matches!(recognised, Some((_, Some(_))));
         let engine = match (recognised.map(|(kind, _)| kind), named) {
             (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),
@@ -115,9 +136,7 @@ impl Dump {
             (Some(Recognised::Sqlite), _) => return Err(read::sql_error()),
             (None, _) => return Ok(None),
         };
-        if let Some(encoding) =
-            options.encoding.filter(|it| utf16.is_none() && !charset::is_readable(it))
-        {
+        if let Some(encoding) = encoding.filter(|it| utf16.is_none() && !charset::is_readable(it)) {
             let name = encoding.name();
             return Err(Message::new(format!("a dump in {name} cannot be read: make it in UTF-8")));
         }
@@ -141,13 +160,8 @@ impl Dump {
     }
 
     fn reader(&mut self) -> io::Result<Reader<'_>> {
-        match self.utf16 {
-            Some(encoding) => {
-                let text = Decoded(Text::new(&mut self.content, encoding)?, Vec::new());
-                Reader::new(Box::new(text), self.engine, Some(UTF_8))
-            }
-            None => Reader::new(self.content.open()?, self.engine, self.options.encoding),
-        }
+        let encoding = self.utf16.map(|_| UTF_8).or(self.options.encoding);
+        Reader::new(bytes(&mut self.content, self.utf16)?, self.engine, encoding)
     }
 
     /// The first pass: reads the whole dump and writes nothing. `only` selects a single table.
@@ -170,13 +184,6 @@ impl Dump {
             progress(done, total)
         })
         .map_err(explained)?;
-        if reader.lacks_trailer() {
-            let text = "the dump lacks the comment that ends a complete one, so it may be cut off";
-            notes.push(Message::at(reader.line(), text).changing());
-        } else if reader.lacks_semicolon {
-            let text = "the last statement has no semicolon: check that the file is complete";
-            notes.push(Message::at(reader.line(), text).changing());
-        }
         if reader.encoding() != UTF_8 {
             notes.push(Message::new(format!("it is read as {}", reader.encoding().name())));
         }

@@ -53,8 +53,14 @@ impl DumpPlan {
         let omissions = found.take_omissions();
         let catalog = Catalog::read(database)?;
         let names = names(&found.schema);
-        let mut matcher =
-            Matcher { engine, options, notes: Vec::new(), obstacle: None, refused: 0 };
+        let mut matcher = Matcher {
+            engine,
+            options,
+            has_encoding: found.has_encoding,
+            notes: Vec::new(),
+            obstacle: None,
+            refused: 0,
+        };
         let mut destinations = Vec::new();
         for (table, name) in found.schema.tables.iter().zip(&names) {
             let is_wanted = |name: &&String| {

@@ -9,6 +9,7 @@ use super::lexer::{Kind, Lexer};
 use super::tokens::{Name, Namespace, Token, Words};
 use super::value::Type;
 use crate::message::{Message, shown};
+use crate::read::undecodable;
 use crate::record::{FIELDS_MAX, RECORD_BYTES_MAX, too_large};
 use encoding_rs::{Encoding, UTF_8};
 use jiff::Timestamp;
@@ -87,6 +88,11 @@ impl<'a> Field<'a> {
     pub fn text(self) -> Option<Cow<'a, str>> {
         self.encoding.decode_without_bom_handling_and_without_replacement(self.bytes)
     }
+
+    /// The error for a field that has no `text`.
+    pub fn undecodable(self, line: u64) -> Message {
+        undecodable(line, self.encoding, self.bytes, Encoding::utf8_valid_up_to(self.bytes))
+    }
 }
 
 /// The type that a value has before the column converts it. The import does not apply it.
@@ -158,11 +164,12 @@ pub struct Reader<'a> {
     pub on_conflict: OnConflict,
     /// Why the rows of the last `INSERT` or `COPY` cannot be imported, once all are read.
     pub fault: Option<Message>,
-    has_definitions: bool,
+    /// The dump has named its encoding, or `is_encoding_fixed`.
+    pub has_encoding: bool,
+    /// mysqldump has saved a setting, which it restores at the end, also if it writes no comments.
+    has_saved_setting: bool,
     /// A COMMIT or an UNLOCK TABLES is still to come.
     is_in_block: bool,
-    /// The end of the file has ended the last statement.
-    pub lacks_semicolon: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -174,6 +181,7 @@ impl<'a> Reader<'a> {
         let schema = if engine == Engine::Postgres { "public" } else { "" }.to_owned();
 
         let mut lexer = Lexer::new(input, engine)?;
+        let encoding = if lexer.has_mark { Some(UTF_8) } else { encoding };
         lexer.encoding = encoding.unwrap_or(UTF_8);
         Ok(Reader {
             lexer,
@@ -194,9 +202,9 @@ impl<'a> Reader<'a> {
             outer_schema: None,
             on_conflict: OnConflict::Fail,
             fault: None,
-            has_definitions: false,
+            has_encoding: encoding.is_some(),
+            has_saved_setting: false,
             is_in_block: false,
-            lacks_semicolon: false,
         })
     }
 
@@ -208,8 +216,17 @@ impl<'a> Reader<'a> {
         self.position == Position::InCopy
     }
 
-    pub fn lacks_trailer(&self) -> bool {
-        self.lexer.lacks_trailer
+    /// At the end of the file: fails if the dump has announced more than it has.
+    pub fn check_end(&self) -> Result<(), Message> {
+        let lacks = match () {
+            () if self.lexer.open_headers > 0 => "the comment that ends a complete one",
+            () if self.lexer.has_trailer => return Ok(()),
+            () if self.is_in_block => "its last COMMIT or UNLOCK TABLES",
+            () if self.has_saved_setting => "the statements that restore its settings",
+            () => return Ok(()),
+        };
+        let text = format!("the dump is cut off: it lacks {lacks}. Make it again");
+        Err(Message::at(self.line(), text))
     }
 
     pub fn encoding(&self) -> &'static Encoding {
@@ -351,7 +368,11 @@ impl<'a> Reader<'a> {
             match token.kind {
                 Kind::EndOfFile if statement.bytes == 0 && stops_at_rows => return Ok(None),
                 Kind::EndOfFile if parentheses + blocks == 0 && may_be_whole(&statement.tokens) => {
-                    return self.end_without_semicolon(line).map(|()| Some(statement));
+                    let mut words = Words(&statement.tokens);
+                    if words.eat_any(&["commit", "unlock tables"]).is_none() {
+                        self.end_without_semicolon(line)?;
+                    }
+                    return Ok(Some(statement));
                 }
                 Kind::EndOfFile => return Err(self.lexer.cut_off()),
                 Kind::End if !is_nested => return Ok(Some(statement)),
@@ -362,10 +383,10 @@ impl<'a> Reader<'a> {
                 _ if blocks > 0 && token.is("end") => blocks -= 1,
                 _ => {}
             }
-            self.has_definitions |= token.is("create");
             if statement.tokens.is_empty() {
                 self.is_in_block |= ["begin", "start", "lock"].iter().any(|it| token.is(it));
-                self.is_in_block &= !["commit", "end", "unlock"].iter().any(|it| token.is(it));
+                self.is_in_block &=
+                    !["commit", "end", "rollback", "unlock"].iter().any(|it| token.is(it));
             }
             is_after_begin = token.is("begin");
             let first = statement.tokens.first();
@@ -387,30 +408,30 @@ impl<'a> Reader<'a> {
     }
 
     /// mysql and psql run a last statement without its semicolon, but a cut between two rows looks
-    /// the same. A cut leaves no line end there, though, and a script by hand has definitions and
-    /// no header. `line` is that of the last token.
-    fn end_without_semicolon(&mut self, line: u64) -> Result<(), Message> {
+    /// the same. A cut leaves no line end there, though. `line` is that of the last token.
+    fn end_without_semicolon(&self, line: u64) -> Result<(), Message> {
         let lexer = &self.lexer;
-        let has_line_end = self.lexer.line > line;
-        let is_whole = match lexer.lacks_trailer {
-            // pg_dump breaks its statements into lines anywhere.
-            true => has_line_end && self.engine == Engine::Mysql,
-            false => has_line_end || self.has_definitions && !self.is_in_block,
-        };
-        if !is_whole || lexer.is_in_conditional || lexer.delimiter != b";" {
+        if lexer.line == line || lexer.is_in_conditional || lexer.delimiter != b";" {
             let text = lexer.cut_off().text + ". If it is complete, end it with a semicolon";
             return Err(Message::at(line, text));
         }
-        self.lacks_semicolon = true;
         Ok(())
     }
 
     fn token(&mut self) -> Result<Token, Message> {
         let mut bytes = Vec::new();
-        let kind = self.lexer.token(&mut bytes)?;
+        let mut kind = self.lexer.token(&mut bytes)?;
+        let is_mysql = self.engine == Engine::Mysql;
         // mysqldump writes definitions in UTF-8, whatever the encoding of the rows is.
-        if kind != Kind::Binary && str::from_utf8(&bytes).is_err() {
-            bytes = self.row.encoding.decode_without_bom_handling(&bytes).0.into_owned().into();
+        let is_utf8 = bytes.is_ascii() || is_mysql && str::from_utf8(&bytes).is_ok();
+        if kind != Kind::Binary && !is_utf8 {
+            let field = Field { literal: Literal::Text, bytes: &bytes, encoding: self.encoding() };
+            match field.text().map(Cow::into_owned) {
+                Some(text) => bytes = text.into_bytes(),
+                // Such as the default of a VARBINARY.
+                None if is_mysql && kind == Kind::Text => kind = Kind::Binary,
+                None => return Err(field.undecodable(self.lexer.line)),
+            }
         }
         Ok(Token { kind, bytes, is_folded: kind == Kind::Word && self.engine == Engine::Postgres })
     }
@@ -443,6 +464,7 @@ impl<'a> Reader<'a> {
                 Message::at(line, text + ": make the dump in UTF-8")
             })?;
             self.lexer.encoding = self.row.encoding;
+            self.has_encoding = true;
         }
         Ok(())
     }
@@ -473,6 +495,9 @@ impl<'a> Reader<'a> {
         }
         if !words.eat("set") {
             return Ok(());
+        }
+        if words.has("old_sql_notes") || words.has("old_note_verbosity") {
+            self.has_saved_setting = { words }.symbol(b'@');
         }
         let is_local = words.eat_any(&["session", "local"]) == Some("local");
         for mut assignment in words.list() {

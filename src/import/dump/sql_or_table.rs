@@ -118,7 +118,7 @@ fn begins_with_statement(sql: &str) -> bool {
 /// Whether lines end with CR alone. A CR within a first line of comment shows that only if a
 /// statement follows it before the next LF.
 pub(super) fn has_cr_lines(text: &str) -> bool {
-    let first = text.split_once('\n').map(|(line, _)| line.trim_start_matches('\u{feff}'));
+    let first = text.split_once('\n').map(|(line, _)| line);
     let comment = first.filter(|line| line.starts_with("--") || line.starts_with('#'));
     script::has_cr_lines(text.as_bytes())
         && comment.is_none_or(|comment| {

@@ -187,7 +187,12 @@ impl Context<'_> {
 
     /// `false`: the default is not a simple one.
     pub fn set_default(&self, column: &mut Column, expression: Words) -> bool {
-        column.default = DefaultValue::parse(expression);
+        column.default = DefaultValue::parse(expression).filter(|default| match default {
+            DefaultValue::Constant(_, bytes) if column.declared.is_some_and(Type::is_text) => {
+                str::from_utf8(bytes).is_ok()
+            }
+            _ => true,
+        });
         if let Some(DefaultValue::Computed(sql @ "CURRENT_TIMESTAMP")) = &mut column.default {
             match column.declared {
                 Some(Type::Date) => *sql = "CURRENT_DATE",

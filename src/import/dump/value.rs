@@ -143,6 +143,10 @@ impl Type {
         self.is_integer() || matches!(self, Type::Float | Type::Fixed | Type::Decimal)
     }
 
+    pub fn is_text(self) -> bool {
+        matches!(self, Type::Text | Type::Padded | Type::Choice)
+    }
+
     pub fn is_integer(self) -> bool {
         matches!(self, Type::Integer | Type::Year)
     }

@@ -13,7 +13,7 @@ mod workbook;
 pub use backslashes::Backslashes;
 pub use csv::Dialect;
 pub use input::{Content, Input, UNPACKED_BYTES_MAX};
-pub use text::Text;
+pub use text::{Text, encoding, undecodable};
 
 use crate::message::{Message, shown};
 use crate::options::{Format, Options};
@@ -280,7 +280,8 @@ pub fn sql_error() -> Message {
 
 /// Fails with advice if the file begins like a format that cannot be imported.
 fn refuse_foreign(start: &[u8], options: &Options) -> Result<(), Message> {
-    let start = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start).trim_ascii_start();
+    let start =
+        start[Encoding::for_bom(start).map_or(0, |(_, length)| length)..].trim_ascii_start();
     let has = |at: usize, magic: &[u8]| {
         start.get(at..at + magic.len()).is_some_and(|found| found.eq_ignore_ascii_case(magic))
     };

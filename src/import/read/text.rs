@@ -1,16 +1,14 @@
-//! Finds the encoding of a file, and decodes it piece by piece.
+//! Decodes a file piece by piece. Its encoding is never guessed: it is UTF-8, or what a byte order
+//! mark or the user names.
 
 use super::input::Content;
-use crate::message::Message;
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+use crate::message::{Message, TEXT_CHANGED, shown};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, WINDOWS_1252};
-use ferrolite_base::text::file::{is_utf32, utf16};
-use std::collections::HashSet;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, Read};
 
 const PIECE_BYTES: usize = 64 * 1024;
-/// With fewer different letters, a guess is worse than the Windows-1252 of Western Excel.
-const GUESS_LETTERS_MIN: usize = 5;
+/// What a message shows before a wrong byte.
+const SAMPLE_BYTES: usize = 20;
 
 /// A window on the text of a file.
 pub struct Text<'a> {
@@ -21,9 +19,8 @@ pub struct Text<'a> {
     at: usize,
     /// The window reaches to the end of the file.
     pub is_complete: bool,
-    /// How many characters were damaged, and where the first one of the window is.
-    damaged: u64,
-    first_damaged: Option<usize>,
+    /// The window ends before bytes that are no text, which are at this position of the piece.
+    wrong_at: Option<usize>,
 }
 
 impl<'a> Text<'a> {
@@ -35,8 +32,7 @@ impl<'a> Text<'a> {
             window: String::new(),
             at: 0,
             is_complete: false,
-            damaged: 0,
-            first_damaged: None,
+            wrong_at: None,
         };
         text.extend()?;
         Ok(text)
@@ -58,9 +54,12 @@ impl<'a> Text<'a> {
         if self.is_complete {
             return Ok(false);
         }
+        // `encoding` has read the whole file without this error.
+        if self.wrong_at.is_some() {
+            return Err(io::Error::other(TEXT_CHANGED));
+        }
         self.window.drain(..self.at);
         self.at = 0;
-        self.first_damaged = None;
         self.piece.clear();
         let wanted = PIECE_BYTES.max(self.window.len() / 4);
         let count = self.input.by_ref().take(wanted as u64).read_to_end(&mut self.piece)?;
@@ -76,10 +75,11 @@ impl<'a> Text<'a> {
             match result {
                 DecoderResult::InputEmpty => return Ok(true),
                 DecoderResult::OutputFull => {}
-                DecoderResult::Malformed(..) => {
-                    self.damaged += 1;
-                    self.first_damaged.get_or_insert(self.window.len());
-                    self.window.push(char::REPLACEMENT_CHARACTER);
+                DecoderResult::Malformed(wrong, after) => {
+                    let end = self.piece.len() - piece.len();
+                    self.wrong_at = Some(end.saturating_sub(usize::from(wrong + after)));
+                    self.is_complete = false;
+                    return Ok(true);
                 }
             }
         }
@@ -93,78 +93,64 @@ pub fn line_ends(text: &str) -> u64 {
     ends.filter(|at| !bytes[*at..].starts_with(b"\r\n")).count() as u64
 }
 
-/// Reads the whole file, because the first letter beyond ASCII may be in its last line.
+/// The encoding of a file, all of which is checked before anything is stored.
 pub fn encoding(
     content: &mut Content,
     named: Option<&'static Encoding>,
     notes: &mut Vec<Message>,
 ) -> Result<&'static Encoding, Message> {
-    let start = content.start()?;
-    if is_utf32(&start) {
-        return Err(Message::new("the file is UTF-32: save it as UTF-8"));
-    }
-    let known = Encoding::for_bom(&start).map(|(marked, _)| marked).or(named).or(utf16(&start));
+    let marked = Encoding::for_bom(&content.start()?).map(|(marked, _)| marked);
+    let known = marked.or(named);
     let encoding = known.unwrap_or(UTF_8);
     if encoding != UTF_8 {
         notes.push(Message::new(format!("it is read as {}", encoding.name())));
     }
     let mut text = Text::new(content, encoding)?;
+    // Most of UTF-16 and UTF-32 is valid UTF-8.
+    if text.rest().split(['\n', '\r']).next().is_some_and(|first| first.contains('\0')) {
+        let text = "the first line has a NUL byte, so this is a binary file, UTF-32, or UTF-16 \
+                    without a byte order mark. Save the table as UTF-8";
+        let effect = "or utf-16be reads it as UTF-16";
+        return Err(Message::at(1, text).hint("encoding", "utf-16le", effect));
+    }
     let controls = text.rest().bytes().filter(|byte| matches!(byte, 2..=8 | 14..=25)).count();
     if known.is_none() && controls > 2 && controls * 50 > text.rest().len() {
         return Err(Message::new("this is a binary file, and not CSV, JSON or xlsx"));
     }
     let mut line = 1;
-    let mut first = None;
-    let mut beyond_ascii = 0;
+    let mut is_ascii = true;
     loop {
+        is_ascii &= text.rest().is_ascii();
+        if let Some(at) = text.wrong_at {
+            let line = line + line_ends(text.rest());
+            let mut error = undecodable(line, encoding, &text.piece, at);
+            if encoding == UTF_8 && !is_ascii {
+                error.text += ". Earlier letters are UTF-8, so the file may mix two encodings";
+            }
+            error.text += ". Save the file as UTF-8, in Excel as \"CSV UTF-8\"";
+            // No option overrules a mark.
+            error.hints.retain(|_| marked.is_none());
+            return Err(error);
+        }
         // A CR waits for its LF.
         let rest = text.rest().strip_suffix('\r').unwrap_or(text.rest());
-        first = first.or_else(|| text.first_damaged.map(|at| line + line_ends(&rest[..at])));
         line += line_ends(rest);
-        if !rest.is_ascii() {
-            beyond_ascii += rest.bytes().filter(|byte| *byte >= 0xc0).count() as u64;
-        }
         text.advance(rest.len());
         if !text.extend()? {
-            break;
+            return Ok(encoding);
         }
     }
-    let Some(line) = first else { return Ok(encoding) };
-    let is_mostly_right = known.is_some() || (beyond_ascii - text.damaged) * 4 >= text.damaged;
-    drop(text);
-    if is_mostly_right {
-        let text =
-            format!("some characters are damaged, first in line {line}. They become \u{fffd}");
-        notes.push(Message::new(text).encoding_hint("windows-1252"));
-        return Ok(encoding);
-    }
-    let (guess, letters) = guess(content)?;
-    let encoding = if letters < GUESS_LETTERS_MIN { WINDOWS_1252 } else { guess };
-    let other = [guess, WINDOWS_1252].into_iter().find(|other| *other != encoding);
-    let name = encoding.name().replace("windows", "Windows");
-    let note = Message::new(format!("line {line} is not UTF-8. The file is read as {name}"));
-    let other = other.map_or("windows-1250", Encoding::name);
-    notes.push(note.encoding_hint(other));
-    Ok(encoding)
 }
 
-/// The most likely encoding of the first lines that are not ASCII, and how many letters show it.
-fn guess(content: &mut Content) -> io::Result<(&'static Encoding, usize)> {
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    let mut input = BufReader::new(content.open()?);
-    let mut line = Vec::new();
-    let mut fed = 0;
-    let mut letters = HashSet::<u8>::new();
-    while fed < PIECE_BYTES
-        && input.by_ref().take(PIECE_BYTES as u64).read_until(b'\n', &mut line)? > 0
-    {
-        if !line.is_ascii() {
-            detector.feed(&line, false);
-            fed += line.len();
-            // Signs such as £ and ³ are letters in other encodings, and mislead the detector.
-            letters.extend(line.iter().filter(|byte| matches!(byte, 0x81..=0x9f | 0xc0..)));
-        }
-        line.clear();
-    }
-    Ok((detector.guess(None, Utf8Detection::Deny), letters.len()))
+/// The error for bytes that are no text from the position `at` on.
+pub fn undecodable(line: u64, encoding: &'static Encoding, bytes: &[u8], at: usize) -> Message {
+    let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
+    let start = bytes[..at].iter().rposition(is_end).map_or(0, |end| end + 1);
+    let rest = &bytes[start.max(at.saturating_sub(SAMPLE_BYTES))..];
+    let sample = rest.split(is_end).next().unwrap_or_default();
+    let sample = shown(&WINDOWS_1252.decode_without_bom_handling(sample).0);
+    let name = encoding.name();
+    let text = format!("line {line} is not {name}. In Windows-1252, it has the text {sample}");
+    let effect = "reads the file so. If those letters are wrong, name its real encoding";
+    Message::at(line, text).hint("encoding", "windows-1252", effect)
 }

@@ -153,7 +153,8 @@ fn quotes_line_ends_and_separators_are_understood() {
         ("a;b, c, d\nx;e, f, g\n", "", "a,b, c, d('x','e, f, g')", GUESS),
         ("a\nx\ny, z\nw\n", "", "a('x')('y, z')('w')", GUESS),
         ("a b\n1 2\n", "", "a b('1 2')", "separator=space"),
-        ("a\0,\0b\0\n\0x\0,\0y\0", "", "a,b('x','y')", "UTF-16LE"),
+        ("a\0,\0b\0\n\0x\0,\0y\0", "", "", "encoding=utf-16le"),
+        ("a\0,\0b\0\n\0x\0,\0\x31\0", "encoding=utf-16le", "a,b('x',1)", "UTF-16LE"),
         ("a\nx'00ff'\n\"x'00ff'\"\n", "", "a([0, 255])('x'00ff'')", "as a BLOB"),
         ("<!DOCTYPE html>\n", "", "", "a web page"),
     ]);
@@ -236,7 +237,7 @@ fn habits_of_exporters_do_not_change_the_table() {
 }
 
 #[test]
-fn legacy_encodings_are_recognised() {
+fn a_legacy_encoding_must_be_named() {
     for (label, name, text) in [
         ("windows-1251", "название", "Чёрный чай с лимоном"),
         ("shift_jis", "名前", "お茶とケーキ"),
@@ -248,9 +249,12 @@ fn legacy_encodings_are_recognised() {
         ("windows-1252", "a", "5 µg/m³ ±2 ©2024 ® ¥300"),
     ] {
         let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).expect("known");
-        let (table, reported) = import(&encoding.encode(&format!("{name};n\n{text};1\n")).0, "");
+        let bytes = encoding.encode(&format!("{name};n\n{text};1\n")).0.into_owned();
+        let (table, reported) = import(&bytes, "");
+        let parts = ["is not UTF-8", "encoding=windows-1252", "\"CSV UTF-8\""];
+        assert!(table.is_empty() && parts.iter().all(|it| reported.contains(it)), "{reported}");
+        let (table, reported) = import(&bytes, &format!("encoding={label}"));
         assert_eq!(table, format!("{name},n('{text}',1)"), "{reported}");
-        assert!(reported.contains("encoding="), "{reported}");
     }
 }
 

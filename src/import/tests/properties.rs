@@ -104,7 +104,7 @@ fn encode(text: &str, dice: &mut Rng) -> Vec<u8> {
     match dice.index(6) {
         0 => marked.into_bytes(),
         1 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        2 => encoding_rs::WINDOWS_1252.encode(text).0.into_owned(),
+        2 => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         3 => {
             let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
             gzip.write_all(text.as_bytes()).and_then(|()| gzip.finish()).expect("memory")

@@ -13,7 +13,6 @@ use ferrolite_base::command::{
 use ferrolite_base::sys::machine::loans::Loan;
 use ferrolite_base::sys::machine::writeback::free;
 use ferrolite_base::sys::{clock, random};
-use ferrolite_base::text::file::utf16;
 use raft::{ClusterId, LogId, Term};
 use std::fs::File;
 use std::path::Path;
@@ -30,7 +29,7 @@ const STEPS_MAX: u64 = 10_000_000_000;
 pub fn is_sql(start: &[u8]) -> bool {
     const FIRST: [&str; 7] =
         ["pragma", "begin", "savepoint", "create", "drop", "select", "analyze"];
-    let text = utf16(start).unwrap_or(encoding_rs::UTF_8).decode(start).0;
+    let text = encoding_rs::UTF_8.decode(start).0;
     // A comment may be of any length.
     ["--", "/*"].iter().any(|it| text.trim_start().starts_with(it)) || begins_with(&text, &FIRST)
 }

@@ -8,7 +8,7 @@ use crate::limits::SQL_BYTES_MAX;
 use crate::policy::pragma::replace_in_load;
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
 use ferrolite_base::command::ScriptPart;
-use ferrolite_base::text::file::{not_utf8, utf16};
+use ferrolite_base::text::file::not_utf8;
 use ferrolite_base::text::script::{has_cr_lines, normalize_cr_lines};
 use std::io;
 
@@ -52,12 +52,10 @@ pub struct Sections<'a> {
 
 impl<'a> Sections<'a> {
     pub fn new(source: &'a LoadSource) -> Sections<'a> {
-        let mut start = [0; 4];
-        let encoding = source.read_at(0, &mut start).ok().and_then(|()| utf16(&start));
         Sections {
             source,
             offset: 0,
-            decoder: encoding.unwrap_or(UTF_8).new_decoder_with_bom_removal(),
+            decoder: UTF_8.new_decoder(),
             has_cr_lines: None,
             text: String::new(),
             lines_before: 0,
@@ -193,10 +191,10 @@ mod tests {
 
     #[test]
     fn sections_are_whole_statements_in_every_encoding_and_at_every_size() {
-        let utf16: Vec<u8> = SQL.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let marked = format!("\u{feff}{SQL}").into_bytes();
+        let marked = format!("\u{feff}{SQL}");
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let cr = SQL.replace('\n', "\r").replace(";\r😀", ";\n😀").into_bytes();
-        for bytes in [SQL.as_bytes(), &utf16, &marked, &cr] {
+        for bytes in [SQL.as_bytes(), &utf16, marked.as_bytes(), &cr] {
             let mut most = 0;
             for section_bytes in 1..SQL.len() + 2 {
                 let (mut whole, found) = (String::new(), sections(bytes, section_bytes).unwrap());

@@ -336,6 +336,7 @@ fn a_damaged_dump_stores_nothing_and_names_the_cause() {
     let before = |text: &str| dump[..dump.find(text).expect("it is there")].to_owned();
     for (query, body, expected) in [
         ("", before("3\tCy"), "the dump is cut off"),
+        ("", before("COPY public.orders"), "the dump is cut off"),
         ("", dump.replace("\tNamibia", ""), "a row of public.countries has 1 value for 2 columns"),
         ("", dump.replace('\n', ""), "no line ends"),
         ("", dump.replace("UTF8", "SJIS"), "make the dump in UTF-8"),
@@ -358,8 +359,4 @@ fn a_damaged_dump_stores_nothing_and_names_the_cause() {
         assert!(status == 400 && text.contains(expected), "{expected}: {text}");
     }
     assert_eq!(place.list(".tables"), "");
-    let report = place.import_dump("dry_run", before("COPY public.orders").as_bytes());
-    assert!(
-        report["notes"][0]["text"].as_str().is_some_and(|text| text.contains("may be cut off"))
-    );
 }

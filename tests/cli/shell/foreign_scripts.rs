@@ -267,7 +267,7 @@ fn a_cr_in_the_first_comment_of_mysql_ends_it_only_before_a_statement() {
     ] {
         let dump =
             format!("{start}CREATE TABLE t (\na int) ENGINE=InnoDB;\nINSERT INTO t VALUES (1);");
-        place.import_dump("", dump.as_bytes());
+        place.import_dump("", format!("{dump}\n-- Dump completed").as_bytes());
         assert_eq!(place.list("SELECT a FROM t"), "1\n", "{start:?}");
         place.print(&["DROP TABLE t"], "");
     }

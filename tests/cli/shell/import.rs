@@ -87,11 +87,12 @@ fn a_file_of_a_spreadsheet_keeps_its_letters() {
         ("bom", marked.clone().into_bytes(), ""),
         ("little", utf16(u16::to_le_bytes), "little.csv: it is read as UTF-16LE\n"),
         ("big", utf16(u16::to_be_bytes), "big.csv: it is read as UTF-16BE\n"),
-        ("windows", windows, "windows.csv: line 2 is not UTF-8. The file is read as Windows-1252"),
+        ("windows", windows, "windows.csv: it is read as windows-1252\n"),
     ] {
         let file = format!("{name}.csv");
         place.write(&file, bytes);
-        let outcome = place.shell(&[&format!(".import {file}")], "");
+        let option = if name == "windows" { "--encoding windows-1252" } else { "" };
+        let outcome = place.shell(&[&format!(".import {option} {file}")], "");
         assert_eq!(content(&place, name), "name TEXT,price, € REAL('Müller',1.5)");
         assert!(outcome.status == 0 && outcome.errors.starts_with(note), "{}", outcome.errors);
         assert_eq!(outcome.errors.lines().count(), if note.is_empty() { 1 } else { 2 });
@@ -102,12 +103,14 @@ fn a_file_of_a_spreadsheet_keeps_its_letters() {
 }
 
 #[test]
-fn a_broken_byte_does_not_spoil_the_other_letters() {
+fn a_byte_that_is_no_text_stores_nothing() {
     let place = Place::new();
     place.write("broken.csv", b"id,name\n1,M\xc3\xbcller\n2,Caf\xe9\n");
     let errors = place.shell(&[".import broken.csv"], "").errors;
-    assert!(errors.contains("some characters are damaged, first in line 3"), "{errors}");
-    assert_eq!(content(&place, "broken"), "id INTEGER,name TEXT(1,'Müller')(2,'Caf\u{fffd}')");
+    for part in ["line 3 is not UTF-8", "\"2,Café\"", "mix two", "--encoding windows-1252"] {
+        assert!(errors.contains(part), "{errors}");
+    }
+    assert_eq!(place.list(".tables"), "");
 }
 
 #[test]

@@ -249,7 +249,7 @@ def open_streams_lose_a_revoked_table(cluster: Realm) -> None:
 def an_import_needs_the_rights_of_its_statements(cluster: Realm) -> None:
     cluster.set_users(user("ann", "twin:insert"))
     start = cluster.dump()
-    dump = b"-- PostgreSQL database dump\nCREATE TABLE public.made (v text);\nCOPY public.made (v) FROM stdin;\nnew\n\\.\n"
+    dump = b"CREATE TABLE public.made (v text);\nCOPY public.made (v) FROM stdin;\nnew\n\\.\n"
     for node in NODES:
         ann = cluster.caller("ann", node)
         for parameters, body in (("table=secret", b"id,v\n9,new\n"), ("table=made", b"id,v\n9,new\n"), ("format=postgresql", dump)):

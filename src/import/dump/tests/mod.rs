@@ -77,7 +77,7 @@ fn the_last_semicolon_may_be_missing() {
     let script = "CREATE TABLE t (a int);\nINSERT INTO t VALUES (1),(2)";
     let read =
         |header: &str, end: &str| rows(Engine::Mysql, [header, script, end].concat().as_bytes());
-    for end in ["", "\r\n", " -- all", ";\nUNLOCK TABLES", ";COMMIT", ";/*!40101 SET a=1 */\n"] {
+    for end in ["\r\n", ";\nUNLOCK TABLES", ";COMMIT", ";/*!40101 SET a=1 */\n"] {
         assert_eq!(read("", end), Ok(2), "{end}");
     }
     for (begin, end) in
@@ -87,12 +87,42 @@ fn the_last_semicolon_may_be_missing() {
     }
     let header = "-- MySQL dump 10.13\n";
     assert_eq!(read(header, "\n-- Dump completed"), Ok(2));
-    let cuts =
-        [",\n", ",(3\n", ";INS", ";INSERT INTO t\n", ";CREATE TABLE u (a int\n", ";/*!40101 SET a"];
+    let cuts = [
+        "",
+        ",\n",
+        ",(3\n",
+        ";INS",
+        ";INSERT INTO t\n",
+        ";CREATE TABLE u (a int\n",
+        ";/*!40101 SET a",
+    ];
     for (header, end) in
         cuts.map(|end| ("", end)).into_iter().chain([(header, ""), (header, ";UNLOCK TAB")])
     {
         assert!(read(header, end).is_err_and(|text| text.contains("cut off")), "{end}");
+    }
+}
+
+#[test]
+fn a_dump_that_ends_between_two_statements_is_refused() {
+    let (header, trailer) =
+        ("-- PostgreSQL database dump\n", "-- PostgreSQL database dump complete\n");
+    let cluster = format!("-- PostgreSQL database cluster dump\n{header}{trailer}");
+    for (engine, begin, end) in [
+        (Engine::Postgres, header, trailer),
+        (Engine::Postgres, &cluster, "-- PostgreSQL database cluster dump complete\n"),
+        (Engine::Postgres, "BEGIN;\n", "COMMIT;\n"),
+        (Engine::Mysql, "-- MariaDB dump 10.19\n", "-- Dump completed\n"),
+        (Engine::Mysql, "LOCK TABLES t WRITE;\n", "UNLOCK TABLES;\n"),
+        (
+            Engine::Mysql,
+            "/*!40111 SET @OLD_SQL_NOTES=@@SQL_NOTES, SQL_NOTES=0 */;\n",
+            "/*!40111 SET SQL_NOTES=@OLD_SQL_NOTES */;\n",
+        ),
+    ] {
+        let cut = format!("{begin}INSERT INTO t VALUES (1);\n");
+        assert!(rows(engine, cut.as_bytes()).is_err_and(|it| it.contains("cut off")), "{cut}");
+        assert_eq!(rows(engine, format!("{cut}{end}").as_bytes()), Ok(1), "{cut}");
     }
 }
 

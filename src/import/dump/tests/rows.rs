@@ -16,7 +16,8 @@ impl Target for Memory {
             Value::Null => "NULL".to_owned(),
             Value::Integer(integer) => integer.to_string(),
             Value::Real(real) => real.to_string(),
-            Value::Text(text) | Value::Blob(text) => format!("'{}'", String::from_utf8_lossy(text)),
+            Value::Blob(bytes) => format!("x'{}'", hex::encode(bytes)),
+            Value::Text(text) => format!("'{}'", String::from_utf8_lossy(text)),
         };
         statements.iter().map(|sql| sql.values.iter().map(spelled).collect()).collect()
     }
@@ -34,13 +35,16 @@ impl Database for Memory {
 }
 
 /// The values with spaces between them and the notes, or the error.
-fn import(script: &str, query: &str) -> Result<(String, Vec<String>), String> {
+fn import(
+    script: &(impl AsRef<[u8]> + ?Sized),
+    query: &str,
+) -> Result<(String, Vec<String>), String> {
     let (mut options, mut memory) = (Options::default(), Memory(Vec::new()));
     for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
         options.set(name, value).expect("a valid value");
     }
     let spelled = |message: Message| message.spelled(Spelling::Parameter);
-    let dump = Dump::open(&Input::memory(script.into()), "", &options).map_err(spelled)?;
+    let dump = Dump::open(&Input::memory(script.as_ref().into()), "", &options).map_err(spelled)?;
     let mut dump = dump.expect("it is SQL");
     let plan = dump.plan(None, &mut memory, &mut |_, _| Ok(())).map_err(spelled)?;
     dump.load(&plan, &mut memory, &mut |_, _| Ok(())).error.map_or(Ok(()), Err).map_err(spelled)?;
@@ -49,6 +53,31 @@ fn import(script: &str, query: &str) -> Result<(String, Vec<String>), String> {
 
 fn values(script: &str, query: &str) -> String {
     import(script, query).unwrap_or_else(|error| panic!("{script}: {error}")).0
+}
+
+#[test]
+fn texts_are_decoded_as_declared_and_binary_values_never() {
+    let table = "CREATE TABLE t (a text, b blob DEFAULT '".bytes().chain(*b"\xff');\n");
+    let table: Vec<u8> = table.collect();
+    let latin = b"INSERT INTO t VALUES ('Ren\xe9', '\xe9\\0\xff');\n";
+    let read = |parts: &[&[u8]], query: &str| {
+        import(&parts.concat(), &format!("format=mysql&{query}")).map(|it| it.0)
+    };
+    let right = Ok("'René' x'e900ff'".to_owned());
+    assert_eq!(read(&[b"SET NAMES latin1;", &table, latin], ""), right);
+    assert_eq!(read(&[&table, latin], "encoding=windows-1252"), right);
+    let utf8 = b"INSERT INTO t VALUES ('Ren\xc3\xa9', '\xe9\\0\xff');\n";
+    assert_eq!(read(&[&table, utf8], ""), right);
+    assert_eq!(read(&[b"\xef\xbb\xbfSET NAMES latin1;", &table, utf8], ""), right);
+    assert_eq!(read(&[b"SET NAMES utf8mb4;", utf8], ""), right);
+    for dump in [&[&table[..], latin][..], &[b"\n", latin], &[b"\nCREATE TABLE Ren\xe9 (a int);"]] {
+        let error = read(dump, "").unwrap_err();
+        let parts = ["line 2 is not UTF-8", "René", "encoding=windows-1252"];
+        assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+    }
+    let wide = "INSERT INTO t VALUES ('é');\n".encode_utf16().flat_map(u16::to_be_bytes);
+    assert_eq!(read(&[&wide.collect::<Vec<_>>()], "encoding=utf-16be"), Ok("'é'".to_owned()));
+    assert_eq!(read(&[b" \n"], ""), Err("the dump is empty".to_owned()));
 }
 
 #[test]
