@@ -30,7 +30,9 @@ impl Database for Sink {
 pub fn fuzz_file(bytes: &[u8]) {
     let input = Input::memory(bytes.to_vec());
     let options = Options::default();
-    if let Ok(Some(mut dump)) = Dump::open(&input, "", &options) {
+    if let Ok(Some(mut dump)) =
+        Dump::open(&input, "", &Options { leaves_out: true, ..options.clone() })
+    {
         let plan = dump.plan(None, &mut Sink, &mut |_, _| Ok(()));
         if let Some(plan) = plan.ok().filter(|plan| plan.check().is_ok()) {
             let outcome = dump.load(&plan, &mut Sink, &mut |_, _| Ok(()));

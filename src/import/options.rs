@@ -139,6 +139,8 @@ pub struct Options {
     pub types: Vec<(String, Type)>,
     /// A bad row does not end the import.
     pub keeps_going: bool,
+    /// The parts of a dump that cannot be translated are left out without a question.
+    pub leaves_out: bool,
     /// A file for an existing table is not expected to have a header.
     pub like_sqlite3: bool,
     /// What `sqlite3` would divide the file by. A guess must drop nothing that this one keeps.
@@ -189,6 +191,7 @@ impl Options {
                 self.types.push((column.to_owned(), Named::named(kind)?));
             }
             ("keep_going", _) => self.keeps_going = Named::named(value)?,
+            ("leave_out", _) => self.leaves_out = Named::named(value)?,
             _ => return Ok(false),
         }
         Ok(true)

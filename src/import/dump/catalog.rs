@@ -15,6 +15,8 @@ pub struct Existing {
     /// `sqlite_sequence` has its highest id.
     pub has_autoincrement: bool,
     pub has_rows: bool,
+    /// For each column one of its times, `0` if it has numbers, or nothing.
+    pub times: Vec<String>,
     /// The columns of each index, as in `"a", "b" DESC`.
     pub indexes: Vec<String>,
 }
@@ -37,6 +39,7 @@ impl Catalog {
     pub fn table(
         &self,
         name: &str,
+        gets_times: bool,
         database: &mut impl Database,
     ) -> Result<Option<Existing>, Message> {
         let Some(entry) = self.0.get(&name.to_ascii_lowercase()).filter(|it| it[1] != "index")
@@ -59,6 +62,7 @@ impl Catalog {
             has_rows: !database.query(&any_row)?.is_empty(),
             name: entry[0].clone(),
             columns: Vec::new(),
+            times: Vec::new(),
             generated: Vec::new(),
             primary_key: Vec::new(),
             has_autoincrement: entry[2] == "1" && self.0.contains_key("sqlite_sequence"),
@@ -72,6 +76,20 @@ impl Catalog {
                 table.generated.push(table.columns.len());
             }
             table.columns.extend(TableColumn::from_row(row));
+        }
+        if table.has_rows && gets_times {
+            let sample = |column: &TableColumn| {
+                let (column, table) = (identifier(&column.name), identifier(&table.name));
+                format!(
+                    "ifnull((SELECT iif(typeof(v) = 'text', substr(v, 1, 40), '0') \
+                     FROM (SELECT {column} AS v FROM {table} LIMIT 100) \
+                     WHERE typeof(v) IN ('integer', 'real') OR typeof(v) = 'text' \
+                     AND v GLOB '????-??-???[0-9][0-9]:*' AND v NOT GLOB '*[^ -~]*' \
+                     ORDER BY length(v) DESC LIMIT 1), '')"
+                )
+            };
+            let samples: Vec<String> = table.columns.iter().map(sample).collect();
+            table.times = database.query(&format!("SELECT {}", samples.join(", ")))?.concat();
         }
         Ok(Some(table))
     }

@@ -2,9 +2,10 @@
 //! and those that SQLite could change.
 
 use super::engine::Engine;
+use super::lexer::without_padding;
 use super::reader::{Field, Literal};
 use super::time::{is_readable_time, zoned};
-use super::value::{Type, boolean, is_uuid, number};
+use super::value::{Type, boolean, is_plain_text, is_uuid, number};
 use crate::affinity::Affinity;
 use crate::message::{Message, Occurrences};
 use crate::number::significant_digits;
@@ -61,7 +62,7 @@ pub struct ColumnStats {
     booleans: u64,
     byteas: u64,
     bits: u64,
-    zoned: u64,
+    pub zoned: u64,
     uuids: u64,
     /// Numbers that neither INTEGER nor REAL keeps.
     pub inexact: Values,
@@ -77,6 +78,8 @@ pub struct ColumnStats {
     pub current_times: Occurrences,
     pub expressions: Occurrences,
     pub zeros: Occurrences,
+    /// Only the first text that `is_plain_text` refuses.
+    pub unplain: Occurrences,
     /// The error for the first value that is no text.
     pub undecodable: Option<Box<Message>>,
 }
@@ -105,6 +108,12 @@ impl ColumnStats {
         }
         self.values += 1;
         self.uuids += u64::from(is_uuid(bytes));
+        if declared.is_some_and(Type::is_text) && !self.unplain.any() {
+            let text = if declared == Some(Type::Padded) { without_padding(bytes) } else { bytes };
+            if !is_plain_text(text) {
+                self.unplain.add(line, &field.text().unwrap_or_default());
+            }
+        }
         match declared {
             Some(Type::Boolean) if boolean(bytes).is_none() => {
                 return add_occurrence(&mut self.unconverted, line, bytes);

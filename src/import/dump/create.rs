@@ -5,7 +5,8 @@ use super::ddl::Definitions;
 use super::destination::{Destination, Target, free_name};
 use super::engine::Engine;
 use super::indexes::{Build, DEFERRED_ROWS_MIN, missing};
-use super::schema::{Column, ForeignKey, Index, Table};
+use super::losses::would_lose;
+use super::schema::{Column, ForeignKey, Index, RuleKind, Table};
 use super::tokens::Name;
 use crate::layout;
 use crate::message::Message;
@@ -25,6 +26,8 @@ pub struct Creator<'a> {
     pub notes: Vec<Message>,
     /// The sequences that the ids of a table continue.
     pub continued: HashSet<Name>,
+    /// A new table ignores or changes the case of some text.
+    pub folds: bool,
 }
 
 /// What these columns of the dump are in the database. `None`: one of them is left out.
@@ -40,6 +43,9 @@ fn targets<'a, 'b>(
 fn value_at(time: u64, earlier: &[(u64, Option<i64>)], last: Option<i64>) -> Option<i64> {
     earlier.iter().find(|(changed, _)| *changed > time).map_or(last, |(_, before)| *before)
 }
+
+/// The user has chosen to import the one table without the other.
+const PARENT_LEFT_OUT: &str = "that table is not imported";
 
 fn listed(targets: &[&Target]) -> String {
     targets.iter().map(|target| identifier(&target.name)).collect::<Vec<_>>().join(", ")
@@ -105,7 +111,7 @@ impl Creator<'_> {
                 destination.name,
                 self.engine.name()
             );
-            self.notes.push(Message::at(table.line, text).changing());
+            self.notes.push(would_lose(table.line, text));
         }
     }
 
@@ -113,10 +119,24 @@ impl Creator<'_> {
         self.notes.push(Message::at(line, format!("left out of {}: {what}", destination.name)));
     }
 
+    fn lose(&mut self, line: u64, destination: &Destination, what: String) {
+        self.notes.push(would_lose(line, format!("left out of {}: {what}", destination.name)));
+    }
+
+    /// In MySQL the name of an index belongs to its table, and is often that of a column.
+    fn index_name(&mut self, destination: &Destination, own: String, is_given: bool) -> String {
+        let is_local = self.engine == Engine::Mysql || !is_given;
+        let wanted = match is_local && !own.starts_with(&destination.name) {
+            true => format!("{}_{own}", destination.name),
+            false => own,
+        };
+        identifier(&free_name(&mut self.taken, &wanted))
+    }
+
     /// Gives the name of the column with `AUTOINCREMENT`, if there is one.
     fn create(&mut self, table: &Table, destination: &Destination) -> Option<String> {
         let key = targets(table, destination, &table.primary_key).unwrap_or_else(|| {
-            self.leave_out(table.line, destination, "the primary key, which lacks a column".into());
+            self.lose(table.line, destination, "the primary key, which lacks a column".into());
             Vec::new()
         });
         let mut items = Vec::new();
@@ -127,8 +147,17 @@ impl Creator<'_> {
             let is_rowid = is_key && key.len() == 1 && target.conversion.is_integer();
             let mut item = format!("{} {}", identifier(&target.name), target.type_name);
             item.truncate(item.trim_end().len());
-            // A column that was computed gets no value in new rows.
-            if column.is_required && !column.is_generated || is_key {
+            if column.ignores_case && target.conversion.is_text() {
+                item += " COLLATE NOCASE";
+                self.folds = true;
+            }
+            if let Some(expression) = &target.computed {
+                item += &format!(" GENERATED ALWAYS AS ({expression}) STORED");
+            }
+            // A column that is no longer computed gets no value in new rows.
+            if column.is_required && column.generated.is_some() == target.computed.is_some()
+                || is_key
+            {
                 item += " NOT NULL";
             }
             if is_key && key.len() == 1 {
@@ -142,7 +171,10 @@ impl Creator<'_> {
                     "the numbering of {}: SQLite numbers only an INTEGER PRIMARY KEY",
                     target.name
                 );
-                self.leave_out(table.line, destination, what);
+                match column.seen.gaps {
+                    Some(_) => self.lose(table.line, destination, what),
+                    None => self.leave_out(table.line, destination, what),
+                }
             }
             let default =
                 column.default.as_ref().and_then(|it| it.sql(self.engine, target.conversion));
@@ -158,12 +190,29 @@ impl Creator<'_> {
                     let columns = foreign.columns.join(", ");
                     let parent = &foreign.parent;
                     let what = format!("the foreign key ({columns}) to {parent}, because {why}");
-                    self.leave_out(foreign.line, destination, what);
+                    match why {
+                        PARENT_LEFT_OUT => self.leave_out(foreign.line, destination, what),
+                        _ => self.lose(foreign.line, destination, what),
+                    }
                 }
             }
         }
         let name = identifier(&destination.name);
+        let mut unique = Vec::new();
+        for rule in &table.rules {
+            let Some(sql) = self.rule(table, destination, rule) else { continue };
+            match &rule.kind {
+                RuleKind::Check => items.push(format!("CHECK {sql}")),
+                RuleKind::Unique(own) => {
+                    let wanted = own.clone().unwrap_or_else(|| "key".to_owned());
+                    let index = self.index_name(destination, wanted, own.is_some());
+                    unique.push(format!("CREATE UNIQUE INDEX {index} ON {name}{sql}"));
+                }
+            }
+        }
+        self.check_folded_keys(table, destination);
         self.statements.push(format!("CREATE TABLE {name}(\n  {}\n)", items.join(",\n  ")));
+        self.statements.extend(unique);
         table.indexes.iter().for_each(|index| self.index(table, destination, index));
         id
     }
@@ -185,17 +234,11 @@ impl Creator<'_> {
         };
         let own = index.name.clone().unwrap_or_else(|| format!("{}_key", index.columns[0].0));
         let Some(terms) = index.columns.iter().map(term).collect::<Option<Vec<_>>>() else {
-            return self.leave_out(
-                index.line,
-                destination,
-                format!("the index {own}, which lacks a column"),
-            );
-        };
-        // In MySQL the name of an index belongs to its table, and is often that of a column.
-        let is_local = self.engine == Engine::Mysql || index.name.is_none();
-        let wanted = match is_local && !own.starts_with(&destination.name) {
-            true => format!("{}_{own}", destination.name),
-            false => own,
+            let what = format!("the index {own}, which lacks a column");
+            return match index.is_unique {
+                true => self.lose(index.line, destination, what),
+                false => self.leave_out(index.line, destination, what),
+            };
         };
         let terms = terms.join(", ");
         if destination.existing.as_ref().is_some_and(|it| it.indexes.contains(&terms)) {
@@ -204,7 +247,7 @@ impl Creator<'_> {
         let sql = format!(
             "CREATE {}INDEX {} ON {}({terms})",
             if index.is_unique { "UNIQUE " } else { "" },
-            identifier(&free_name(&mut self.taken, &wanted)),
+            self.index_name(destination, own, index.name.is_some()),
             identifier(&destination.name),
         );
         if !destination.is_new() {
@@ -229,11 +272,10 @@ impl Creator<'_> {
         destination: &Destination,
         foreign: &ForeignKey,
     ) -> Result<String, &'static str> {
-        let no_parent = "that table is not imported";
         let no_column = "it lacks a column";
-        let at = self.found.schema.resolve(&foreign.parent).ok_or(no_parent)?;
+        let at = self.found.schema.resolve(&foreign.parent).ok_or("the dump lacks that table")?;
         let parent = &self.found.schema.tables[at];
-        let other = self.destinations[at].as_ref().ok_or(no_parent)?;
+        let other = self.destinations[at].as_ref().ok_or(PARENT_LEFT_OUT)?;
         let names = if foreign.parent_columns.is_empty() {
             &parent.primary_key
         } else {

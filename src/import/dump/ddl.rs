@@ -3,9 +3,10 @@
 
 use super::engine::Engine;
 use super::lexer::Kind;
+use super::losses::would_lose;
 use super::reader::{Head, Statement, not_plain};
-use super::schema::{Column, Role, Schema};
-use super::table_parser::{Context, before_start, steps_by_one};
+use super::schema::{Column, Role, RuleKind, Schema};
+use super::table_parser::{Context, before_start, ignores_case, steps_by_one};
 use super::tokens::{Name, Namespace, Words};
 use super::value::Type;
 use crate::message::{Message, Occurrences, counted};
@@ -28,8 +29,38 @@ const OF_SESSION: [&str; 12] = [
     "create schema",
 ];
 /// The rows would be others if these were run.
-const WRITES: [&str; 9] =
-    ["insert", "update", "delete", "merge", "truncate", "load", "drop table", "call", "do"];
+const WRITES: [&str; 15] = [
+    "insert",
+    "update",
+    "delete",
+    "merge",
+    "truncate",
+    "load",
+    "drop table",
+    "call",
+    "do",
+    "with",
+    "rollback",
+    "rename",
+    "create table",
+    "create unlogged table",
+    "create or replace table",
+];
+/// Actions of `ALTER TABLE` without which a table accepts and holds the same rows.
+const HARMLESS: [&str; 12] = [
+    "replica identity",
+    "cluster on",
+    "enable",
+    "disable",
+    "force",
+    "set statistics",
+    "set storage",
+    "set compression",
+    "set default",
+    "comment",
+    "engine",
+    "add generated",
+];
 /// What the report names a `CREATE` by, if it has one of these words.
 const OBJECTS: [&str; 6] =
     ["materialized view", "view", "trigger", "function", "procedure", "event"];
@@ -43,15 +74,17 @@ pub struct Definitions {
     pub earlier_ids: HashMap<Name, Vec<(u64, Option<i64>)>>,
     /// The statements so far, apart from those with rows.
     pub time: u64,
-    /// MySQL compares the texts of some table without regard to case.
-    pub ignores_case: bool,
+    /// The default of the MySQL database that was created last.
+    database_ignores_case: Option<bool>,
+    /// An id of 0 does not ask MySQL for the next one.
+    pub keeps_zeros: bool,
     /// The dump, its byte order mark or the user has named the encoding.
     pub has_encoding: bool,
     /// In bytes of the dump.
     pub longest_row: usize,
     /// An estimate of what all rows take in tables.
     pub stored_bytes: u64,
-    types: HashMap<String, Type>,
+    pub types: HashMap<String, Type>,
     omissions: Vec<Message>,
     reported: HashSet<String>,
     /// Statements that come by the thousand are only counted.
@@ -96,6 +129,9 @@ impl Definitions {
         let drops_rows = words.starts("drop table") && self.has_rows(words, namespace);
         if sets_zone.iter().any(|it| words.starts(it)) && !is_utc(words) || drops_rows {
             self.leave_out(statement, namespace);
+        }
+        if words.starts("create database") {
+            self.database_ignores_case = ignores_case(words);
         }
         if words.is_empty() || words.eat_any(&OF_SESSION).is_some() {
             return Ok(());
@@ -158,7 +194,10 @@ impl Definitions {
     pub fn take_omissions(&mut self) -> Vec<Message> {
         let groups = self.counted.iter().map(|(kind, seen)| {
             let text = format!("left out: {kind} ({})", counted(seen.count, "statement"));
-            Message { changes_data: *kind == "large objects", ..Message::at(seen.line, text) }
+            match *kind {
+                "large objects" => would_lose(seen.line, text),
+                _ => Message::at(seen.line, text),
+            }
         });
         std::mem::take(&mut self.omissions).into_iter().chain(groups).collect()
     }
@@ -185,11 +224,11 @@ impl Definitions {
         if !self.reported.insert(what.clone()) {
             return 0;
         }
-        let note = Message::at(statement.line, format!("left out: {what}"));
-        let mut words = Words(&statement.tokens);
-        // A command of the client, such as `\i rows.sql`, is one name.
-        let changes_data = words.eat_any(&WRITES).is_some() || words.of_kind(Kind::Name).is_some();
-        self.omissions.push(Message { changes_data, ..note });
+        let (line, text) = (statement.line, format!("left out: {what}"));
+        self.omissions.push(match matters(Words(&statement.tokens)) {
+            true => would_lose(line, text),
+            false => Message::at(line, text),
+        });
         2 * what.len() + 256
     }
 
@@ -216,13 +255,19 @@ impl Definitions {
             parents.into_iter().flat_map(Words::list).filter_map(|item| find(&self.schema, item));
         let parents: Vec<usize> = parents.chain(whole).collect();
         let at = self.schema.add_table(name, context.line);
+        let is_folded = ignores_case(words).or(self.database_ignores_case).unwrap_or(true);
+        self.schema.tables[at].ignores_case = is_folded;
         for parent in parents {
+            let checks = self.schema.tables[parent].rules.iter();
+            let checks = checks.filter(|it| whole.is_none() && matches!(it.kind, RuleKind::Check));
+            let checks: Vec<_> = checks.cloned().collect();
+            self.schema.tables[at].rules.extend(checks);
             for position in 0..self.schema.tables[parent].columns.len() {
                 let inherited = self.schema.tables[parent].columns[position].without_stats();
                 self.put_column(at, inherited)?;
             }
             let what = format!("that it inherits from {}", self.schema.tables[parent].name.bare);
-            self.schema.tables[at].leave_out(context.line, what);
+            self.schema.tables[at].lose(context.line, what);
         }
         for item in items.list().filter(|item| !context.is_constraint(*item)) {
             let mut like = item;
@@ -232,12 +277,15 @@ impl Definitions {
                     model.into_iter().flatten().map(Column::without_options).collect();
                 columns.into_iter().try_for_each(|column| self.put_column(at, column))?;
                 let what = format_args!("the keys and defaults of {item}");
-                self.schema.tables[at].leave_out(context.line, what);
+                match item.has("including") || context.engine == Engine::Mysql {
+                    true => self.schema.tables[at].lose(context.line, what),
+                    false => self.schema.tables[at].leave_out(context.line, what),
+                }
                 continue;
             }
             match context.column(&mut self.schema.tables[at], item) {
                 Some(column) => self.put_column(at, column)?,
-                None => self.schema.tables[at].leave_out(context.line, item),
+                None => self.schema.tables[at].lose(context.line, item),
             }
         }
         let table = &mut self.schema.tables[at];
@@ -247,7 +295,7 @@ impl Definitions {
         table.role = whole.map_or(Role::Table, Role::PartitionOf);
         table.last_id = last_id(words);
         if words.has("select") {
-            table.leave_out_data(context.line, "the rows and columns of its SELECT");
+            table.lose_data(context.line, "the rows and columns of its SELECT");
         }
         if words.has("myisam") && !std::mem::take(&mut table.foreign_keys).is_empty() {
             table.leave_out(context.line, "its foreign keys, which MyISAM ignores too");
@@ -261,14 +309,6 @@ impl Definitions {
         if words.has("comment") {
             table.leave_out(context.line, "its comment");
         }
-        let is_binary = words.0.iter().any(|it| it.text().ends_with("_bin") || it.is("binary"));
-        let is_text =
-            |it: &Column| matches!(it.declared, Some(Type::Text | Type::Padded | Type::Choice));
-        let has_text = table.columns.iter().any(is_text);
-        let names_one =
-            items.0.iter().any(|it| it.kind == Kind::Word && it.text().ends_with("_ci"));
-        self.ignores_case |=
-            context.engine == Engine::Mysql && (has_text && !is_binary || names_one);
         Ok(true)
     }
 
@@ -295,7 +335,15 @@ impl Definitions {
         let at = at.filter(|at| self.schema.tables[*at].defined_columns.is_some())?;
         for action in words.list() {
             if self.alter(context, at, action).is_none() {
-                self.schema.tables[at].leave_out(context.line, action);
+                let table = &mut self.schema.tables[at];
+                let mut rest = action;
+                if rest.eat_any(&["alter column", "alter"]).is_some() {
+                    rest.take();
+                }
+                match HARMLESS.iter().any(|it| rest.starts(it)) {
+                    true => table.leave_out(context.line, action),
+                    false => table.lose(context.line, action),
+                }
             }
         }
         Some(())
@@ -379,9 +427,11 @@ impl Definitions {
         words.eat_any(&["on only", "on"])?;
         let at = self.schema.resolve(&words.name(context.namespace)?)?;
         let table = &mut self.schema.tables[at];
-        let index = context.index(table, name, is_unique, words)?;
-        table.indexes.push(index);
-        Some(())
+        let is_added = context.add_index(table, name, is_unique, words).is_some();
+        if !is_added && is_unique {
+            table.lose(context.line, format_args!("the unique index {words}"));
+        }
+        (is_added || is_unique).then_some(())
     }
 
     fn select(&mut self, context: &Context, mut words: Words) -> Option<()> {
@@ -396,6 +446,24 @@ impl Definitions {
             self.earlier_ids.entry(name).or_default().push((self.time, entry.1.replace(last)));
         }
         matches!(function.as_str(), "setval" | "set_config").then_some(())
+    }
+}
+
+/// Whether the tables would hold or accept other rows if this statement were run.
+fn matters(mut words: Words) -> bool {
+    let constrains = ["check", "not null", "default", "citext", "primary key", "unique"];
+    let has_constraint = constrains.iter().any(|it| words.has(it));
+    match words.eat_any(&["create domain", "alter domain", "create collation", "set"]) {
+        Some("create collation") => words.has("deterministic"),
+        // In PostgreSQL, each time that depends on the zone is asked about.
+        Some("set") => words.starts("time_zone"),
+        Some(_) => has_constraint,
+        // A command of the client, such as `\i rows.sql`, is one name.
+        None => {
+            words.eat_any(&WRITES).is_some()
+                || words.starts("create constraint trigger")
+                || words.of_kind(Kind::Name).is_some()
+        }
     }
 }
 

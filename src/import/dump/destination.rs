@@ -2,9 +2,14 @@
 
 use super::catalog::Existing;
 use super::column_stats::Values;
+use super::ddl::Definitions;
 use super::engine::Engine;
+use super::expression::Translator;
+use super::losses::would_lose;
 use super::reader::OnConflict;
 use super::schema::{Column, Table};
+use super::time_form::TimeForm;
+use super::tokens::Words;
 use super::value::Type;
 use crate::affinity::Affinity;
 use crate::layout;
@@ -26,6 +31,10 @@ pub struct Target {
     pub name: String,
     pub type_name: String,
     pub(super) conversion: Type,
+    /// The expression by which SQLite computes it, in place of the dump's values.
+    pub(super) computed: Option<String>,
+    /// That of the times in an existing column.
+    pub(super) form: Option<TimeForm>,
 }
 
 impl Target {
@@ -39,10 +48,6 @@ impl Target {
             "DATETIME" | "TIMESTAMP" => Type::Timestamp,
             _ => Type::Text,
         })
-    }
-
-    pub(super) fn is_time(&self) -> bool {
-        self.conversion.is_time() || self.type_name.contains("TIME")
     }
 }
 
@@ -58,18 +63,17 @@ impl Destination {
 
 /// Makes a name that none of `taken` is. SQLite ignores the case of ASCII letters in names.
 pub fn free_name(taken: &mut HashSet<String>, wanted: &str) -> String {
-    let wanted = wanted.replace('\0', "");
     // A number that starts at the count of names is soon a free one.
     let numbers = [2, 3].into_iter().chain(taken.len()..);
-    let mut names = [wanted.clone()].into_iter().chain(numbers.map(|at| format!("{wanted}_{at}")));
+    let mut names =
+        [wanted.to_owned()].into_iter().chain(numbers.map(|at| format!("{wanted}_{at}")));
     names.find(|name| taken.insert(name.to_ascii_lowercase())).unwrap_or_default()
 }
 
 pub struct Matcher<'a> {
     pub engine: Engine,
     pub options: &'a Options,
-    /// The dump, its byte order mark or the user has named the encoding.
-    pub has_encoding: bool,
+    pub found: &'a Definitions,
     pub notes: Vec<Message>,
     pub obstacle: Option<Message>,
     /// At least so many rows will be refused.
@@ -83,6 +87,7 @@ impl Matcher<'_> {
         name: String,
         existing: Option<Existing>,
     ) -> Destination {
+        self.notes.extend(table.lost_data.iter().cloned());
         let name = existing.as_ref().map_or(name, |existing| existing.name.clone());
         let columns = match &existing {
             Some(existing) => self.existing_columns(table, existing),
@@ -136,9 +141,9 @@ impl Matcher<'_> {
         let target = |column: &Column| {
             let path = format!("{name}.{}", column.name);
             let chosen = self.chosen(&path)?;
-            if column.is_generated && column.seen.fields == 0 {
-                self.note_change(table.line, format!("left out: the computed column {path}"));
-                return None;
+            if column.has_lost_default && column.seen.fields < table.rows {
+                let text = format!("left out: the default of {path} in the rows without a value");
+                self.notes.push(would_lose(table.line, text));
             }
             let inferred = || column.seen.inferred(self.engine, table.is_copied, None);
             let mut conversion = chosen.or(column.declared).unwrap_or_else(inferred);
@@ -160,16 +165,64 @@ impl Matcher<'_> {
             }
             self.check_nulls(table, column, &path, conversion);
             self.report_values(table, column, &path, conversion, None);
-            Some(Target { name: own, type_name: conversion.sql().to_owned(), conversion })
+            let type_name = conversion.sql().to_owned();
+            Some(Target { name: own, type_name, conversion, computed: None, form: None })
         };
-        table.columns.iter().map(target).collect()
+        let mut targets: Vec<_> = table.columns.iter().map(target).collect();
+        self.compute(table, name, &mut targets);
+        targets
+    }
+
+    /// Gives the computed columns their expressions. Each may use those before it.
+    fn compute(&mut self, table: &Table, name: &str, targets: &mut [Option<Target>]) {
+        let columns = table.columns.iter().enumerate();
+        let waiting = columns.filter_map(|(at, column)| {
+            Some((at, Words(column.generated.as_ref()?), targets[at].take()?))
+        });
+        for (at, words, mut target) in waiting.collect::<Vec<_>>() {
+            let column = &table.columns[at];
+            let may_compute = column.declared == Some(target.conversion)
+                && targets.iter().any(Option::is_some)
+                && !table.primary_key.iter().any(|key| table.position(key) == Some(at));
+            let mut translator = Translator::new(self.engine, table, targets, &self.found.types);
+            let sql = translator.value_of(column, words);
+            target.computed = sql.filter(|_| may_compute && !translator.is_weaker);
+            let has_values = column.seen.fields > 0;
+            if target.computed.is_none() {
+                let what = if has_values { "the expression of" } else { "the computed column" };
+                let text = format!("left out: {what} {name}.{}, AS ({words})", column.name);
+                self.notes.push(would_lose(table.line, text));
+            }
+            targets[at] = (has_values || target.computed.is_some()).then_some(target);
+        }
+    }
+
+    /// The form that the times of an existing column get. `sample` is one that it has.
+    fn time_form(
+        &mut self,
+        line: u64,
+        path: &str,
+        type_name: &str,
+        sample: &str,
+    ) -> Option<TimeForm> {
+        let is_number = matches!(Affinity::of(type_name), Affinity::Integer | Affinity::Real);
+        let form = TimeForm::of(sample).filter(|_| !is_number || !sample.is_empty());
+        if form.is_none() {
+            let own = if is_number || sample == "0" { "numbers".to_owned() } else { shown(sample) };
+            let text = format!(
+                "{path} holds times as {own}, but gets texts such as 2024-01-05 10:00:00, which \
+                 must be converted afterwards"
+            );
+            self.notes.push(would_lose(line, text));
+        }
+        form
     }
 
     /// Finds the NULLs that a new table would refuse.
     fn check_nulls(&mut self, table: &Table, column: &Column, path: &str, conversion: Type) {
         let is_key = table.primary_key.iter().any(|it| it.eq_ignore_ascii_case(&column.name));
         let is_rowid = is_key && table.primary_key.len() == 1 && conversion.is_integer();
-        let is_required = is_key || column.is_required && !column.is_generated;
+        let is_required = is_key || column.is_required && column.generated.is_none();
         let has_default = column.default.as_ref().and_then(|it| it.sql(self.engine, conversion));
         let omitted = table.rows.saturating_sub(column.seen.fields);
         let count = column.seen.nulls.count + if has_default.is_some() { 0 } else { omitted };
@@ -213,7 +266,7 @@ impl Matcher<'_> {
         }
         if table.rows > 0 && existing.has_rows {
             let text = format!(
-                "{name} has rows already, whose keys may collide with those of the dump. If a \
+                "{name} has rows already, and gets those of the dump in addition. If a \
                  migration has made them, delete them first"
             );
             self.note(table.line, text);
@@ -262,7 +315,16 @@ impl Matcher<'_> {
                 other => other,
             };
             self.report_values(table, column, &path, conversion, Some(&own.type_name));
-            Some(Target { name: own.name.clone(), type_name: own.type_name.clone(), conversion })
+            let has_times = matches!(conversion, Type::Timestamp | Type::Instant)
+                || column.declared.is_none()
+                    && (conversion == Type::Time || own.type_name.contains("TIME"))
+                    && column.seen.not_numbers.sample.contains('-');
+            let sample = at.and_then(|at| existing.times.get(at)).map_or("", String::as_str);
+            let form = (has_times
+                && (column.seen.not_numbers.any() || column.seen.current_times.any()))
+            .then(|| self.time_form(table.line, &path, &own.type_name, sample));
+            let (name, type_name) = (own.name.clone(), own.type_name.clone());
+            Some(Target { name, type_name, conversion, computed: None, form: form.flatten() })
         };
         let targets = table.columns.iter().enumerate().map(target).collect();
         let unfilled = stored.iter().filter(|at| !filled.contains(at)).map(|at| &*all[*at].name);
@@ -300,7 +362,10 @@ impl Matcher<'_> {
         // MariaDB writes a BLOB like a text. A new column without a definition is certain to be
         // one only if the encoding of texts is known.
         let is_binary = matches!(conversion, Type::Bits | Type::Bytes | Type::Opaque)
-            && (column.declared.is_some() || is_existing || self.has_encoding || seen.binaries > 0);
+            && (column.declared.is_some()
+                || is_existing
+                || self.found.has_encoding
+                || seen.binaries > 0);
         if let Some(mut error) = seen.undecodable.as_deref().filter(|_| !is_binary).cloned() {
             error.text = format!("{path}: {}", error.text);
             self.refuse(match conversion {
@@ -310,15 +375,15 @@ impl Matcher<'_> {
         }
         let fate =
             format!("is stored as it is written, though {engine} would convert or refuse it");
-        self.notes.extend(first(&seen.unconverted, path, &fate));
+        self.notes.extend(first(&seen.unconverted, path, &fate).map(Message::question));
         if seen.current_times.any() {
             let values = counted(seen.current_times.count, "value");
             let text = format!("{path}: the current time is that of the import, in UTC ({values})");
             self.note_change(seen.current_times.line, text);
         }
-        if column.is_serial && self.engine == Engine::Mysql {
+        if column.is_serial && self.engine == Engine::Mysql && !self.found.keeps_zeros {
             let fate = "stays 0. Without NO_AUTO_VALUE_ON_ZERO, MySQL gives such a row the next id";
-            self.notes.extend(first(&seen.zeros, path, fate));
+            self.notes.extend(first(&seen.zeros, path, fate).map(Message::question));
         }
         if conversion == Type::Opaque {
             let text =
@@ -346,17 +411,28 @@ impl Matcher<'_> {
         let expects_numbers = matches!(affinity, Affinity::Integer | Affinity::Real)
             || column.declared.is_some_and(Type::is_number) && conversion.is_number();
         if expects_numbers {
-            self.notes.extend(first(
-                &seen.not_numbers,
-                path,
-                "is not a number, and is stored as it is",
-            ));
+            // SQLite has no NaN, and `time_form` asks about times.
+            let is_open = seen.not_numbers.sample != "NaN"
+                && !matches!(conversion, Type::Timestamp | Type::Instant)
+                && self.options.type_of(path).is_none();
+            let note = first(&seen.not_numbers, path, "is not a number, and is stored as it is");
+            self.notes.extend(note.map(|note| Message { is_question: is_open, ..note }));
         }
         let fate = "stays a text that SQLite's date functions do not read";
         self.notes.extend(first(&seen.bad_times, path, fate));
     }
 
+    /// Asks about values that a column of numbers changes, or names them once it has a type.
     fn each(&mut self, values: &Values, path: &str, fate: &str) {
+        if let Some((line, value)) = values.named.first()
+            && self.options.type_of(path).is_none()
+        {
+            let count = counted(values.count, "such value");
+            let question = Message::at(*line, format!("{path}: {value:?} {fate} ({count})"));
+            let question = question.changing().question();
+            let question = question.type_hint(path, "REAL", "stores the numbers all the same");
+            return self.notes.push(question.type_hint(path, "skip", "leaves the column out"));
+        }
         for (line, value) in &values.named {
             self.note_change(*line, format!("{path}: {value:?} {fate}"));
         }

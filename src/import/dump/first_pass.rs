@@ -88,7 +88,7 @@ pub fn scan(
                     column.seen.has_cast = true;
                     let name = &column.name;
                     let what = format!("the casts of values for {name}, which may change them");
-                    table.leave_out_data(row.line, what);
+                    table.lose_data(row.line, what);
                 }
             }
         }
@@ -107,6 +107,7 @@ pub fn scan(
         return Err(Message::new(format!("the dump has no line ends. {ADVICE_JOINED}")));
     }
     reader.check_end()?;
+    found.keeps_zeros = reader.keeps_zeros;
     found.has_encoding = reader.has_encoding;
     Ok(found)
 }

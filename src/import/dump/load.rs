@@ -4,6 +4,7 @@
 use super::engine::Engine;
 use super::plan::DumpPlan;
 use super::reader::{Head, Item, Literal, OnConflict, Reader, Row};
+use super::time_form::TimeForm;
 use super::value::Type;
 use crate::batches::Insert;
 use crate::message::{Message, TEXT_CHANGED, counted};
@@ -18,7 +19,7 @@ struct Shape {
     /// Which fields are `DEFAULT`.
     defaults: Vec<bool>,
     /// For each field, unless it is left out, and the same for the current time.
-    conversions: Vec<Option<(Type, Type)>>,
+    conversions: Vec<Option<(Type, Type, Option<TimeForm>)>>,
     /// `None`: the table is not imported.
     insert: Option<Arc<Insert>>,
 }
@@ -37,8 +38,9 @@ impl Shape {
         };
         let route = plan.schema.route(head, row.fields().len(), row.line)?;
         let fields = route.columns.iter().zip(&defaults);
-        let targets = fields
-            .map(|(at, is_default)| destination.columns[*at].as_ref().filter(|_| !is_default));
+        let targets = fields.map(|(at, is_default)| {
+            destination.columns[*at].as_ref().filter(|it| !is_default && it.computed.is_none())
+        });
         let targets: Vec<_> = targets.collect();
         let mut names: Vec<&str> = targets.iter().flatten().map(|target| &*target.name).collect();
         // Unlike `DEFAULT VALUES`, a NULL for the rowid can be repeated in one statement.
@@ -55,7 +57,7 @@ impl Shape {
         }
         let columns = route.columns.iter().map(|at| &plan.schema.tables[route.table].columns[*at]);
         let conversions = (targets.iter().zip(columns))
-            .map(|(target, column)| target.map(|it| (it.conversion, it.clock(column))))
+            .map(|(target, column)| target.map(|it| (it.conversion, it.clock(column), it.form)))
             .collect();
         Ok(Shape { defaults, conversions, insert: Some(Arc::new(insert)) })
     }
@@ -82,10 +84,15 @@ pub fn read_rows(
             let Some(insert) = &shape.insert else { continue };
             let fields = row.fields().zip(&shape.conversions);
             let values = fields.filter_map(|(field, of)| {
-                of.map(|(of, clock)| match field.literal {
+                let (of, clock, form) = (*of)?;
+                let mut value = match field.literal {
                     Literal::Now => clock.now(field.bytes),
                     _ => of.value(engine, field),
-                })
+                };
+                if let (Some(form), Value::Text(time)) = (form, &mut value) {
+                    form.fit(time);
+                }
+                Some(value)
             });
             let rowid = shape.conversions.iter().all(Option::is_none).then_some(Value::Null);
             let mut values = values.chain(rowid);

@@ -13,6 +13,7 @@
 //! | `ddl`, `table_parser`, `column_default`, `schema` | find the tables in the statements |
 //! | `value`, `time`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
 //! | `catalog`, `destination`, `create`, `plan` | decide which tables to create and where rows go |
+//! | `expression`, `rules`, `time_form`, `losses` | keep constraints and the form of times, or ask |
 //! | `load`, `indexes` | the second pass, and the indexes that are built after it |
 
 mod catalog;
@@ -25,12 +26,15 @@ mod ddl;
 mod destination;
 mod dialect;
 mod engine;
+mod expression;
 mod first_pass;
 mod indexes;
 mod lexer;
 mod load;
+mod losses;
 mod plan;
 mod reader;
+mod rules;
 mod schema;
 mod shape;
 mod sql_or_table;
@@ -39,6 +43,7 @@ mod table_parser;
 #[cfg(test)]
 mod tests;
 mod time;
+mod time_form;
 mod tokens;
 mod value;
 
@@ -55,7 +60,7 @@ use crate::target::{Database, run_all};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use engine::{Recognised, TEXT_ARCHIVE, recognise, unsupported};
 use reader::Reader;
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
 pub struct Dump {
     engine: Engine,
@@ -71,6 +76,18 @@ pub struct Dump {
 
 fn or_table(error: Message) -> Message {
     error.hint("format", "csv", "reads it as a table, if it is no SQL")
+}
+
+fn has_backslash(content: impl Read) -> io::Result<bool> {
+    let mut content = BufReader::new(content);
+    loop {
+        let piece = content.fill_buf()?;
+        if piece.is_empty() || piece.contains(&b'\\') {
+            return Ok(!piece.is_empty());
+        }
+        let count = piece.len();
+        content.consume(count);
+    }
 }
 
 /// The bytes of a dump. Only UTF-16 is decoded as a whole, because the others may hold raw BLOBs.
@@ -126,8 +143,16 @@ impl Dump {
             (Some(Recognised::Standard), _) => {
                 let note = "the SQL does not show which database it is for, and is read as \
                             PostgreSQL's";
-                let effect = "reads backslashes in strings as escapes";
-                notes.push(Message::new(note).hint("format", "mysql", effect));
+                notes.push(match has_backslash(bytes(&mut content, utf16)?)? {
+                    false => Message::new(note),
+                    true => Message::new(
+                        "the SQL does not show which database it is for, so its backslashes may \
+                         be escapes or plain characters",
+                    )
+                    .question()
+                    .hint("format", "mysql", "reads them as escapes")
+                    .hint("format", "postgresql", "keeps them"),
+                });
                 Engine::Postgres
             }
             (Some(Recognised::Unsupported(name)), _) => {

@@ -3,9 +3,10 @@
 use super::catalog::Catalog;
 use super::create::Creator;
 use super::ddl::Definitions;
-use super::destination::{Destination, Matcher, Target, free_name};
+use super::destination::{Destination, Matcher, free_name};
 use super::engine::Engine;
 use super::indexes::Build;
+use super::losses::{settle, would_lose};
 use super::reader::not_plain;
 use super::schema::{Column, Role, Schema, Table};
 use crate::message::{Message, shown};
@@ -56,7 +57,7 @@ impl DumpPlan {
         let mut matcher = Matcher {
             engine,
             options,
-            has_encoding: found.has_encoding,
+            found: &found,
             notes: Vec::new(),
             obstacle: None,
             refused: 0,
@@ -71,7 +72,10 @@ impl DumpPlan {
             matcher
                 .notes
                 .extend(naming_note(&found.schema, table, name).filter(|_| only.is_none()));
-            let existing = name.map(|name| catalog.table(name, database)).transpose()?.flatten();
+            let may_be_time = |it: &Column| it.declared.is_none_or(|of| of.is_time());
+            let gets_times = table.columns.iter().any(may_be_time);
+            let existing =
+                name.map(|name| catalog.table(name, gets_times, database)).transpose()?.flatten();
             let destination = name.map(|name| matcher.destination(table, name.clone(), existing));
             destination.as_ref().map_or(Ok(()), |it| check_faults(engine, table, it))?;
             destinations
@@ -90,20 +94,23 @@ impl DumpPlan {
             closing: Vec::new(),
             notes: matcher.notes,
             continued: HashSet::new(),
+            folds: false,
         };
         for (table, destination) in imported(&found.schema, &destinations) {
             creator.add(table, destination);
         }
-        let Creator { statements, builds, closing, mut notes, continued, .. } = creator;
+        let Creator { statements, builds, closing, mut notes, continued, folds, .. } = creator;
         if only.is_none() {
             let unused = found.sequences.iter().filter(|(name, _)| !continued.contains(name));
             let note = |(name, (line, _)): (_, &(u64, _))| {
                 Message::at(*line, format!("left out: the sequence {name}"))
             };
-            notes.extend(unused.map(note).chain(omissions));
+            notes.extend(unused.map(note));
         }
+        notes.extend(omissions.into_iter().filter(|note| only.is_none() || note.is_question));
+        settle(&mut notes, engine, options.leaves_out);
         notes.sort_by_key(|note| note.line);
-        notes.extend(general_notes(&found, &destinations));
+        notes.extend(general_notes(&found, &destinations, folds));
         let rows = destinations.iter().flatten().map(|destination| destination.rows).sum();
         let Matcher { obstacle, refused, .. } = matcher;
         let Definitions { schema, stored_bytes: bytes, .. } = found;
@@ -152,7 +159,11 @@ fn check_faults(engine: Engine, table: &Table, destination: &Destination) -> Res
 }
 
 /// What concerns so many columns that it is said once.
-fn general_notes(found: &Definitions, destinations: &[Option<Destination>]) -> Vec<Message> {
+fn general_notes(
+    found: &Definitions,
+    destinations: &[Option<Destination>],
+    folds: bool,
+) -> Vec<Message> {
     let mut notes = Vec::new();
     let imported = || imported(&found.schema, destinations);
     let has_limit =
@@ -163,16 +174,10 @@ fn general_notes(found: &Definitions, destinations: &[Option<Destination>]) -> V
                  does not check them",
         ));
     }
-    if imported().any(|(_, it)| !it.is_new() && it.targets().any(Target::is_time)) {
+    if folds {
         notes.push(Message::new(
-            "times arrive as text, such as 2024-01-05 10:00:00.5+00:00. If the application \
-                 writes them in another form in SQLite, convert them, or comparisons go wrong",
-        ));
-    }
-    if found.ignores_case && imported().any(|(_, it)| it.is_new()) {
-        notes.push(Message::new(
-            "left out: collations. MySQL ignores case when it compares texts and checks \
-                 unique keys, and the new tables do not",
+            "where the new tables ignore case, they do so for A to Z. Other letters, accents and \
+             trailing spaces count in SQLite",
         ));
     }
     notes
@@ -214,8 +219,13 @@ fn naming_note(schema: &Schema, table: &Table, name: Option<&String>) -> Option<
     let text = match (table.role, name) {
         (Role::View, _) => return None,
         (Role::PartitionOf(whole), _) => {
-            let whole = &schema.tables[whole].name;
-            format!("left out: the definition of {own}, whose rows go into {whole}")
+            let whole = &schema.tables[whole];
+            let text =
+                format!("left out: the definition of {own}, whose rows go into {}", whole.name);
+            if table.constraints() > whole.constraints() {
+                return Some(would_lose(table.line, text + " without its own constraints"));
+            }
+            text
         }
         (Role::Table, None) => format!("left out: the table {own}"),
         (Role::Table, Some(name)) if *name == own.bare => return None,

@@ -166,6 +166,8 @@ pub struct Reader<'a> {
     pub fault: Option<Message>,
     /// The dump has named its encoding, or `is_encoding_fixed`.
     pub has_encoding: bool,
+    /// An id of 0 does not ask MySQL for the next one.
+    pub keeps_zeros: bool,
     /// mysqldump has saved a setting, which it restores at the end, also if it writes no comments.
     has_saved_setting: bool,
     /// A COMMIT or an UNLOCK TABLES is still to come.
@@ -203,6 +205,7 @@ impl<'a> Reader<'a> {
             on_conflict: OnConflict::Fail,
             fault: None,
             has_encoding: encoding.is_some(),
+            keeps_zeros: false,
             has_saved_setting: false,
             is_in_block: false,
         })
@@ -505,6 +508,8 @@ impl<'a> Reader<'a> {
                 .iter()
                 .any(|scope| { assignment }.until(|mut rest| rest.symbol(b'=')).has(scope));
             if !is_of_server && assignment.seek("sql_mode") && assignment.symbol(b'=') {
+                let keeps = |it: &Token| it.text().to_uppercase().contains("NO_AUTO_VALUE_ON_ZERO");
+                self.keeps_zeros |= assignment.0.iter().any(keeps);
                 let is_off = |it: &Token| it.text().to_uppercase().contains("NO_BACKSLASH_ESCAPES");
                 self.lexer.has_escapes = match assignment.0.iter().any(is_off) {
                     true => assignment.starts("replace"),

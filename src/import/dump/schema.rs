@@ -2,11 +2,13 @@
 
 use super::column_default::DefaultValue;
 use super::column_stats::ColumnStats;
+use super::losses::would_lose;
 use super::reader::{Head, OnConflict};
-use super::tokens::Name;
+use super::tokens::{Name, Token};
 use super::value::Type;
 use crate::message::{Message, TEXT_CHANGED, counted};
 use std::collections::HashMap;
+use std::fmt::Display;
 
 /// The columns of all tables. Each takes some hundred bytes of memory.
 const COLUMNS_MAX: usize = 200_000;
@@ -25,17 +27,27 @@ pub struct Column {
     pub sequence: Option<Name>,
     /// The number before the first one of an identity.
     pub last_id: Option<i64>,
-    pub is_generated: bool,
+    /// The expression of a computed column.
+    pub generated: Option<Vec<Token>>,
+    pub ignores_case: bool,
+    /// Its default is an expression that the import does not know.
+    pub has_lost_default: bool,
     pub seen: ColumnStats,
 }
 
 impl Column {
+    pub fn is_double(&self) -> bool {
+        let name = self.type_name.to_ascii_lowercase();
+        name == "double" || name == "double precision" || name == "float8"
+    }
+
     pub fn without_options(&self) -> Column {
         Column {
             default: None,
             sequence: None,
             is_serial: false,
-            is_generated: false,
+            generated: None,
+            has_lost_default: false,
             ..self.without_stats()
         }
     }
@@ -46,6 +58,7 @@ impl Column {
             type_name: self.type_name.clone(),
             default: self.default.clone(),
             sequence: self.sequence.clone(),
+            generated: self.generated.clone(),
             seen: ColumnStats::default(),
             ..*self
         }
@@ -58,6 +71,23 @@ pub struct Index {
     pub is_unique: bool,
     /// Each column, and whether it descends.
     pub columns: Vec<(String, bool)>,
+}
+
+#[derive(Clone)]
+pub enum RuleKind {
+    Check,
+    /// With the name of the index.
+    Unique(Option<String>),
+}
+
+/// A constraint with expressions, which are translated once the types of the columns are decided.
+#[derive(Clone)]
+pub struct Rule {
+    pub line: u64,
+    pub kind: RuleKind,
+    /// The condition of a check, or what follows the method of an index.
+    pub tokens: Vec<Token>,
+    pub shown: String,
 }
 
 pub struct ForeignKey {
@@ -91,6 +121,9 @@ pub struct Table {
     pub primary_key: Vec<String>,
     pub indexes: Vec<Index>,
     pub foreign_keys: Vec<ForeignKey>,
+    pub rules: Vec<Rule>,
+    /// Its texts do, unless their column has its own collation.
+    pub ignores_case: bool,
     /// The highest id that the table has handed out, if the definition says so.
     pub last_id: Option<i64>,
     /// The time of each change of `last_id`, and its value before. See `Definitions::time`.
@@ -99,6 +132,8 @@ pub struct Table {
     pub filled: Option<(u64, u64)>,
     /// The parts of the definition that are left out.
     pub omissions: Vec<Message>,
+    /// Those that concern its rows, and so also a table that exists.
+    pub lost_data: Vec<Message>,
     pub rows: u64,
     pub is_copied: bool,
     /// Neither a definition nor the rows name the columns.
@@ -128,14 +163,28 @@ impl Table {
         }
     }
 
-    pub fn leave_out(&mut self, line: u64, what: impl std::fmt::Display) {
-        self.omissions.push(Message::at(line, format!("left out of {}: {what}", self.name.bare)));
+    fn without(&self, what: impl Display) -> String {
+        format!("left out of {}: {what}", self.name.bare)
     }
 
-    pub fn leave_out_data(&mut self, line: u64, what: impl std::fmt::Display) {
-        self.leave_out(line, what);
-        let note = self.omissions.pop();
-        self.omissions.extend(note.map(Message::changing));
+    /// Reports a part without which the table accepts and holds the same rows.
+    pub fn leave_out(&mut self, line: u64, what: impl Display) {
+        self.omissions.push(Message::at(line, self.without(what)));
+    }
+
+    /// Asks about any other part of the definition.
+    pub fn lose(&mut self, line: u64, what: impl Display) {
+        self.omissions.push(would_lose(line, self.without(what)));
+    }
+
+    pub fn lose_data(&mut self, line: u64, what: impl Display) {
+        self.lost_data.push(would_lose(line, self.without(what)));
+    }
+
+    /// How many checks and keys it has.
+    pub fn constraints(&self) -> usize {
+        let unique = self.indexes.iter().filter(|index| index.is_unique).count();
+        self.rules.len() + unique + usize::from(!self.primary_key.is_empty())
     }
 }
 

@@ -3,7 +3,7 @@
 use super::column_default::DefaultValue;
 use super::engine::Engine;
 use super::lexer::Kind;
-use super::schema::{Column, ForeignKey, Index, Table};
+use super::schema::{Column, ForeignKey, Index, Rule, RuleKind, Table};
 use super::tokens::{Name, Namespace, Words};
 use super::value::{SERIALS, Type};
 use crate::message::Message;
@@ -78,6 +78,24 @@ pub fn steps_by_one(mut options: Words) -> bool {
     !(options.seek("increment by") || options.seek("increment")) || options.integer() == Some(1)
 }
 
+/// Whether the character set or the collation among these options of MySQL ignores case. `None`:
+/// they name neither.
+pub fn ignores_case(options: Words) -> Option<bool> {
+    let named = |keywords: &str| {
+        let mut rest = options;
+        rest.until(|rest| rest.starts(keywords));
+        rest.eat(keywords).then(|| rest.symbol(b'='))?;
+        Some(rest.take()?.text().to_ascii_lowercase())
+    };
+    let charset = named("character set").or_else(|| named("charset"));
+    named("collate").map(|name| name.ends_with("_ci")).or(charset.map(|name| name != "binary"))
+}
+
+/// Whether this is the definition of an index that only makes queries faster.
+fn is_plain_key(mut item: Words) -> bool {
+    item.eat_any(&["key", "index", "fulltext", "spatial", "vector key"]).is_some()
+}
+
 impl Context<'_> {
     pub fn type_of(&self, mut words: Words) -> Type {
         let declaration = phrase(&mut words);
@@ -113,17 +131,21 @@ impl Context<'_> {
         if is_unique_serial && self.engine == Engine::Mysql && !words.has("key") {
             table.indexes.push(unique(&column.name));
         }
-        if declaration.has("citext") || declaration.has("zerofill") {
-            let what = format_args!(
-                "the type {declaration} of {}: its values are plain ones",
-                column.name
-            );
-            table.leave_out(self.line, what);
+        let is_collated = declared.is_some_and(Type::is_text)
+            && ["json", "uuid", "inet4", "inet6"].iter().all(|it| !declaration.starts(it));
+        column.ignores_case = match self.engine {
+            Engine::Postgres => declared == Some(Type::Text) && declaration.has("citext"),
+            Engine::Mysql if !is_collated || declaration.has("binary") => false,
+            Engine::Mysql => ignores_case(words).unwrap_or(table.ignores_case),
+        };
+        if declaration.has("zerofill") {
+            table.leave_out(self.line, format_args!("the ZEROFILL of {}", column.name));
         }
         while !words.is_empty() {
             let before = words;
             let own = || vec![column.name.clone()];
-            let is_carried = match words.eat_any(&OPTIONS) {
+            let keyword = words.eat_any(&OPTIONS);
+            let is_carried = match keyword {
                 Some("not null") => {
                     column.is_required = true;
                     true
@@ -155,8 +177,8 @@ impl Context<'_> {
                     true
                 }
                 Some("generated" | "as") => self.set_generated(&mut column, before, &mut words),
-                Some("check" | "on update" | "comment") => phrase(&mut words).is_empty(),
-                // MySQL names the collation of most columns, so one note covers them all.
+                Some("check") => self.check(table, before, &mut words).is_some(),
+                Some("on update" | "comment") => phrase(&mut words).is_empty(),
                 Some("collate") => !phrase(&mut words).is_empty() && self.engine == Engine::Mysql,
                 Some("character set" | "charset") => {
                     if words.take().is_some_and(|it| it.text().eq_ignore_ascii_case("binary")) {
@@ -179,7 +201,15 @@ impl Context<'_> {
             };
             if !is_carried {
                 let option = Words(&before.0[..before.0.len() - words.0.len()]);
-                table.leave_out(self.line, format_args!("{} {option}", column.name));
+                let what = format_args!("{} {option}", column.name);
+                let is_harmless = matches!(
+                    keyword,
+                    Some("default" | "on update" | "comment" | "collate" | "generated" | "as")
+                );
+                match is_harmless || option.has("not enforced") || option.has("versioning") {
+                    true => table.leave_out(self.line, what),
+                    false => table.lose(self.line, what),
+                }
             }
         }
         Some(column)
@@ -193,6 +223,7 @@ impl Context<'_> {
             }
             _ => true,
         });
+        column.has_lost_default = column.default.is_none();
         if let Some(DefaultValue::Computed(sql @ "CURRENT_TIMESTAMP")) = &mut column.default {
             match column.declared {
                 Some(Type::Date) => *sql = "CURRENT_DATE",
@@ -214,7 +245,7 @@ impl Context<'_> {
     }
 
     /// `whole` begins with `GENERATED` or `AS`, and `words` goes behind the clause. `false`: the
-    /// column is computed, or an identity with another step than 1.
+    /// column is an identity with another step than 1.
     pub fn set_generated<'a>(
         &self,
         column: &mut Column,
@@ -228,8 +259,8 @@ impl Context<'_> {
         words.eat_any(&["stored", "virtual", "persistent"]);
         column.last_id = before_start(group).filter(|_| is_identity);
         column.is_serial = is_identity;
-        column.is_generated = !is_identity;
-        let is_plain = is_identity && steps_by_one(group);
+        column.generated = (!is_identity).then(|| group.0.to_vec());
+        let is_plain = !is_identity || steps_by_one(group);
         if is_identity && group.seek("sequence name") {
             column.sequence = group.name(self.namespace);
         }
@@ -241,14 +272,33 @@ impl Context<'_> {
             // The note has only the start of a long constraint.
             let is_cut = item.has("not enforced") && item.to_string().ends_with("...");
             let state = if is_cut { " NOT ENFORCED" } else { "" };
-            table.leave_out(self.line, format_args!("{item}{state}"));
+            match is_plain_key(item) || item.has("not enforced") {
+                true => table.leave_out(self.line, format_args!("{item}{state}")),
+                false => table.lose(self.line, format_args!("{item}{state}")),
+            }
         }
     }
 
+    /// Reads what follows `CHECK` in `whole`. `None`: rows of the dump may violate it.
+    fn check(&self, table: &mut Table, whole: Words, words: &mut Words) -> Option<()> {
+        let tokens = words.group()?.0.to_vec();
+        words.eat("no inherit");
+        if words.eat_any(&["not enforced", "not valid"]).is_some() {
+            return None;
+        }
+        let shown = Words(&whole.0[..whole.0.len() - words.0.len()]).to_string();
+        table.rules.push(Rule { line: self.line, kind: RuleKind::Check, tokens, shown });
+        Some(())
+    }
+
     fn add_constraint(&self, table: &mut Table, mut words: Words) -> Option<()> {
+        let whole = words;
         // MySQL allows the word without a name.
         let has_name = words.eat("constraint") && !self.is_constraint(words);
         let mut name = if has_name { words.identifier() } else { None };
+        if words.eat("check") {
+            return self.check(table, whole, &mut words);
+        }
         let kinds = ["primary key", "foreign key", "not null", "unique key", "unique index"];
         let kind = words.eat_any(&kinds).or_else(|| words.eat_any(&["unique", "key", "index"]))?;
         if kind == "not null" {
@@ -270,20 +320,46 @@ impl Context<'_> {
             }
             self.references(table, columns, &mut words)?;
             if !words.is_empty() {
-                table.leave_out(self.line, format_args!("{words} in a foreign key"));
+                table.lose(self.line, format_args!("{words} in a foreign key"));
             }
             return Some(());
         }
-        let index = self.index(table, name, kind != "key" && kind != "index", words)?;
-        match kind {
-            "primary key" => table.primary_key = index.columns.into_iter().map(|it| it.0).collect(),
-            _ => table.indexes.push(index),
+        if kind != "primary key" {
+            return self.add_index(table, name, kind != "key" && kind != "index", words);
         }
+        let index = self.index(table, name, true, words)?;
+        table.primary_key = index.columns.into_iter().map(|it| it.0).collect();
         Some(())
     }
 
+    /// `words` begin with the method or the columns. `None`: the index is left out.
+    pub fn add_index(
+        &self,
+        table: &mut Table,
+        name: Option<String>,
+        is_unique: bool,
+        words: Words,
+    ) -> Option<()> {
+        let mut rest = words;
+        rest.until(|mut rest| rest.symbol(b'('));
+        let has_expression = { rest }
+            .group()?
+            .list()
+            .any(|mut key| key.identifier().is_none() || key.group().is_some());
+        if !is_unique || !has_expression && !rest.has("where") {
+            let index = self.index(table, name, is_unique, words)?;
+            table.indexes.push(index);
+            return Some(());
+        }
+        let shown = format!("the unique index {} {rest}", name.as_deref().unwrap_or("on"));
+        let kind = RuleKind::Unique(name);
+        let is_alike = !words.has("nulls not distinct") && !words.has("deferrable");
+        let rule = Rule { line: self.line, kind, tokens: rest.0.to_vec(), shown };
+        is_alike.then(|| table.rules.push(rule))
+    }
+
     /// `words` begin with the method or the columns. `None`: the index is not a plain one.
-    pub fn index(
+    fn index(
         &self,
         table: &mut Table,
         name: Option<String>,
@@ -318,8 +394,11 @@ impl Context<'_> {
         let is_deferrable = words.has("deferrable") && !words.has("not deferrable")
             || words.has("initially deferred");
         let is_stricter = has_prefix || whole.has("nulls not distinct") || is_deferrable;
-        if is_unique && is_stricter || has_options || words.has("include") {
-            table.leave_out(self.line, format_args!("the options of the index {whole}"));
+        let what = format_args!("the options of the index {whole}");
+        if is_unique && is_stricter {
+            table.lose(self.line, what);
+        } else if has_options || words.has("include") {
+            table.leave_out(self.line, what);
         }
         Some(Index { line: self.line, name, is_unique, columns })
     }
@@ -330,7 +409,7 @@ impl Context<'_> {
         let parent_columns = words.columns().unwrap_or_default();
         let mut clauses = String::new();
         if words.eat("match") && !words.take()?.is("simple") && columns.len() > 1 {
-            table.leave_out(self.line, format_args!("MATCH in the foreign key to {}", parent.bare));
+            table.lose(self.line, format_args!("MATCH in the foreign key to {}", parent.bare));
         }
         while let Some(event) = words.eat_any(&["on delete", "on update"]) {
             let action = words.eat_any(&ACTIONS).filter(|_| words.group().is_none())?;

@@ -244,6 +244,12 @@ pub fn number(bytes: &[u8]) -> Option<Value> {
     text.parse().map(Value::Integer).ok().or_else(|| text.parse().map(Value::Real).ok())
 }
 
+/// Whether SQLite's `NOCASE` and `lower` treat a text as the other databases do.
+#[inline]
+pub fn is_plain_text(bytes: &[u8]) -> bool {
+    bytes.is_ascii() && !bytes.ends_with(b" ")
+}
+
 pub fn is_uuid(bytes: &[u8]) -> bool {
     let is_right = |(at, byte): (usize, &u8)| match at {
         8 | 13 | 18 | 23 => *byte == b'-',

@@ -115,7 +115,7 @@ fn a_dump_of_mysql_arrives_with_or_without_its_definitions() {
 #[test]
 fn keys_and_defaults_of_postgresql_follow_and_the_rest_is_reported() {
     let place = Place::with_flags(&["-fk"]);
-    let report = place.import_dump("", &place.input("postgres-schema.sql"));
+    let report = place.import_dump("leave_out=yes", &place.input("postgres-schema.sql"));
     assert_notes(
         &report,
         &[
@@ -127,12 +127,8 @@ fn keys_and_defaults_of_postgresql_follow_and_the_rest_is_reported() {
             "left out: the view public.v",
             "left out: CREATE RULE r",
             "left out: CREATE INDEX by_lower",
-            "left out: CREATE UNIQUE INDEX partial",
             "left out: owners and privileges (1 statement)",
-            "left out of kids: CONSTRAINT small CHECK ((id < 99))",
             "left out of Parents: due DEFAULT",
-            "left out of Parents: twice GENERATED",
-            "left out: the computed column Parents.twice",
             "left out of log: its partitioning",
             "the definition of public.log_1, whose rows go into public.log",
             "audit.kids becomes audit_kids",
@@ -142,7 +138,8 @@ fn keys_and_defaults_of_postgresql_follow_and_the_rest_is_reported() {
             "kids has 1 row without a parent in Parents",
         ],
     );
-    let parent = "a|x\tyé|-5|sad|0|2023-12-31 19:00:00.5+00:00|infinity|1234567890.0123456789\n";
+    let parent =
+        "a|x\tyé|-5|sad|0|2023-12-31 19:00:00.5+00:00|infinity|-10|1234567890.0123456789\n";
     assert_eq!(place.list("SELECT * FROM Parents"), parent);
     assert_eq!(place.list("SELECT * FROM log, audit_kids"), "4|C:\\temp|3\n");
     place.print(
@@ -166,7 +163,7 @@ fn keys_and_defaults_of_postgresql_follow_and_the_rest_is_reported() {
 #[test]
 fn keys_and_defaults_of_mysql_follow_and_the_rest_is_reported() {
     let place = Place::with_flags(&["-fk"]);
-    let report = place.import_dump("", &place.input("mysql-schema.sql"));
+    let report = place.import_dump("leave_out=yes", &place.input("mysql-schema.sql"));
     assert_notes(
         &report,
         &[
@@ -176,7 +173,6 @@ fn keys_and_defaults_of_mysql_follow_and_the_rest_is_reported() {
             "left out of b: the foreign key (n) to a, because its columns there are not unique",
             "left out: the trigger t",
             "left out: the view v",
-            "left out: collations",
             "left out: the limits of types",
             "a.at: \"0000-00-00 00:00:00\" stays a text",
         ],
@@ -222,17 +218,16 @@ fn rows_go_into_the_tables_of_a_migration_in_any_order() {
     );
     assert_eq!(place.node.number("SELECT count(*) FROM child"), 0);
 
-    let report = place.import_dump("type=parent.extra:skip", DATA_ONLY.as_bytes());
+    let (status, text) = place.send("/db/import?type=parent.extra:skip", DATA_ONLY.as_bytes());
+    assert!(status == 400 && text.contains("2 questions"), "{text}");
+    let answers = "type=parent.extra:skip&type=child.code:REAL&type=child.sum:REAL";
+    let report = place.import_dump(answers, DATA_ONLY.as_bytes());
     assert_notes(
         &report,
-        &[
-            "child.code: \"007\" becomes a number",
-            "\"0.1234567890123456789\" loses digits",
-            "times arrive as text",
-        ],
+        &["child.code: \"007\" becomes a number", "\"0.1234567890123456789\" loses digits"],
     );
     let sql = "SELECT letter, quote(raw), at || '', ok, parentId FROM child";
-    assert_eq!(place.list(sql), "t|X'00FF'|2024-01-05 10:00:00+00:00|1|7\n");
+    assert_eq!(place.list(sql), "t|X'00FF'|2024-01-05 10:00:00|1|7\n");
     place.print(&["INSERT INTO parent DEFAULT VALUES"], "");
     assert_eq!(place.list("SELECT id FROM parent"), "7\n21\n");
     assert!(
@@ -241,7 +236,10 @@ fn rows_go_into_the_tables_of_a_migration_in_any_order() {
 
     // The second time, the keys exist.
     place.write("data.sql", DATA_ONLY);
-    let outcome = place.shell(&[".import --type parent:skip data.sql"], "");
+    let outcome = place.shell(
+        &[".import --type parent:skip --type child.code:skip --type child.sum:skip data.sql"],
+        "",
+    );
     assert!(
         outcome.status != 0 && outcome.errors.contains("data.sql:3: UNIQUE"),
         "{}",
@@ -274,7 +272,7 @@ CREATE TABLE public.sqlite_days (day date DEFAULT now(), mail public.citext,
     id integer GENERATED ALWAYS AS IDENTITY (INCREMENT BY 10) PRIMARY KEY);
 CREATE INDEX i ON public.sqlite_days USING btree (mail text_pattern_ops);\n";
     assert_notes(
-        &place.import_dump("", dump.as_bytes()),
+        &place.import_dump("type=users.n:REAL", dump.as_bytes()),
         &[
             "left out: the table public.nothing",
             "users has rows already",
@@ -283,7 +281,7 @@ CREATE INDEX i ON public.sqlite_days USING btree (mail text_pattern_ops);\n";
             "the values of users.twice, which SQLite computes",
             "\"1152921504606846000.0\" loses digits",
             "public.sqlite_days becomes public_sqlite_days",
-            "the type public.citext of mail",
+            "they do so for A to Z",
             "INCREMENT BY 10",
             "the options of the index USING btree (mail text_pattern_ops)",
         ],

@@ -31,7 +31,7 @@ fn a_script_gets_the_meaning_that_it_has_in_its_database() {
 fn the_spellings_and_clauses_of_postgresql_are_read_or_noted() {
     let place = Place::new();
     assert_notes(
-        &place.import_dump("", &place.input("postgres-script.sql")),
+        &place.import_dump("leave_out=yes", &place.input("postgres-script.sql")),
         &[
             "CREATE DOMAIN Year",
             "types.list has the type integer ARRAY",
@@ -63,13 +63,13 @@ fn the_spellings_and_clauses_of_postgresql_are_read_or_noted() {
 fn the_spellings_and_clauses_of_mysql_are_read_or_noted() {
     let place = Place::new();
     assert_notes(
-        &place.import_dump("", &place.input("mysql-script.sql")),
+        &place.import_dump("leave_out=yes", &place.input("mysql-script.sql")),
         &[
             "types.e: \"2\" is stored as it is written",
             "types.p has the type POINT",
             "its foreign keys, which MyISAM ignores too",
             "the limits of types",
-            "collations",
+            "they do so for A to Z",
         ],
     );
     assert_eq!(
@@ -93,7 +93,8 @@ fn what_a_script_leaves_open_is_noted() {
         ("CREATE TABLE public.t (a int);\n\\i rows.sql\n", "left out: \\\\i rows.sql"),
         ("CREATE TABLE public.t (a int);\nINSERT INTO t VALUES (1.5);", "stored as it is written"),
     ] {
-        let report = place.import_dump("dry_run", script.as_bytes())["notes"].to_string();
+        let report = place.import_dump("dry_run&leave_out=yes", script.as_bytes());
+        let report = report["notes"].to_string();
         assert!(report.contains(note), "{script}: {report}");
     }
 }
@@ -175,7 +176,8 @@ fn a_statement_affects_only_the_rows_behind_it() {
             "",
         ),
     ] {
-        let report = place.import_dump(&format!("format={format}"), script.as_bytes());
+        let report =
+            place.import_dump(&format!("format={format}&leave_out=yes"), script.as_bytes());
         assert_eq!(place.list(sql), expected, "{script}");
         assert!(report["notes"].to_string().contains(note), "{script}: {report}");
         place.print(&["DROP TABLE t", "DROP TABLE IF EXISTS s_t"], "");

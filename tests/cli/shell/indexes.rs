@@ -108,7 +108,8 @@ fn a_build_is_deferred_only_with_room_on_both_disks() {
         let place = Place { node: node.start(), dir };
         // One long value makes the estimate large.
         let long = format!("\n1\t{}\t", "x".repeat(1500));
-        place.import_dump("", dump(10_000, 0).replacen("\n1\t7920\t", &long, 1).as_bytes());
+        let dump = dump(10_000, 0).replacen("\n1\t7920\t", &long, 1);
+        place.import_dump("leave_out=yes", dump.as_bytes());
         assert!(deferred(&place.node).is_empty(), "{is_temporary}");
         place.print(&[DROP, "VACUUM"], "");
         place.assert_defers(10_000, &["t_parent"]);

@@ -3,6 +3,7 @@
 mod addresses;
 mod connection;
 mod conversation;
+mod dump_constraints;
 mod dumps;
 mod foreign_scripts;
 mod import;

@@ -7,6 +7,7 @@ The servers run in a temporary directory and listen on loopback. Exit status 0 i
 """
 
 import contextlib
+import datetime
 import gzip
 import json
 import os
@@ -91,26 +92,30 @@ class Judge:
                 notes = [note["text"] for note in json.loads(text)["notes"]]
                 wrong = [note for note in notes if "loses" in note or "parent" in note or "checked" in note]
                 assert not wrong, (label, wrong[:3])
-                assert is_migrated or all(any(it in note for note in notes) for it in ("view", "trigger", "CHECK")), notes
+                assert is_migrated or all(any(it in note for note in notes) for it in ("view", "trigger")), notes
             else:
                 file.write_bytes(dump)
                 output(self.program, "shell", self.node.url, f".import {file}")
             file.write_bytes(client.call("GET", "/db/backup")[1])
-            self.compare(f"{label}, {way}", file)
+            self.compare(f"{label}, {way}", file, is_migrated)
             if not is_migrated:
                 # Defaults, ids that never repeat, and the action of the foreign key.
                 client.execute(["INSERT INTO a_child(cell) VALUES (1)", "DELETE FROM cells WHERE id = 2"])
                 assert client.query("SELECT id, name FROM a_child ORDER BY id") == [[1, "a"], [4, "it's"]], label
+                assert b"CHECK constraint failed" in client.call("POST", "/db/execute", b'''["UPDATE a_child SET name = '' WHERE id = 1"]''')[1], label
             client.execute(["DROP TABLE a_child", "DROP TABLE cells"])
         print(f"ok {label}: {ROWS * len(self.columns)} cells, twice", flush=True)
 
-    def compare(self, label: str, file: Path) -> None:
+    def compare(self, label: str, file: Path, is_migrated: bool) -> None:
         with contextlib.closing(sqlite3.connect(f"file:{file}?immutable=1", uri=True)) as database:
             found = database.execute("SELECT * FROM cells ORDER BY id").fetchall()
             assert database.execute("SELECT * FROM a_child ORDER BY id").fetchall() == [(1, 1, "a"), (2, 2, "b")], label
         for number, (row, expected) in enumerate(zip(found, self.rows, strict=True), 1):
             assert row[0] == number, label
-            for column, cell, (_, right) in zip(self.columns, row[1:], expected, strict=True):
+            for column, cell, (_, dumped) in zip(self.columns, row[1:], expected, strict=True):
+                right = dumped
+                if is_migrated and column.name == "at" and isinstance(right, str):
+                    right = datetime.datetime.fromisoformat(right).replace(tzinfo=None).isoformat(" ")
                 # Servers print JSON in their own way, and a column of decimals stores 3.00 as 3.
                 is_json = column.name == "doc" and isinstance(cell, str) and isinstance(right, str)
                 is_equal = json.loads(cell) == json.loads(right) if is_json else cell == right

@@ -51,6 +51,7 @@ those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
   --dates dmy|mdy|ymd|keep
   --null TEXT             TEXT means NULL. With \"\", NA and the like no longer do
   --type COLUMN:TYPE      INTEGER, REAL, TEXT, or skip to leave the column out
+  --leave-out yes|no      import a dump without what cannot be translated
   --keep-going yes|no     go on after a bad row (default yes)
 ";
 

@@ -200,12 +200,12 @@ fn the_current_time_has_the_form_of_its_column() {
 
 #[test]
 fn the_notes_on_changed_data_come_first() {
-    let script = "CREATE TABLE t (a int CHECK (a > 0), b numeric);\nGRANT ALL ON t TO app;\n\
+    let script = "CREATE TABLE t (a int, b numeric);\nGRANT ALL ON t TO app;\n\
                   INSERT INTO t VALUES (1, 0.12345678901234567890);\nUPDATE t SET a = 2;\n";
-    let notes = import(script, "format=postgresql").unwrap().1;
-    let parts = ["would lose digits", "UPDATE t", "CHECK", "privileges"];
+    let notes = import(script, "format=postgresql&leave_out=yes").unwrap().1;
+    let parts = ["would lose digits", "UPDATE t", "privileges"];
     assert!(
-        notes.len() == 4 && notes.iter().zip(parts).all(|(it, part)| it.contains(part)),
+        notes.len() == 3 && notes.iter().zip(parts).all(|(it, part)| it.contains(part)),
         "{notes:?}"
     );
 }
