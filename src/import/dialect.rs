@@ -7,7 +7,10 @@
 //! that.
 
 use crate::first_pass::Faults;
+use crate::header::{self, Verdict};
+use crate::layout::{self, TableColumn};
 use crate::message::{Message, shown};
+use crate::names::is_usual_name;
 use crate::number::{is_number, small_integer};
 use crate::options::{Named, Options, Quote};
 use crate::read::{Backslashes, Dialect, TableReader};
@@ -18,11 +21,11 @@ use std::cmp::Reverse;
 /// The last one wins a tie: commas are the most likely to be part of values.
 const SEPARATORS: [u8; 4] = *b",|;\t";
 
-/// Sets the dialect of `reader`. `has_columns`: it is known to have several.
+/// Sets the dialect of `reader`. `table` is empty if it is new.
 pub fn detect(
     reader: &mut TableReader,
     options: &Options,
-    has_columns: bool,
+    table: &[TableColumn],
 ) -> Result<(), Message> {
     let separator = options.separator.or(reader.dialect.separator.map(Some));
     let seen = if options.escapes == Some(false) {
@@ -34,7 +37,7 @@ pub fn detect(
         reader.dialect.escapes = escapes;
         reader.dialect.only_nulls = seen.nulls && !seen.others && !options.is_null("\\N");
         reader.dialect.keeps_cr = seen.has_line_feeds;
-        let found = separator.map_or_else(|| best_separator(reader, options, has_columns), Ok)?;
+        let found = separator.map_or_else(|| best_separator(reader, options, table), Ok)?;
         Ok::<_, Message>((try_separator(reader, options, found), reader.dialect))
     };
     let mut chosen = read(reader, options.escapes == Some(true))?;
@@ -43,12 +46,23 @@ pub fn detect(
             let escaped = read(reader, true).ok().filter(|it| shows_escapes(&seen, &chosen, it));
             chosen = escaped.unwrap_or(chosen);
         }
-        reader.notes.extend(backslash_note(&seen, chosen.1, options));
+        reader.dialect = chosen.1;
+        let note = backslash_note(&seen, reader, options);
+        reader.notes.extend(note);
     }
     let (sample, dialect) = chosen;
     reader.dialect = dialect;
     if options.quote.is_none() && dialect.quote == Quote::Single && !starts_quoted(&sample) {
-        let note = Message::new("the single quotes around some fields are removed").changing();
+        reader.dialect.quote = Quote::Double;
+        let kept = Sample::of(reader, options.skip.unwrap_or(0));
+        reader.dialect.quote = Quote::Single;
+        let note = match first_field(reader, |cell| cell.kind == Kind::Quoted) {
+            Some((line, value)) if faults(&kept) == 0 && !dialect.escapes => {
+                let text = format!("the single quotes around {value} may be a part of the value");
+                Message::at(line, text).question().hint("quote", "single", "removes them")
+            }
+            _ => Message::new("the single quotes around some fields are removed").changing(),
+        };
         reader.notes.push(note.hint("quote", "double", "keeps them"));
     }
     reader.dialect.trims = options.trim.unwrap_or_else(|| match dialect.separator {
@@ -61,8 +75,11 @@ pub fn detect(
         && !dialect.escapes
         && cells().all(|cell| cell.kind == Kind::Quoted)
         && cells().any(|cell| is_number(cell.text));
-    if separator.is_none() && sample.from(0).all(|record| record.filled().count() == 1) {
-        reader.notes.extend(unused_separator(&sample));
+    if separator.is_none()
+        && table.len() != 1
+        && sample.from(0).all(|record| record.filled().count() == 1)
+    {
+        reader.notes.extend(unused_separator(&sample, dialect.separator));
     }
     Ok(())
 }
@@ -105,23 +122,14 @@ pub fn revise(
     Ok(true)
 }
 
-/// The first separator but the present one that gives most lines `width` fields, or else as many as
-/// the first line has.
-pub fn fitting_separator(
-    reader: &mut TableReader,
-    options: &Options,
-    width: Option<usize>,
-) -> Option<u8> {
-    let present = reader.dialect;
-    let mut others = options.usual_separator.into_iter().chain(SEPARATORS);
-    let found = others.find(|separator| {
-        let sample = try_separator(reader, options, Some(*separator));
-        let width = width.or(sample.from(0).next().map(Record::len)).filter(|width| *width > 1);
-        let fitting = sample.from(0).filter(|record| Some(record.len()) == width).count();
-        Some(*separator) != present.separator && 2 * fitting > sample.from(0).count()
+/// The line and the text of the first such field, wherever it is.
+pub fn first_field(reader: &mut TableReader, test: impl Fn(Cell) -> bool) -> Option<(u64, String)> {
+    let mut found = None;
+    let read = reader.read(&mut |record| {
+        found = record.cells().find(|cell| test(*cell)).map(|cell| (record.line, shown(cell.text)));
+        Ok(found.is_none())
     });
-    reader.dialect = present;
-    found
+    read.ok().and(found)
 }
 
 /// Whether the file may come from a program that quotes no field, as most that write tabs do.
@@ -137,13 +145,16 @@ pub fn may_lack_quoting(reader: &mut TableReader, options: &Options) -> bool {
 fn best_separator(
     reader: &mut TableReader,
     options: &Options,
-    has_columns: bool,
+    table: &[TableColumn],
 ) -> Result<Option<u8>, Message> {
     let mut scores = Vec::new();
     let mut exceeded = None;
     for separator in SEPARATORS {
         let sample = try_separator(reader, options, Some(separator));
-        match score(&sample, has_columns) {
+        if separator == b',' && names_only_column(&sample, table) {
+            return Ok(None);
+        }
+        match score(&sample) {
             Some(score) => scores.push((separator, score, faults(&sample) == 0)),
             None => exceeded = exceeded.or(sample.error.filter(|error| error.is_limit)),
         }
@@ -161,6 +172,24 @@ fn best_separator(
     }
 }
 
+/// Whether the first line names a single column, whose values may have commas as `Smith, John` has.
+fn names_only_column(sample: &Sample, table: &[TableColumn]) -> bool {
+    let Some(first) = sample.records.first().filter(|first| first.len() == 1) else { return false };
+    if !table.is_empty() {
+        return table.len() == 1 && layout::find(table, first.label()).is_some();
+    }
+    let is_prose = |row: &Record| {
+        row.cells().skip(1).all(|cell| cell.text.starts_with(' '))
+            && row.cells().all(|cell| !cell.text.contains(['|', ';', '\t']))
+    };
+    is_usual_name(first.label())
+        && !first.label().contains(['|', ';', '\t'])
+        && sample.error.is_none()
+        && sample.records.get(1).is_some_and(|second| !second.is_blank())
+        && sample.from(1).all(is_prose)
+        && header::judge(sample, 1) != Verdict::Header
+}
+
 /// Whether a file whose backslashes may all be escapes shows that they are.
 fn shows_escapes(
     seen: &Backslashes,
@@ -176,22 +205,30 @@ fn shows_escapes(
             || seen.delimiters && faults(escaped) == 0 && faults(plain) > 0)
 }
 
-fn backslash_note(seen: &Backslashes, dialect: Dialect, options: &Options) -> Option<Message> {
+fn backslash_note(
+    seen: &Backslashes,
+    reader: &mut TableReader,
+    options: &Options,
+) -> Option<Message> {
     let origin = "as from PostgreSQL's COPY or MySQL's INTO OUTFILE";
-    if dialect.escapes {
+    if reader.dialect.escapes {
         let text = format!("backslashes are read as escapes, {origin}, and \\N as NULL");
         return Some(Message::new(text).changing().hint("escapes", "no", "keeps them"));
     }
     let has_nulls = seen.nulls && !options.is_null("\\N");
-    let note = Message::new(format!("backslashes stay in the text, but may be escapes, {origin}"))
-        .hint("escapes", "yes", "reads them so");
-    if has_nulls {
-        Some(note.hint("null", "\\N", "only makes that NULL"))
-    } else if seen.foreign || seen.quotes || seen.nulls {
-        None
-    } else {
-        Some(note)
+    // Without `\N`, only the usual separators of these servers suggest escapes.
+    let may_be_copy = matches!(reader.dialect.separator, None | Some(b'\t' | b'|'))
+        && !(seen.foreign || seen.quotes || seen.nulls || seen.paths);
+    if !has_nulls && !may_be_copy {
+        return None;
     }
+    let (line, value) = first_field(reader, |cell| cell.text.contains('\\'))?;
+    let text = format!("the backslash in {value} may be text, or an escape {origin}");
+    let question = Message::at(line, text)
+        .question()
+        .hint("escapes", "no", "keeps all backslashes")
+        .hint("escapes", "yes", "reads them as escapes");
+    Some(if has_nulls { question.hint("null", "\\N", "only makes that NULL") } else { question })
 }
 
 /// How many records have a stray quote, or not the most frequent number of fields.
@@ -290,10 +327,10 @@ fn regular<'a>(records: impl Iterator<Item = &'a Record>) -> usize {
 }
 
 /// Higher is better. `None`: the separator does not divide the header.
-fn score(sample: &Sample, has_columns: bool) -> Option<(bool, Reverse<usize>, usize)> {
+fn score(sample: &Sample) -> Option<(bool, Reverse<usize>, usize)> {
     let top = sample.top()?;
     let rows = || sample.from(top);
-    if sample.records[top].len() == 1 && !(has_columns && regular(rows()) > 0) {
+    if sample.records[top].len() == 1 {
         return None;
     }
     let is_json = |text: &str| text.starts_with(['{', '[']) && text.ends_with(['}', ']']);
@@ -338,35 +375,48 @@ fn is_aligned(sample: &Sample) -> bool {
     })
 }
 
-/// A note for a file of one column in which most lines have something like a separator.
-fn unused_separator(sample: &Sample) -> Option<Message> {
+/// Asks about a file of one column whose lines all have something like a separator.
+fn unused_separator(sample: &Sample, present: Option<u8>) -> Option<Message> {
+    let first = sample.from(0).next()?;
+    let second = sample.from(0).nth(1)?;
+    let rows = || sample.from(0).skip(1);
     SEPARATORS.into_iter().rev().chain(*b" :").find_map(|separator| {
-        let contains = |record: &Record| record.label().contains(char::from(separator));
-        let is_usual = SEPARATORS.contains(&separator);
-        // A spreadsheet has opened the file with the wrong separator, and saved it again.
-        if let Some(first) = sample.from(0).next().filter(|first| first.get(0).kind == Kind::Quoted)
-            && is_usual
-            && sample.from(0).count() > 1
-            && sample.from(0).all(contains)
-        {
-            let text = format!(
-                "the file is read as one column, since whole lines such as {} are in quotes",
-                shown(first.label())
-            );
-            return Some(Message::at(first.line, text));
-        }
-        let has = |record: &&Record| {
-            record.get(0).kind == Kind::Bare && contains(record) && !is_number(record.label())
+        let sign = char::from(separator);
+        let count = |record: &Record| record.label().matches(sign).count();
+        let is_even = count(second) > 0
+            && rows().all(|row| count(row) == count(second) && !is_typed(row.label()));
+        let is_in_first = count(first) == count(second);
+        let is_quoted = first.get(0).kind == Kind::Quoted || second.get(0).kind == Kind::Quoted;
+        let has_numbers =
+            |at| rows().all(|row| row.label().split(sign).nth(at).is_some_and(is_number));
+        let may_divide = || match separator {
+            b' ' => is_in_first && !is_quoted && (0..=count(second)).any(has_numbers),
+            b':' => {
+                is_in_first
+                    && !is_quoted
+                    && first.label().starts_with(char::is_alphabetic)
+                    && !first.label().contains([' ', '/', '\\'])
+            }
+            // The first line may be a title, unless the others are quoted or prose.
+            _ => is_in_first || !is_quoted && !second.label().contains(&format!("{sign} ")),
         };
-        let count = sample.from(0).filter(has).count();
-        let all = sample.from(0).count();
-        let is_frequent = if is_usual { 2 * count >= all } else { count == all };
-        let record = sample.from(0).find(has).filter(|_| is_frequent)?;
-        let text = format!(
-            "the file is read as one column, with values such as {}",
-            shown(record.label())
-        );
+        if !is_even || !may_divide() {
+            return None;
+        }
+        let value = shown(second.label());
+        let ask = |text: String| {
+            let question = Message::at(second.line, text).question();
+            question.hint("separator", present.name(), "reads one column")
+        };
+        // A spreadsheet has opened the file with the wrong separator, and saved it again.
+        if is_quoted {
+            return Some(ask(format!(
+                "whole lines such as {value} are in quotes. If they have several fields, export \
+                 the file again"
+            )));
+        }
         let name = if separator == b':' { ":" } else { Some(separator).name() };
-        Some(Message::at(record.line, text).hint("separator", name, "divides them"))
+        let question = ask(format!("{value} may be one value or several"));
+        Some(question.hint("separator", name, "divides the lines"))
     })
 }

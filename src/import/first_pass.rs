@@ -3,33 +3,21 @@
 
 use crate::column_stats::ColumnStats;
 use crate::layout::Layout;
-use crate::message::{Message, Occurrences, counted, shown};
+use crate::message::{Message, Occurrences, TEXT_EMPTY, counted, shown};
 use crate::number::{self, DecimalMark};
 use crate::options::{FOOTER_ROWS_MAX, Format, Options};
 use crate::read::TableReader;
 use crate::record::{Cell, Kind, RECORD_BYTES_MAX, Record, too_large};
 use crate::sample::{is_comment, is_typed};
+use crate::totals::{is_plain_total, may_be_total};
 use std::collections::VecDeque;
 
 /// The most lines with the same fault that a message names.
 pub const NAMED_LINES_MAX: usize = 10;
+const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
 const PROGRESS_RECORDS: u64 = 4096;
 /// A longer record is no footer, unless the user says so.
 const FOOTER_BYTES_MAX: usize = 16 * 1024;
-const TOTALS: [&str; 12] = [
-    "total",
-    "totals",
-    "grand total",
-    "sum",
-    "summe",
-    "gesamt",
-    "totale",
-    "totaal",
-    "suma",
-    "Итого",
-    "合計",
-    "合计",
-];
 
 /// The first words of remarks below a table.
 const REMARKS: [&str; 7] =
@@ -42,7 +30,6 @@ pub type Progress<'a> = dyn FnMut(u64, u64) -> Result<(), Message> + 'a;
 #[derive(PartialEq)]
 pub enum Role {
     Above,
-    StoredHeader,
     Empty,
     /// See [`Layout::is_filler`].
     Filler,
@@ -55,14 +42,13 @@ pub fn roles(layout: &Layout, options: &Options, format: Format) -> impl FnMut(&
     move |record| {
         count = count.saturating_add(1);
         if count <= layout.skip.saturating_add(layout.header) {
-            let is_stored = layout.stores_header && count > layout.skip;
-            return if is_stored { Role::StoredHeader } else { Role::Above };
+            return Role::Above;
         }
-        // In a single column, an empty line is a NULL.
         let is_row = !record.is_blank()
             || format == Format::Json
-            || layout.has_one_column
-            || options.keeps_empty_rows && (record.len() > 1 || format == Format::Xlsx)
+            || layout.has_one_column && has_quotes(record)
+            || options.empty_rows == Some(true)
+                && (record.len() > 1 || format == Format::Xlsx || layout.has_one_column)
             || has_quotes(record) && record.cells().any(|cell| cell.kind == Kind::Null);
         match is_row {
             false => Role::Empty,
@@ -73,7 +59,7 @@ pub fn roles(layout: &Layout, options: &Options, format: Format) -> impl FnMut(&
 }
 
 fn drops_filler(options: &Options, format: Format) -> bool {
-    format != Format::Json && !options.keeps_empty_rows
+    format != Format::Json && options.empty_rows != Some(true)
 }
 
 fn starts_with(text: &str, start: &str) -> bool {
@@ -86,14 +72,6 @@ fn has_quotes(record: &Record) -> bool {
     record.cells().any(|cell| cell.kind == Kind::Quoted)
 }
 
-fn is_total(record: &Record) -> bool {
-    let label = record.label();
-    TOTALS.iter().any(|total| {
-        starts_with(label, total)
-            && matches!(label.as_bytes().get(total.len()), None | Some(b':' | b' '))
-    })
-}
-
 /// What may call for another pass over the file.
 pub struct Faults {
     /// A field has a quote that no program with quoting would write, and that matters for others.
@@ -102,8 +80,6 @@ pub struct Faults {
     pub has_quotations: bool,
     /// Rows with another number of fields than the rest.
     pub ragged: u64,
-    /// Those of them that lose values.
-    pub too_wide: u64,
     pub longest_row: usize,
     /// Rows in which a field begins with a quote that does not enclose it.
     pub strays: u64,
@@ -170,7 +146,17 @@ pub struct FirstPass<'a> {
     /// Without a header, rows that have another number of fields than those before.
     uneven: Occurrences,
     stray_quotes: Occurrences,
+    /// Rows that lack a field which has a name.
+    too_short: Occurrences,
+    /// The line of the latest row.
+    last_line: u64,
+    /// The rows that seem to be totals and are no proven footer, and their lines.
     subtotals: Occurrences,
+    pub totals: Vec<u64>,
+    /// The sums of the columns at the latest of them, with each decimal mark.
+    subtotal_sums: Vec<[f64; 2]>,
+    /// The latest record that is set off by an empty line and has a single text.
+    lone: Option<Record>,
     /// The latest row, if it has no value in the first column.
     unlabelled: Option<Record>,
     pub notes: Vec<Message>,
@@ -204,7 +190,12 @@ impl<'a> FirstPass<'a> {
             has_bare_null: false,
             uneven: Occurrences::default(),
             stray_quotes: Occurrences::default(),
+            too_short: Occurrences::default(),
+            last_line: 0,
             subtotals: Occurrences::default(),
+            totals: Vec::new(),
+            subtotal_sums: Vec::new(),
+            lone: None,
             unlabelled: None,
             notes: Vec::new(),
         };
@@ -213,6 +204,7 @@ impl<'a> FirstPass<'a> {
         let mut empty = Occurrences::default();
         let mut is_set_off = false;
         let mut filler = Occurrences::default();
+        let mut has_text = false;
         first_pass.keys = reader.read(&mut |record| {
             count += 1;
             if count.is_multiple_of(PROGRESS_RECORDS) {
@@ -220,6 +212,7 @@ impl<'a> FirstPass<'a> {
                 progress(done, all)?;
             }
             let role = role_of(record);
+            has_text = has_text || role == Role::Row || !record.is_blank();
             match role {
                 Role::Row => first_pass.offer(record, is_set_off)?,
                 Role::Filler => {
@@ -233,16 +226,25 @@ impl<'a> FirstPass<'a> {
                         _ => {}
                     }
                 }
-                Role::StoredHeader => first_pass.rows += 1,
-                Role::Empty if record.len() > 1 => empty.add(record.line, ""),
+                Role::Empty if record.len() > 1 || layout.has_one_column => {
+                    empty.add(record.line, "")
+                }
                 Role::Empty | Role::Above => {}
             }
             is_set_off = role == Role::Empty;
             Ok(true)
         })?;
+        // An empty array of JSON says that there are no rows, as a header alone does.
+        if format != Format::Json && !has_text {
+            return Err(Message::new(TEXT_EMPTY));
+        }
+        if format != Format::Json && count < layout.skip.saturating_add(layout.header) as u64 {
+            let lines = counted(count, "line");
+            return Err(Message::new(format!("the file ends above its rows, after {lines}")));
+        }
         if options.footer.is_none() {
             first_pass.check_footer();
-            first_pass.check_unlabelled();
+            first_pass.check_last_row();
         }
         first_pass.sum_up(&empty, &filler);
         Ok(first_pass)
@@ -255,7 +257,6 @@ impl<'a> FirstPass<'a> {
             stray_quote_line: self.quotation_line.or(self.bare_quote_line).filter(|_| is_ambiguous),
             has_quotations: self.quotation_line.is_some(),
             ragged: self.ragged + self.uneven.count,
-            too_wide: self.too_wide.count,
             longest_row: self.longest_row,
             strays: self.stray_quotes.count,
             has_doubled_quotes: self.quoting.iter().any(|it| it.has_doubled),
@@ -266,6 +267,9 @@ impl<'a> FirstPass<'a> {
 
     /// Takes a row, or holds it back. `is_set_off`: an empty line is above it.
     fn offer(&mut self, record: &Record, is_set_off: bool) -> Result<(), Message> {
+        if is_set_off && record.filled().count() == 1 && !is_typed(record.label()) {
+            self.lone = Some(record.clone());
+        }
         let held =
             self.options.footer.unwrap_or_else(|| match self.may_be_footer(record, is_set_off) {
                 true => FOOTER_ROWS_MAX,
@@ -292,10 +296,28 @@ impl<'a> FirstPass<'a> {
         while self.footer.len() > kept
             && let Some(record) = self.footer.pop_front()
         {
-            if !(drops_filler(self.options, self.format) && self.layout.is_filler(&record)) {
+            if drops_filler(self.options, self.format) && self.layout.is_filler(&record) {
+                continue;
+            }
+            if self.is_total(&record) && (is_plain_total(record.label()) || self.has_sum(&record)) {
+                self.leave_out(&record);
+            } else {
                 self.take(&record);
             }
         }
+    }
+
+    fn is_total(&self, record: &Record) -> bool {
+        self.options.totals != Some(true)
+            && self.format != Format::Json
+            && self.rows > 0
+            && may_be_total(record.label())
+    }
+
+    fn leave_out(&mut self, total: &Record) {
+        self.subtotals.add(total.line, total.label());
+        self.totals.push(total.line);
+        self.subtotal_sums = self.columns.iter().map(|it| MARKS.map(|mark| it.sum(mark))).collect();
     }
 
     fn may_be_footer(&self, record: &Record, is_set_off: bool) -> bool {
@@ -303,79 +325,104 @@ impl<'a> FirstPass<'a> {
             return false;
         }
         let label = record.label();
-        if self.layout.has_one_column {
-            return label == "```"
-                || record.is_blank() && !has_quotes(record) && !self.options.keeps_empty_rows;
-        }
-        let is_separate = is_set_off || !self.footer.is_empty();
-        let is_remark = record.len() == 1
-            && self.format == Format::Csv
-            && (is_comment(record) || label.starts_with('(') && label.contains(" row"))
-            || REMARKS.iter().any(|start| starts_with(label, start))
-                && record.filled().count() == 1
+        let is_separate = (is_set_off || !self.footer.is_empty()) && !self.layout.has_one_column;
+        self.is_drawn(record)
+            || REMARKS.iter().any(|start| starts_with(label, start)) && record.filled().count() == 1
             || is_separate
                 && record.filled().count() == 1
                 && !is_typed(label)
-                && (label.contains(':') || label.split(' ').count() > 3);
-        let has_no_header = self.layout.width.is_none() && self.options.header.is_none();
-        (self.layout.names.is_some() || has_no_header) && (is_remark || is_total(record))
+                && (label.contains(':') || label.split(' ').count() > 3)
+            || self.is_total(record)
     }
 
-    /// Whether the values of a column so far add up to so many `times` this number.
-    fn is_sum(&self, at: usize, text: &str, times: f64) -> bool {
+    /// Whether this is a comment, or what an SQL shell writes below a table.
+    fn is_drawn(&self, record: &Record) -> bool {
+        record.len() == 1 && self.format == Format::Csv && {
+            let label = record.label();
+            label == "```"
+                || !self.layout.has_one_column && is_comment(record)
+                || label.starts_with('(') && label.contains(" row")
+        }
+    }
+
+    /// Whether the values of a column so far, less `before`, add up to so many `times` this number.
+    fn is_sum(&self, at: usize, text: &str, times: f64, before: [f64; 2]) -> bool {
         let amount = number::split_unit(text).map_or(text.to_owned(), |(amount, _)| amount);
-        [DecimalMark::Point, DecimalMark::Comma].into_iter().any(|mark| {
+        MARKS.into_iter().zip(before).any(|(mark, before)| {
             let found = number::parse(&amount, mark).zip(self.columns.get(at));
             found.is_some_and(|(number, column)| {
                 let sum = number.real * times;
-                sum != 0.0 && (sum - column.sum(mark)).abs() <= sum.abs() * 1e-9
+                sum != 0.0 && (sum + before - column.sum(mark)).abs() <= sum.abs() * 1e-9
             })
         })
     }
 
-    /// A sum without a label may be a coincidence, so it stays.
-    fn check_unlabelled(&mut self) {
-        let Some(last) = self.unlabelled.take().filter(|_| self.rows > 2) else { return };
-        if let Some((_, sum)) = last.filled().find(|(at, text)| self.is_sum(*at, text, 2.0)) {
-            let text =
-                format!("the last row is imported, though {} is the sum of the others", shown(sum));
-            let lines = self.footer.len() + 1;
-            self.notes.push(Message::at(last.line, text).hint("footer", lines, "leaves it out"));
-        }
+    /// Whether a record has the sum of a column, from its start or from the latest total.
+    fn has_sum(&self, record: &Record) -> bool {
+        record.filled().skip(1).any(|(at, text)| {
+            let latest = self.subtotal_sums.get(at).copied().unwrap_or_default();
+            [[0.0; 2], latest].into_iter().any(|before| self.is_sum(at, text, 1.0, before))
+        })
     }
 
-    /// A row called "Total" is left out only if it has the sum of a column.
+    /// Asks about a last row that is a sum without a label, or a single text below an empty line.
+    fn check_last_row(&mut self) {
+        let unlabelled = self.unlabelled.take().filter(|_| self.rows > 2);
+        let sum = unlabelled.as_ref().and_then(|last| {
+            last.filled().find(|(at, text)| self.is_sum(*at, text, 2.0, [0.0; 2]))
+        });
+        let lone = self.lone.take().filter(|it| {
+            it.line == self.last_line
+                && self.rows > 1
+                && it.label().starts_with(char::is_alphabetic)
+                && (!self.layout.has_one_column || it.label().contains(": "))
+        });
+        let text = match (sum, lone) {
+            (Some((_, sum)), _) => {
+                format!("{} is the sum of the others, so this may be a total or a row", shown(sum))
+            }
+            (_, Some(lone)) => format!("{} may be a remark or a row", shown(lone.label())),
+            _ => return,
+        };
+        let question = Message::at(self.last_line, text)
+            .hint("footer", self.footer.len() + 1, "leaves it out")
+            .hint("footer", self.footer.len(), "imports it");
+        self.notes.push(question.question());
+    }
+
+    /// A footer is certain if it has the sum of a column, is set off, or lacks the separators.
     fn check_footer(&mut self) {
-        if let Some(at) = self.footer.iter().rposition(is_total) {
+        let total = self.footer.iter().rposition(|record| self.is_total(record));
+        if let Some(at) = total {
             self.release(self.footer.len() - at);
-            let total = &self.footer[0];
-            if !total.filled().skip(1).any(|(at, text)| self.is_sum(at, text, 1.0)) {
-                let text = format!(
-                    "the row {} is imported: it is not the sum of the others",
-                    shown(total.label())
-                );
-                self.notes.push(Message::at(total.line, text).hint(
-                    "footer",
-                    self.footer.len(),
-                    "leaves it out",
-                ));
-                self.release(self.footer.len() - 1);
+            if !self.has_sum(&self.footer[0]) {
+                // It may be rounded, or count the rows. `North Total` alone proves too little.
+                let first = &self.footer[0];
+                let word = first.label().split(' ').next().unwrap_or_default();
+                if may_be_total(word) && !self.layout.has_one_column {
+                    let first = first.clone();
+                    self.footer.pop_front();
+                    self.leave_out(&first);
+                } else {
+                    self.release(self.footer.len() - 1);
+                }
             }
         }
-        if let Some(first) = self.footer.front() {
+        let Some(first) = self.footer.front() else { return };
+        let label = shown(first.label());
+        let is_certain = total.is_some()
+            || self.is_drawn(first)
+            || self.lone.as_ref().is_some_and(|lone| lone.line == first.line)
+            || first.len() == 1 && self.format == Format::Csv && !self.layout.has_one_column;
+        let note = if is_certain {
             let lines = counted(self.footer.len() as u64, "line");
-            let what = if first.is_blank() {
-                "empty end".to_owned()
-            } else {
-                format!("footer {}", shown(first.label()))
-            };
-            let text = format!("the {what} is left out ({lines} below the table)");
-            self.notes.push(Message::at(first.line, text).changing().hint(
-                "footer",
-                0,
-                "imports it",
-            ));
-        }
+            let text = format!("the footer {label} is left out ({lines} below the table)");
+            Message::at(first.line, text).changing()
+        } else {
+            let question = Message::at(first.line, format!("{label} may be a remark or a row"));
+            question.question().hint("footer", self.footer.len(), "leaves it out")
+        };
+        self.notes.push(note.hint("footer", 0, "imports it"));
     }
 
     fn take(&mut self, record: &Record) {
@@ -383,6 +430,7 @@ impl<'a> FirstPass<'a> {
         self.longest_row = self.longest_row.max(record.bytes());
         let found = record.len();
         let line = record.line;
+        self.last_line = line;
         self.quoting.resize(self.quoting.len().max(found), Quoting::default());
         self.quoting.iter_mut().zip(record.cells()).for_each(|(column, cell)| column.add(cell));
         self.has_bare_null |= record.has_bare_null && found > 1;
@@ -404,9 +452,6 @@ impl<'a> FirstPass<'a> {
         }
         if self.format != Format::Json {
             self.unlabelled = record.get(0).text.is_empty().then(|| record.clone());
-            if starts_with(record.label(), "subtotal") {
-                self.subtotals.add(line, record.label());
-            }
         }
         if record.has_stray_quote {
             let stray = record.filled().find(|(_, text)| text.starts_with(['"', '\'']));
@@ -417,18 +462,72 @@ impl<'a> FirstPass<'a> {
                 self.too_wide.add(line, extra.text);
                 "ignored"
             }
-            None if found < width && self.format == Format::Csv => "NULL",
+            None if found < width && self.format == Format::Csv && self.lacks_field(found) => {
+                self.too_short.add(line, record.label());
+                "NULL"
+            }
             None => return,
         };
         self.ragged += 1;
-        if self.ragged <= NAMED_LINES_MAX as u64 {
+        if self.options.keeps_going && self.ragged <= NAMED_LINES_MAX as u64 {
             let text = format!("expected {width} columns but found {found}: the rest is {rest}");
             self.notes.push(Message::at(line, text).changing());
         }
     }
 
+    /// A header may end with separators that the rows do not have.
+    fn lacks_field(&self, found: usize) -> bool {
+        let names = self.layout.names.as_ref();
+        names.is_none_or(|names| names.iter().skip(found).any(|name| !name.is_empty()))
+    }
+
+    /// Missing fields may be left-out NULLs, but also a lost separator or the place of a cut.
+    fn ask_about_fields(&mut self) {
+        let (rows, fault) = match self.layout.width {
+            Some(width) => (&self.too_short, format!("fewer than {width} fields")),
+            None => (&self.uneven, "another number of fields than those above".to_owned()),
+        };
+        if !rows.any() {
+            return;
+        }
+        let text = format!("the row {} has {fault}", shown(&rows.sample));
+        let question = if rows.line == self.last_line {
+            let lines = self.footer.len() + 1;
+            Message::at(rows.line, text + ", so the file may be cut off").hint(
+                "footer",
+                lines,
+                "leaves the row out",
+            )
+        } else {
+            let rows_text = counted(rows.count, "row");
+            Message::at(rows.line, format!("{text} ({rows_text}), so it may be damaged"))
+        };
+        self.notes.push(question.question().hint("keep_going", "yes", "ends short rows with NULL"));
+    }
+
+    /// In a single column, an empty line may be a NULL, and any other line a value.
+    fn ask_about_lines(&mut self, empty: &Occurrences, filler: &Occurrences) -> bool {
+        let is_gap = |line: u64| line < self.last_line;
+        let question = if !self.layout.has_one_column || self.options.empty_rows.is_some() {
+            return false;
+        } else if empty.any() && is_gap(empty.line) {
+            Message::at(empty.line, "the empty line may be a gap or a NULL")
+        } else if filler.any() && filler.line > self.layout.line + 1 {
+            let text = format!("{} may be a value, or no data", shown(&filler.sample));
+            Message::at(filler.line, text)
+        } else {
+            return false;
+        };
+        let question = question.question().hint("empty_rows", "no", "leaves out such lines");
+        self.notes.push(question.hint("empty_rows", "yes", "imports them"));
+        true
+    }
+
     fn sum_up(&mut self, empty: &Occurrences, filler: &Occurrences) {
-        if self.ragged > NAMED_LINES_MAX as u64 {
+        let is_asked = self.ask_about_lines(empty, filler);
+        if !self.options.keeps_going {
+            self.ask_about_fields();
+        } else if self.ragged > NAMED_LINES_MAX as u64 {
             let many = self.too_wide.count;
             let few = self.ragged - self.too_wide.count;
             self.notes.push(
@@ -436,11 +535,11 @@ impl<'a> FirstPass<'a> {
                     .changing(),
             );
         }
-        if self.uneven.any() && self.layout.width.is_none() {
+        if self.options.keeps_going && self.uneven.any() && self.layout.width.is_none() {
             let text = "the rows differ in their number of fields: the shorter ones end with NULL";
             self.notes.push(Message::at(self.uneven.line, text).changing());
         }
-        if empty.any() {
+        if empty.any() && !is_asked {
             let text = format!("{} left out", counted(empty.count, "empty row"));
             self.notes.push(Message::at(empty.line, text).changing().hint(
                 "empty_rows",
@@ -448,7 +547,7 @@ impl<'a> FirstPass<'a> {
                 "imports such rows",
             ));
         }
-        if filler.any() {
+        if filler.any() && !is_asked {
             let sample = shown(&filler.sample);
             let lines = counted(filler.count, "line");
             let text =
@@ -463,8 +562,13 @@ impl<'a> FirstPass<'a> {
             let Occurrences { count, line, sample } = &self.subtotals;
             let sample = shown(sample);
             let rows = counted(*count, "row");
-            let text = format!("{sample} is imported, so a sum may count values twice ({rows})");
-            self.notes.push(Message::at(*line, text));
+            let note = if self.options.totals.is_some() {
+                Message::at(*line, format!("{sample} is left out as a total ({rows})")).changing()
+            } else {
+                let text = format!("{sample} may be a total of other rows, or a row ({rows})");
+                Message::at(*line, text).question().hint("totals", "no", "leaves out such rows")
+            };
+            self.notes.push(note.hint("totals", "yes", "imports them"));
         }
         let Occurrences { count, line, sample } = &self.stray_quotes;
         if *count > 0 {

@@ -2,11 +2,11 @@
 //!
 //! The first line is the header if it has a word above numbers or dates, years or dates above other
 //! numbers, or numbered columns. It is a row if it has a value like those below. Words above words
-//! are a header, with a note, unless they are in lower case above capitalised values.
+//! are a header if they are usual names of columns, or are written in another case than the values.
 
 use crate::date::is_date;
 use crate::literal::is_missing;
-use crate::message::{Message, shown};
+use crate::names::is_usual_name;
 use crate::number::{is_number, small_integer};
 use crate::record::{Cell, Kind, Record};
 use crate::sample::{Sample, is_comment, is_name, is_typed};
@@ -166,8 +166,18 @@ fn votes<'a>(record: &'a Record, rows: &[&Record]) -> Vec<(Vote, &'a str)> {
     cells.map(|(column, text)| (vote(text, column, rows), text)).collect()
 }
 
-/// Whether the record at `top` names the columns. Words above words are taken for names.
-pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool {
+/// What a record is, judged by the records below it.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Verdict {
+    Header,
+    Row,
+    /// Words above words, with no sign of being names.
+    Words,
+    /// It has signs of both.
+    Mixed,
+}
+
+pub fn judge(sample: &Sample, top: usize) -> Verdict {
     let record = &sample.records[top];
     let rows = rows_below(sample, top);
     let votes = votes(record, &rows);
@@ -186,10 +196,11 @@ pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool 
     let has_name = votes.iter().any(|(vote, text)| *vote == Vote::Name && !has_digit(text));
     let is_row = values >= (names + labels).max(years).max(1)
         || names + labels + years == 0 && record.filled().all(|(_, text)| is_typed(text));
+    let is_named = has_usual_name(record, &rows);
     if is_row && !has_name && !has_numbers_as_names(record, &rows) {
-        let text = "no header was found: the first line has no names, and becomes a row";
-        notes.push(Message::at(record.line, text).hint("header", 1, "takes it for the names"));
-        return false;
+        let has_years = record.filled().any(|(_, text)| is_typed(text))
+            && record.filled().all(|(_, text)| is_name(text));
+        return if is_named && has_years { Verdict::Mixed } else { Verdict::Row };
     }
     // One year may be an amount. Several hardly are.
     let is_ambiguous = |vote: Vote| match vote {
@@ -198,24 +209,82 @@ pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool 
         Vote::Year => names == 0 && years == 1,
         Vote::Name | Vote::Neutral => false,
     };
-    if let Some((_, value)) = votes.iter().find(|(vote, _)| is_ambiguous(*vote)) {
-        let text =
-            format!("this line names the columns, though {} looks like a value", shown(value));
-        notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));
-    } else if names + labels + years == 0 && !rows.is_empty() && !has_other_case(record, &rows) {
-        let text = "this line is taken for the header, which is a guess: it looks like the rows";
-        notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));
+    let is_plain = names + labels + years == 0;
+    if is_plain && count(Vote::Suspect) > 0 {
+        Verdict::Words
+    } else if is_named || labels > 1 || record.get(0).is_blank() && is_series(record) {
+        Verdict::Header
+    } else if votes.iter().any(|(vote, _)| is_ambiguous(*vote)) {
+        Verdict::Mixed
+    } else if is_plain && !has_other_case(record, &rows) {
+        Verdict::Words
+    } else {
+        Verdict::Header
     }
-    true
 }
 
-/// Whether the record has no capital letter, and all values of some column begin with one.
-fn has_other_case(record: &Record, rows: &[&Record]) -> bool {
-    let is_capitalised = |column: usize| {
-        rows.iter().all(|row| row.get(column).text.trim_start().starts_with(char::is_uppercase))
+/// The columns in which the record has a usual name, and the rows mostly have none.
+fn usual_names(record: &Record, rows: &[&Record]) -> usize {
+    let is_rare = |column: usize| {
+        2 * rows.iter().filter(|row| is_usual_name(row.get(column).text.trim())).count()
+            <= rows.len()
     };
-    record.cells().all(|cell| !cell.text.contains(char::is_uppercase))
-        && record.filled().any(|(column, _)| is_capitalised(column))
+    record.filled().filter(|(column, text)| is_usual_name(text) && is_rare(*column)).count()
+}
+
+/// Whether the record has a usual name, or counts its columns as `a,b,c` and `c1,c2,c3` do.
+fn has_usual_name(record: &Record, rows: &[&Record]) -> bool {
+    let stem = record.label().strip_suffix('1').filter(|it| it.ends_with(char::is_alphabetic));
+    let is_nth = |text: &str, at: usize| match stem {
+        Some(stem) => text.strip_prefix(stem) == Some(&(at + 1).to_string()),
+        None => matches!(text.as_bytes(), [it] if usize::from(it | 0x20) == usize::from(b'a') + at),
+    };
+    let count = record.filled().count();
+    record.filled().enumerate().all(|(at, (_, text))| is_nth(text, at))
+        && rows.first().is_none_or(|row| !is_nth(row.label(), count))
+        || usual_names(record, rows) > 0
+}
+
+/// Whether a record below the first has names in most columns, or above all numbers and dates.
+pub fn is_second_header(sample: &Sample, at: usize) -> bool {
+    let (record, rows) = (&sample.records[at], rows_below(sample, at));
+    sample.has_names(at)
+        || !rows.is_empty()
+            && record.filled().all(|(_, text)| !is_typed(text))
+            && 2 * usual_names(record, &rows) > record.len()
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Case {
+    Lower,
+    Capitalised,
+    Upper,
+}
+
+impl Case {
+    fn of(text: &str) -> Option<Case> {
+        let capitals = text.chars().filter(|c| c.is_uppercase()).count();
+        match text.chars().next()? {
+            first if first.is_lowercase() => (capitals == 0).then_some(Case::Lower),
+            first if !first.is_uppercase() => None,
+            _ if capitals > 1 && !text.contains(char::is_lowercase) => Some(Case::Upper),
+            _ => Some(Case::Capitalised),
+        }
+    }
+}
+
+/// Whether the record is written in one case, and all values of some column in another.
+fn has_other_case(record: &Record, rows: &[&Record]) -> bool {
+    let Some(case) = Case::of(record.label()) else { return false };
+    let differs = |column: usize| {
+        let below = rows.iter().map(|row| row.get(column).text.trim());
+        let below: Vec<&str> = below.filter(|text| is_present(text)).collect();
+        // A value begins with a capital more often than a name does not, so that needs more proof.
+        (case == Case::Lower && !below.is_empty() || below.len() > 1 && record.len() > 1)
+            && below.iter().all(|text| Case::of(text).is_some_and(|it| it != case))
+    };
+    record.filled().all(|(_, text)| Case::of(text) == Some(case))
+        && record.filled().any(|(column, _)| differs(column))
 }
 
 /// Where a table without a header starts: a first row with few values is no title.

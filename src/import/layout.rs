@@ -1,11 +1,15 @@
 //! Where the rows of a file start, and what its columns are called.
 
-use crate::header;
+use crate::header::{self, Verdict};
 use crate::message::{Message, counted, shown};
+use crate::names::is_usual_name;
 use crate::options::{Format, Options};
 use crate::read::TableReader;
 use crate::record::{Cell, Kind, Record};
 use crate::sample::{Sample, is_comment};
+
+/// So many lines below the first are searched for another header.
+const SECOND_HEADER_LINES_MAX: usize = 6;
 
 /// A column of a table that exists.
 #[derive(Clone, Debug)]
@@ -45,21 +49,20 @@ pub struct Layout {
     /// Records above the header, and records of the header.
     pub skip: usize,
     pub header: usize,
+    /// The line of the header.
+    pub line: u64,
     /// `None`: the columns are known by their positions, or by their keys.
     pub names: Option<Vec<String>>,
     /// The fields of a row. `None`: any number.
     pub width: Option<usize>,
     pub has_one_column: bool,
-    /// The header is stored as a row too.
-    pub stores_header: bool,
-    /// The title may be the name of the one column, whose values have commas.
-    pub may_skip_name: bool,
 }
 
 /// How the texts of a record compare with the names of a table.
 struct HeaderMatch {
     is_complete: bool,
     is_likely: bool,
+    has_any: bool,
     /// A name that is at another position in the table.
     moved: Option<String>,
 }
@@ -73,6 +76,7 @@ impl HeaderMatch {
         HeaderMatch {
             is_complete: known == found.len() && (known > 1 || record.len() == 1),
             is_likely: 2 * known > found.len(),
+            has_any: known > 0,
             moved: moved.map(|(_, name, _)| shown(name)),
         }
     }
@@ -95,7 +99,11 @@ impl Layout {
         }
         let mut layout = Layout { skip, ..Layout::default() };
         let finds_title = options.skip.is_none() && options.header != Some(0);
-        let Some(top) = (if finds_title { sample.top() } else { sample.first() }) else {
+        let top = match finds_title {
+            true => named_top(&sample, table).or_else(|| sample.top()),
+            false => sample.first(),
+        };
+        let Some(top) = top else {
             layout.width = Some(table.len()).filter(|width| *width > 0);
             return Ok(layout);
         };
@@ -103,85 +111,48 @@ impl Layout {
         let format = reader.format();
         let notes = &mut reader.notes;
         let likeness = HeaderMatch::of(record, table);
-        let is_by_position = !table.is_empty() && (options.like_sqlite3 || skip > 0);
-        let has_header = match options.header {
-            Some(records) => records > 0,
-            None if likeness.is_likely => true,
-            None if is_by_position || format == Format::Json && record.len() == 1 => false,
-            None => header::is_header(&sample, top, notes),
+        let verdict = match header::judge(&sample, top) {
+            _ if likeness.is_likely => Verdict::Header,
+            _ if format == Format::Json && record.len() == 1 => Verdict::Row,
+            // The names of the table decide. One that it lacks is a question of the plan.
+            Verdict::Words if !table.is_empty() && !likeness.has_any => Verdict::Row,
+            Verdict::Words | Verdict::Mixed if !table.is_empty() => Verdict::Header,
+            verdict => verdict,
         };
+        let has_header = options.header.map_or(verdict != Verdict::Row, |records| records > 0);
         let top = match has_header {
             true => top,
             false => header::first_row(&sample, top, format == Format::Csv),
         };
+        layout.skip += top;
+        layout.line = record.line;
+        layout.header = options.header.unwrap_or(has_header.into());
+        let may_join = format == Format::Csv && options.separator.is_none();
+        notes.extend(title(&sample, top, verdict, has_header, may_join));
+        if options.header.is_none() && !(format == Format::Json && record.len() == 1) {
+            if has_header && sample.has_units(top + 1) {
+                notes.push(units(&sample.records[top + 1]));
+                layout.header = 2;
+            }
+            let is_settled = likeness.is_likely || layout.header == 2;
+            let second = second_header(&sample, top, &layout).filter(|_| !is_settled);
+            notes.extend(second.or_else(|| first_line(record, verdict, table.is_empty())));
+        }
 
         let mut names = has_header.then_some(record);
-        if has_header || !is_by_position {
-            layout.skip += top;
-            if let Some(title) = sample.records[..top].iter().find(|record| !record.is_blank()) {
-                let lines = counted(top as u64, "line");
-                let label = shown(title.label());
-                let text = format!("the title {label} is left out ({lines} above the table)");
-                let note = Message::at(title.line, text).changing().hint(
-                    "skip",
-                    0,
-                    "starts at the first line",
-                );
-                layout.may_skip_name =
-                    reader.dialect.separator == Some(b',') && top == 1 && title.len() == 1;
-                notes.push(match layout.may_skip_name && options.separator.is_none() {
-                    true => note.hint("separator", "none", "reads each line as one value"),
-                    false => note,
-                });
-            }
-        }
-        if has_header {
-            layout.header = options.header.unwrap_or(1);
-            let is_first = sample.first() == Some(top) && format == Format::Csv;
-            let is_plain = is_first && likeness.moved.is_none() && !table.is_empty();
-            if options.header.is_none() && options.like_sqlite3 && is_plain {
-                let note = Message::new("the line with the names of the columns becomes a row");
-                notes.push(note.hint("skip", layout.skip + 1, "leaves it out"));
-                layout.stores_header = true;
-                names = None;
-            } else if options.header.is_none() && sample.has_units(top + 1) {
-                let units = &sample.records[top + 1];
-                let text = format!("a line of units such as {} is left out", shown(units.label()));
-                notes.push(Message::at(units.line, text).changing().hint(
-                    "header",
-                    1,
-                    "makes it a row",
-                ));
-                layout.header = 2;
-            } else if options.header.is_none()
-                && !likeness.is_likely
-                && let Some(next) =
-                    (top + 1..sample.records.len()).find(|at| !sample.records[*at].is_blank())
-                && sample.has_names(next)
-            {
-                let second = &sample.records[next];
-                let text =
-                    format!("{} becomes a row, but looks like a header", shown(second.label()));
-                let note = Message::at(second.line, text)
-                    .hint("skip", skip + next, "takes the names from it")
-                    .hint("header", next - top + 1, "leaves it out");
-                notes.push(note);
-            }
-        } else if let (Some(skipped), None) = (&sample.skipped, options.header) {
+        if let (Some(skipped), None, false) = (&sample.skipped, options.header, has_header) {
             let likeness = HeaderMatch::of(skipped, table);
             let is_as_wide =
                 sample.from(0).all(|row| row.filled().all(|(at, _)| !skipped.get(at).is_blank()));
             if likeness.is_complete && (is_as_wide || skipped.filled().count() == table.len()) {
                 names = Some(skipped);
             } else if let Some(name) = likeness.moved {
-                let text = format!(
-                    "columns are filled by position, but {name} has another one in the table"
-                );
-                notes.push(Message::at(skipped.line, text).hint(
-                    "header",
-                    1,
-                    "in place of skip matches them by name",
-                ));
+                let text =
+                    format!("the skipped line has {name} at another position than the table");
+                let question = Message::at(skipped.line, text)
+                    .hint("header", 0, "fills the columns by position")
+                    .hint("skip", skip - 1, "matches them by name");
+                notes.push(question.question());
             }
         }
 
@@ -198,12 +169,111 @@ impl Layout {
 
     /// Whether a record between the rows is a ruler, a comment, or the header of an appended file.
     pub fn is_filler(&self, record: &Record) -> bool {
-        let Some(names) = self.names.as_ref().filter(|names| names.len() > 1) else { return false };
+        let Some(names) = &self.names else { return false };
         record.is_ruler()
-            || record.len() == 1 && record.get(0).kind == Kind::Bare && is_comment(record)
+            || record.len() == 1
+                && names.len() > 1
+                && record.get(0).kind == Kind::Bare
+                && is_comment(record)
             || names.iter().enumerate().all(|(at, known)| name(record.get(at)) == known)
-                && record.filled().count() > 1
+                && (self.has_one_column || record.filled().count() > 1)
     }
+}
+
+/// A header that shows itself by its names, even below a title that is as wide as the table.
+fn named_top(sample: &Sample, table: &[TableColumn]) -> Option<usize> {
+    let records = &sample.records;
+    let first = sample.first()?;
+    if table.is_empty() {
+        let next = (first + 1..records.len()).find(|at| !records[*at].is_blank())?;
+        let is_title = next > first + 1
+            && sample.from(0).all(|record| record.filled().count() == 1)
+            && !is_usual_name(records[first].label())
+            && is_usual_name(records[next].label())
+            && header::judge(sample, next) == Verdict::Header;
+        return is_title.then_some(next);
+    }
+    let at = records.iter().position(|record| {
+        record.filled().count() >= table.len().min(2)
+            && record.filled().all(|(_, name)| find(table, name).is_some())
+    })?;
+    let above = || records[..at].iter().filter(|record| !record.is_blank());
+    let is_title = above().all(|record| record.filled().count() < records[at].filled().count())
+        || at <= SECOND_HEADER_LINES_MAX && records[at - 1].is_blank();
+    is_title.then_some(at)
+}
+
+/// Reports the lines above `top`, or asks about them. `may_join`: the separator is a guess.
+fn title(
+    sample: &Sample,
+    top: usize,
+    verdict: Verdict,
+    has_header: bool,
+    may_join: bool,
+) -> Option<Message> {
+    let title = sample.records[..top].iter().find(|record| !record.is_blank())?;
+    let (label, last) = (shown(title.label()), &sample.records[top - 1]);
+    let is_certain =
+        verdict == Verdict::Header || last.is_blank() || last.is_ruler() || is_comment(last);
+    let ask = |other: &str| {
+        let question = Message::at(title.line, format!("{label} may be a title or {other}"));
+        question.question().hint("skip", top, "leaves it out")
+    };
+    Some(if !is_certain && may_join && top == 1 && title.len() == 1 {
+        ask("the start of a single column").hint("separator", "none", "reads whole lines as values")
+    } else if !is_certain && !has_header {
+        ask("a row").hint("header", 0, "imports it")
+    } else {
+        let lines = counted(top as u64, "line");
+        let text = format!("the title {label} is left out ({lines} above the table)");
+        Message::at(title.line, text).changing().hint("skip", 0, "starts at the first line")
+    })
+}
+
+/// Only brackets prove that a short word is a unit.
+fn units(record: &Record) -> Message {
+    let label = shown(record.label());
+    let note = if record.filled().all(|(_, text)| text.starts_with(['[', '('])) {
+        Message::at(record.line, format!("a line of units such as {label} is left out")).changing()
+    } else {
+        let text = format!("{label} may be in a line of units or in a row");
+        Message::at(record.line, text).question().hint("header", 2, "leaves the line out")
+    };
+    note.hint("header", 1, "makes it a row")
+}
+
+/// Asks about names in the next line, or in one of the next that is set off.
+fn second_header(sample: &Sample, top: usize, layout: &Layout) -> Option<Message> {
+    let records = &sample.records;
+    let end = records.len().min(top + 1 + SECOND_HEADER_LINES_MAX);
+    let at = (top + 1..end).find(|at| {
+        (*at == top + 1 || records[at - 1].is_blank())
+            && !records[*at].is_blank()
+            && !records[*at].filled().eq(records[top].filled())
+            && header::is_second_header(sample, *at)
+    })?;
+    let text = format!("{} may be in a header or in a row", shown(records[at].label()));
+    let question = Message::at(records[at].line, text)
+        .hint("skip", layout.skip + at - top, "takes the names from this line")
+        .hint("header", at - top + 1, "takes them from the first, and leaves this one out")
+        .hint("header", layout.header, "makes it a row");
+    Some(question.question())
+}
+
+fn first_line(record: &Record, verdict: Verdict, is_new: bool) -> Option<Message> {
+    let note = match verdict {
+        Verdict::Header => return None,
+        Verdict::Row if !is_new => return None,
+        Verdict::Row => {
+            let text = "no header was found: the first line has no names, and becomes a row";
+            Message::at(record.line, text)
+        }
+        Verdict::Words | Verdict::Mixed => {
+            let text = format!("{} may be the name of a column or a value", shown(record.label()));
+            Message::at(record.line, text).question().hint("header", 0, "makes the line a row")
+        }
+    };
+    Some(note.hint("header", 1, "takes it for the names"))
 }
 
 /// The name in a cell, without the invisible characters that nobody could type in a query.

@@ -13,9 +13,9 @@
 //! |---|---|
 //! | `options`, `message` | what the user decides, and what is reported |
 //! | `read` | turns the bytes of any format into `record`s |
-//! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
+//! | `sample`, `dialect`, `header`, `names`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
-//! | `first_pass`, `column_stats` | the first pass: which records are rows, and what each column holds |
+//! | `first_pass`, `totals`, `column_stats` | the first pass: which records are rows, and what each column holds |
 //! | `affinity`, `infer`, `column`, `row_size`, `plan` | choose column types and make the plan |
 //! | `load`, `batches`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
@@ -23,6 +23,7 @@
 //! # Invariants
 //!
 //! - This crate knows no node and no socket, so the shell and the API import the same rows.
+//! - A reading is certain, or it is a question, and a plan with questions stores nothing.
 //! - Data that cannot be imported is reported, never dropped in silence.
 
 mod affinity;
@@ -41,6 +42,7 @@ mod layout;
 mod literal;
 mod load;
 mod message;
+mod names;
 mod number;
 mod options;
 mod plan;
@@ -54,6 +56,7 @@ mod sample;
 mod target;
 #[cfg(test)]
 mod tests;
+mod totals;
 
 pub use batches::Outcome;
 pub use dump::{Dump, DumpPlan, refusal as dump_refusal, script_refusal};

@@ -3,6 +3,7 @@
 use std::io;
 
 const SAMPLE_CHARS_MAX: usize = 40;
+pub const TEXT_EMPTY: &str = "the file is empty";
 /// The second pass does not find what the first has seen.
 pub const TEXT_CHANGED: &str = "the file has changed during the import";
 

@@ -131,7 +131,13 @@ pub struct Options {
     /// Records of the header. The first one has the names.
     pub header: Option<usize>,
     pub footer: Option<usize>,
-    pub keeps_empty_rows: bool,
+    pub empty_rows: Option<bool>,
+    /// Whether rows such as `Total` and `Subtotal` are imported.
+    pub totals: Option<bool>,
+    /// Whether each row gets a number that is merged over several.
+    pub repeats_numbers: Option<bool>,
+    /// The saved results of formulas are taken, even if they seem never to have been computed.
+    pub trusts_formulas: bool,
     pub decimal: Option<DecimalMark>,
     pub dates: Option<Option<Order>>,
     /// Texts that mean NULL. The empty one switches off `NA` and the like.
@@ -141,10 +147,6 @@ pub struct Options {
     pub keeps_going: bool,
     /// The parts of a dump that cannot be translated are left out without a question.
     pub leaves_out: bool,
-    /// A file for an existing table is not expected to have a header.
-    pub like_sqlite3: bool,
-    /// What `sqlite3` would divide the file by. A guess must drop nothing that this one keeps.
-    pub usual_separator: Option<u8>,
 }
 
 impl Options {
@@ -179,7 +181,10 @@ impl Options {
                 return Err(InvalidValue(format!("is at most {FOOTER_ROWS_MAX}")));
             }
             ("footer", _) => self.footer = Some(count()?),
-            ("empty_rows", _) => self.keeps_empty_rows = Named::named(value)?,
+            ("empty_rows", _) => self.empty_rows = Some(Named::named(value)?),
+            ("totals", _) => self.totals = Some(Named::named(value)?),
+            ("repeat_numbers", _) => self.repeats_numbers = Some(Named::named(value)?),
+            ("trust_formulas", _) => self.trusts_formulas = Named::named(value)?,
             ("decimal", ".") => self.decimal = Some(DecimalMark::Point),
             ("decimal", ",") => self.decimal = Some(DecimalMark::Comma),
             ("decimal", _) => self.decimal = Some(Named::named(value)?),

@@ -3,13 +3,13 @@
 use crate::column::{Column, Conversion};
 use crate::column_stats::ColumnStats;
 use crate::dialect;
-use crate::first_pass::{Faults, FirstPass, Progress, Role, roles};
+use crate::first_pass::{Faults, FirstPass, NAMED_LINES_MAX, Progress, Role, roles};
 use crate::infer::{Inference, unanimous};
 use crate::layout::{self, Layout, TableColumn};
-use crate::message::{Message, TEXT_CHANGED, changes_first, shown};
+use crate::message::{Message, TEXT_CHANGED, TEXT_EMPTY, changes_first, shown};
 use crate::options::{Format, Named, Options, Quote, Type};
 use crate::read::{Dialect, TableReader};
-use crate::record::{Record, Visit};
+use crate::record::{Kind, Record, Visit};
 use crate::row_size::{self, LargeRows};
 use ferrolite_base::command::Value;
 use std::collections::HashSet;
@@ -33,6 +33,8 @@ pub struct Plan {
     pub(crate) options: Options,
     layout: Layout,
     faults: Faults,
+    /// The lines of the totals that are left out, in order.
+    totals: Vec<u64>,
 }
 
 impl Plan {
@@ -44,53 +46,8 @@ impl Plan {
         existing: &[TableColumn],
         progress: &mut Progress,
     ) -> Result<Plan, Message> {
-        let is_guess = options.separator.is_none() && reader.dialect.separator.is_none();
-        let fresh = (reader.dialect, reader.notes.clone());
-        let plan = Plan::guess(reader, options.clone(), table, existing, progress)?;
-        let guessed = reader.dialect;
-        let (Some(separator), Some(usual), true) =
-            (guessed.separator, options.usual_separator, is_guess)
-        else {
-            return Ok(plan);
-        };
-        let width = plan.layout.width.filter(|_| plan.layout.names.is_none());
-        // As in `Smith, John`.
-        let is_prose = guessed.trims && plan.columns.iter().all(|it| it.type_name == "TEXT");
-        let other = match plan.faults.too_wide {
-            _ if separator == usual => None,
-            _ if width == Some(1) || plan.layout.may_skip_name && is_prose => Some(None),
-            0 => None,
-            too_wide => dialect::fitting_separator(reader, &options, width)
-                .or((2 * too_wide > plan.rows && plan.obstacle.is_none()).then_some(usual))
-                .map(Some),
-        };
-        let Some(separator) = other else { return Ok(plan) };
-        (reader.dialect, reader.notes) = fresh;
-        let options = Options { separator: Some(separator), ..options };
-        match Plan::guess(reader, options, table, existing, progress) {
-            Ok(other)
-                if other.obstacle.is_none()
-                    && other.faults.too_wide < plan.faults.too_wide.max(1) =>
-            {
-                Ok(other)
-            }
-            _ => {
-                reader.dialect = guessed;
-                Ok(plan)
-            }
-        }
-    }
-
-    /// Makes the plan for the dialect in which the file looks most regular.
-    fn guess(
-        reader: &mut TableReader,
-        options: Options,
-        table: &str,
-        existing: &[TableColumn],
-        progress: &mut Progress,
-    ) -> Result<Plan, Message> {
         if reader.format() == Format::Csv {
-            dialect::detect(reader, &options, options.like_sqlite3 && existing.len() > 1)?;
+            dialect::detect(reader, &options, existing)?;
         }
         let mut notes = reader.notes.clone();
         let mut dialect = reader.dialect;
@@ -126,9 +83,18 @@ impl Plan {
                 Some(bare) if plan.faults.has_quotations => plan = bare,
                 other => {
                     reader.dialect = dialect;
-                    let text = "a quote here is text, but those around whole fields are removed";
-                    let note = Message::at(line, text).hint("quote", "none", "keeps all quotes");
-                    plan.notes.extend(other.map(|_| note));
+                    let quoted = other.and_then(|_| {
+                        dialect::first_field(reader, |cell| cell.kind == Kind::Quoted)
+                    });
+                    plan.notes.extend(quoted.map(|(at, value)| {
+                        let text = format!(
+                            "the quotes around {value} may be text, as the one in line {line} is"
+                        );
+                        Message::at(at, text)
+                            .question()
+                            .hint("quote", "double", "removes those around whole fields")
+                            .hint("quote", "none", "keeps all quotes")
+                    }));
                 }
             }
         }
@@ -175,6 +141,7 @@ impl Plan {
             existing,
         );
         let mut columns: Vec<Column> = Vec::new();
+        let mut unknown = Vec::new();
         for (at, (name, seen)) in names.iter().zip(&first_pass.columns).enumerate() {
             let is_margin =
                 is_named && given[at].is_empty() && seen.values == 0 && !seen.missing.any();
@@ -184,20 +151,8 @@ impl Plan {
             let target = if is_named { layout::find(existing, name) } else { Some(at) };
             let target = (target.and_then(|at| existing.get(at)))
                 .filter(|target| columns.iter().all(|column| column.name != target.name));
-            if target.is_none() && !is_new {
-                let mut error = Message::new(format!("{table} has no column {name}")).type_hint(
-                    name,
-                    "skip",
-                    "leaves it out",
-                );
-                if layout.header > 0 {
-                    error = error.hint(
-                        "header",
-                        0,
-                        "takes the first line for a row, and goes by position",
-                    );
-                }
-                obstacle.get_or_insert(error);
+            if target.is_none() && !is_new && unknown.len() < NAMED_LINES_MAX {
+                unknown.push(unknown_column(table, name, &layout));
             }
             if target.is_none_or(|target| options.type_of(&target.name) != Some(Type::Skip)) {
                 columns.push(inference.column(at, name, seen, target));
@@ -205,7 +160,7 @@ impl Plan {
         }
         if columns.is_empty() && (is_new || first_pass.rows > 0) {
             return Err(Message::new(if first_pass.rows == 0 {
-                "the file is empty"
+                TEXT_EMPTY
             } else {
                 "there is no column to import"
             }));
@@ -234,7 +189,8 @@ impl Plan {
 
         let faults = first_pass.faults();
         let mut notes =
-            [std::mem::take(&mut reader.notes), first_pass.notes, inference.notes].concat();
+            [std::mem::take(&mut reader.notes), unknown, first_pass.notes, inference.notes]
+                .concat();
         notes.extend(unfilled(existing, &columns).filter(|_| first_pass.rows > 0));
         Ok(Plan {
             table: table.to_owned(),
@@ -245,6 +201,7 @@ impl Plan {
             notes,
             obstacle: obstacle.or(inference.obstacle),
             refused: 0,
+            totals: first_pass.totals,
             options,
             layout,
             faults,
@@ -261,7 +218,10 @@ impl Plan {
         let mut role_of = roles(&self.layout, &self.options, reader.format());
         let mut left = self.rows;
         reader.read(&mut |record| {
-            if left > 0 && matches!(role_of(record), Role::Row | Role::StoredHeader) {
+            if left > 0
+                && role_of(record) == Role::Row
+                && self.totals.binary_search(&record.line).is_err()
+            {
                 left = if visit(record)? { left - 1 } else { 0 };
             }
             Ok(left > 0)
@@ -306,8 +266,23 @@ fn too_wide(first_pass: &FirstPass, layout: &Layout, options: &Options) -> Optio
         return Some(error.hint("skip", layout.skip + 1, "leaves that line out, if it is a title"));
     }
     let text = format!("the row has more fields than there are columns: {}", shown(&extra.sample));
+    let mut error = Message::at(extra.line, text);
+    if layout.width == Some(1) {
+        error = error.hint("separator", "none", "reads whole lines as values");
+    }
     (extra.any() && !options.keeps_going)
-        .then(|| Message::at(extra.line, text).hint("keep_going", "yes", "ignores such fields"))
+        .then(|| error.hint("keep_going", "yes", "ignores such fields"))
+}
+
+fn unknown_column(table: &str, name: &str, layout: &Layout) -> Message {
+    let question = Message::new(format!("{table} has no column {name}")).question();
+    let question = question.type_hint(name, "skip", "leaves it out");
+    if layout.header == 0 {
+        return question;
+    }
+    Message { line: Some(layout.line), ..question }
+        .hint("skip", layout.skip + layout.header, "leaves out the header, and goes by position")
+        .hint("header", 0, "takes the line for a row")
 }
 
 fn unfilled(existing: &[TableColumn], columns: &[Column]) -> Option<Message> {
@@ -339,8 +314,7 @@ fn decisions(
         all.extend(styles.map(|(option, value)| (option, value.to_owned())));
     }
     if !reader.has_keys() {
-        let header = if layout.stores_header { 0 } else { layout.header };
-        let counts = [("skip", layout.skip), ("header", header), ("footer", footer)];
+        let counts = [("skip", layout.skip), ("header", layout.header), ("footer", footer)];
         all.extend(counts.map(|(option, count)| (option, count.to_string())));
     }
     for option in ["decimal", "dates"] {

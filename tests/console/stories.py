@@ -546,6 +546,7 @@ def each_decision_about_a_file_can_be_changed(page, node):
     assert import_as(page, node, "decided") == "item TEXT,stock INTEGER,day TEXT,code TEXT('Tea',1200,'2024-01-02','5')"
     import_file(page, "sheets.xlsx", sample("sheets.xlsx"))
     page.get_by_label("Sheet").select_option("Notes")
+    page.get_by_role("button", name="header=1").click()
     assert import_as(page, node, "sheet") == "About TEXT('Prices in EUR')"
 
 

@@ -79,6 +79,22 @@ fn a_dry_run_and_a_mistake_store_nothing() {
 }
 
 #[test]
+fn all_questions_come_at_once_and_store_nothing() {
+    let dir = TempDir::new("import");
+    let node = Node::start(dir.path(), &[]);
+    let file = "Oak,Quercus\nAsh\nElm,Ulmus\nFir,Abies\n";
+    for query in ["table=t", "table=t&dry_run"] {
+        let (status, report) = import(&node, query, file);
+        let questions = report["questions"].as_array().expect("a list").iter();
+        let asked = questions.map(|it| json!([it["line"], it["hints"][0]["option"]]));
+        assert_eq!(asked.collect::<Value>(), json!([[1, "header"], [2, "keep_going"]]), "{report}");
+        assert_eq!((status, &report["rows"]), (400, &json!(0)));
+    }
+    assert_eq!(node.number("SELECT count(*) FROM sqlite_schema"), 0);
+    assert_eq!(import(&node, "table=t&header=0&keep_going=yes", file).1["rows"], 4);
+}
+
+#[test]
 fn an_import_needs_the_permissions_to_read_and_to_write() {
     let dir = TempDir::new("import");
     let users = json!([

@@ -7,7 +7,7 @@
 //! - The separator is a tab, and the file has both `\\` and an escaped tab, line end or separator.
 //! - All rows have the same number of fields only if the escapes are decoded.
 //!
-//! An ambiguous file keeps its backslashes, and a note names the option.
+//! An ambiguous file is a question.
 
 use super::text::Text;
 use std::io;

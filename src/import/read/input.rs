@@ -13,6 +13,8 @@ use zip::ZipArchive;
 
 /// Most bytes of a compressed file after unpacking.
 pub const UNPACKED_BYTES_MAX: u64 = 4 << 30;
+/// JSON files with such names describe the data beside them.
+const DESCRIPTIONS: [&str; 4] = ["datapackage", "manifest", "metadata", "schema"];
 
 enum Bytes {
     Memory(Vec<u8>),
@@ -151,6 +153,7 @@ pub fn choose_member(
         }
         let rank = match base.rsplit('.').next() {
             _ if base.starts_with("readme") || base.starts_with("licen") => 0,
+            Some("json") if DESCRIPTIONS.iter().any(|word| base.contains(word)) => 1,
             Some("csv" | "tsv" | "tab" | "jsonl" | "ndjson") => 4,
             Some("json" | "xlsx") => 3,
             Some("txt" | "dat" | "sql") => 2,
@@ -160,7 +163,11 @@ pub fn choose_member(
         names.push(name);
     }
     let best = (0..ranks.len()).rev().max_by_key(|at| (ranks[*at].0, ranks[*at].1));
-    let choice = Choice::new("member", names, wanted, best)?;
+    let endings: Vec<String> = names.iter().map(|name| super::ending(name, &[])).collect();
+    let is_rival = |at: usize, best: usize| {
+        ranks[at].0 >= 3 || ranks[at].0 == ranks[best].0 && endings[at] == endings[best]
+    };
+    let choice = Choice::new("member", names, wanted, best, is_rival)?;
     let index = ranks[choice.at].2;
     Ok((choice, index))
 }

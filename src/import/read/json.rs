@@ -3,7 +3,7 @@
 use super::Choice;
 use super::json_tokens::Tokens;
 use super::text::Text;
-use crate::message::{Message, shown};
+use crate::message::{Message, TEXT_EMPTY, shown};
 use crate::record::{FIELDS_MAX, Record, Visit, too_large};
 use std::collections::HashMap;
 
@@ -52,7 +52,7 @@ impl Shape {
     ) -> Result<(Shape, Option<Choice>), Message> {
         let mut tokens = Tokens::new(text);
         let mut shape = Shape::default();
-        if tokens.peek()? != Some(b'[') {
+        if tokens.peek()?.ok_or_else(|| Message::new(TEXT_EMPTY))? != b'[' {
             shape.skipped_lines = skip as u64;
             shape.skip_lines(&mut tokens)?;
         }
@@ -72,7 +72,16 @@ impl Shape {
         if key.is_none() && !has_objects && depth > 1 && tokens.peek()?.is_none() {
             let note = Message::new("the file is one object, and becomes one row with JSON in it");
             notes.push(match arrays.iter().max_by_key(|array| array.items) {
-                Some(array) => note.hint("key", array.path.join("."), "makes rows of that array"),
+                Some(array) => {
+                    let key = array.path.join(".");
+                    Message::new(format!(
+                        "the rows may be in {}, or the object is one",
+                        shown(&key)
+                    ))
+                    .question()
+                    .hint("key", key, "makes rows of that array")
+                    .hint("key", WHOLE, "makes one row of the whole object")
+                }
                 None => note,
             });
         }
@@ -81,7 +90,7 @@ impl Shape {
         }
         let names = arrays.iter().map(|array| array.path.join(".")).chain([WHOLE.to_owned()]);
         let best = (0..arrays.len()).rev().max_by_key(|at| arrays[*at].items);
-        let choice = Choice::new("key", names.collect(), key, best)?;
+        let choice = Choice::new("key", names.collect(), key, best, |at, _| at < arrays.len())?;
         if let Some(array) = arrays.into_iter().nth(choice.at) {
             shape.path = array.path;
             shape.has_keys = array.has_keys;

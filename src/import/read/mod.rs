@@ -1,12 +1,13 @@
 //! Recognises the format of a file to import, and streams its records once for each pass. The way
 //! in is [`TableReader`]. `input` decompresses, `text` decodes, and `csv`, `json` and `workbook`
-//! parse.
+//! parse. `merges` repeats the values of merged cells.
 
 mod backslashes;
 mod csv;
 mod input;
 mod json;
 mod json_tokens;
+mod merges;
 mod text;
 mod workbook;
 
@@ -15,7 +16,7 @@ pub use csv::Dialect;
 pub use input::{Content, Input, UNPACKED_BYTES_MAX};
 pub use text::{Text, encoding, undecodable};
 
-use crate::message::{Message, shown};
+use crate::message::{Message, TEXT_EMPTY, shown};
 use crate::options::{Format, Options};
 use crate::record::Visit;
 use encoding_rs::Encoding;
@@ -55,18 +56,22 @@ pub struct Choice {
     pub names: Vec<String>,
     at: usize,
     is_guess: bool,
+    /// Those of the names that may as well be meant as the chosen one, which is among them.
+    candidates: Vec<usize>,
 }
 
 impl Choice {
-    /// `wanted` is the user's choice: a name, or a number from 1. `best` is the default index.
+    /// `wanted` is the user's choice: a name, or a number from 1. `best` is the default index,
+    /// and `is_rival` says whether another one has a table too.
     fn new(
         option: &'static str,
         names: Vec<String>,
         wanted: Option<&str>,
         best: Option<usize>,
+        is_rival: impl Fn(usize, usize) -> bool,
     ) -> Result<Choice, Message> {
         let at = match wanted {
-            None => best.ok_or_else(|| Message::new("the file is empty"))?,
+            None => best.ok_or_else(|| Message::new(TEXT_EMPTY))?,
             Some(wanted) => (names.iter().position(|name| name == wanted))
                 .or_else(|| names.iter().position(|name| name.eq_ignore_ascii_case(wanted)))
                 .or_else(|| {
@@ -80,17 +85,26 @@ impl Choice {
                     ))
                 })?,
         };
-        Ok(Choice { option, names, at, is_guess: wanted.is_none() })
+        let is_guess = wanted.is_none();
+        let candidates = (0..names.len()).filter(|it| is_guess && (*it == at || is_rival(*it, at)));
+        let candidates = candidates.collect();
+        Ok(Choice { option, names, at, is_guess, candidates })
     }
 
     pub fn name(&self) -> &str {
         &self.names[self.at]
     }
 
-    /// Says what was chosen, if that was a guess.
+    /// Asks which one is meant, or says that only one can be.
     pub fn note(&self) -> Option<Message> {
         if !self.is_guess {
             return None;
+        }
+        if self.candidates.len() > 1 {
+            let names: Vec<_> = self.candidates.iter().map(|at| self.names[*at].clone()).collect();
+            let text = format!("more than one {} has rows: {}", self.option, listed(&names));
+            let choose = |it: Message, name| it.hint(self.option, name, "imports that one");
+            return Some(names.iter().take(LISTED_MAX).fold(Message::new(text).question(), choose));
         }
         let mut others = self.names.clone();
         let chosen = others.remove(self.at);
@@ -147,7 +161,8 @@ impl TableReader {
                     if json::is_json(Text::new(&mut content, encoding)?) {
                         let note =
                             Message::new("the file has the name of CSV, but starts like JSON");
-                        notes.push(note.hint("format", "json", "reads it so"));
+                        let note = note.question().hint("format", "json", "reads it as JSON");
+                        notes.push(note.hint("format", "csv", "reads it as CSV"));
                     }
                     false
                 }
@@ -167,8 +182,7 @@ impl TableReader {
                 Reader::Csv(content, encoding)
             }
         } else {
-            let (workbook, choice) =
-                Workbook::open(input.clone(), options.sheet.as_deref(), &mut notes)?;
+            let (workbook, choice) = Workbook::open(input.clone(), options, &mut notes)?;
             choices.push(choice);
             Reader::Sheet(Box::new(workbook))
         };

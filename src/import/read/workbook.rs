@@ -2,9 +2,11 @@
 
 use super::Choice;
 use super::input::{Input, UNPACKED_BYTES_MAX, Unpacked, damaged};
-use crate::message::{Message, counted};
+use super::merges::Merges;
+use crate::message::Message;
+use crate::options::Options;
 use crate::record::{Kind, Record, Visit};
-use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Style, Xlsx};
+use calamine::{DataRef, Dimensions, ExcelDateTime, Reader, SheetType, SheetVisible, Style, Xlsx};
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Read};
@@ -19,6 +21,8 @@ const ROWS_MAX: u64 = 1 << 24;
 const PADDED_DIGITS_MAX: usize = 32;
 /// So many rows show whether a sheet has a table.
 const GLANCE_ROWS: u64 = 50;
+/// A single column of so many rows is a table, and no remark.
+const LIST_ROWS_MIN: u32 = 10;
 /// The library keeps the ranges of merged cells in memory.
 const MERGES_MAX: u64 = 1 << 20;
 /// The serial number of the year 10000.
@@ -27,12 +31,17 @@ const DAYS_MAX: f64 = 2_958_466.0;
 pub struct Workbook {
     book: Xlsx<Input>,
     sheet: String,
+    /// The cells that are merged over rows, in the order of their first rows.
+    merged: Vec<Dimensions>,
+    repeats_numbers: bool,
 }
 
-/// What all sheets together have. Only then is a sheet read once more for a note.
+/// What all sheets together have. Only then is a sheet read once more.
 #[derive(Default)]
 struct Features {
     has_formulas: bool,
+    /// Excel saves the order in which it has computed the formulas.
+    has_calculation_chain: bool,
     merges: u64,
 }
 
@@ -41,17 +50,20 @@ fn unreadable(error: impl Display) -> Message {
 }
 
 impl Workbook {
-    /// Unless a sheet is `wanted`, it chooses the first visible one that has a table.
+    /// Unless the options name a sheet, it chooses the first visible one that has a table.
     pub fn open(
         input: Input,
-        wanted: Option<&str>,
+        options: &Options,
         notes: &mut Vec<Message>,
     ) -> Result<(Workbook, Choice), Message> {
+        let wanted = options.sheet.as_deref();
         let features = check_sizes(input.clone()).map_err(unreadable)?;
         let book = Xlsx::new(input).map_err(unreadable)?;
         let mut sheets = book.sheets_metadata().to_vec();
         sheets.retain(|sheet| sheet.typ == SheetType::WorkSheet);
-        let mut workbook = Workbook { book, sheet: String::new() };
+        let repeats_numbers = options.repeats_numbers == Some(true);
+        let mut workbook =
+            Workbook { book, sheet: String::new(), merged: Vec::new(), repeats_numbers };
         let mut ranks = Vec::new();
         for sheet in sheets.iter().filter(|_| wanted.is_none()) {
             let mut rows = 0;
@@ -67,52 +79,69 @@ impl Workbook {
         }
         let best = (0..ranks.len()).rev().max_by_key(|at| ranks[*at]);
         let names = sheets.into_iter().map(|sheet| sheet.name).collect();
-        let choice = Choice::new("sheet", names, wanted, best)?;
+        let is_rival = |at: usize, best: usize| {
+            let (is_visible, wide_rows, rows) = ranks[at];
+            let rows_min = if ranks[best].1 < 2 { 2 } else { LIST_ROWS_MIN };
+            is_visible == ranks[best].0 && (wide_rows >= 2 || rows >= rows_min)
+        };
+        let choice = Choice::new("sheet", names, wanted, best, is_rival)?;
         choice.name().clone_into(&mut workbook.sheet);
-        if features.has_formulas {
-            notes.extend(workbook.uncomputed_formulas()?);
+        if features.has_formulas && !options.trusts_formulas {
+            notes.extend(workbook.uncomputed_formulas(features.has_calculation_chain)?);
         }
         if features.merges >= MERGES_MAX {
-            notes.push(
-                Message::new("many cells are merged: only the first of each has the value")
-                    .changing(),
+            return Err(unreadable(format!("it exceeds the limit of {MERGES_MAX} merged cells")));
+        }
+        if features.merges > 0 {
+            let merged = workbook.book.merge_cells_by_sheet_name(&workbook.sheet);
+            workbook.merged = merged.map_err(unreadable)?;
+            workbook.merged.retain(|range| range.end.0 > range.start.0);
+            workbook.merged.sort_by_key(|range| range.start.0);
+        }
+        if !workbook.merged.is_empty()
+            && options.repeats_numbers.is_none()
+            && let Some((line, number)) = workbook.read_merged(&mut |_| Ok(true))?
+        {
+            let text = format!(
+                "the number {number} is merged over rows, and may be a label of each or one amount"
             );
-        } else if features.merges > 0 {
-            notes.extend(workbook.merged_rows()?);
+            let question = Message::at(line, text)
+                .hint("repeat_numbers", "yes", "stores it in each row")
+                .hint("repeat_numbers", "no", "stores it only in the first");
+            notes.push(question.question());
         }
         Ok((workbook, choice))
     }
 
-    /// Programs that write workbooks save no result with a formula, or 0.
-    fn uncomputed_formulas(&mut self) -> Result<Option<Message>, Message> {
+    /// Programs that write workbooks save no result with a formula, or 0 with each one.
+    fn uncomputed_formulas(&mut self, may_be_zero: bool) -> Result<Option<Message>, Message> {
         let mut cells = self.book.worksheet_cells_reader(&self.sheet).map_err(unreadable)?;
+        let mut is_computed = may_be_zero;
         let mut first = None;
         while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(unreadable)? {
-            if cell.formula.is_some() {
-                if spelled(&cell.value).is_some_and(|(_, text)| text != "0") {
-                    return Ok(None);
-                }
-                first.get_or_insert(u64::from(cell.pos.0) + 1);
+            let line = u64::from(cell.pos.0) + 1;
+            if cell.formula.is_some() && matches!(cell.value, DataRef::Empty) {
+                (is_computed, first) = (false, Some((line, "this formula has no saved result")));
+                break;
+            } else if cell.formula.is_some() {
+                is_computed = is_computed || spelled(&cell.value).is_some_and(|it| it.1 != "0");
+                first.get_or_insert((line, "the saved results of all formulas are empty or 0"));
             }
         }
-        let text = "the saved results of all formulas are empty or 0. If that is wrong, \
-                    recalculate the workbook in a spreadsheet and save it";
-        Ok(first.map(|line| Message::at(line, text).changing()))
-    }
-
-    /// The value is not repeated, since a sum would count it several times.
-    fn merged_rows(&mut self) -> Result<Option<Message>, Message> {
-        let mut ranges = self.book.merge_cells_by_sheet_name(&self.sheet).map_err(unreadable)?;
-        ranges.retain(|range| range.end.0 > range.start.0);
-        let places = counted(ranges.len() as u64, "place");
-        let text =
-            format!("cells are merged over rows ({places}): the rows below the first have NULL");
-        let first = ranges.iter().map(|range| u64::from(range.start.0) + 1).min();
-        Ok(first.map(|line| Message::at(line, text).changing()))
+        Ok(first.filter(|_| !is_computed).map(|(line, fault)| {
+            let text = format!("{fault}: open the workbook in a spreadsheet, and save it again");
+            Message::at(line, text).question().hint("trust_formulas", "yes", "imports it as it is")
+        }))
     }
 
     /// Visits empty rows too, so that lines are counted as in the spreadsheet.
     pub fn read(&mut self, visit: &mut Visit) -> Result<(), Message> {
+        self.read_merged(visit).map(drop)
+    }
+
+    /// Gives the first merged number that is not repeated, with its line.
+    fn read_merged(&mut self, visit: &mut Visit) -> Result<Option<(u64, String)>, Message> {
+        let mut merges = Merges::new(&self.merged, self.repeats_numbers);
         let mut cells = self.book.worksheet_cells_reader(&self.sheet).map_err(unreadable)?;
         let mut record = Record::default();
         record.reset(1);
@@ -132,14 +161,17 @@ impl Workbook {
                 return Err(unreadable(format!("row {line} is out of place")));
             }
             while record.line < line {
+                merges.fill(&mut record)?;
                 if !visit(&record)? {
-                    return Ok(());
+                    return Ok(merges.unrepeated);
                 }
                 record.reset(record.line + 1);
             }
             record.put(column as usize, kind, &text)?;
         }
-        visit(&record).map(drop)
+        merges.fill(&mut record)?;
+        visit(&record)?;
+        Ok(merges.unrepeated)
     }
 }
 
@@ -163,6 +195,7 @@ fn check_sizes(input: Input) -> io::Result<Features> {
         let part = archive.by_index(index).map_err(damaged)?;
         let name = part.name().map_err(damaged)?.to_lowercase();
         let in_part = |error: &dyn Display| io::Error::other(format!("{name}: {error}"));
+        features.has_calculation_chain |= name.ends_with("calcchain.xml");
         let kept = ["sharedstrings.xml", "styles.xml", "workbook.xml", ".rels"];
         let is_kept = kept.iter().any(|end| name.ends_with(end));
         let limit = if is_kept { left.min(PART_BYTES_MAX) } else { left };

@@ -1,7 +1,7 @@
 //! No guess is silent: headers, escapes, spellings that may not be numbers, and limits.
 
 use crate::record::{FIELDS_MAX, RECORD_BYTES_MAX};
-use crate::tests::{GUESS, check, import};
+use crate::tests::{check, import};
 
 #[test]
 fn a_first_row_that_is_like_the_others_is_kept() {
@@ -37,10 +37,15 @@ fn a_first_row_that_is_like_the_others_is_kept() {
         assert!(notes.contains("no header was found") && notes.contains("header=1"), "{notes}");
     }
     check(&[
-        ("Sales,,\n1,x,2\n2,y,3\n", "", "column1,column2,column3(1,'x',2)(2,'y',3)", "Sales"),
-        ("1,x\n2,y\n3\n", "", "column1,column2(1,'x')(2,'y')(3,NULL)", "3: the rows differ"),
+        ("Sales,,\n\n1,x,2\n2,y,3\n", "", "column1,column2,column3(1,'x',2)(2,'y',3)", "Sales"),
+        (
+            "1,x\n2,y\n3\n",
+            "keep_going=yes",
+            "column1,column2(1,'x')(2,'y')(3,NULL)",
+            "3: the rows differ",
+        ),
         ("x,1\ny,2\nTotal,3\n", "", "column1,column2('x',1)('y',2)", "3: the footer"),
-        ("x,1\ny,2\n", "into=a TEXT&into=b INT", "a,b('x',1)('y',2)", "no header"),
+        ("x,1\ny,2\n", "into=a TEXT&into=b INT", "a,b('x',1)('y',2)", ""),
     ]);
 }
 
@@ -48,26 +53,28 @@ fn a_first_row_that_is_like_the_others_is_kept() {
 fn a_header_stays_a_header() {
     for (file, is_ambiguous) in [
         ("name,city\nAnn,Rome\nBob,Oslo\n", false),
-        ("c1,c2\nv1,v2\n", true),
+        ("c1,c2\nv1,v2\n", false),
         ("q1,q2\nq1,q2\nyes,no\n", false),
         ("t,f\n1,2\n", false),
         ("email,site\na@example.com,https://example.com\n", false),
         ("country,2019,2024\nx,1500,2700\ny,3,4\n", false),
         ("2022,2023,2024\n1,2,3\n", false),
         ("id,2024\n1,5\n", false),
-        ("country,2024\nx,5\n", true),
+        ("country,2024\nx,5\n", false),
         ("country,2022,2023,2024\nx,2010,1990,2000\n", true),
-        ("region,2024-01-01,2024-02-01\nx,1,2\n", true),
-        ("region,0-17,18-64\nx,1,2\n", true),
-        ("region,2019-20\nx,12%\n", true),
-        ("name,Q1 2024\nx,\n", true),
-        ("name,1,2,3\nx,5,2,9\n", true),
-        (",0,1\n0,0.5,0.25\n", true),
-        ("\"name\",\"5\"\n\"x\",7\n", true),
+        ("region,2024-01-01,2024-02-01\nx,1,2\n", false),
+        ("region,0-17,18-64\nx,1,2\n", false),
+        ("region,2019-20\nx,12%\n", false),
+        ("name,Q1 2024\nx,\n", false),
+        ("name,1,2,3\nx,5,2,9\n", false),
+        (",0,1\n0,0.5,0.25\n", false),
+        ("\"name\",\"5\"\n\"x\",7\n", false),
         ("nm,400.5,410\n1,0.5,0.25\n", true),
         ("table,name\nusers,name\nusers,id\n", true),
     ] {
         let (table, notes) = import(file.as_bytes(), "");
+        assert_eq!(table.is_empty(), is_ambiguous, "{file:?}: {notes}");
+        let table = if is_ambiguous { import(file.as_bytes(), "header=1").0 } else { table };
         let last = file.lines().next().and_then(|line| line.rsplit(',').next()).expect("a name");
         assert!(table.contains(&format!(",{}(", last.trim_matches('"'))), "{file:?}: {table}");
         assert_eq!(notes.contains("header=0"), is_ambiguous, "{file:?}: {notes}");
@@ -99,7 +106,7 @@ fn escapes_are_read_where_the_file_shows_them() {
         ("a\n\\101\\x42\\303\\251\\Z\\q\n", "escapes=yes", "a('ABé\x1aq')", ""),
         ("a\n\\377\n", "escapes=yes", "", "2: the bytes of an escape"),
         ("a\tb\n\\\\x00ff\t\\N\n", "into=a BLOB&into=b INT", "a,b([0, 255],NULL)", read),
-        ("a\tb\nx\\ny\t\\N\n", "escapes=no", "a,b('x\\ny','\\N')", GUESS),
+        ("a\tb\nx\\ny\t\\N\n", "escapes=no", "a,b('x\\ny','\\N')", ""),
     ]);
 }
 
@@ -195,20 +202,22 @@ fn the_notes_on_changed_values_come_first() {
 fn other_backslashes_stay() {
     for (value, note) in [
         (r"C:\Users\new", ""),
-        (r"C:\temp\new", "escapes=yes"),
-        (r"C:\temp\", "escapes=yes"),
+        (r"C:\temp\new", ""),
+        (r"C:\temp\", ""),
         (r"bin\", "escapes=yes"),
-        (r"\\server\temp", "escapes=yes"),
+        (r"\\server\temp", ""),
         (r"two\nlines", "escapes=yes"),
-        (r"\d+\\", GUESS),
+        (r"\d+\\", ""),
         (r#"{"a":"b\\c\n\"d\""}"#, ""),
     ] {
         let (file, table) = (format!("a\tb\n{value}\tx\n"), format!("a,b('{value}','x')"));
-        check(&[(&file, "", &table, note)]);
+        let table_if_unasked = if note.is_empty() { &*table } else { "" };
+        check(&[(&file, "", table_if_unasked, note), (&file, "escapes=no", &table, "")]);
     }
     check(&[
-        ("a\tb\nC:\\temp\t\\N\n", "", "a,b('C:\\temp','\\N')", "null=\\N"),
-        ("a,b\n\"\"\"x\\n\"\"\",\\N\n", "", "a,b('\"x\\n\"','\\N')", "null=\\N"),
+        ("a\tb\nC:\\temp\t\\N\n", "", "", "null=\\N"),
+        ("a\tb\nC:\\temp\t\\N\n", "null=\\N", "a,b('C:\\temp',NULL)", ""),
+        ("a,b\n\"\"\"x\\n\"\"\",\\N\n", "", "", "null=\\N"),
     ]);
 }
 
@@ -225,8 +234,8 @@ fn an_escape_may_cross_the_end_of_a_piece_anywhere() {
 fn a_file_without_quoting_keeps_its_quotes_and_all_its_rows() {
     check(&[
         ("a\tb\n1\t\"x\"\n2\ta \"y\"\n", "", "a,b(1,'\"x\"')(2,'a \"y\"')", "3: a quote here"),
-        ("a\tb\n1\t\"x\"\n2\t5\" y\n", "", "a,b(1,'x')(2,'5\" y')", "quote=none"),
-        ("a\tb\n1\t\"x\"\n2\t5\" x 3\"\n", "", "a,b(1,'x')(2,'5\" x 3\"')", "quote=none"),
+        ("a\tb\n1\t\"x\"\n2\t5\" y\n", "quote=double", "a,b(1,'x')(2,'5\" y')", ""),
+        ("a\tb\n1\t\"x\"\n2\t5\" x 3\"\n", "", "", "quote=none"),
         ("a\tb\n1\t\"x\ty\"\n2\t5\" y\n", "", "a,b(1,'x\ty')(2,'5\" y')", ""),
         (
             "a|b\n1|x\n2|y \"z\", u\n3|y \"z\", v\n",
@@ -251,7 +260,11 @@ fn a_stray_quote_does_not_outvote_quoted_columns() {
 
 #[test]
 fn a_title_may_be_the_name_of_the_only_column() {
-    assert!(import(b"name\nSmith, John\nDoe, Jane\n", "").1.contains("separator=none"));
+    check(&[
+        ("name\nSmith, John\nDoe, Jane\n", "", "name('Smith, John')('Doe, Jane')", ""),
+        ("who\nSmith, John\nDoe, Jane\n", "", "", "separator=none"),
+        ("who\nx,y\nz;w\n", "into=who TEXT", "who('x,y')('z;w')", ""),
+    ]);
 }
 
 #[test]
@@ -351,7 +364,7 @@ fn an_array_is_found_behind_many_others_and_deep_down() {
     let file = format!("{{{others}\"rows\":[{{\"a\":1}},{{\"a\":2}}]}}");
     let deep = format!("{}[{{\"a\":1}}]{}", "{\"k\":".repeat(6), "}".repeat(6));
     check(&[
-        (&file, "", "a(1)(2)", "\"rows\""),
+        (&file, "key=rows", "a(1)(2)", ""),
         (&file, "key=k140", "b(140)", ""),
         (&deep, "", "a(1)", "k.k.k.k.k.k"),
     ]);

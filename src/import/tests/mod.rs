@@ -2,12 +2,10 @@
 
 mod guesses;
 mod properties;
+mod questions;
 
 use super::*;
 use ferrolite_base::command::Value;
-
-/// The note on a header of words above words.
-pub const GUESS: &str = "header, which is a guess";
 
 /// Takes so many requests, and loses the response to the next one.
 struct Memory {
@@ -137,22 +135,21 @@ fn a_type_is_chosen_only_if_no_value_loses_anything() {
 #[test]
 fn quotes_line_ends_and_separators_are_understood() {
     check(&[
-        ("a,b\r\nx,\"\"\r,y", "", "a,b('x','')(NULL,'y')", GUESS),
-        ("a;b\n\"x;\"\"y\"\"\nz\";5\" pipe\n", "", "a,b('x;\"y\"\nz','5\" pipe')", GUESS),
-        ("\"a,b\"\tc\n", "", "a,b,c", ""),
-        ("a,b\n\n1\n", "", "a,b(1,NULL)", "3: expected 2 columns"),
+        ("a,b\r\nx,\"\"\r,y", "", "a,b('x','')(NULL,'y')", ""),
+        ("a;b\n\"x;\"\"y\"\"\nz\";5\" pipe\n", "", "a,b('x;\"y\"\nz','5\" pipe')", ""),
+        ("\"a,b\"\tc\n", "header=1", "a,b,c", ""),
+        ("a,b\n\n1\n", "keep_going=yes", "a,b(1,NULL)", "3: expected 2 columns"),
         ("a,b\n1,2\n3,4,5\n", "", "", "3: the row has more fields"),
         ("a\n\"b\nc", "", "", "2: a quote has no end"),
         ("a,b\n\"x \\\"y\\\", z\",1\n", "", "a,b('x \"y\", z',1)", ""),
         ("a,b\n\"C:\\\",1\n", "", "a,b('C:\\',1)", ""),
         ("'a','b'\n'x, y',1\n", "", "a,b('x, y',1)", ""),
         ("a\tb\n\"x\t1\n12\"\t2\n", "", "a,b('\"x',1)('12\"',2)", ""),
-        ("a  | b\nxy | z\n", "", "a,b('xy','z')", GUESS),
+        ("a  | b\nxy | z\n", "", "a,b('xy','z')", ""),
         ("a,b\n x ,1\n", "", "a,b(' x ',1)", "trim=yes"),
         ("a,b\n1,x;y;z\n2,u;v;w\n", "", "a,b(1,'x;y;z')(2,'u;v;w')", ""),
-        ("a;b, c, d\nx;e, f, g\n", "", "a,b, c, d('x','e, f, g')", GUESS),
-        ("a\nx\ny, z\nw\n", "", "a('x')('y, z')('w')", GUESS),
-        ("a b\n1 2\n", "", "a b('1 2')", "separator=space"),
+        ("a;b, c, d\nx;e, f, g\n", "header=1", "a,b, c, d('x','e, f, g')", ""),
+        ("a\nx\ny, z\nw\n", "", "a('x')('y, z')('w')", ""),
         ("a\0,\0b\0\n\0x\0,\0y\0", "", "", "encoding=utf-16le"),
         ("a\0,\0b\0\n\0x\0,\0\x31\0", "encoding=utf-16le", "a,b('x',1)", "UTF-16LE"),
         ("a\nx'00ff'\n\"x'00ff'\"\n", "", "a([0, 255])('x'00ff'')", "as a BLOB"),
@@ -169,18 +166,14 @@ fn what_surrounds_a_table_is_left_out_with_a_note() {
         ("# from: x, y\na,b\nx,1\n", "", "a,b('x',1)", "1 line"),
         ("Sales\na,b\nx,y\n", "", "a,b('x','y')", "Sales"),
         ("Sales,,\n,a,b\n,x,1\n", "", "a,b('x',1)", "Sales"),
-        (",a,b\nx,y,z\nu,v,w\n", "", "column1,a,b('x','y','z')('u','v','w')", GUESS),
-        ("#a,b\nx,y\nu,v\n", "", "#a,b('x','y')('u','v')", GUESS),
+        (",a,b\nx,y,z\nu,v,w\n", "", "column1,a,b('x','y','z')('u','v','w')", ""),
+        ("#a,b\nx,y\nu,v\n", "header=1", "#a,b('x','y')('u','v')", ""),
         ("a,2023,2024\nx,1,2\n", "", "a,2023,2024('x',1,2)", ""),
         ("1;2\n3;4\n", "", "column1,column2(1,2)(3,4)", "header=1"),
         ("x,1\ny,2\n", "header=1", "x,1('y',2)", ""),
-        ("a,b\n,kg\nx,1\n", "", "a,b('x',1)", "units"),
         ("a,b\nx,1\ny,2\nTotal,3\n\nSource: z\n", "", "a,b('x',1)('y',2)", "4: the footer"),
-        ("a,b\nx,1\nTotal,3\n", "", "a,b('x',1)('Total',3)", "footer=1"),
-        ("a,b\nx,1\nTotal,1\ny,2\n", "", "a,b('x',1)('Total',1)('y',2)", ""),
-        ("a,b\nx,1\ny,z\n", "footer=1", "a,b('x',1)", GUESS),
+        ("a,b\nx,1\ny,z\n", "footer=1", "a,b('x',1)", ""),
         ("a,b\n,\nx,1\n", "empty_rows=yes", "a,b(NULL,NULL)('x',1)", ""),
-        ("a\n1\n\n2\n\n\n", "", "a(1)(NULL)(2)", "footer=0"),
     ]);
 }
 
@@ -189,7 +182,7 @@ fn lines_between_the_rows_are_left_out_with_a_note() {
     let rows = "a,b('x',1)('y',2)";
     check(&[
         ("a,b\nx,1\n\u{feff}a,b\ny,2\n", "", rows, "3: \"\\u{feff}a\" is left out"),
-        ("a,b\nx,y\na,b\n", "empty_rows=yes", "a,b('x','y')('a','b')", GUESS),
+        ("a,b\nx,y\na,b\n", "empty_rows=yes", "a,b('x','y')('a','b')", ""),
         ("a,b\nx,1\n# later\ny,2\n", "", rows, "empty_rows=yes"),
         ("| a | b |\n|---|--:|\n| x | 1 |\n| y | 2 |\n", "header=1", rows, "ruler"),
         (" a | b\n---+---\n x | 1\n y | 2\n(2 rows)\n", "", rows, "ruler"),
@@ -197,7 +190,6 @@ fn lines_between_the_rows_are_left_out_with_a_note() {
         ("a,b\n----,-\nx,1\ny,2\n\n(2 rows affected)\n", "", rows, "6: the footer"),
         ("a,b\nx,1\ny,2\n---,---\nall,3\n", "footer=2", rows, "ruler"),
         ("a,b\nx,1\n---,\n-,-\n", "", "a,b('x',1)('---',NULL)('-',NULL)", "no value"),
-        ("a,b\nx,1\ny,2\nExported by z,\n", "", rows, "4: the footer"),
         ("a,b\nx,1\ny,2\nTotal sales,3\n", "", rows, "4: the footer"),
         ("a,b\nx,$1\ny,$2\nTotal,$3\n", "type=b:integer", rows, "4: the footer"),
     ]);
@@ -206,18 +198,10 @@ fn lines_between_the_rows_are_left_out_with_a_note() {
 #[test]
 fn what_may_not_be_a_row_is_named() {
     check(&[
-        ("a,b\nx,1\ny,2\n,3\n", "", "a,b('x',1)('y',2)(NULL,3)", "footer=1"),
-        ("a,b\nx,1\nSubtotal,1\ny,2\n", "", "a,b('x',1)('Subtotal',1)('y',2)", "twice"),
-        ("c,d\na,b\nx,1\n", "", "c,d('a','b')('x','1')", "skip=1 takes the names"),
-        ("Sales\n\na\n1\n", "", "Sales(NULL)('a')('1')", "skip=2 takes the names"),
         ("Sales\n\na\n1\n", "skip=2", "a(1)", ""),
-        ("a,b;;\nx,y;;\n", "", "a,b('x,y')", "separator=comma"),
-        ("\"a,b\"\n\"x,y\"\n", "", "a,b('x,y')", "whole lines"),
-        ("a:b\nx:y\n", "", "a:b('x:y')", "separator=:"),
         ("\n<table><tr>", "", "", "a web page"),
         ("CREATE TABLE t(a);\n", "", "", "/db/load"),
         ("Create table now\n1\n", "format=csv", "Create table now(1)", ""),
-        (r#"{"data":[[1],[2]]}"#, "", "data('[[1],[2]]')", "key=data"),
         (r#"{"a":{"0":1,"1":2}}"#, "", r#"a('{"0":1,"1":2}')"#, "one row"),
     ]);
 }
@@ -282,11 +266,12 @@ fn dates_are_read_in_many_spellings() {
 
 #[test]
 fn a_sheet_keeps_leading_zeros_and_names_what_is_missing() {
-    let (table, reported) = import(include_bytes!("../../../tests/inputs/formats.xlsx"), "");
-    assert_eq!(table, "region,zip,2024-01-01,twice('North','00501',1,NULL)(NULL,'12345',2,NULL)");
-    assert!(
-        reported.contains("2: cells are merged") && reported.contains("2: the saved results"),
-        "{reported}"
+    let book = include_bytes!("../../../tests/inputs/formats.xlsx");
+    let (table, reported) = import(book, "");
+    assert!(table.is_empty() && reported.contains("2: this formula has no saved"), "{reported}");
+    assert_eq!(
+        import(book, "trust_formulas=yes").0,
+        "region,zip,2024-01-01,twice('North','00501',1,NULL)('North','12345',2,NULL)"
     );
 }
 
@@ -307,7 +292,7 @@ fn numbers_are_read_or_named() {
         ("a\n$3.50\n-$2\n", "", "a('$3.50')('-$2')", "type=a:REAL"),
         ("a\n$3.50\n-$2\n€1\n", "type=a:real", "a(3.5)(-2)('€1')", "4: column"),
         ("a\n1\n2\nlost\n", "", "a('1')('2')('lost')", "null=lost"),
-        ("a\n1\nlost\n", "null=lost", "a(1)(NULL)", GUESS),
+        ("a\n1\nlost\n", "null=lost", "a(1)(NULL)", ""),
         ("version\n1.30\n1.31\n", "", "version('1.30')('1.31')", "may be a version"),
         ("a\n1\n", "type=b:text", "", "no such column"),
     ]);
@@ -335,7 +320,7 @@ fn json_has_rows_in_many_shapes() {
     let two = r#"{"e":[{"b":0}],"r":{"d":[{"a":1},{"a":2}]},"n":2}"#;
     check(&[
         ("// c\n[{\"a\":1e3,},\r{\"A\":NaN},]", "", "a(1000)(NULL)", ""),
-        (two, "", "a(1)(2)", "\"r.d\""),
+        (two, "key=r.d", "a(1)(2)", ""),
         (two, "key=e", "b(0)", ""),
         (two, "key=x", "", "no key \"x\""),
         ("{\"a\":[{\"b\": 1}]}\n{\"a\":[]}", "", "a('[{\"b\":1}]')('[]')", ""),
@@ -359,7 +344,7 @@ fn columns_of_a_table_are_found_by_name() {
         ("item\nx\n", into, "item('x')", "default values: unit_price"),
         ("item,more\nx,1\n", into, "", "type=more:skip"),
         ("a,b\nx,1\n", &skipping, "item,unit_price('x',1)", ""),
-        ("cost,item\n1,x\n", &skipping, "item,unit_price('1','x')", "by position"),
+        ("cost,item\n1,x\n", &skipping, "", "header=0 fills the columns by position"),
         (r#"{"Item":1.10,"unitPrice":"2"}"#, into, "item,unit_price('1.10',2)", ""),
     ]);
 }
@@ -374,7 +359,7 @@ fn a_workbook_gives_the_sheet_that_has_a_table() {
          ('12',2,'1999-12-31','2024-03-02 23:59:59','17:05:01',0)"
     );
     assert!(reported.contains("sheet=Notes") && reported.contains("6: the footer"), "{reported}");
-    assert_eq!(import(book, "sheet=1").0, "About('Prices in EUR')");
+    assert_eq!(import(book, "sheet=1&header=1").0, "About('Prices in EUR')");
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn random_file(dice: &mut Rng) -> (String, String, String) {
         table += &format!("({})", stored.join(","));
     }
     let order = if date.starts_with('M') { "mdy" } else { "dmy" };
-    (file, table, format!("decimal={decimal}&dates={order}"))
+    (file, table, format!("decimal={decimal}&dates={order}&footer=0"))
 }
 
 fn encode(text: &str, dice: &mut Rng) -> Vec<u8> {
@@ -123,7 +123,8 @@ fn a_random_table_comes_back_equal_or_with_a_message() {
         let (table, reported) = import(&bytes, "");
         if table != expected {
             asked += 1;
-            let has_hint = reported.contains("decimal=") || reported.contains("dates=dmy");
+            let has_hint =
+                ["decimal=", "dates=dmy", "footer=0"].iter().any(|it| reported.contains(it));
             if !has_hint || import(&bytes, &options).0 != expected {
                 wrong += &format!("seed {seed}: {text:?}\n{table:?}\n{expected:?}\n{reported}\n");
             }

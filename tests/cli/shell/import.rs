@@ -18,7 +18,7 @@ pub(super) fn content(place: &Place, table: &str) -> String {
 fn awkward_files_give_the_right_rows() {
     let place = Place::new();
     let plain = "id INTEGER,name TEXT(1,'a;b')(2,NULL)";
-    let cases: [(&str, &[u8], &str); 24] = [
+    let cases: [(&str, &[u8], &str); 23] = [
         ("comma.csv", b"id,name\n1,a;b\n2,\n", plain),
         ("crlf.csv", b"id,name\r\n1,a;b\r\n2,\r\n", plain),
         ("bom.csv", b"\xef\xbb\xbfid,name\n1,a;b\n2,", plain),
@@ -35,7 +35,6 @@ fn awkward_files_give_the_right_rows() {
         ("array.json", b"[{\"id\":1,\"name\":\"a;b\"},\n {\"id\":2}]", plain),
         ("quotes.csv", b"a,b\n\"x\"\"y\nz\",\"\"\n", "a TEXT,b TEXT('x\"y\nz','')"),
         ("missing.csv", b"n,t\n1,NA\nNA,x\n", "n INTEGER,t TEXT(1,'NA')(NULL,'x')"),
-        ("ragged.csv", b"a,b\n1\n2,3,4\n", "a INTEGER,b INTEGER(1,NULL)(2,3)"),
         ("trailing.csv", b"a,b\n1,2,\n3,4,\n", "a INTEGER,b INTEGER(1,2)(3,4)"),
         (
             "types.csv",
@@ -122,59 +121,49 @@ fn a_title_above_the_names_is_left_out() {
 }
 
 #[test]
-fn a_guessed_separator_drops_nothing_that_sqlite3_stores() {
+fn a_file_that_does_not_fit_stores_nothing_until_an_option_decides() {
     let place = Place::new();
-    for (columns, commands, text, expected) in [
-        ("a", ".import", "Smith, John\nDoe, Jane\n", "a('Smith, John')('Doe, Jane')"),
-        ("a", ".import", "Cher\nx;y\nz;\n", "a('Cher')('x;y')('z;')"),
-        ("a", ".import --csv", "x;y\nz;w\n", "a('x;y')('z;w')"),
-        ("a, b", ".import --csv", "x,p;q;r\ny,s;t;u\n", "a ,b ('x','p;q;r')('y','s;t;u')"),
-        ("a, b", ".import", "x|p;q;r\ny|s;t;u\n", "a ,b ('x','p;q;r')('y','s;t;u')"),
-        ("", ".import", "name\nSmith, John\nDoe, Jane\n", "name TEXT('Smith, John')('Doe, Jane')"),
-        ("a, b", ".import", "x;y;z\np;q;r\n", "a ,b ('x;y;z',NULL)('p;q;r',NULL)"),
-        (
-            "a, b",
-            ".import --csv",
-            "x;y;z,1\np;q;r\ns;t;u\n",
-            "a ,b ('x;y;z','1')('p;q;r',NULL)('s;t;u',NULL)",
-        ),
-        // Here sqlite3 drops the surplus too.
-        ("a", ".import --csv", "x,y\nz,w\n", "a('x')('z')"),
-        ("a", ".mode csv\n.import", "x,y\nz,w\n", "a('x')('z')"),
-        ("a", ".import --separator ;", "x;y\nz;w\n", "a('x')('z')"),
+    for (columns, text, option, expected) in [
+        ("a", "Smith, John\nDoe, Jane\n", "--separator none", "a('Smith, John')('Doe, Jane')"),
+        ("a", "x,y\nz,w\n", "--keep-going yes", "a('x')('z')"),
+        ("a, b", "x;y;z\np;q;r\n", "--keep-going yes", "a ,b ('x','y')('p','q')"),
+        ("a, b", "a,b\nx\ny,z,w\n", "--keep-going yes", "a ,b ('x',NULL)('y','z')"),
+        ("a, b", "a,b\nx,y\nz", "--footer 1", "a ,b ('x','y')"),
+        ("a, b", "Name,City\nAnn,Rome\n", "--skip 1", "a ,b ('Ann','Rome')"),
     ] {
         place.write("t.txt", text);
-        let create = if columns.is_empty() { "" } else { &format!("CREATE TABLE t({columns});") };
-        place.print(&[], &format!("DROP TABLE IF EXISTS t; {create}\n{commands} t.txt t\n"));
-        assert_eq!(content(&place, "t"), expected, "{commands} {text}");
+        place.print(&[&format!("DROP TABLE IF EXISTS t; CREATE TABLE t({columns})")], "");
+        for command in [".import --dry-run t.txt t", ".import t.txt t"] {
+            let outcome = place.shell(&[command], "");
+            assert!(outcome.status == 1 && outcome.errors.contains(option), "{}", outcome.errors);
+        }
+        place.print(&[&format!(".import {option} t.txt t")], "");
+        assert_eq!(content(&place, "t"), expected, "{text}");
     }
 }
 
 #[test]
-fn an_existing_table_gets_every_line_as_in_sqlite3() {
+fn an_existing_table_gets_the_rows_without_the_header() {
     let place = Place::new();
     place.print(&["CREATE TABLE t(id INTEGER PRIMARY KEY, name TEXT NOT NULL, n)"], "");
     place.write("t.csv", "id,name,n\n1,,007\n");
-    place.print(&[".import --skip 1 t.csv t"], "");
-    assert_eq!(
-        place.print(&[".mode insert t", "SELECT * FROM t"], ""),
-        "INSERT INTO \"t\" VALUES(1,'','007');\n"
-    );
-    let errors = place.shell(&["CREATE TABLE s(id, name, n)", ".import t.csv s"], "").errors;
-    assert!(
-        errors.contains("becomes a row. --skip 1") && errors.contains("2 rows into s"),
-        "{errors}"
-    );
-    // Good rows stay, and each bad one is named.
+    for command in [".import --skip 1 t.csv t", ".import t.csv t"] {
+        assert_eq!(
+            place.print(&["DELETE FROM t", command, ".mode insert t", "SELECT * FROM t"], ""),
+            "INSERT INTO \"t\" VALUES(1,'','007');\n"
+        );
+    }
     place.write("u.csv", "2,b,\n1,again,\n3,c,\n");
-    let outcome = place.shell(&[".import u.csv t"], "");
-    assert_eq!(outcome.status, 1);
-    assert!(
-        outcome.errors.contains("u.csv:2: UNIQUE constraint failed: t.id"),
-        "{}",
-        outcome.errors
-    );
-    assert_eq!(place.print(&["-csv", "SELECT count(*) AS n FROM t"], ""), "n\n3\n");
+    for (option, state, rows) in
+        [("", "Nothing was imported", 1), ("--keep-going yes", "2 rows", 3)]
+    {
+        let outcome = place.shell(&[&format!(".import {option} u.csv t")], "");
+        assert_eq!(outcome.status, 1);
+        for part in ["u.csv:2: UNIQUE constraint failed: t.id", state] {
+            assert!(outcome.errors.contains(part), "{}", outcome.errors);
+        }
+        assert_eq!(place.node.number("SELECT count(*) FROM t"), rows);
+    }
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn an_error_keeps_nothing_and_the_script_goes_on_after_the_transaction() {
                 "1",
             ),
             ("BEGIN; DELETE FROM t; IMPORT", 1, "no COMMIT", "1"),
-            ("BEGIN; UPDATE t SET n = 3; IMPORT COMMIT;", 1, "1 rows were refused", "3,2"),
+            ("BEGIN; UPDATE t SET n = 3; IMPORT COMMIT;", 1, "UNIQUE constraint failed", "1"),
             ("BEGIN; DELETE FROM nope; ROLLBACK;", 1, "no such table", "1"),
         ],
     );

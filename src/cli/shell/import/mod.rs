@@ -7,7 +7,6 @@
 mod dump;
 mod target;
 
-use super::format::Mode;
 use super::held::{Load, Need, RefusedRows, TEXT_NOTHING_KEPT};
 use super::results::{SqlError, Value as Cell};
 use super::session::Session;
@@ -28,8 +27,9 @@ pub const USAGE: &str = "\
 
 Loads CSV, TSV, JSON or xlsx; the first three also out of gzip or zip. A missing
 table is made: the header names the columns, and the values decide the types. If
-the table exists, every line is a row: --skip 1 leaves out a header. Without TABLE,
-the name of the file is that of the table. What no option says, the file decides.
+the table exists, a header is matched with its columns. Without TABLE, the name of
+the file is that of the table. Where the file can be read in two ways, the import
+stores nothing, and asks for an option.
 
 A SQL dump of PostgreSQL or MySQL fills all its tables, or only TABLE, and makes
 those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
@@ -46,13 +46,16 @@ those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
   --skip N                lines to leave out at the start
   --header N              lines of the header: 0, 1, or more if units follow the names
   --footer N              rows to leave out at the end
-  --empty-rows yes|no     import rows that have only separators
+  --empty-rows yes|no     import empty lines and repeated headers
+  --totals yes|no         import rows such as Total and Subtotal
+  --repeat-numbers yes|no store a number in each row that it is merged over
+  --trust-formulas yes    import a sheet whose formulas seem not to be computed
   --decimal point|comma   1,234.5 or 1.234,5
   --dates dmy|mdy|ymd|keep
   --null TEXT             TEXT means NULL. With \"\", NA and the like no longer do
   --type COLUMN:TYPE      INTEGER, REAL, TEXT, or skip to leave the column out
   --leave-out yes|no      import a dump without what cannot be translated
-  --keep-going yes|no     go on after a bad row (default yes)
+  --keep-going yes|no     go on after a bad row (default no)
 ";
 
 /// Detected settings that are too common to mention in the summary.
@@ -78,7 +81,7 @@ fn parse(arguments: &[String]) -> Result<Arguments<'_>> {
     let mut rest = Vec::new();
     let mut words = arguments.iter();
     let mut is_dry = false;
-    let mut options = Options { keeps_going: true, like_sqlite3: true, ..Options::default() };
+    let mut options = Options::default();
     while let Some(word) = words.next() {
         let (name, value) = match word.trim_start_matches('-') {
             _ if !word.starts_with('-') => {
@@ -171,13 +174,7 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<()> {
     let began = Instant::now();
-    let Arguments { file, table, mut options, is_dry } = parse(arguments)?;
-    options.usual_separator = Some(match session.settings.mode {
-        _ if options.format.is_some() => b',',
-        Mode::Csv | Mode::Spreadsheet => b',',
-        Mode::Tsv => b'\t',
-        _ => b'|',
-    });
+    let Arguments { file, table, options, is_dry } = parse(arguments)?;
     let locate = |message| anyhow!(located(file, message));
     let saved_arguments = arguments.to_vec();
     let saved_input = input.clone();

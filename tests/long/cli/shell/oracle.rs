@@ -3,6 +3,7 @@
 //!
 //! A line that begins with `ours:` or `theirs:` is for one shell only. Such lines say that:
 //! - `.restore` of SQL does what `.read` does in sqlite3, and `.backup` changes nothing.
+//! - sqlite3 takes the separator of an import from its mode, and expects no header.
 //! - After we refuse a copy, the script ends before it destroys the original.
 //!
 //! The scripts leave out these differences, which `order.rs` and `script.rs` test:
@@ -150,7 +151,11 @@ DROP TABLE a;\nALTER TABLE x RENAME TO a;",
             [word(), &last][2 - width..].join(separator) + end
         };
         let text = String::from_iter((0..3).map(line));
-        format!(".import {flag} {} {table}", self.file(text))
+        let file = self.file(text);
+        format!(
+            "ours:.import --separator {separator} --header 0 {file} {table}\n\
+             theirs:.import {flag} {file} {table}"
+        )
     }
 
     /// A load between statements that change its table.

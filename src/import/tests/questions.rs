@@ -1,0 +1,168 @@
+//! Which lines are data: ordinary files load, and each choice of a question gives its reading.
+
+use crate::tests::{check, import};
+use std::io::{Cursor, Write};
+
+/// The file stores nothing, and its questions offer these choices, which give these tables.
+fn asks(file: impl AsRef<[u8]>, choices: &[(&str, &str)]) {
+    let file = file.as_ref();
+    let (table, questions) = import(file, "");
+    let name = String::from_utf8_lossy(&file[..file.len().min(60)]);
+    assert_eq!(table, "", "{name:?}");
+    for (choice, expected) in choices {
+        assert!(choice.split('&').all(|it| questions.contains(it)), "{name:?}: {questions}");
+        let (table, notes) = import(file, choice);
+        assert_eq!(table, *expected, "{name:?} {choice}: {notes}");
+    }
+}
+
+fn zip(members: &[(&str, &str)]) -> Vec<u8> {
+    let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, text) in members {
+        zip.start_file(*name, zip::write::SimpleFileOptions::default()).expect("it is in memory");
+        zip.write_all(text.as_bytes()).expect("it is in memory");
+    }
+    zip.finish().expect("it is in memory").into_inner()
+}
+
+/// Each sheet has rows of cells, in which `=0` is a formula with the result 0, and a merged range.
+fn workbook(sheets: &[(&str, &str)]) -> Vec<u8> {
+    const TYPES: &str = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
+    let cell = |text: &str| match text.strip_prefix('=') {
+        Some(result) => format!("<c><f>A1</f><v>{result}</v></c>"),
+        None if text.bytes().all(|it| it.is_ascii_digit()) => format!("<c><v>{text}</v></c>"),
+        None => format!("<c t='inlineStr'><is><t>{text}</t></is></c>"),
+    };
+    let link = |id: &str, kind: &str, to: &str| {
+        format!("<Relationship Id='{id}' Type='{TYPES}/{kind}' Target='{to}'/>")
+    };
+    let (mut list, mut links, mut members) = (String::new(), String::new(), Vec::new());
+    for (at, (rows, range)) in sheets.iter().enumerate() {
+        let row = |row: &str| format!("<row>{}</row>", String::from_iter(row.split(',').map(cell)));
+        let rows = String::from_iter(rows.lines().map(row));
+        let merges = format!("<mergeCells><mergeCell ref='{range}'></mergeCell></mergeCells>");
+        let sheet = format!("<worksheet><sheetData>{rows}</sheetData>{merges}</worksheet>");
+        members.push((format!("xl/worksheets/{at}.xml"), sheet));
+        list += &format!("<sheet name='S{at}' sheetId='{at}' r:id='r{at}'/>");
+        links += &link(&format!("r{at}"), "worksheet", &format!("worksheets/{at}.xml"));
+    }
+    let book = format!("<workbook xmlns:r='{TYPES}'><sheets>{list}</sheets></workbook>");
+    let root = link("r", "officeDocument", "xl/workbook.xml");
+    members.push(("xl/workbook.xml".to_owned(), book));
+    for (name, links) in [("_rels/.rels", root), ("xl/_rels/workbook.xml.rels", links)] {
+        members.push((name.to_owned(), format!("<Relationships>{links}</Relationships>")));
+    }
+    zip(&Vec::from_iter(members.iter().map(|(name, text)| (&**name, &**text))))
+}
+
+#[test]
+fn ordinary_files_ask_nothing() {
+    let trees = "into=tree TEXT&into=genus TEXT";
+    check(&[
+        ("Name,City\nAnn,Rome\n", "", "Name,City('Ann','Rome')", ""),
+        ("Vorname;Ort\nAnn;Rom\n", "", "Vorname,Ort('Ann','Rom')", ""),
+        (
+            "Fruit,Taste\nfig,sweet\nlime,sour\n",
+            "",
+            "Fruit,Taste('fig','sweet')('lime','sour')",
+            "",
+        ),
+        ("Full name\nAnn Lee\nBob Ray\n", "", "Full name('Ann Lee')('Bob Ray')", ""),
+        ("a,b\nx,1\nTotal Recall,5\ny,2\n", "", "a,b('x',1)('Total Recall',5)('y',2)", ""),
+        ("a,b,\nx,1\n", "", "a,b('x',1)", ""),
+        ("a,b\n,[kg]\nx,1\n", "", "a,b('x',1)", "units"),
+        ("a\n1\n2\n\n\n", "", "a(1)(2)", "2 empty rows"),
+        (" a\n---\n 1\n 2\n(2 rows)\n\n", "", "a(1)(2)", "the footer"),
+        ("Our friends\n\nName\nAnn\n", "", "Name('Ann')", "the title"),
+        ("a,b\nx,1\n\nExported by z,\n", "", "a,b('x',1)", "the footer"),
+        ("Oak,Quercus\nAsh,Fraxinus\n", trees, "tree,genus('Oak','Quercus')('Ash','Fraxinus')", ""),
+        ("Park,North\n\nGenus,Tree\nAbies,Fir\n", trees, "genus,tree('Abies','Fir')", "the title"),
+        ("tree,genus\n", trees, "tree,genus", ""),
+    ]);
+}
+
+#[test]
+fn a_doubtful_header_is_a_question() {
+    let rows = "column1,column2('Oak','Quercus')('Ash','Fraxinus')";
+    asks(
+        "Oak,Quercus\nAsh,Fraxinus\n",
+        &[("header=0", rows), ("header=1", "Oak,Quercus('Ash','Fraxinus')")],
+    );
+    asks("c,d\na,b\nx,1\n", &[("skip=1", "a,b('x',1)"), ("header=2", "c,d('x',1)")]);
+    asks("Account,123\nitem,n\nx,1\ny,2\n", &[("skip=1", "item,n('x',1)('y',2)")]);
+    asks("Sales\n\na\n1\n", &[("skip=2", "a(1)")]);
+    asks("a,b\n,kg\nx,1\n", &[("header=2", "a,b('x',1)")]);
+    asks("Sales,,\n1,x,2\n2,y,3\n", &[("skip=1", "column1,column2,column3(1,'x',2)(2,'y',3)")]);
+}
+
+#[test]
+fn a_line_that_may_be_no_row_is_a_question() {
+    let rows = "a,b('x',1)('y',2)";
+    asks("a,b\nx,1\ny,2\n,3\n", &[("footer=1", rows), ("footer=0", &format!("{rows}(NULL,3)"))]);
+    asks("a,b\nx,1\ny,2\nExported by z,\n", &[("footer=1", rows)]);
+    asks("a,b\nx,1\ny,2\n\nEnd,\n", &[("footer=1", rows)]);
+    let total = format!("{rows}('Total',4)");
+    asks("a,b\nx,1\ny,2\nTotal,4\n", &[("totals=no", rows), ("totals=yes", &total)]);
+    asks("a,b\nx,1\nNorth Total,1\ny,2\nSouth Total,2\nTotal,3\n", &[("totals=no", rows)]);
+    asks("a,b\nx,1\nSubtotal,1\ny,2\n", &[("totals=no", rows)]);
+    asks("a\n1\n2\nTotal: 3\n", &[("totals=no", "a(1)(2)")]);
+    asks("a\n1\n\n2\n", &[("empty_rows=no", "a(1)(2)"), ("empty_rows=yes", "a(1)(NULL)(2)")]);
+    asks("name\nAnn\nname\nBob\n", &[("empty_rows=no", "name('Ann')('Bob')")]);
+}
+
+#[test]
+fn a_doubtful_separator_is_a_question() {
+    asks("a b\n1 2\n", &[("separator=space", "a,b(1,2)"), ("separator=none", "a b('1 2')")]);
+    asks("a:b\nx:y\n", &[("separator=:", "a,b('x','y')")]);
+    asks("\"a,b\"\n\"x,y\"\n", &[("separator=none&header=1", "a,b('x,y')")]);
+    check(&[("a,b;;\nx,y;;\n", "", "", "separator=comma")]);
+}
+
+#[test]
+fn several_tables_in_a_file_are_a_question() {
+    asks(r#"{"u":[{"a":1}],"v":[{"b":2}]}"#, &[("key=u", "a(1)"), ("key=v", "b(2)")]);
+    asks(r#"{"u":[[1],[2]]}"#, &[("key=u", "column1(1)(2)"), ("key=.", "u('[[1],[2]]')")]);
+    let archive = zip(&[("u.csv", "a\n1\n"), ("v.csv", "b\n2\n")]);
+    asks(archive, &[("member=u.csv", "a(1)"), ("member=v.csv", "b(2)")]);
+    let book = workbook(&[("a,b\nx,1", "A1:B1"), ("c,d\ny,2", "A1:B1")]);
+    asks(book, &[("sheet=S0", "a,b('x',1)"), ("sheet=S1", "c,d('y',2)")]);
+    assert_eq!(import(&zip(&[("u.csv", "a\n1\n"), ("datapackage.json", "{}")]), "").0, "a(1)");
+}
+
+#[test]
+fn a_sheet_repeats_merged_labels_and_needs_computed_formulas() {
+    assert_eq!(import(&workbook(&[("a,b\nx,1\n,2", "A2:A3")]), "").0, "a,b('x',1)('x',2)");
+    asks(
+        workbook(&[("a,b\nx,5\ny,", "B2:B3")]),
+        &[
+            ("repeat_numbers=yes", "a,b('x',5)('y',5)"),
+            ("repeat_numbers=no", "a,b('x',5)('y',NULL)"),
+        ],
+    );
+    let sheet = |rows| workbook(&[(rows, "A1:B1")]);
+    assert_eq!(import(&sheet("a,b\nx,=0\ny,=2"), "").0, "a,b('x',0)('y',2)");
+    asks(sheet("a,b\nx,=0\ny,=0"), &[("trust_formulas=yes", "a,b('x',0)('y',0)")]);
+    asks(sheet("a,b\nx,=2\ny,="), &[("trust_formulas=yes", "a,b('x',2)('y',NULL)")]);
+}
+
+#[test]
+fn a_file_that_is_empty_or_cut_off_stores_nothing() {
+    let stores_nothing = |file: &[u8], options: &str| {
+        let table = import(file, &format!("into=a TEXT&into=b INT&{options}")).0;
+        assert_eq!(table, "", "{:?} {options}", String::from_utf8_lossy(file));
+    };
+    for options in ["", "header=0", "header=1", "skip=1", "format=json", "keep_going=yes"] {
+        ["", "\n", " \r\n\r\n", "\u{feff}"]
+            .iter()
+            .for_each(|it| stores_nothing(it.as_bytes(), options));
+    }
+    stores_nothing(&workbook(&[("", "A1:B1")]), "");
+    for file in ["a,b\nx,1\ny", "a,b\nx,1\n\"y,", "[{\"a\":1},", "{\"a\":1}\n{\"a\":"] {
+        stores_nothing(file.as_bytes(), "");
+    }
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    let gzip = gzip.write_all(b"a,b\nx,1\n").and_then(|()| gzip.finish()).expect("it is in memory");
+    for file in [gzip, zip(&[("u.csv", "a,b\nx,1\n")]), workbook(&[("a,b\nx,1", "A1:B1")])] {
+        (4..file.len()).step_by(3).for_each(|end| stores_nothing(&file[..end], ""));
+    }
+}
