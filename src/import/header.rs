@@ -232,7 +232,7 @@ fn usual_names(record: &Record, rows: &[&Record]) -> usize {
     record.filled().filter(|(column, text)| is_usual_name(text) && is_rare(*column)).count()
 }
 
-/// Whether the record has a usual name, or counts its columns as `a,b,c` and `c1,c2,c3` do.
+/// Whether the record has a usual name, single letters above words, or counts as `c1,c2` does.
 fn has_usual_name(record: &Record, rows: &[&Record]) -> bool {
     let stem = record.label().strip_suffix('1').filter(|it| it.ends_with(char::is_alphabetic));
     let is_nth = |text: &str, at: usize| match stem {
@@ -240,8 +240,12 @@ fn has_usual_name(record: &Record, rows: &[&Record]) -> bool {
         None => matches!(text.as_bytes(), [it] if usize::from(it | 0x20) == usize::from(b'a') + at),
     };
     let count = record.filled().count();
+    let is_letter = |text: &str| matches!(text.as_bytes(), [b'a'..=b'z']);
     record.filled().enumerate().all(|(at, (_, text))| is_nth(text, at))
         && rows.first().is_none_or(|row| !is_nth(row.label(), count))
+        || record.filled().all(|(_, text)| is_letter(text))
+            && !rows.is_empty()
+            && rows.iter().all(|row| row.label().len() > 1)
         || usual_names(record, rows) > 0
 }
 

@@ -10,9 +10,10 @@ const WORDS: &str = "\
     hostname id identifier isbn iso item job key keyword kind label lang language last lastname \
     level link location login mail manufacturer message model month name nickname no note \
     notes number order owner password path phone place position postal postcode price priority \
-    product province publisher qty quantity question reason region remark role sex size sku slug \
-    source species start state status street subject summary supplier surname symbol tag target \
-    team telephone term text time title topic town translation type unit updated url user \
+    product province publisher qty quantity query question reason region remark role sex size \
+    sku slug source species sql start state statement status street subject summary supplier \
+    surname symbol tag target team \
+    telephone term text time title topic town translation type unit updated url user \
     username uuid value vendor version website word year zip \
     abteilung adresse anrede artikel bemerkung beschreibung bezeichnung datum farbe firma größe \
     kategorie kunde land menge nachname nummer ort plz preis produkt stadt straße telefon titel \

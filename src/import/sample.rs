@@ -107,6 +107,7 @@ impl Sample {
                     || record.is_ruler()
                     || record.label().starts_with("```")
                     || is_comment(record) && count != width
+                    || width == 1 && names == 1 && record.label().starts_with("# ")
                     || names == width && (is_alone || 2 * count < width)
                     || is_alone && width > 2 && names > 0
             })

@@ -61,7 +61,7 @@ fn a_header_stays_a_header() {
         ("2022,2023,2024\n1,2,3\n", false),
         ("id,2024\n1,5\n", false),
         ("country,2024\nx,5\n", false),
-        ("country,2022,2023,2024\nx,2010,1990,2000\n", true),
+        ("country,2022,2023,2024\nx,2010,1990,2000\n", false),
         ("region,2024-01-01,2024-02-01\nx,1,2\n", false),
         ("region,0-17,18-64\nx,1,2\n", false),
         ("region,2019-20\nx,12%\n", false),

@@ -73,6 +73,7 @@ fn ordinary_files_ask_nothing() {
         ("a,b\n,[kg]\nx,1\n", "", "a,b('x',1)", "units"),
         ("a\n1\n2\n\n\n", "", "a(1)(2)", "2 empty rows"),
         (" a\n---\n 1\n 2\n(2 rows)\n\n", "", "a(1)(2)", "the footer"),
+        ("# by: x\n# on: y\nName\nAnn\n", "", "Name('Ann')", "the title"),
         ("Our friends\n\nName\nAnn\n", "", "Name('Ann')", "the title"),
         ("a,b\nx,1\n\nExported by z,\n", "", "a,b('x',1)", "the footer"),
         ("Oak,Quercus\nAsh,Fraxinus\n", trees, "tree,genus('Oak','Quercus')('Ash','Fraxinus')", ""),

@@ -214,9 +214,8 @@ fn a_table_keeps_its_rows_and_each_guess_is_noted() {
     assert_notes(&report, &["\"NA\" is stored as text"]);
     assert_eq!(report["notes"][0]["line"], 3);
 
-    let report = place.import_dump("table=trees", &place.input("only-words.csv"));
-    assert_notes(&report, &["header, which is a guess"]);
-    assert_eq!(report["notes"][0]["hints"][0]["option"], "header");
+    let (status, text) = place.send("/db/import?table=trees", &place.input("only-words.csv"));
+    assert!(status == 400 && text.contains("the name of a column or a value"), "{text}");
 
     assert_notes(&place.import_dump("table=events", &place.input("json-column.tsv")), &[]);
     assert_eq!(place.list("SELECT count(kind), sum(id = props ->> 'a') FROM events"), "6|6\n");
@@ -293,7 +292,7 @@ fn a_dry_run_refuses_what_the_import_would() {
     }
     assert_eq!(place.send("/db/import", copy("text NOT NULL", "\\N").as_bytes()).0, 400);
     place.write("null.sql", copy("text NOT NULL", "\\N"));
-    let outcome = place.shell(&[".import --dry-run null.sql"], "");
+    let outcome = place.shell(&[".import --dry-run --keep-going yes null.sql"], "");
     assert!(outcome.status != 0 && outcome.errors.contains("would be refused"));
     assert_eq!(place.list(".tables"), "");
     // Two digits are one byte.

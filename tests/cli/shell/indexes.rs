@@ -205,7 +205,7 @@ fn every_route_joins_batches_and_still_names_a_bad_row() {
         place.print(&["DELETE FROM t"], "");
     }
     place.write("dump.sql", self::dump(50_000, 42_000));
-    let outcome = place.shell(&[".import dump.sql"], "");
+    let outcome = place.shell(&[".import --keep-going yes dump.sql"], "");
     assert!(outcome.errors.contains("dump.sql:42003: UNIQUE"), "{}", outcome.errors);
     assert_eq!(place.node.number("SELECT count(*) FROM t"), 49_999);
 }

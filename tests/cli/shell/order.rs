@@ -81,7 +81,12 @@ fn commands_see_the_statements_before_them_or_fail() {
             ("BEGIN;\n.restore five.sql\nROLLBACK;", 0, "Warning", "1"),
             ("BEGIN;\n.import pg.sql\nSELECT p FROM c; ROLLBACK;\n.tables", 0, "7\nt\nu\n", "1"),
             ("BEGIN;\n.import pg.sql\nCOMMIT;", 0, "c has 1 row without a parent in p", "1"),
-            ("BEGIN; INSERT INTO u VALUES(9);\n.import pg.sql p\nCOMMIT;", 1, "FOREIGN KEY", "1"),
+            (
+                "BEGIN; INSERT INTO u VALUES(9);\n.import --keep-going yes pg.sql p\nCOMMIT;",
+                1,
+                "FOREIGN KEY",
+                "1",
+            ),
             (&format!("BEGIN; {off} IMPORT INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
             (&format!("BEGIN; IMPORT {off} INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
             (&format!("BEGIN; {off} INSERT INTO c VALUES(8); ROLLBACK;"), 0, "", "1"),
