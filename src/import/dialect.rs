@@ -382,7 +382,7 @@ fn unused_separator(sample: &Sample, present: Option<u8>) -> Option<Message> {
     let rows = || sample.from(0).skip(1);
     SEPARATORS.into_iter().rev().chain(*b" :").find_map(|separator| {
         let sign = char::from(separator);
-        let count = |record: &Record| record.label().matches(sign).count();
+        let count = |record: &Record| record.label().trim_end_matches(sign).matches(sign).count();
         let is_even = count(second) > 0
             && rows().all(|row| count(row) == count(second) && !is_typed(row.label()));
         let is_in_first = count(first) == count(second);
