@@ -1,9 +1,9 @@
 //! A column of an import, and how its cells become values.
 
-use crate::date::{self, Date, Order};
-use crate::literal::{blob, is_missing};
-use crate::number::{self, DecimalMark};
-use crate::options::{Options, Type};
+use crate::date::{self, Date, Style};
+use crate::literal::{blob, is_missing, truth};
+use crate::number::{self, DecimalMark, Number};
+use crate::options::Options;
 use crate::record::{Cell, Kind};
 use ferrolite_base::command::Value;
 
@@ -17,7 +17,17 @@ pub enum Conversion {
         mark: DecimalMark,
         unit: String,
     },
-    Date(Order),
+    Date {
+        style: Style,
+        /// What the table has between date and time.
+        time_mark: Option<u8>,
+    },
+}
+
+impl Conversion {
+    pub fn is_verbatim(&self) -> bool {
+        matches!(self, Conversion::Text | Conversion::Untyped)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -26,10 +36,16 @@ pub struct Column {
     pub at: usize,
     pub name: String,
     pub type_name: String,
-    pub is_required: bool,
+    /// It refuses NULL, and gets the text of such a field.
+    pub avoids_null: bool,
     pub conversion: Conversion,
     /// Timestamps of a sheet keep their time.
     pub has_time: bool,
+    /// The booleans of JSON and of sheets become `true` and `false`.
+    pub spells_booleans: bool,
+    pub reads_blobs: bool,
+    /// The texts that the option `null` names for it.
+    pub nulls: Vec<String>,
 }
 
 impl Column {
@@ -37,41 +53,42 @@ impl Column {
     #[inline]
     pub fn value(&self, cell: Cell, options: &Options) -> Value {
         let converted = match (&self.conversion, cell.kind) {
-            (_, kind) if kind == Kind::Null || options.is_null(cell.text) => Some(Value::Null),
+            (_, kind) if kind == Kind::Null || self.is_null(cell.text) => Some(Value::Null),
             (_, Kind::Timestamp) if !self.has_time => cell.text.split(' ').next().map(text),
+            (Conversion::Text, Kind::Boolean) if self.spells_booleans => {
+                Some(text(if cell.text == "1" { "true" } else { "false" }))
+            }
             (Conversion::Number { .. } | Conversion::Untyped, Kind::Number | Kind::Boolean) => {
                 to_number(cell.text, DecimalMark::Point)
             }
-            (Conversion::Number { mark, unit }, _) => {
-                to_number(cell.text, *mark).or_else(|| missing(cell, options)).or_else(|| {
-                    let (amount, found) = number::split_unit(cell.text.trim())?;
-                    to_number(&amount, *mark).filter(|_| found == unit)
-                })
+            (Conversion::Number { mark, unit }, _) => to_number(cell.text, *mark)
+                .or_else(|| missing(cell, options))
+                .or_else(|| loose_number(cell.text.trim(), *mark, unit)),
+            (Conversion::Date { style, time_mark }, _) => {
+                to_date(cell.text.trim(), *style, *time_mark).or_else(|| missing(cell, options))
             }
-            (Conversion::Date(_), _) if date::is_iso(cell.text.trim()) => {
-                Some(text(cell.text.trim()))
-            }
-            (Conversion::Date(order), _) => missing(cell, options).or_else(|| {
-                Some(Value::Text(Date::parse(cell.text.trim())?.iso(*order)?.into_bytes()))
-            }),
             (Conversion::Text | Conversion::Untyped, _) => None,
         };
         match converted {
-            Some(Value::Null) if self.is_required => text(cell.text),
+            Some(Value::Null) if self.avoids_null => text(cell.text),
             Some(value) => value,
-            None => self.blob(cell, options).map_or_else(|| text(cell.text), Value::Blob),
+            None => self.blob(cell).map_or_else(|| text(cell.text), Value::Blob),
         }
     }
 
-    fn blob(&self, cell: Cell, options: &Options) -> Option<Vec<u8>> {
+    #[inline]
+    fn is_null(&self, text: &str) -> bool {
+        self.nulls.iter().any(|null| null == text.trim())
+    }
+
+    fn blob(&self, cell: Cell) -> Option<Vec<u8>> {
         let is_declared = self.type_name == "BLOB";
         // As PostgreSQL writes bytes.
         if is_declared && let Some(digits) = cell.text.strip_prefix("\\x") {
             return hex::decode(digits).ok();
         }
         blob(cell.text).filter(|_| {
-            (is_declared || matches!(cell.kind, Kind::Bare | Kind::String))
-                && options.type_of(&self.name) != Some(Type::Text)
+            (is_declared || matches!(cell.kind, Kind::Bare | Kind::String)) && self.reads_blobs
         })
     }
 }
@@ -87,8 +104,27 @@ fn missing(cell: Cell, options: &Options) -> Option<Value> {
 
 #[inline]
 fn to_number(text: &str, mark: DecimalMark) -> Option<Value> {
-    number::small_integer(text).map(Value::Integer).or_else(|| {
-        let number = number::parse(text.trim(), mark)?;
-        Some(number.integer.map_or(Value::Real(number.real), Value::Integer))
-    })
+    let integer = number::small_integer(text).map(Value::Integer);
+    integer.or_else(|| number::parse(text.trim(), mark).map(stored))
+}
+
+fn stored(number: Number) -> Value {
+    number.integer.map_or(Value::Real(number.real), Value::Integer)
+}
+
+/// The spellings that are numbers only because the table or the user says so.
+fn loose_number(text: &str, mark: DecimalMark, unit: &str) -> Option<Value> {
+    let amount = number::split_unit(text).filter(|(_, found)| *found == unit);
+    (amount.and_then(|(amount, _)| to_number(&amount, mark)))
+        .or_else(|| truth(text).map(|is_true| Value::Integer(is_true.into())))
+        .or_else(|| number::rounded(text, mark).map(stored))
+}
+
+fn to_date(text: &str, style: Style, time_mark: Option<u8>) -> Option<Value> {
+    let iso = if date::is_iso(text) { text.to_owned() } else { Date::parse(text)?.iso(style)? };
+    let mut iso = iso.into_bytes();
+    if let Some((found, wanted)) = iso.get_mut(date::DAY_BYTES).zip(time_mark) {
+        *found = wanted;
+    }
+    Some(Value::Text(iso))
 }

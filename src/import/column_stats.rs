@@ -1,22 +1,40 @@
 //! What the values of one column are, collected in constant memory.
 
 use crate::date::{self, Date, ORDERS};
-use crate::literal::{is_blob, is_missing};
+use crate::literal::{is_blob, is_missing, truth};
 use crate::message::Occurrences;
 use crate::number::{self, Ambiguity, DecimalMark, Number};
 use crate::options::Options;
 use crate::record::{Cell, Kind};
+use std::borrow::Cow;
 
 /// With so many more texts than numbers and dates, a column is no longer examined.
 const TEXTS_AHEAD_MAX: u64 = 1000;
 /// A longer text with letters is no number, date or list.
 const EXAMINED_BYTES_MAX: usize = 128;
+/// The bits of `ColumnStats::time_marks`.
+pub const T_BEFORE_TIME: u8 = 1;
+pub const SPACE_BEFORE_TIME: u8 = 2;
+
+/// The dates that are not ISO 8601, read in one order.
+#[derive(Clone, Copy, Default)]
+pub struct OrderStats {
+    pub valid: u64,
+    /// The first and the last year.
+    pub years: (u32, u32),
+    /// Equal for two orders that give the same days.
+    pub digest: u64,
+}
 
 /// The values as numbers with one of the decimal marks.
 #[derive(Clone, Default)]
 pub struct NumberStats {
     /// Values that are no number.
     pub mismatches: Occurrences,
+    /// Of those, in a thorough pass: numbers that would lose a zero or a digit, and the texts that
+    /// are no truth values either.
+    pub lossy: Occurrences,
+    pub unreadable: Occurrences,
     pub reals: u64,
     /// Integers of only digits that are not small.
     pub plain_integers: u64,
@@ -40,10 +58,12 @@ pub struct NumberStats {
     pub has_padding_zero: bool,
     /// Numbers whose parts are unlike two items of a list: `21,5`, `-3,5`, `7,2816`.
     pub lopsided: u64,
-    /// Numbers that end in `,25`, `,5` or `,75`.
-    pub quarters: u64,
-    /// A list seldom repeats an item, as `5,5` would.
-    pub has_equal_parts: bool,
+    /// The parts of a number differ in length, as in `3,50`.
+    pub has_uneven_parts: bool,
+    /// Integers such as `101,102` and `555 123 456`, which may be lists or codes.
+    pub triples: Occurrences,
+    /// Another number has decimals, a sign or marks between thousands.
+    pub has_amounts: bool,
     /// Bit n: a number has n decimals.
     pub decimals: u32,
     pub is_decorated: bool,
@@ -59,11 +79,16 @@ pub struct ColumnStats {
     pub named_nulls: Occurrences,
     pub blanks: Occurrences,
     pub booleans: Occurrences,
+    /// Words such as `TRUE`, up to the first other text of a thorough pass.
+    pub truths: Occurrences,
     pub blobs: Occurrences,
     /// Texts without quotes that have spaces around them.
     pub padded: Occurrences,
     /// Strings of JSON.
     pub strings: Occurrences,
+    /// Texts that the option `null` names for some column, which may be another one.
+    postponed: Vec<(Kind, Occurrences)>,
+    pub first_number: Occurrences,
     pub small_integers: u64,
     small_sum: f64,
     readings: [NumberStats; 2],
@@ -75,9 +100,12 @@ pub struct ColumnStats {
     pub with_unit: Occurrences,
     pub unit: String,
     pub iso_dates: u64,
-    /// Dates in other spellings, and how many of them are valid in each of the `ORDERS`.
+    pub first_iso: Occurrences,
+    /// What those dates have before a time.
+    pub time_marks: u8,
+    /// Dates in other spellings, and what they are in each of the `ORDERS`.
     pub dates: Occurrences,
-    pub valid_dates: [u64; 3],
+    pub orders: [OrderStats; 3],
     /// Dates that differ with the day or the month first.
     pub ambiguous_dates: Occurrences,
     pub dates_with_points: u64,
@@ -97,6 +125,29 @@ impl ColumnStats {
         self.small_sum + self.reading(mark).sum
     }
 
+    /// The values that are numbers with some mark.
+    pub fn numbers(&self) -> u64 {
+        self.values - self.texts.count - self.dates.count - self.iso_dates
+    }
+
+    /// What the column has if these texts mean NULL in it. The first pass knows no names.
+    pub fn with_nulls(&self, nulls: &[String], options: &Options) -> Cow<'_, ColumnStats> {
+        let mut all = Cow::Borrowed(self);
+        for (kind, Occurrences { count, line, sample }) in &self.postponed {
+            let is_null = nulls.iter().any(|null| null == sample.trim());
+            for _ in 0..*count {
+                match is_null {
+                    true => all.to_mut().named_nulls.add(*line, sample),
+                    false => {
+                        let cell = Cell { kind: *kind, text: sample };
+                        all.to_mut().take_value(cell, *line, options, true);
+                    }
+                }
+            }
+        }
+        all
+    }
+
     /// `is_thorough`: the column may be one of numbers, however many texts it has.
     #[inline]
     pub fn take(&mut self, cell: Cell, line: u64, options: &Options, is_thorough: bool) {
@@ -107,13 +158,36 @@ impl ColumnStats {
             }
             _ => {}
         }
-        if options.is_null(cell.text) {
-            return self.named_nulls.add(line, cell.text);
+        if cell.kind != Kind::Null
+            && (options.nulls.is_empty() || !self.take_null(cell, line, options))
+        {
+            self.take_value(cell, line, options, is_thorough);
         }
-        if cell.kind == Kind::Null {
-            return;
+    }
+
+    fn take_null(&mut self, Cell { kind, text }: Cell, line: u64, options: &Options) -> bool {
+        if options.is_null(text) {
+            self.named_nulls.add(line, text);
+        } else if options.is_null_somewhere(text) {
+            let text = text.trim();
+            match self.postponed.iter_mut().find(|it| it.0 == kind && it.1.sample == text) {
+                Some((_, found)) => found.count += 1,
+                None => {
+                    self.postponed.push((kind, Occurrences { count: 1, line, sample: text.into() }))
+                }
+            }
+        } else {
+            return false;
         }
+        true
+    }
+
+    #[inline]
+    fn take_value(&mut self, cell: Cell, line: u64, options: &Options, is_thorough: bool) {
         if let Some(integer) = number::small_integer(cell.text) {
+            if self.small_integers == 0 {
+                self.first_number.add(line, cell.text);
+            }
             self.small_integers += 1;
             self.small_sum += integer as f64;
         } else {
@@ -133,8 +207,7 @@ impl ColumnStats {
             {
                 self.blobs.add(line, text);
             }
-            let is_settled = !is_thorough && 2 * self.texts.count > self.values + TEXTS_AHEAD_MAX;
-            self.examine(Cell { text, ..cell }, line, is_settled);
+            self.examine(Cell { text, ..cell }, line, is_thorough);
         }
         self.values += 1;
         if matches!(cell.kind, Kind::String | Kind::Text) {
@@ -142,9 +215,18 @@ impl ColumnStats {
         }
     }
 
-    fn examine(&mut self, Cell { kind, text }: Cell, line: u64, is_settled: bool) {
+    fn examine(&mut self, Cell { kind, text }: Cell, line: u64, is_thorough: bool) {
+        let is_settled = !is_thorough && 2 * self.texts.count > self.values + TEXTS_AHEAD_MAX;
         let mut numbers = [None; 2];
         if date::is_iso(text) {
+            if self.iso_dates == 0 {
+                self.first_iso.add(line, text);
+            }
+            self.time_marks |= match text.as_bytes().get(date::DAY_BYTES) {
+                Some(b'T') => T_BEFORE_TIME,
+                Some(_) => SPACE_BEFORE_TIME,
+                None => 0,
+            };
             self.iso_dates += 1;
             self.has_time |= kind == Kind::Timestamp && !text.ends_with(" 00:00:00");
         } else if is_settled
@@ -152,8 +234,10 @@ impl ColumnStats {
         {
             self.texts.add(line, text);
         } else {
-            numbers = self.numbers(kind, text, line);
-            if numbers.iter().all(Option::is_none) && !self.take_date(text, line) {
+            numbers = self.parsed(kind, text, line);
+            if numbers.iter().any(Option::is_some) {
+                self.first_number.add(line, text);
+            } else if !self.take_date(text, line) {
                 self.has_list |=
                     text.split([',', '.']).all(|it| number::small_integer(it.trim()).is_some());
                 self.texts.add(line, text);
@@ -162,9 +246,22 @@ impl ColumnStats {
         if matches!(numbers, [Some(point), Some(comma)] if point.real != comma.real) {
             self.ambiguous_marks.add(line, text);
         }
+        let is_truth =
+            is_thorough && self.texts.count == self.truths.count + 1 && truth(text).is_some();
+        if is_truth {
+            self.truths.add(line, text);
+        }
         for (at, reading) in self.readings.iter_mut().enumerate() {
             let Some(number) = numbers[at] else {
                 reading.mismatches.add(line, text);
+                if is_thorough && !is_truth {
+                    let mark = [DecimalMark::Point, DecimalMark::Comma][at];
+                    // No date is a number, and a column may have millions of them.
+                    match self.texts.any() && number::rounded(text, mark).is_some() {
+                        true => reading.lossy.add(line, text),
+                        false => reading.unreadable.add(line, text),
+                    }
+                }
                 continue;
             };
             reading.take(number, text, line);
@@ -175,7 +272,7 @@ impl ColumnStats {
     }
 
     /// The number with each mark.
-    fn numbers(&mut self, kind: Kind, text: &str, line: u64) -> [Option<Number>; 2] {
+    fn parsed(&mut self, kind: Kind, text: &str, line: u64) -> [Option<Number>; 2] {
         if kind == Kind::Number {
             let certain =
                 |number| Number { ambiguity: Ambiguity::None, is_decorated: true, ..number };
@@ -198,14 +295,19 @@ impl ColumnStats {
 
     fn take_date(&mut self, text: &str, line: u64) -> bool {
         let Some(date) = Date::parse(text) else { return false };
-        let days = ORDERS.map(|order| date.day(order));
+        let days = ORDERS.map(|order| date.day(order.into()));
         match days {
             [None, None, None] => return false,
             [Some(dmy), Some(mdy), _] if dmy != mdy => self.ambiguous_dates.add(line, text),
             _ => {}
         }
-        for (valid, day) in self.valid_dates.iter_mut().zip(days) {
-            *valid += u64::from(day.is_some());
+        for (order, day) in self.orders.iter_mut().zip(days) {
+            let Some((year, month, day)) = day else { continue };
+            let (first, last) = if order.valid == 0 { (year, year) } else { order.years };
+            order.years = (first.min(year), last.max(year));
+            order.valid += 1;
+            let number = u64::from(year << 9 | month << 5 | day);
+            order.digest = order.digest.wrapping_mul(0x100_0000_01b3).wrapping_add(number);
         }
         self.dates.add(line, text);
         self.dates_with_points += u64::from(date.has_points);
@@ -233,6 +335,16 @@ impl NumberStats {
         if number.ambiguity >= Ambiguity::Alone {
             self.ambiguous.add(line, text);
         }
+        if !self.has_amounts && (number.is_decorated || number.integer.is_none()) {
+            let gap = if number.ambiguity == Ambiguity::Alone { ' ' } else { ',' };
+            let is_item = |part: &str| {
+                number::small_integer(part).is_some_and(|it| (100..1000).contains(&it))
+            };
+            match number.integer.is_some() && text.split(gap).all(is_item) {
+                true => self.triples.add(line, text),
+                false => self.has_amounts = true,
+            }
+        }
         match number.integer {
             Some(integer) if integer.unsigned_abs() > 1 << f64::MANTISSA_DIGITS => {
                 self.wide.add(line, text)
@@ -241,12 +353,13 @@ impl NumberStats {
             None => {
                 self.reals += 1;
                 self.decimals |= 1 << number.decimals.min(31);
-                self.has_padding_zero |= text.starts_with("0,") || text.contains(",0");
+                // `0,1` may well be a list.
+                self.has_padding_zero |= text.starts_with("0,") && !["0,1", "0,2"].contains(&text)
+                    || text.contains(",0");
                 if let Some((whole, part)) = text.split_once(',') {
                     let lengths = whole.len()..whole.len() + 2;
                     self.lopsided += u64::from(!lengths.contains(&part.len()));
-                    self.quarters += u64::from(["25", "5", "75"].contains(&part));
-                    self.has_equal_parts |= whole == part;
+                    self.has_uneven_parts |= whole.len() != part.len();
                 }
                 if number.decimals > 1 && text.ends_with('0') {
                     self.last_zero.add(line, text);

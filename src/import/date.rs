@@ -1,7 +1,6 @@
 //! The spellings of dates. SQLite sorts and computes only with ISO 8601.
 //!
-//! Month names may be English, German, French, Spanish, Italian, Portuguese or Dutch. With the
-//! option `dates`, two-digit years are 1969 to 2068.
+//! Month names may be English, German, French, Spanish, Italian, Portuguese or Dutch.
 
 use crate::number::span;
 
@@ -22,8 +21,10 @@ const MONTHS: [&[&str]; 12] = [
 ];
 const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
-/// Years of two digits from this one on are in the 20th century, as for `strptime`.
-const PIVOT_YEAR: u32 = 69;
+/// Years of two digits are among the hundred from this one on, as for `strptime`.
+const FIRST_YEAR: u32 = 1969;
+/// The length of `YYYY-MM-DD`.
+pub const DAY_BYTES: usize = 10;
 
 /// The order of day, month and year, where a date does not show it.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,6 +35,20 @@ pub enum Order {
 }
 
 pub const ORDERS: [Order; 3] = [Order::Dmy, Order::Mdy, Order::Ymd];
+
+/// How to read the dates of a column.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Style {
+    pub order: Order,
+    /// The earliest year that two digits can mean.
+    pub first_year: u32,
+}
+
+impl From<Order> for Style {
+    fn from(order: Order) -> Style {
+        Style { order, first_year: FIRST_YEAR }
+    }
+}
 
 /// Three parts and perhaps a time.
 pub struct Date<'a> {
@@ -59,7 +74,7 @@ pub fn is_iso(text: &str) -> bool {
 pub fn is_date(text: &str) -> bool {
     is_iso(text)
         || Date::parse(text)
-            .is_some_and(|date| ORDERS.iter().any(|order| date.day(*order).is_some()))
+            .is_some_and(|date| ORDERS.iter().any(|order| date.day((*order).into()).is_some()))
 }
 
 fn digits(text: &str) -> (&str, &str) {
@@ -134,7 +149,7 @@ impl<'a> Date<'a> {
     }
 
     /// Year, month and day, if there is such a day.
-    pub fn day(&self, order: Order) -> Option<(u32, u32, u32)> {
+    pub fn day(&self, Style { order, first_year }: Style) -> Option<(u32, u32, u32)> {
         let [a, b, c] = self.parts;
         let (year, month, day) = match order {
             _ if month_named(a).is_some() => (c, a, b),
@@ -147,7 +162,7 @@ impl<'a> Date<'a> {
         };
         let year = match (year.len(), year.parse::<u32>().ok()?) {
             (4, year @ (1500..=2500 | 9999)) => year,
-            (2, year) => year + if year < PIVOT_YEAR { 2000 } else { 1900 },
+            (2, year) => first_year + (year + 100 - first_year % 100) % 100,
             _ => return None,
         };
         let short = |text: &str| text.parse::<u32>().ok().filter(|_| text.len() <= 2);
@@ -157,8 +172,8 @@ impl<'a> Date<'a> {
         exists.then_some((year, month, day))
     }
 
-    pub fn iso(&self, order: Order) -> Option<String> {
-        let (year, month, day) = self.day(order)?;
+    pub fn iso(&self, style: Style) -> Option<String> {
+        let (year, month, day) = self.day(style)?;
         let date = format!("{year:04}-{month:02}-{day:02}");
         Some(match &self.time {
             Some((hour, minutes, zone)) => format!("{date} {hour:02}{minutes}{zone}"),

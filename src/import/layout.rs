@@ -1,6 +1,7 @@
 //! Where the rows of a file start, and what its columns are called.
 
 use crate::header::{self, Verdict};
+use crate::held::Held;
 use crate::message::{Message, counted, shown};
 use crate::names::is_usual_name;
 use crate::options::{Format, Options};
@@ -19,16 +20,28 @@ pub struct TableColumn {
     pub type_name: String,
     /// It refuses NULL.
     pub is_required: bool,
+    pub held: Held,
 }
 
 impl TableColumn {
-    /// Gives the three fields as texts, for the table in its parameter.
-    pub const QUERY: &str =
-        "SELECT name, upper(type), CAST(\"notnull\" AS TEXT) FROM pragma_table_info(?)";
+    /// Gives three texts for each column of the table in its parameter. A rowid takes NULL.
+    pub const QUERY: &str = "SELECT name, upper(type), \
+        CAST(\"notnull\" AND NOT (pk AND upper(type) = 'INTEGER') AS TEXT) FROM pragma_table_info(?)";
+
+    /// The columns in the rows of [`Self::QUERY`], each with a sample of its values.
+    pub fn sampled(
+        table: &str,
+        rows: Vec<Vec<String>>,
+        query: impl FnMut(&str) -> Option<Vec<Vec<String>>>,
+    ) -> Vec<TableColumn> {
+        let columns = Vec::from_iter(rows.into_iter().filter_map(TableColumn::from_row));
+        let held = Held::read(table, &Vec::from_iter(columns.iter().map(|it| &*it.name)), query);
+        columns.into_iter().zip(held).map(|(column, held)| TableColumn { held, ..column }).collect()
+    }
 
     pub fn from_row(row: Vec<String>) -> Option<TableColumn> {
         let [name, type_name, not_null] = row.try_into().ok()?;
-        Some(TableColumn { name, type_name, is_required: not_null != "0" })
+        Some(TableColumn { name, type_name, is_required: not_null != "0", held: Held::default() })
     }
 }
 

@@ -16,7 +16,7 @@
 //! | `sample`, `dialect`, `header`, `names`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
 //! | `first_pass`, `totals`, `column_stats` | the first pass: which records are rows, and what each column holds |
-//! | `affinity`, `infer`, `column`, `row_size`, `plan` | choose column types and make the plan |
+//! | `affinity`, `held`, `infer`, `column`, `row_size`, `plan` | choose column types and make the plan |
 //! | `load`, `batches`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
 //!
@@ -37,6 +37,7 @@ mod escape;
 mod first_pass;
 mod fuzz;
 mod header;
+mod held;
 mod infer;
 mod layout;
 mod literal;

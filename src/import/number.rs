@@ -4,6 +4,7 @@
 const BYTES_MAX: usize = 96;
 /// With a plus or with spaces, so many digits look like a telephone number.
 const PHONE_DIGITS: usize = 8;
+const CURRENCIES: &str = "$€£¥₹₽₩";
 
 /// The decimal mark. The other one may stand between thousands.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -148,6 +149,16 @@ pub fn parse(text: &str, mark: DecimalMark) -> Option<Number> {
     })
 }
 
+/// What a column of numbers makes of digits that are no exact number, such as `007`.
+pub fn rounded(text: &str, mark: DecimalMark) -> Option<Number> {
+    let point = if mark == DecimalMark::Point { b'.' } else { b',' };
+    if !text.bytes().all(|byte| byte.is_ascii_digit() || byte == point || b"+-eE".contains(&byte)) {
+        return None;
+    }
+    let real = text.replace(',', ".").parse().ok()?;
+    Some(Number { real, integer: text.parse().ok(), ..Number::default() })
+}
+
 /// Splits a text behind its first ASCII bytes of a kind.
 pub fn span(text: &str, is_part: impl Fn(u8) -> bool) -> (&str, &str) {
     text.split_at(text.bytes().position(|byte| !is_part(byte)).unwrap_or(text.len()))
@@ -198,16 +209,21 @@ pub fn significant_digits(spelled: &[u8]) -> Vec<u8> {
     digits
 }
 
+/// A sign such as `€` and `R$`, or a code such as `EUR`.
+pub fn is_currency(unit: &str) -> bool {
+    unit.ends_with(|c| CURRENCIES.contains(c)) && !unit.starts_with(['k', 'K', 'm', 'M', 'T'])
+        || unit.len() == 3 && unit.bytes().all(|byte| byte.is_ascii_uppercase())
+}
+
 /// Splits `-$3.50`, `12 %` or `4 kg` into what may be a number, and its unit.
 pub fn split_unit(text: &str) -> Option<(String, &str)> {
     const UNIT_BYTES_MAX: usize = 5;
-    let is_symbol = |c: char| "$€£¥₹₽₩%°".contains(c);
+    let is_symbol = |c: char| CURRENCIES.contains(c) || "%°".contains(c);
     let is_unit = |c: char| c.is_alphabetic() || is_symbol(c);
     let (before, rest) = text.split_at(text.find(is_unit)?);
     let (unit, after) = rest.split_at(rest.find(|c| !is_unit(c)).unwrap_or(rest.len()));
-    let is_currency = unit.len() == 3 && unit.bytes().all(|byte| byte.is_ascii_uppercase());
     let is_prefix = matches!(before, "" | "-" | "(")
-        && (unit.contains(is_symbol) || is_currency && after.starts_with(' '));
+        && (unit.contains(is_symbol) || is_currency(unit) && after.starts_with(' '));
     let is_suffix = !before.is_empty() && matches!(after, "" | ")");
     (unit.len() <= UNIT_BYTES_MAX && (is_prefix || is_suffix))
         .then(|| ([before.trim_end(), after.trim_start()].concat(), unit))

@@ -1,6 +1,6 @@
 //! What the user decides. The shell and the endpoint use the same names and values.
 
-use crate::date::Order;
+use crate::date::{Order, Style};
 use crate::number::DecimalMark;
 use encoding_rs::Encoding;
 
@@ -89,13 +89,68 @@ impl Named for DecimalMark {
     const NAMES: &[(&str, Self)] = &[("point", Self::Point), ("comma", Self::Comma)];
 }
 
-impl Named for Option<Order> {
-    const NAMES: &[(&str, Self)] = &[
-        ("dmy", Some(Order::Dmy)),
-        ("mdy", Some(Order::Mdy)),
-        ("ymd", Some(Order::Ymd)),
-        ("keep", None),
-    ];
+impl Named for Order {
+    const NAMES: &[(&str, Self)] = &[("dmy", Self::Dmy), ("mdy", Self::Mdy), ("ymd", Self::Ymd)];
+}
+
+/// Reads `dmy`, or `dmy1930` with the first year that two digits can mean. `None` is `keep`.
+fn date_style(text: &str) -> Result<Option<Style>, InvalidValue> {
+    let (order, year) =
+        text.split_at(text.find(|c: char| c.is_ascii_digit()).unwrap_or(text.len()));
+    match (Order::named(order), year.parse()) {
+        _ if text.eq_ignore_ascii_case("keep") => Ok(None),
+        (Ok(order), _) if year.is_empty() => Ok(Some(order.into())),
+        (Ok(order), Ok(first_year @ 1500..=2400)) => Ok(Some(Style { order, first_year })),
+        _ => Err(InvalidValue(format!(
+            "is one of dmy, mdy, ymd, keep, or like dmy1930, not {text:?}"
+        ))),
+    }
+}
+
+fn decimal_mark(text: &str) -> Result<DecimalMark, InvalidValue> {
+    match text {
+        "." => Ok(DecimalMark::Point),
+        "," => Ok(DecimalMark::Comma),
+        _ => Named::named(text),
+    }
+}
+
+/// An option that is written `VALUE` for all columns, or `COLUMN:VALUE`. The last one counts.
+#[derive(Clone, Debug)]
+pub struct ByColumn<T>(Vec<(Option<String>, T)>);
+
+impl<T> Default for ByColumn<T> {
+    fn default() -> Self {
+        ByColumn(Vec::new())
+    }
+}
+
+impl<T: Copy> ByColumn<T> {
+    fn add(
+        &mut self,
+        text: &str,
+        parse: fn(&str) -> Result<T, InvalidValue>,
+    ) -> Result<(), InvalidValue> {
+        self.0.push(match text.rsplit_once(':') {
+            Some((column, value)) => (Some(column.to_owned()), parse(value)?),
+            None => (None, parse(text)?),
+        });
+        Ok(())
+    }
+
+    pub fn general(&self) -> Option<T> {
+        self.0.iter().rfind(|(column, _)| column.is_none()).map(|(_, value)| *value)
+    }
+
+    /// The value for the column that has these names.
+    pub fn of(&self, names: &[&str]) -> Option<T> {
+        let is_meant = |column: &String| names.iter().any(|it| it.eq_ignore_ascii_case(column));
+        self.0.iter().rfind(|it| it.0.as_ref().is_some_and(is_meant)).map(|(_, value)| *value)
+    }
+
+    fn columns(&self) -> impl Iterator<Item = &String> {
+        self.0.iter().filter_map(|(column, _)| column.as_ref())
+    }
 }
 
 impl Named for bool {
@@ -138,9 +193,10 @@ pub struct Options {
     pub repeats_numbers: Option<bool>,
     /// The saved results of formulas are taken, even if they seem never to have been computed.
     pub trusts_formulas: bool,
-    pub decimal: Option<DecimalMark>,
-    pub dates: Option<Option<Order>>,
-    /// Texts that mean NULL. The empty one switches off `NA` and the like.
+    pub decimal: ByColumn<DecimalMark>,
+    /// `None` keeps dates as they are written.
+    pub dates: ByColumn<Option<Style>>,
+    /// Texts that mean NULL, perhaps behind `COLUMN:`. The empty one switches off the usual ones.
     pub nulls: Vec<String>,
     pub types: Vec<(String, Type)>,
     /// A bad row does not end the import.
@@ -185,10 +241,8 @@ impl Options {
             ("totals", _) => self.totals = Some(Named::named(value)?),
             ("repeat_numbers", _) => self.repeats_numbers = Some(Named::named(value)?),
             ("trust_formulas", _) => self.trusts_formulas = Named::named(value)?,
-            ("decimal", ".") => self.decimal = Some(DecimalMark::Point),
-            ("decimal", ",") => self.decimal = Some(DecimalMark::Comma),
-            ("decimal", _) => self.decimal = Some(Named::named(value)?),
-            ("dates", _) => self.dates = Some(Named::named(value)?),
+            ("decimal", _) => self.decimal.add(value, decimal_mark)?,
+            ("dates", _) => self.dates.add(value, date_style)?,
             ("null", _) => self.nulls.push(value.to_owned()),
             ("type", _) => {
                 let (column, kind) =
@@ -209,6 +263,32 @@ impl Options {
 
     pub fn is_null(&self, text: &str) -> bool {
         !text.is_empty() && self.nulls.iter().any(|null| null == text.trim())
+    }
+
+    /// Whether the text follows a colon in the option `null`, and so may be NULL in one column.
+    pub fn is_null_somewhere(&self, text: &str) -> bool {
+        let text = text.trim();
+        !text.is_empty()
+            && self.nulls.iter().any(|it| it.strip_suffix(text).is_some_and(|it| it.ends_with(':')))
+    }
+
+    /// The texts that mean NULL in the column that has these names. A text may have a colon of its
+    /// own, as in `00:00`, so each counts as a whole too.
+    pub fn nulls_of(&self, names: &[&str]) -> Vec<String> {
+        let own = self.nulls.iter().filter_map(|null| {
+            names.iter().find_map(|name| {
+                let (column, rest) = null.split_at_checked(name.len())?;
+                rest.strip_prefix(':').filter(|_| column.eq_ignore_ascii_case(name))
+            })
+        });
+        let all = self.nulls.iter().map(String::as_str).chain(own);
+        all.filter(|text| !text.is_empty()).map(String::from).collect()
+    }
+
+    /// The columns that options name.
+    pub fn columns(&self) -> impl Iterator<Item = &String> {
+        let typed = self.types.iter().map(|(name, _)| name);
+        typed.chain(self.decimal.columns()).chain(self.dates.columns())
     }
 
     pub fn has_default_nulls(&self) -> bool {

@@ -172,13 +172,11 @@ impl Plan {
             )));
         }
         let known = || names.iter().chain(existing.iter().map(|column| &column.name));
-        if let Some((name, _)) = options
-            .types
-            .iter()
-            .find(|(name, _)| !known().any(|known| known.eq_ignore_ascii_case(name)))
+        if let Some(name) =
+            options.columns().find(|name| !known().any(|known| known.eq_ignore_ascii_case(name)))
         {
             obstacle = Some(Message::new(format!(
-                "a type is given for {}, but there is no such column",
+                "an option is given for {}, but there is no such column",
                 shown(name)
             )));
         }
@@ -199,7 +197,7 @@ impl Plan {
             decisions: decisions(reader, &layout, first_pass.footer.len(), &columns),
             columns,
             notes,
-            obstacle: obstacle.or(inference.obstacle),
+            obstacle,
             refused: 0,
             totals: first_pass.totals,
             options,
@@ -320,7 +318,7 @@ fn decisions(
     for option in ["decimal", "dates"] {
         let values = columns.iter().filter_map(|column| match (option, &column.conversion) {
             ("decimal", Conversion::Number { mark, .. }) => Some(mark.name()),
-            ("dates", Conversion::Date(order)) => Some(Some(*order).name()),
+            ("dates", Conversion::Date { style, .. }) => Some(style.order.name()),
             _ => None,
         });
         all.extend(unanimous(values).map(|value| (option, value.to_owned())));

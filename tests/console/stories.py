@@ -535,10 +535,10 @@ def the_options_of_a_clean_file_are_folded_away(page, node):
 @story
 def each_decision_about_a_file_can_be_changed(page, node):
     import_file(page, "stock.csv", b"Stock\nitem;stock;day;code\nTea;1.200;01/02/2024;5\n")
-    expect(page.get_by_role("alert")).to_contain_text('"1.200" is ambiguous')
+    expect(page.get_by_text('"1.200" may be 1.2 or 1200')).to_be_visible()
     found = Axe().run(page)
     assert found.violations_count == 0, found.generate_report()
-    page.get_by_role("button", name="decimal=comma").click()
+    page.get_by_role("button", name="decimal=stock:comma").click()
     expect(page.get_by_role("cell", name="1200")).to_be_visible()
     page.get_by_label("Dates").select_option("mdy")
     expect(page.get_by_role("cell", name="2024-01-02")).to_be_visible()

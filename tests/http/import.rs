@@ -65,7 +65,7 @@ fn a_dry_run_and_a_mistake_store_nothing() {
     assert_eq!(report["preview"], json!([["'x'", "1200"]]));
     assert_eq!(report["decisions"]["separator"], "semicolon");
     for (query, body, expected) in [
-        ("table=t", file, "decimal=comma"),
+        ("table=t", file, "question is open"),
         ("", file, "table is missing"),
         ("table=t&dryrun", file, "unknown parameter \"dryrun\""),
         ("table=t&skip=x", file, "skip needs a number"),

@@ -140,11 +140,16 @@ fn a_row_behind_the_sample_is_read_as_it_is_quoted() {
 
 #[test]
 fn a_list_or_a_version_does_not_decide_the_decimal_mark_of_another_column() {
-    let asks = "is ambiguous";
+    let asks = "decimal=b:comma";
     check(&[
         ("a,b\n3,1.250\n\"4,10\",2\n\"4,1\",1.500\n", "", "", asks),
         ("a,b\n\"1,2\",1.250\n\"3,4\",2.375\n", "", "", asks),
-        ("a,b\n\"4,10\",1.250\n\"7,12\",2.375\n", "type=a:text", "", asks),
+        (
+            "a,b\n\"4,10\",1.250\n\"7,12\",2.375\n",
+            "type=a:text",
+            "a,b('4,10',1.25)('7,12',2.375)",
+            "",
+        ),
         ("a\tb\n1,2\t1,250\n3\t2,375\n", "", "", asks),
         ("a;b\n4,10;1.250\n4,1;2.375\n", "", "", asks),
         ("a;b\n4.10;1,250\n4.1;2,375\n", "", "", asks),
@@ -160,33 +165,31 @@ fn a_list_or_a_version_does_not_decide_the_decimal_mark_of_another_column() {
             "a,b('1,2',1.25)('3,4',2.375)('1,2,3',1.5)",
             "TEXT",
         ),
-        ("a,b\n\"0,1\",1.250\n\"4,10\",2.375\n", "", "", asks),
-        // Amounts still decide.
-        ("a,b\n\"3,50\",1.200\n\"12,75\",2.500\n", "", "a,b(3.5,1200)(12.75,2500)", "1200"),
-        ("a,b\n\"0,5\",1.200\n", "", "a,b(0.5,1200)", "1200"),
-        ("a,b\n\"2,5\",1.200\n3,15\n", "", "a,b(2.5,1200)(3,15)", "1200"),
-        ("a;b\n2,5;1.200\n", "", "a,b(2.5,1200)", "1200"),
+        ("a,b\n\"0,1\",1.250\n\"4,10\",2.375\n", "", "", "or a list"),
+        // Amounts decide only together with another sign.
+        ("a,b\n\"0,5\",1.200\n", "", "", asks),
+        ("a;b\n2,5;1.200\n", "", "", asks),
+        ("a,b\n\"0,5\",1.200\n3,15\n", "", "a,b(0.5,1200)(3,15)", ""),
+        ("a;b\n2,5;2.345\n3;15\n", "", "a,b(2.5,2345)(3,15)", ""),
     ]);
 }
 
 #[test]
-fn measurements_decide_the_decimal_mark_of_another_column() {
+fn measurements_are_no_lists_and_decide_the_decimal_mark_of_another_column() {
     for (values, decides) in [
-        ("21,5 22 19,8", true),
         ("-3,5 -1,2", true),
-        ("21,5 9,8 7,1", true),
-        ("5,5 6,1 7,3 8,4", true),
-        ("12,25 13,5 14,75", true),
         ("52,5231 13,41953", true),
         ("9,5 10,1 11 11,2 12,3 10,8 13,4", true),
-        ("1,2 2,5 3 3,3 4,1 5,8 6,4 7,5 8,1 9,9 2,7", true),
+        ("1,25 2,50 3,75 4,20 5,99 6,10 7,45 8,80 9,95 12,30", true),
+        ("21,5 22 19,8", false),
+        ("5,5 6,1 7,3 8,4", false),
         ("1,2 2,5 3 3,4 4,1 5,8 6,4 7,5 8,1 9,3 2,7", false),
         ("12,3 4,17 11,2 5,6", false),
     ] {
         let rows = String::from_iter(values.split(' ').map(|it| format!("{it}\t3,301\n")));
         let (table, notes) = import(format!("a\tb\n{rows}").as_bytes(), "");
-        let found = (table.contains(",3.301)"), notes.contains("is ambiguous"));
-        assert_eq!(found, (decides, !decides), "{values}: {table} {notes}");
+        let asks = notes.contains("or a list") && notes.contains("decimal=b:comma");
+        assert_eq!((table.contains(",3.301)"), asks), (decides, !decides), "{values}: {notes}");
     }
 }
 
@@ -243,7 +246,7 @@ fn a_file_without_quoting_keeps_its_quotes_and_all_its_rows() {
             "a,b(1,'x')(2,'y \"z\", u')(3,'y \"z\", v')",
             "",
         ),
-        ("a\n1\nlost\n", "into=a INT 1&null=lost", "a(1)('lost')", "3: column \"a\": \"lost\""),
+        ("a\n1\nlost\n", "into=a INT 1&null=lost", "", "3: column \"a\": \"lost\""),
     ]);
 }
 
@@ -301,8 +304,7 @@ fn a_value_that_may_be_no_number_stays_or_is_named() {
         ("7", "+49", "49"),
         ("7", "inf", "inf"),
         ("7", "12E-3", "0.012"),
-        ("7", "555 123 456", "555123456"),
-        ("7", "101,102,103", "101102103"),
+        ("7", "1,102,103", "1102103"),
         ("7.5", "1e3", "1000"),
         ("7.5", "10-", "-10"),
         ("7.5", "(2.25)", "-2.25"),
@@ -313,16 +315,20 @@ fn a_value_that_may_be_no_number_stays_or_is_named() {
     }
     check(&[
         ("a,b\n7,1.5\n(10),(2.5)\n", "", "a,b(7,1.5)(-10,-2.5)", "\"(10)\" is read as"),
+        ("a;b\n7;x\n555 123 456;y\n", "", "", "may be the number 555123456 or a code"),
+        ("a;b\n7;x\n101,102,103;y\n", "", "", "may be the number 101102103 or a list"),
         ("a\n0.5\n1e-05\n", "", "a(0.5)(0.00001)", ""),
         ("a;b\n(1,2);x\n(3,4);y\n", "", "a,b('(1,2)','x')('(3,4)','y')", "type=a:REAL"),
         ("a\n7\n10-\n", "type=a:integer", "a(7)(-10)", ""),
         ("a\n7\n10-\n", "into=a INT", "a(7)(-10)", "3: column \"a\": \"10-\" is read as"),
-        ("a\n12E3\n", "into=a STRING", "a(12000)", "is read as the number"),
-        ("a\n9007199254740993\n", "into=a DOUBLE", "a(9007199254740993)", "may be rounded"),
+        ("a\n12E3\n", "into=a STRING", "", "may be the number 12000.0 or a text"),
+        ("a\n9007199254740993\n", "into=a DOUBLE", "", "may be the number 9007199254740992"),
         ("a\nx'00'\n", "type=a:text", "a('x'00'')", ""),
-        (r#"[{"a":true},{"a":"maybe"}]"#, "", "a('1')('maybe')", "\"true\" is stored as 1"),
+        (r#"[{"a":true},{"a":"maybe"}]"#, "", "a('true')('maybe')", "the column is TEXT"),
+        (r#"[{"a":true},{"a":5}]"#, "", "a(1)(5)", "\"true\" is stored as 1"),
         (r#"[{"a":true},{"a":false}]"#, "", "a(1)(0)", ""),
-        (r#"[{"a":null}]"#, "into=a INT 1", "a('')", "gets an empty text"),
+        (r#"[{"a":null}]"#, "into=a INT 1", "", "the column is NOT NULL"),
+        (r#"[{"a":null}]"#, "into=a TEXT 1", "a('')", "is stored as text"),
     ]);
 }
 

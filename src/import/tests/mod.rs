@@ -1,6 +1,7 @@
 //! Files of each kind, with the rows and the messages that they must give.
 
 mod guesses;
+mod months;
 mod properties;
 mod questions;
 
@@ -107,7 +108,6 @@ fn a_type_is_chosen_only_if_no_value_loses_anything() {
         (&["9223372036854775808"], "TEXT"),
         (&["1.5", "2", "3.0"], "REAL"),
         (&["12.50", "3.00"], "REAL"),
-        (&["1.1", "1.10"], "TEXT"),
         (&["1.5e-05", "2.0"], "REAL"),
         (&["12e5"], "TEXT"),
         (&["+1"], "TEXT"),
@@ -278,22 +278,32 @@ fn a_sheet_keeps_leading_zeros_and_names_what_is_missing() {
 #[test]
 fn numbers_are_read_or_named() {
     check(&[
-        ("a;b\nx;1.200\ny;15\n", "", "", "2: column \"b\": \"1.200\" is ambiguous"),
+        ("a;b\nx;1.200\ny;15\n", "", "", "2: column \"b\": \"1.200\" may be 1.2 or 1200"),
         ("a;b\nx;1.200\n", "decimal=comma", "a,b('x',1200)", ""),
         ("a;b\n0.5;1.200\n", "", "a,b(0.5,1.2)", ""),
         ("a,b\nx,1.234\n", "", "a,b('x',1.234)", ""),
-        ("a,b\nx,\"1,234\"\n", "", "a,b('x',1234)", "decimal=comma"),
-        ("a\tb\nx\t1.200\ny\t15\n", "", "a,b('x',1.2)('y',15)", "decimal=comma"),
-        ("a|b\nx|1.200\ny|2.345\n", "", "a,b('x',1.2)('y',2.345)", "decimal=comma"),
-        ("a,b\nx,1.234\ny,980\n", "", "a,b('x',1.234)('y',980)", "decimal=comma"),
-        ("a\n3,50\n12,75\n", "", "a(3.5)(12.75)", "read as 3.5"),
+        ("a,b\nx,\"1,234\"\n", "", "", "decimal=b:point"),
+        ("a,b\n0.5,\"1,234\"\n", "", "a,b(0.5,1234)", ""),
+        ("a,b\nx,\"1,200\"\ny,15\n", "", "a,b('x',1200)('y',15)", ""),
+        ("a;b\n1.200;1.200\n", "decimal=comma&decimal=B:point", "a,b(1200,1.2)", ""),
+        ("a\n1\n", "decimal=b:point", "", "no such column"),
+        ("a\n1.1\n1.10\n", "", "", "may be the number 1.1 or a version"),
+        ("a\n1.1\n1.10\n", "type=a:TEXT", "a('1.1')('1.10')", ""),
+        ("a,b\n-1,-1\n2,0.5\n", "null=a:-1", "a,b(NULL,-1)(2,0.5)", ""),
+        ("a,b\n1,00:00\n2,09:30\n", "null=00:00", "a,b(1,NULL)(2,'09:30')", ""),
+        ("a\tb\nx\t1.200\ny\t15\n", "", "", "decimal=b:comma"),
+        ("a|b\nx|1.200\ny|2.345\n", "", "", "decimal=b:comma"),
+        ("a,b\nx,1.234\ny,980\n", "", "", "decimal=b:comma"),
+        ("a\n3,50\n12,75\n", "", "", "may be the number 3.5 or a list"),
+        ("a\n3,50\n12,05\n", "", "a(3.5)(12.05)", ""),
         ("a;b\n1\u{a0}234,5;1'000\n(2,5);−3\n", "", "a,b(1234.5,1000)(-2.5,-3)", "number -2.5"),
         ("a;b\nx;1,5\ny;2.5\n", "", "a,b('x','1,5')('y','2.5')", "another decimal mark"),
         ("a\n$3.50\n-$2\n", "", "a('$3.50')('-$2')", "type=a:REAL"),
-        ("a\n$3.50\n-$2\n€1\n", "type=a:real", "a(3.5)(-2)('€1')", "4: column"),
-        ("a\n1\n2\nlost\n", "", "a('1')('2')('lost')", "null=lost"),
+        ("a\n$3.50\n-$2\n€1\n", "type=a:real", "", "4: column"),
+        ("a\n$3.50\n-$2\n", "type=a:real", "a(3.5)(-2)", ""),
+        ("a\n1\n2\nlost\n", "", "a('1')('2')('lost')", "null=a:lost"),
         ("a\n1\nlost\n", "null=lost", "a(1)(NULL)", ""),
-        ("version\n1.30\n1.31\n", "", "version('1.30')('1.31')", "may be a version"),
+        ("version\n1.30\n1.31\n", "", "version('1.30')('1.31')", "would lose its last zero"),
         ("a\n1\n", "type=b:text", "", "no such column"),
     ]);
 }
@@ -301,15 +311,23 @@ fn numbers_are_read_or_named() {
 #[test]
 fn dates_become_iso_unless_they_are_ambiguous() {
     check(&[
-        ("a\n01/02/2024\n13/02/2024\n", "", "a('2024-02-01')('2024-02-13')", "dates=keep"),
-        ("a,b\n1/2/2024,1/13/2024 12:05 AM\n", "", "a,b('2024-01-02','2024-01-13 00:05')", "keep"),
+        ("a\n01/02/2024\n13/02/2024\n", "", "a('2024-02-01')('2024-02-13')", "dates=a:keep"),
+        ("a,b\n1/2/2024,1/13/2024 12:05 AM\n", "", "", "dates=a:mdy"),
+        (
+            "a,b\n1/2/2024,1/13/2024 12:05 AM\n",
+            "dates=a:dmy",
+            "a,b('2024-02-01','2024-01-13 00:05')",
+            "keep",
+        ),
+        ("a,b\n1/2/2024,1/13/2024\n", "dates=dmy", "", "does not fit the given order. dates=b:mdy"),
+        ("a\n1/2/29\n1/2/30\n", "dates=mdy1930", "a('2029-01-02')('1930-01-02')", ""),
         ("a\n1.2.2024\n", "", "a('2024-02-01')", "keep"),
         ("a;b\nMarch 2nd, 2024;2-Mar-2024\n", "", "a,b('2024-03-02','2024-03-02')", "keep"),
-        ("a\n01/02/2024\n", "", "a('01/02/2024')", "\"01/02/2024\" is ambiguous"),
+        ("a\n01/02/2024\n", "", "", "may be 2024-02-01 or 2024-01-02"),
         ("a\n01/02/24\n", "dates=mdy", "a('2024-01-02')", ""),
-        ("a\n31/01/24\n", "", "a('31/01/24')", "no century"),
-        ("a\n13/01/2024\n01/13/2024\n", "", "a('13/01/2024')('01/13/2024')", "another order"),
-        ("a\n28.02.2023\n29.02.2023\n", "", "a('28.02.2023')('29.02.2023')", "is not a date"),
+        ("a\n31/01/24\n", "", "", "may be 2024-01-31 or 1924-01-31"),
+        ("a\n13/01/2024\n01/13/2024\n", "", "", "no order in common"),
+        ("a\n28.02.2023\n29.02.2023\n", "", "", "is not a date"),
         ("a\n31.01.2024\n", "dates=keep", "a('31.01.2024')", ""),
         ("a\n1.2.24\n", "", "a('1.2.24')", ""),
     ]);

@@ -1,5 +1,5 @@
-//! Random tables in random dialects. Each comes back equal, or with a message whose option makes it
-//! equal.
+//! Random tables in random dialects. Each comes back equal, or with a question whose option makes
+//! it equal.
 
 use crate::fuzz_file;
 use crate::rng::Rng;
@@ -114,7 +114,7 @@ fn encode(text: &str, dice: &mut Rng) -> Vec<u8> {
 }
 
 #[test]
-fn a_random_table_comes_back_equal_or_with_a_message() {
+fn a_random_table_comes_back_equal_or_with_a_question() {
     let (mut asked, mut wrong) = (0, String::new());
     for seed in 0..SEEDS {
         let mut dice = Rng::new(seed);
@@ -123,8 +123,8 @@ fn a_random_table_comes_back_equal_or_with_a_message() {
         let (table, reported) = import(&bytes, "");
         if table != expected {
             asked += 1;
-            let has_hint =
-                ["decimal=", "dates=dmy", "footer=0"].iter().any(|it| reported.contains(it));
+            let has_hint = table.is_empty()
+                && ["decimal=", "dates=", "footer=0"].iter().any(|it| reported.contains(it));
             if !has_hint || import(&bytes, &options).0 != expected {
                 wrong += &format!("seed {seed}: {text:?}\n{table:?}\n{expected:?}\n{reported}\n");
             }

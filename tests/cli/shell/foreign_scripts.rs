@@ -210,9 +210,10 @@ fn a_foreign_script_drops_no_table_and_never_becomes_rows() {
 fn a_table_keeps_its_rows_and_each_guess_is_noted() {
     let place = Place::new();
     place.print(&["CREATE TABLE t(id INTEGER, qty INTEGER NOT NULL DEFAULT 0)"], "");
-    let report = place.import_dump("table=t", &place.input("marker.csv"));
-    assert_notes(&report, &["\"NA\" is stored as text"]);
-    assert_eq!(report["notes"][0]["line"], 3);
+    let (status, text) = place.send("/db/import?table=t", &place.input("marker.csv"));
+    assert!(status == 400 && text.contains("the column is NOT NULL"), "{text}");
+    let report = place.import_dump("table=t&keep_going=yes", &place.input("marker.csv"));
+    assert!(report["rows"] == 1 && report["refusals"][0]["line"] == 3, "{report}");
 
     let (status, text) = place.send("/db/import?table=trees", &place.input("only-words.csv"));
     assert!(status == 400 && text.contains("the name of a column or a value"), "{text}");

@@ -45,7 +45,7 @@ fn the_shell_and_the_endpoint_name_each_guess() {
         ("no-header-null.tsv", "no header was found"),
         ("no-header-dates.csv", "no header was found"),
         ("copy-text.tsv", "backslashes are read as escapes"),
-        ("codes.csv", "may be an identifier"),
+        ("codes.csv", "is written like a code"),
     ] {
         let report = place.post("/db/import?table=t&dry_run", &place.input(file));
         let errors = place.shell(&[&format!(".import --dry-run {file} t")], "").errors;
@@ -74,6 +74,26 @@ fn a_skipped_header_still_names_the_columns() {
     }
     let rows = "('Tea',4,NULL)('Tea',NULL,3.5)('Cake',NULL,12.75)('Jam',NULL,0.99)";
     assert_eq!(content(&place, "t"), format!("item TEXT,stock INTEGER,price REAL{rows}"));
+}
+
+#[test]
+fn a_further_file_gets_the_form_that_the_table_holds() {
+    let place = Place::new();
+    // More rows than the sample takes from one end, and no rowid that leads to the other end.
+    let script = "CREATE TABLE t(id INTEGER PRIMARY KEY, day TEXT, raw TEXT) WITHOUT ROWID;
+        WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300)
+        INSERT INTO t SELECT -i, '2024-01-05', '05.01.2024' FROM n";
+    place.print(&[script], "");
+    let file = |id: u32| format!("id,day,raw\n{id},31.01.2024,31.01.2024\n");
+    place.post("/db/import?table=t", file(1).as_bytes());
+    place.write("2.csv", file(2));
+    place.write("3.csv", file(3));
+    place.print(
+        &[],
+        ".import 2.csv t\nBEGIN;\nDELETE FROM t WHERE id = -1;\n.import 3.csv t\nCOMMIT;",
+    );
+    let rows = place.print(&["-list", "SELECT day, raw FROM t WHERE id >= -1"], "");
+    assert_eq!(rows, "2024-01-31|31.01.2024\n".repeat(3));
 }
 
 #[test]

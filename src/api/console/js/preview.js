@@ -19,6 +19,8 @@ const ENCODINGS = `UTF-8 UTF-16LE UTF-16BE windows-1250 windows-1251 windows-125
   macintosh Shift_JIS EUC-JP EUC-KR GBK Big5`.split(/\s+/);
 /** These options can be given more than once. */
 const LISTS = ["type", "null"];
+/** So can these, if they name a column. */
+const BY_COLUMN = ["decimal", "dates"];
 
 /**
  * Option, label, the formats that have it, and its values. Without values it is a number.
@@ -46,6 +48,12 @@ const CONTROLS = [
 const PARTS = ["member", "sheet", "key"];
 /** @type {Record<string, string>} */
 const DEFAULTS = { empty_rows: "no", keep_going: "no" };
+
+/**
+ * @param {string} option
+ * @param {string} value
+ */
+const namesColumn = (option, value) => BY_COLUMN.includes(option) && value.includes(":");
 
 /**
  * A name for a new table.
@@ -93,8 +101,12 @@ export async function previewImport(file) {
     if (["member", "sheet", "key", "format", "separator", "skip", "header"].includes(option))
       options.delete("type");
     if (value === null) options.delete(option);
-    else if (LISTS.includes(option)) options.append(option, value);
-    else options.set(option, value);
+    else if (LISTS.includes(option) || namesColumn(option, value)) options.append(option, value);
+    else {
+      const kept = options.getAll(option).filter((other) => namesColumn(option, other));
+      options.set(option, value);
+      for (const other of kept) options.append(option, other);
+    }
     ask();
   };
 
@@ -167,7 +179,10 @@ function decisions(report, options, change, folded) {
   };
   folded.replaceChildren(h("summary", {}, "Options"), ...fields(false));
   if (cause || notes.length > 0) folded.open = true;
-  const resets = LISTS.filter((option) => options.has(option)).map((option) => {
+  /** @param {string} option */
+  const isListed = (option) =>
+    options.getAll(option).some((value) => LISTS.includes(option) || namesColumn(option, value));
+  const resets = [...LISTS, ...BY_COLUMN].filter(isListed).map((option) => {
     const onclick = () => change(option, null);
     const reset = h("button", { type: "button", "aria-label": `Reset ${option}`, onclick }, "×");
     return h("span", { class: "chip" }, reset, `${option} ${options.getAll(option).join(", ")}`);
@@ -194,7 +209,7 @@ function controls(wanted, { decisions: decided = {}, choices = {} }, options, ch
   const format = decided.format ?? (choices.sheet ? "xlsx" : "csv");
   return wanted.map(([option, label, formats, fixed]) => {
     const found = decided[option] ?? DEFAULTS[option];
-    const chosen = options.get(option) ?? "";
+    const chosen = options.getAll(option).find((value) => !namesColumn(option, value)) ?? "";
     if (!(formats.includes(format) || decided[option] || choices[option] || chosen)) return null;
     const values = choices[option] ?? fixed;
     const auto = found && !chosen ? `${found} (auto)` : "auto";

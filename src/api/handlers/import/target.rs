@@ -33,7 +33,8 @@ impl Cluster {
     pub fn columns(&self, permit: &ReadPermit, table: &str) -> Result<Vec<TableColumn>, Error> {
         let values = &[Value::Text(table.into())];
         let rows = self.read(permit, Sql { text: TableColumn::QUERY.to_owned(), values })?;
-        Ok(rows.into_iter().filter_map(TableColumn::from_row).collect())
+        let query = |sql: &str| self.read(permit, Sql { text: sql.to_owned(), values: &[] }).ok();
+        Ok(TableColumn::sampled(table, rows, query))
     }
 
     /// The texts of each row.

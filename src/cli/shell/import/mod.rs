@@ -50,9 +50,11 @@ those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
   --totals yes|no         import rows such as Total and Subtotal
   --repeat-numbers yes|no store a number in each row that it is merged over
   --trust-formulas yes    import a sheet whose formulas seem not to be computed
-  --decimal point|comma   1,234.5 or 1.234,5
-  --dates dmy|mdy|ymd|keep
-  --null TEXT             TEXT means NULL. With \"\", NA and the like no longer do
+  --decimal [COLUMN:]point|comma
+                          1,234.5 or 1.234,5
+  --dates [COLUMN:]dmy|mdy|ymd|keep
+                          with dmy1930 and the like, short years begin in 1930
+  --null [COLUMN:]TEXT    TEXT means NULL. With \"\", NA and the like no longer do
   --type COLUMN:TYPE      INTEGER, REAL, TEXT, or skip to leave the column out
   --leave-out yes|no      import a dump without what cannot be translated
   --keep-going yes|no     go on after a bad row (default no)
@@ -124,7 +126,8 @@ fn open(path: &str) -> io::Result<Input> {
 
 fn columns_of(session: &mut Session, table: &str) -> Result<Vec<TableColumn>> {
     let rows = session.query(TableColumn::QUERY, &[table])?;
-    Ok(rows.into_iter().map(texts).filter_map(TableColumn::from_row).collect())
+    let all = |rows: Vec<Vec<Cell>>| rows.into_iter().map(texts).collect();
+    Ok(TableColumn::sampled(table, all(rows), |sql| session.query(sql, &[]).ok().map(all)))
 }
 
 fn texts(row: Vec<Cell>) -> Vec<String> {
