@@ -1,6 +1,6 @@
 //! A column of an import, and how its cells become values.
 
-use crate::date::{self, Date, Style};
+use crate::date::{self, Date, Order, Style};
 use crate::literal::{blob, is_missing, truth};
 use crate::number::{self, DecimalMark, Number};
 use crate::options::Options;
@@ -121,7 +121,12 @@ fn loose_number(text: &str, mark: DecimalMark, unit: &str) -> Option<Value> {
 }
 
 fn to_date(text: &str, style: Style, time_mark: Option<u8>) -> Option<Value> {
-    let iso = if date::is_iso(text) { text.to_owned() } else { Date::parse(text)?.iso(style)? };
+    let iso = if date::is_iso(text) {
+        text.to_owned()
+    } else {
+        let compact = || date::compact(text).filter(|_| style.order == Order::Ymd);
+        Date::parse(text).and_then(|date| date.iso(style)).or_else(compact)?
+    };
     let mut iso = iso.into_bytes();
     if let Some((found, wanted)) = iso.get_mut(date::DAY_BYTES).zip(time_mark) {
         *found = wanted;

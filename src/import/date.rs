@@ -77,6 +77,13 @@ pub fn is_date(text: &str) -> bool {
             .is_some_and(|date| ORDERS.iter().any(|order| date.day((*order).into()).is_some()))
 }
 
+/// `20240131` in ISO 8601. It is a number, unless the user says otherwise.
+pub fn compact(text: &str) -> Option<String> {
+    let is_compact = text.len() == 8 && digits(text).1.is_empty();
+    let parts = is_compact.then(|| [&text[..4], &text[4..6], &text[6..]])?;
+    Date { parts, has_points: false, time: None }.iso(Order::Ymd.into())
+}
+
 fn digits(text: &str) -> (&str, &str) {
     span(text, |byte| byte.is_ascii_digit())
 }

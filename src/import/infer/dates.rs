@@ -4,7 +4,7 @@
 use super::{Expected, Inference, Subject, is_version_name, unanimous};
 use crate::column::Conversion;
 use crate::column_stats::{ColumnStats, SPACE_BEFORE_TIME, T_BEFORE_TIME};
-use crate::date::{Date, ORDERS, Order, Style};
+use crate::date::{self, Date, ORDERS, Order, Style};
 use crate::message::{Message, Occurrences, counted, shown};
 use crate::options::Named;
 
@@ -54,6 +54,12 @@ fn has_held_form(Subject { seen, held, .. }: &Subject) -> bool {
         (gap, it.short_years.any(), it.iso_dates > 0)
     };
     form(seen) == form(held) && ORDERS.iter().any(|it| fits(seen, *it) && fits(held, *it))
+}
+
+/// A Julian day or a Unix time, unlike `20240131` and the count of days that Excel keeps.
+fn is_sqlite_time(number: &Occurrences) -> bool {
+    let digits = number.sample.bytes().take_while(u8::is_ascii_digit).count();
+    digits != 5 && date::compact(&number.sample).is_none()
 }
 
 /// The date that shows best what is in doubt.
@@ -107,11 +113,14 @@ impl Inference<'_> {
         let holds_iso = subject.holds_mostly(held.iso_dates);
         let wants_iso = holds_iso || expected == Expected::Dates && subject.held_values == 0;
         let is_named = subject.dates.is_some();
+        let is_compact = is_named && date::compact(&seen.first_number.sample).is_some();
         let is_about_dates = match expected {
-            _ if holds_iso || dates > 0 && is_named => true,
+            _ if holds_iso || dates > 0 && is_named || is_compact => true,
             Expected::Numbers => false,
-            // Numbers may be Unix times.
-            Expected::Dates if wants_iso => seen.numbers() < seen.values,
+            Expected::Dates if wants_iso => {
+                seen.numbers() < seen.values
+                    || seen.values > 0 && !is_sqlite_time(&seen.first_number)
+            }
             _ => dates > 0 && 2 * dates >= seen.values,
         };
         if !is_about_dates {
@@ -126,7 +135,7 @@ impl Inference<'_> {
             return Some(Conversion::Text);
         }
         let style = self.style(subject, chosen, &orders, wants_iso);
-        if dates < seen.values && (wants_iso || seen.dates.any()) {
+        if dates < seen.values && (wants_iso || is_compact || seen.dates.any()) {
             // In a column that holds other texts too, they are no second form.
             let is_usual = holds_iso && held.texts.any() && seen.texts.count + dates == seen.values;
             self.check_others(
@@ -142,6 +151,7 @@ impl Inference<'_> {
         };
         // Among dates, `NA` is no value.
         let has_work = seen.dates.any()
+            || is_compact
             || expected == Expected::Dates
             || seen.missing.any() && dates == seen.values && (wants_iso || !seen.strings.any())
             || time_mark.is_some() && seen.time_marks & !held.time_marks != 0;
@@ -229,6 +239,18 @@ impl Inference<'_> {
         let seen = subject.seen;
         let value = if seen.texts.any() { &seen.texts } else { &seen.first_number };
         let rows = counted(seen.values - seen.dates.count - seen.iso_dates, "row");
+        if let Some(iso) = date::compact(&value.sample) {
+            let is_read = is_accepted && subject.dates.is_some() && style.order == Order::Ymd;
+            return self.notes.push(match is_read {
+                true => {
+                    let text = format!("is stored as {iso}. A number that is no such day stays");
+                    subject.about(value, &text).changing()
+                }
+                false => (subject.ask(value, &format!("may be {iso} or a number")))
+                    .hint("dates", subject.only("ymd"), "reads dates")
+                    .hint("dates", subject.only("keep"), KEEPS),
+            });
+        }
         if is_accepted {
             let text = format!("is not a date, and stays as it is written ({rows})");
             return self.notes.push(subject.about(value, &text));
