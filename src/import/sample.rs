@@ -136,7 +136,8 @@ impl Sample {
     pub fn has_units(&self, at: usize) -> bool {
         let Some(record) = self.records.get(at) else { return false };
         let has_gap = record.cells().any(|cell| cell.is_blank());
-        record.filled().any(|(_, text)| !is_missing(text))
+        // A dash is the unit of a plain count.
+        record.filled().any(|(_, text)| !is_missing(text) || text == "-")
             && record.filled().all(|(column, text)| {
                 let is_short = has_gap && text.chars().count() <= UNIT_CHARS_MAX;
                 (is_short || text.starts_with(['[', '(']))

@@ -1,6 +1,6 @@
 //! The labels of rows that sum up others.
 
-const WORDS: [&str; 18] = [
+const WORDS: [&str; 24] = [
     "total",
     "totals",
     "subtotal",
@@ -14,7 +14,13 @@ const WORDS: [&str; 18] = [
     "totale",
     "totaal",
     "suma",
+    "summa",
+    "insgesamt",
+    "razem",
+    "celkem",
     "Итого",
+    "Всего",
+    "总计",
     "合計",
     "合计",
     "小計",

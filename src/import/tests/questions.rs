@@ -93,6 +93,7 @@ fn a_doubtful_header_is_a_question() {
     asks("Account,123\nitem,n\nx,1\ny,2\n", &[("skip=1", "item,n('x',1)('y',2)")]);
     asks("Sales\n\na\n1\n", &[("skip=2", "a(1)")]);
     asks("a,b\n,kg\nx,1\n", &[("header=2", "a,b('x',1)")]);
+    asks("a,b\n,-\nx,1\n", &[("header=2", "a,b('x',1)")]);
     asks("Sales,,\n1,x,2\n2,y,3\n", &[("skip=1", "column1,column2,column3(1,'x',2)(2,'y',3)")]);
 }
 
