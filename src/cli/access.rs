@@ -5,7 +5,7 @@ use super::command::{Flag, ParsedArgs, flag, switch};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ferrolite_base::tls::CertificateFiles;
 use ferrolite_transport::client::{
-    Addresses, Client, ClientSettings, ErrorKind, Request, Target, TlsSettings,
+    Addresses, Answer, Client, ClientSettings, ErrorKind, Request, Target, TlsSettings,
 };
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// How long a host of `FERROLITE_HOSTS` may take to say that it is ready.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The header in which a node explains a refusal.
+const REASON: &str = "x-ferrolite-reason";
+const REASON_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) const USER: Flag = flag(
     "user",
@@ -185,8 +188,12 @@ impl Caller {
 
     /// Sends the request, and gives the text of a 2xx response.
     pub fn text(&self, request: Request<'_>) -> Result<String> {
-        request.send().and_then(|it| it.ok()?.text()).map_err(|error| match error.kind() {
-            ErrorKind::Status(status) => anyhow!("{error}{}", self.advice(status)),
+        let response = request.send().map_err(|error| anyhow!("{error}"))?;
+        let detail = response.header(REASON).map(str::to_owned);
+        response.ok().and_then(Answer::text).map_err(|error| match error.kind() {
+            ErrorKind::Status(status) => {
+                anyhow!("{}{}", explained(&error.to_string(), detail), self.advice(status))
+            }
             _ => anyhow!("{error}"),
         })
     }
@@ -201,6 +208,23 @@ impl Caller {
             404 => "; is this the HTTP address of a node?",
             _ => "",
         }
+    }
+}
+
+/// The text of a refusal, with the node's explanation. The status says enough if it cannot be read.
+pub(super) fn reason(response: Answer) -> String {
+    let detail = response.header(REASON).map(str::to_owned);
+    let mut text = Vec::new();
+    let _ = response.take(REASON_BYTES_MAX).read_to_end(&mut text);
+    explained(String::from_utf8_lossy(&text).trim(), detail)
+}
+
+/// JSON has its own explanation, and stays JSON.
+fn explained(text: &str, detail: Option<String>) -> String {
+    match detail.filter(|detail| !text.contains(detail) && !text.starts_with('{')) {
+        Some(detail) if text.is_empty() => detail,
+        Some(detail) => format!("{text}: {detail}"),
+        None => text.to_owned(),
     }
 }
 
@@ -253,7 +277,7 @@ impl Access {
         }
         let input = request.send()?;
         let status = input.status();
-        let text = input.text()?;
+        let text = if status == 200 { input.text()? } else { reason(input) };
         let advice = caller.advice(status);
         let answered = || format!("{base} answered with status {status}: {}{advice}", text.trim());
         let cause = || load_error(&text).filter(|_| route.starts_with("/db/load"));

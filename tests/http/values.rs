@@ -178,7 +178,7 @@ fn the_shell_shows_invalid_text_as_sql_and_exports_it_exactly_or_not_at_all() {
         let output = Command::new(program()).env_clear().args(words).output().expect("it runs");
         let has = |bytes: &[u8], text: &str| String::from_utf8_lossy(bytes).contains(text);
         let is_shown = has(&output.stdout, "CAST(x'4a6f73e9' AS TEXT)");
-        let is_refused = ["csv", "json"].contains(&mode);
+        let is_refused = ["list", "csv", "json"].contains(&mode);
         assert_eq!((output.status.success(), is_shown), (!is_refused, !is_refused), "{output:?}");
         assert_eq!(has(&output.stderr, "not valid UTF-8"), is_refused, "{output:?}");
     }

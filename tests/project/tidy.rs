@@ -148,6 +148,7 @@ const PARTS: &[(&str, &[&str])] = &[
             "capacity",
             "semaphore",
             "admission",
+            "user_file",
         ],
     ),
     ("src/base/telemetry", &["vars", "metrics", "logging"]),

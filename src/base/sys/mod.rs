@@ -11,6 +11,7 @@
 //! - [`durable`]: small files that survive a crash
 //! - `record`: small JSON objects as derived types
 //! - `files`: calls on files that may be missing
+//! - `user_file`: the inputs and outputs of commands, which may be links or pipes
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread polls for work for a moment before it sleeps
 //! - [`cancel`], [`random`]: cancellation, random numbers
@@ -41,3 +42,4 @@ pub(crate) mod semaphore;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod thread;
+pub mod user_file;

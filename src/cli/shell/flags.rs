@@ -139,12 +139,16 @@ pub fn parse(
     let mut with_header = true;
     for &(name, value) in &args.line.flags {
         let is_on = !matches!(value, Some("false" | "0"));
+        let is_switch = Mode::named(name).is_some()
+            || ["bail", "header", "insecure", "noheader"].contains(&name);
+        let is_clear = !is_on || matches!(value, None | Some("true" | "1"));
+        ensure!(is_clear || !is_switch, "-{name} takes only true or false");
         match name {
             "insecure" => accepts_any = is_on,
             "bail" => stops_at_error = is_on,
             "header" => with_header = is_on,
             "noheader" => with_header = !is_on,
-            _ => mode = Mode::named(name).or(mode),
+            _ => mode = Mode::named(name).filter(|_| is_on).or(mode),
         }
     }
     let value = |name| args.value(name).map(str::to_owned);

@@ -105,6 +105,9 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
             Ok(())
         }
     };
+    if let Err(error) = session.out.redirect(None, false) {
+        session.report_error(&error.to_string());
+    }
     if let Err(error) = done {
         session.report_error(&format!("{error:#}"));
         return FAILED;

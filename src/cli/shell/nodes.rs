@@ -2,6 +2,7 @@
 
 use super::flags::Flags;
 use super::interrupt::Interrupt;
+use crate::cli::access::reason;
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::random;
@@ -10,7 +11,7 @@ use ferrolite_transport::client::{
 };
 use serde_json::Value;
 use std::fs::File;
-use std::io::Read;
+use std::io::Seek;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -23,12 +24,11 @@ const REDIRECTS_MAX: u32 = 21;
 /// Large backups and loads take their time. A silent connection ends earlier.
 const TRANSFER_MAX: Duration = Duration::from_secs(24 * 3600);
 const STREAM_SILENCE_MAX: Duration = Duration::from_secs(40);
-const ERROR_BYTES_MAX: u64 = 64 * 1024;
 
 /// Status 401: a permission is missing, or the password is wrong.
 #[derive(Debug, thiserror::Error)]
-#[error("unauthorized")]
-pub struct Unauthorized;
+#[error("unauthorized{}{}", if .0.is_empty() { "" } else { ": " }, .0)]
+pub struct Unauthorized(String);
 
 /// Any other status than 200, and its text.
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +59,7 @@ enum Body<'a> {
     #[default]
     None,
     Text(String),
-    File(&'a Path),
+    File(&'a File),
 }
 
 impl<'a> Call<'a> {
@@ -80,7 +80,7 @@ impl<'a> Call<'a> {
         Call::new("DELETE", path, Body::Text(json))
     }
 
-    pub fn upload(path: impl Into<String>, file: &'a Path, content_type: &'static str) -> Call<'a> {
+    pub fn upload(path: impl Into<String>, file: &'a File, content_type: &'static str) -> Call<'a> {
         Call { body: Body::File(file), content_type, ..Call::once(path, String::new()).bulk() }
     }
 
@@ -133,6 +133,12 @@ pub struct Nodes {
     urls: Vec<String>,
     /// The one that responded last.
     at: usize,
+    /// How many of them the user has named.
+    named: usize,
+    /// The ID of the first cluster that has responded.
+    cluster: Option<String>,
+    /// The node that has passed `check_cluster`, and has not failed since.
+    checked: Option<usize>,
     addresses: Addresses,
     prefix: String,
     user: Option<(String, String)>,
@@ -167,6 +173,9 @@ impl Nodes {
         Ok(Nodes {
             urls: flags.nodes.clone(),
             at: 0,
+            named: flags.nodes.len(),
+            cluster: None,
+            checked: None,
             addresses,
             prefix: flags.prefix.clone(),
             user: flags.user.clone(),
@@ -228,6 +237,7 @@ impl Nodes {
     }
 
     fn leave_address(&mut self) {
+        self.checked = None;
         if self.addresses.nodes() > 1 {
             self.addresses.leave();
             self.renew_client();
@@ -249,6 +259,8 @@ impl Nodes {
 
     /// Begins a new command: a Ctrl-C before it has no effect on it.
     pub fn begin(&mut self) {
+        // While a person thinks, another node may take over the address, as with a tunnel.
+        self.checked = None;
         let cancel = self.interrupt.current();
         if self.settings.cancel.is_cancelled() {
             self.settings.cancel = cancel;
@@ -261,8 +273,7 @@ impl Nodes {
         let response = self.ask(call).map_err(|error| self.withdraw(call, error))?;
         match response.status() {
             200 => Ok(response),
-            401 => bail!(Unauthorized),
-            status => bail!(Refused(status, reason(response, ERROR_BYTES_MAX))),
+            _ => Err(refusal(response)),
         }
     }
 
@@ -307,6 +318,16 @@ impl Nodes {
             if has_perhaps_run && !(call.may_repeat() && self.knows_keys(at)) {
                 continue;
             }
+            if self.checked != Some(at) && (self.urls.len() > 1 || self.cluster.is_some()) {
+                match self.check_cluster(&self.urls[at]) {
+                    Ok(id) => self.cluster = self.cluster.take().or(id),
+                    Err(error) => {
+                        failure.get_or_insert(error);
+                        continue;
+                    }
+                }
+                self.checked = Some(at);
+            }
             self.last_sent = call.key.clone().map(|key| (at, key));
             self.interrupt.set_awaits_statement(call.key.is_some());
             let response = self.follow(&self.urls[at], call);
@@ -319,7 +340,7 @@ impl Nodes {
                 }
                 Err(error) => {
                     let kind = error.kind();
-                    failure.get_or_insert(error);
+                    failure.get_or_insert(error.into());
                     match kind {
                         ErrorKind::Cancelled => bail!("interrupted"),
                         ErrorKind::Connect => {}
@@ -338,7 +359,33 @@ impl Nodes {
             // The next command does not wait for the same node again.
             self.leave();
         }
-        bail!(failure.context("no node is available")?)
+        Err(failure.context("no node is available")?)
+    }
+
+    /// The ID of a node's cluster, which must be ours. Only a node that the user has named may keep
+    /// it to itself, since an advertised address can lead elsewhere on this machine.
+    fn check_cluster(&self, node: &str) -> Result<Option<String>> {
+        let ask = |key| -> Result<Option<String>> {
+            let text =
+                self.follow(node, &Call::get(format!("status?key={key}")).brief())?.text()?;
+            // A node that has not joined yet has only zeros.
+            Ok(serde_json::from_str(&text).ok().filter(|id: &String| id.contains(|c| c != '0')))
+        };
+        let id = ask("lineage.cluster")
+            .and_then(|id| id.map_or_else(|| ask("edge.cluster"), |id| Ok(Some(id))));
+        let is_named = self.urls[..self.named].iter().any(|url| url == node);
+        let id = if is_named { id.unwrap_or_default() } else { id? };
+        let is_ours = self.cluster.is_none() || id == self.cluster || id.is_none() && is_named;
+        ensure!(
+            is_ours,
+            "{node} is not in the cluster with which this shell began. To use it, start a new shell"
+        );
+        Ok(id)
+    }
+
+    /// From now on, only nodes of this node's cluster are asked.
+    pub fn learn_cluster(&mut self) {
+        self.cluster = self.cluster.take().or_else(|| self.check_cluster(self.url()).ok()?);
     }
 
     /// After Ctrl-C: has the statements of the last request cancelled. Their random key names them,
@@ -412,8 +459,9 @@ impl Nodes {
             Body::Text(text) => {
                 request.header("content-type", call.content_type).body(text.as_bytes()).send()
             }
-            Body::File(path) => {
-                file = File::open(path)?;
+            Body::File(opened) => {
+                file = *opened;
+                file.rewind()?;
                 let length = file.metadata()?.len();
                 let request = request.header("content-type", call.content_type);
                 request.stream(&mut file, Some(length)).send()
@@ -450,6 +498,10 @@ impl Nodes {
 
     /// Learns the other nodes of the cluster, to ask them when this one goes away.
     pub fn discover(&mut self) {
+        self.learn_cluster();
+        if self.cluster.is_none() {
+            return;
+        }
         let Ok(found) = self.json("nodes?nonvoters&ver=2&timeout=1s") else { return };
         let scheme = self.url().split("//").next().unwrap_or_default().to_owned();
         for node in found["nodes"].as_array().into_iter().flatten() {
@@ -463,22 +515,25 @@ impl Nodes {
 
     /// Reads a JSON document from one certain node.
     pub fn json_of(&self, node: &str, path: &str) -> Option<Value> {
+        self.check_cluster(node).ok()?;
         let response = self.follow(node, &Call::get(path).brief()).ok()?.ok().ok()?;
         serde_json::from_str(&response.text().ok()?).ok()
     }
 
     /// The status and the text of a certain node's response.
     pub fn text_of(&self, node: &str, path: &str) -> Result<(u16, String)> {
+        self.check_cluster(node)?;
         let response = self.follow(node, &Call::get(path))?;
         Ok((response.status(), response.text()?))
     }
 }
 
-/// The start of a refusal's text. The status says enough if the text cannot be read.
-pub fn reason(response: Answer, bytes_max: u64) -> String {
-    let mut text = String::new();
-    let _ = response.take(bytes_max).read_to_string(&mut text);
-    text.trim().to_owned()
+/// The error for a response with an unwanted status.
+pub fn refusal(response: Answer) -> anyhow::Error {
+    match response.status() {
+        401 => Unauthorized(reason(response)).into(),
+        status => Refused(status, reason(response)).into(),
+    }
 }
 
 fn version_of(response: &Answer) -> String {

@@ -2,6 +2,7 @@
 
 use super::format::Mode;
 use super::sanitize::Guarded;
+use ferrolite_base::sys::user_file;
 use rustix::termios::{isatty, tcgetwinsize};
 use std::fs::File;
 use std::io::{self, BufWriter, Stdout, Write};
@@ -45,26 +46,18 @@ impl Output {
         self.file.as_ref().map_or("stdout", |target| &target.name)
     }
 
-    /// Writes to a file or a program from now on; `None`: to stdout. The last file gets nothing
-    /// more, whatever has become of it.
+    /// Writes to a file or a program from now on; `None`: to stdout. Fails if the last one has not
+    /// taken all of its results.
     pub fn redirect(&mut self, name: Option<&str>, is_once: bool) -> io::Result<()> {
-        self.close();
-        let Some(name) = name else { return Ok(()) };
-        let file = match name.starts_with('|') {
-            true => None,
-            false => Some(BufWriter::with_capacity(BUFFER_BYTES, File::create(name)?)),
-        };
+        self.file.take().map_or(Ok(()), Redirect::close)?;
+        let Some(name) = name.filter(|name| *name != "stdout") else { return Ok(()) };
         let commands_left = is_once.then_some(2);
-        self.file = Some(Redirect { name: name.to_owned(), file, program: None, commands_left });
-        Ok(())
-    }
-
-    fn close(&mut self) {
-        if let Some(Redirect { file, program, .. }) = self.file.take() {
-            drop(file);
-            // It may have the terminal, like `less`.
-            let _ = program.map(|mut program| program.wait());
+        let mut target = Redirect { name: name.into(), file: None, program: None, commands_left };
+        if !name.starts_with('|') {
+            target.attempt(|_| Ok(()))?;
         }
+        self.file = Some(target);
+        Ok(())
     }
 
     pub fn is_redirected(&self) -> bool {
@@ -82,7 +75,7 @@ impl Output {
         if let Some(Redirect { commands_left: Some(left), .. }) = &mut self.file {
             *left -= 1;
             if *left == 0 {
-                self.close();
+                return self.redirect(None, false);
             }
         }
         Ok(())
@@ -123,36 +116,58 @@ impl Output {
 
 impl Redirect {
     /// A program begins with the first result, so that it does not disturb the prompt before.
-    fn writer(&mut self) -> io::Result<&mut BufWriter<File>> {
-        if self.file.is_none() {
-            let command = self.name.trim_start_matches('|');
-            let mut program =
-                Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn()?;
-            let input = program.stdin.take().map(OwnedFd::from).expect("it is piped");
-            self.file = Some(BufWriter::with_capacity(BUFFER_BYTES, File::from(input)));
-            self.program = Some(program);
-        }
-        Ok(self.file.as_mut().expect("it was opened"))
+    fn open(&mut self) -> io::Result<File> {
+        let Some(command) = self.name.strip_prefix('|') else {
+            // These two are words of sqlite3.
+            return user_file::create(match &*self.name {
+                "stderr" => "/dev/stderr",
+                "off" => "/dev/null",
+                name => name,
+            });
+        };
+        let mut program = Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn()?;
+        let input = program.stdin.take().map(OwnedFd::from).expect("it is piped");
+        self.program = Some(program);
+        Ok(File::from(input))
     }
-}
 
-impl Drop for Output {
-    fn drop(&mut self) {
-        self.close();
+    /// Only a program may stop reading early, because its exit status tells whether that is right.
+    fn attempt<T>(&mut self, work: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
+        let done = match &mut self.file {
+            Some(file) => work(file),
+            None => self.open().and_then(|file| {
+                work(self.file.insert(BufWriter::with_capacity(BUFFER_BYTES, file)))
+            }),
+        };
+        done.map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe if self.program.is_some() => error,
+            _ => io::Error::other(format!("{}: {error}", self.name)),
+        })
+    }
+
+    /// Waits for the program, which also runs if there were no results.
+    fn close(mut self) -> io::Result<()> {
+        let flushed = self.attempt(|file| file.flush());
+        self.file = None;
+        let Some(mut program) = self.program else { return flushed };
+        match program.wait()? {
+            status if status.success() => Ok(()),
+            status => Err(io::Error::other(format!("{} has failed with {status}", self.name))),
+        }
     }
 }
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.file {
-            Some(target) => target.writer()?.write(bytes),
+            Some(target) => target.attempt(|file| file.write(bytes)),
             None => self.stdout.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if let Some(file) = self.file.as_mut().and_then(|target| target.file.as_mut()) {
-            file.flush()?;
+        if let Some(target) = self.file.as_mut().filter(|target| target.file.is_some()) {
+            target.attempt(|file| file.flush())?;
         }
         self.stdout.flush()
     }

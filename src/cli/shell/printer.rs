@@ -10,10 +10,6 @@ use ferrolite_sql::language::tokens::begins_with;
 use std::io::{self, Write};
 use std::rc::Rc;
 
-const TEXT_INVALID: &str = "the statement has run, but this mode cannot hold one of its texts, which \
-                            is not valid UTF-8: select it with CAST(... AS BLOB), or use .mode \
-                            insert, which is exact";
-
 #[derive(Clone)]
 pub struct Statement {
     pub sql: Rc<str>,
@@ -66,7 +62,8 @@ pub struct Printer<'a> {
     pub is_at_prelude: bool,
     /// The number of the statement.
     pub at: usize,
-    pub format: Option<Box<dyn Format>>,
+    /// With the names of the columns, until the first row.
+    pub format: Option<(Box<dyn Format>, Vec<String>)>,
     /// The first error, and the number of its statement.
     pub error: Option<(usize, String)>,
 }
@@ -89,22 +86,24 @@ impl<'a> Printer<'a> {
 impl Results for Printer<'_> {
     fn columns(&mut self, names: Vec<String>) -> io::Result<()> {
         let Some(statement) = self.shown() else { return Ok(()) };
-        self.format.insert(statement.look.style.format()).begin(self.out, names)
+        let (format, _) = self.format.insert((statement.look.style.format(), names.clone()));
+        format.begin(self.out, names)
     }
 
     fn row(&mut self, values: Vec<Value>) -> io::Result<()> {
         if self.cancel.is_cancelled() {
             return Err(io::Error::other("interrupted"));
         }
-        if values.iter().any(|it| matches!(it, Value::InvalidText(_)))
-            && self.shown().is_some_and(|it| it.look.style.mode.needs_valid_text())
-        {
-            self.error = Some((self.at, TEXT_INVALID.to_owned()));
-        }
-        match &mut self.format {
-            Some(format) if self.error.is_none() => format.row(self.out, values),
-            _ => Ok(()),
-        }
+        let (Some(statement), Some((format, names))) = (self.shown(), &mut self.format) else {
+            return Ok(());
+        };
+        let Some(why) = statement.look.style.obstacle(&std::mem::take(names), &values) else {
+            return format.row(self.out, values);
+        };
+        self.error = Some((self.at, format!("the statement has run, but {why}")));
+        // The export must not look complete.
+        self.format = None;
+        Ok(())
     }
 
     fn end(&mut self, mut done: Done) -> io::Result<()> {
@@ -114,7 +113,7 @@ impl Results for Printer<'_> {
             self.error = self.error.take().or(own.map(|error| (self.at, error)));
             return Ok(());
         }
-        if let Some(mut format) = self.format.take() {
+        if let Some((mut format, _)) = self.format.take() {
             format.end(self.out)?;
         }
         if let Some(error) = done.error {

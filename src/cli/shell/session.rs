@@ -246,16 +246,10 @@ impl Session {
 
     /// `| head` reads no more than it needs, which is no error.
     fn stop_writing(&mut self, error: &io::Error) {
-        let name = self.out.name().to_owned();
         let is_enough = error.kind() == io::ErrorKind::BrokenPipe;
-        if is_enough && name == "stdout" {
-            self.has_ended = true;
-            return;
-        }
-        let _ = self.out.redirect(None, false);
-        if !is_enough {
-            self.note(Err(anyhow!("{name}: {error}")));
-        }
+        self.has_ended |= is_enough && !self.out.is_redirected();
+        let closed = self.out.redirect(None, false).map_err(Into::into);
+        self.note(if is_enough { closed } else { Err(anyhow!("{error}")) });
     }
 
     /// The error of a script's transaction whose results cannot be written.
@@ -572,8 +566,11 @@ impl Session {
             self.nodes.send(&Call::statements(path, json(&texts)))
         };
         let response = match send(endpoint) {
-            // Who may only read must say that this is a read.
-            Err(error) if error.is::<Unauthorized>() && texts.iter().all(|sql| is_read(sql)) => {
+            // Who may only read must say that this is a read. That also reveals a misspelt SELECT.
+            Err(error)
+                if error.is::<Unauthorized>()
+                    && texts.iter().all(|sql| is_read(sql) || !begins_with(sql, KEYWORDS)) =>
+            {
                 send("query")
             }
             response => response,
@@ -717,12 +714,10 @@ impl Session {
 
     fn style(&self) -> Style {
         let settings = &self.settings;
-        // Who has chosen a mode for the screen still wants CSV in a file of that name.
-        let is_free = self.flavor == Flavor::Ferrolite || !settings.mode_is_fixed;
-        let is_chosen = |mode: &Mode| (*mode, settings.mode) == (Mode::Csv, Mode::Spreadsheet);
-        let mode_of_file = self.out.mode_of_file().filter(|mode| is_free && !is_chosen(mode));
+        let mode_of_file = self.out.mode_of_file().filter(|_| !settings.mode_is_fixed);
         Style {
             mode: mode_of_file.unwrap_or(settings.mode),
+            refuses_formulas: matches!(mode_of_file, Some(Mode::Csv | Mode::Tsv)),
             with_header: settings.with_header,
             null: match (self.flavor, settings.mode) {
                 (Flavor::Rqlite, Mode::Csv) => Some("NULL".to_owned()),

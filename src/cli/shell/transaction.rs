@@ -1,7 +1,7 @@
 //! An interactive transaction. A node rolls a silent one back after a while, so a thread sends
 //! keep-alives while the person thinks or a file is read.
 
-use super::nodes::{Call, Nodes, Unauthorized};
+use super::nodes::{Call, Nodes, refusal};
 use super::pragmas::Pragmas;
 use super::session::{has_word, json};
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -123,13 +123,13 @@ pub fn accepted(response: Answer) -> Result<Answer> {
     if status == 200 {
         return Ok(response);
     }
-    ensure!(status != 401, Unauthorized);
+    ensure!(status != 401, refusal(response));
     bail!(reason(response))
 }
 
 pub fn reason(response: Answer) -> String {
     let status = response.status();
-    let text = response.text().unwrap_or_default();
+    let text = crate::cli::access::reason(response);
     let refusal: Value = serde_json::from_str(&text).unwrap_or_default();
     match refusal["error"].as_str() {
         Some(error) => error.to_owned(),

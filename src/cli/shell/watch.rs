@@ -5,9 +5,10 @@
 
 use super::commands::encode;
 use super::format::{Mode, without_controls};
-use super::nodes::{Call, Unauthorized, reason};
+use super::nodes::{Call, refusal};
 use super::ordered_object::Members;
 use super::session::Session;
+use crate::cli::access::reason;
 use anyhow::{Result, bail};
 use ferrolite_base::text::time::{Digits, rfc3339_local};
 use ferrolite_services::changes::endings::Ending;
@@ -20,7 +21,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// How long to wait before all nodes are asked again.
 const PAUSE: Duration = Duration::from_millis(500);
-const ERROR_BYTES_MAX: u64 = 1024;
 /// On a terminal, a longer value is cut.
 const VALUE_CHARS_MAX: usize = 60;
 
@@ -78,8 +78,8 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
                 follow(session, response, &mut cursor, is_json)
             }
             Ok(response) if response.status() == 503 => End::Gone,
-            Ok(response) if response.status() == 401 => bail!(Unauthorized),
-            Ok(response) => End::classify(reason(response, ERROR_BYTES_MAX)),
+            Ok(response) if response.status() == 401 => return Err(refusal(response)),
+            Ok(response) => End::classify(reason(response)),
             Err(error) if cursor.is_none() && !session.is_interrupted() => return Err(error),
             Err(_) => End::Gone,
         };

@@ -37,8 +37,8 @@ pub(super) const COMMAND: Command = Command {
     notes: &[
         "The default URL is RQLITE_HOST, or else http://localhost:4001. The credentials may come \
          from RQLITE_USER, as in the shell. They need the permission \"status\".",
-        "The exit status is 1 if a person is needed: a member has an alarm, a voter is \
-         unreachable, there is no leader, or the node does not answer.",
+        "The exit status is 1 if a person is needed: a member has an alarm or cannot be \
+         asked for its alarms, there is no leader, or the node does not answer.",
     ],
     ..Command::new("status", main)
 };

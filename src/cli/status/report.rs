@@ -170,13 +170,16 @@ impl Report {
                     warnings.extend(warnings_of(id, status));
                 }
                 Some(Err(why)) => unknown.push(format!("the alarms of {id}: {why}")),
+                None if member.entry["voter"] != true => {
+                    unknown.push(format!("the alarms of {id}: the cluster cannot reach it"));
+                }
                 _ => {}
             }
         }
         let mut has_no_leader = false;
         alarms.retain(|it| it.name != "no_leader" || !std::mem::replace(&mut has_no_leader, true));
         Report {
-            ok: alarms.is_empty(),
+            ok: alarms.is_empty() && unknown.is_empty(),
             leader: leader.and_then(|leader| text(&leader.entry["id"])),
             handover: leader.and_then(|it| text(&it.known_status()?["leadership"]["reason"])),
             feature_level: own["upgrade"]["level"].as_u64(),
@@ -283,10 +286,10 @@ mod tests {
         assert_eq!((&found["ok"], &found["alarms"][0]["node"]), (&json!(false), &json!("b")));
         assert!(text.contains("b: clock: it has") && !text.contains('\u{1b}'), "{text}");
         assert_eq!(report(member("b", true, None)).0["ok"], false);
-        // Read replicas come and go, and the address of a member may be private.
-        assert_eq!(report(member("b", false, None)).0["ok"], true);
+        // Unknown alarms are not the same as none.
+        assert_eq!(report(member("b", false, None)).0["ok"], false);
         let (found, text) = report(member("b", true, Some(Err("no route".to_owned()))));
-        assert!(found["ok"] == true && text.contains("the alarms of b: no route"), "{text}");
+        assert!(found["ok"] == false && text.contains("the alarms of b: no route"), "{text}");
     }
 
     #[test]

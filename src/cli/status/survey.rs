@@ -45,7 +45,15 @@ pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Surve
         asker.get(&base, &format!("/nodes?nonvoters&ver=2&raft_index&timeout={wait_ms}ms"))?;
     let status_of = |entry: &Value| match entry["api_addr"].as_str() {
         _ if entry["id"] == own["store"]["node_id"] => Some(Ok(own.clone())),
-        Some(api) if entry["reachable"] == true => Some(asker.ask_member(&base, api)),
+        Some(api) if entry["reachable"] == true => {
+            Some(asker.ask_member(&base, api).and_then(|status| {
+                // On this machine, the address may lead to another node, also of another cluster.
+                let (ours, theirs) = (&own["lineage"]["cluster"], &status["lineage"]["cluster"]);
+                let is_foreign = ours.is_string() && theirs.is_string() && ours != theirs;
+                let is_member = status["store"]["node_id"] == entry["id"] && !is_foreign;
+                is_member.then_some(status).ok_or_else(|| format!("another node answers at {api}"))
+            }))
+        }
         _ => None,
     };
     let entries = nodes["nodes"].as_array().map_or(&[][..], Vec::as_slice);

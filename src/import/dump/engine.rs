@@ -11,7 +11,7 @@ use super::statements::IsCommand;
 use crate::read::UNPACKED_BYTES_MAX;
 use ferrolite_base::text::file::utf16;
 use ferrolite_base::text::script::after_comments;
-use ferrolite_sql::load::{is_encrypted, is_packed};
+use ferrolite_sql::load::{has_magic, is_encrypted, is_packed};
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -101,6 +101,9 @@ fn recognise_script(
 ) -> io::Result<Option<(Recognised, Option<String>)>> {
     let mut start = Vec::new();
     content.by_ref().take(START_BYTES).read_to_end(&mut start)?;
+    if has_magic(&start) {
+        return Ok(None);
+    }
     if start.starts_with(b"PGDMP") || start.starts_with(b"toc.dat\0") {
         return Ok(Some((Recognised::Archive, None)));
     }

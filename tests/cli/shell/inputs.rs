@@ -122,8 +122,10 @@ fn exported_text_stays_text() {
     let place = Place::new();
     place.input("texts.sql");
     place.print(&[".read texts.sql", "INSERT INTO t VALUES(x'00ff')"], "");
-    for (file, table) in [("a.csv", "a"), ("b.json", "b"), ("c.tsv", "c")] {
-        place.print(&[&format!(".once {file}"), "SELECT * FROM t", &format!(".import {file}")], "");
+    for (mode, table) in [("csv", "a"), ("json", "b"), ("tsv", "c")] {
+        let file = format!("{table}.{mode}");
+        place.print(&[&format!("-{mode}"), &format!(".once {file}"), "SELECT * FROM t"], "");
+        place.print(&[&format!(".import {file}")], "");
         assert_eq!(content(&place, table), content(&place, "t"), "{file}");
     }
     assert!(

@@ -4,6 +4,7 @@ mod addresses;
 mod connection;
 mod conversation;
 mod dumps;
+mod files;
 mod foreign_scripts;
 mod import;
 mod indexes;

@@ -304,9 +304,9 @@ fn results_go_into_files() {
     assert!(out.contains(" b ") && !out.contains(" a "), "{out}");
     assert_eq!(place.read("a.csv"), "a\n1\n");
     assert_eq!(place.read("b.json"), "[\n  {\n    \"c\": 3\n  }\n]\n");
-    // A mode for the screen does not change that.
+    // A chosen mode beats the name.
     place.print(&[], ".mode line\n.once c.csv\nSELECT 1 AS a;\n");
-    assert_eq!(place.read("c.csv"), "a\n1\n");
+    assert_eq!(place.read("c.csv"), "a = 1\n");
     place.print(&[], ".once t.tsv\nSELECT 1 AS a, char(9) AS b, NULL AS c;\n");
     assert_eq!(place.read("t.tsv"), "a\tb\tc\n1\t\"\t\"\t\n");
     place.write("s.sql", "\u{feff}SELECT 4 AS d;\n.mode csv\nSELECT 5 AS e");
@@ -412,15 +412,15 @@ fn a_user_may_do_what_the_permissions_say() {
     let place = Place::with_auth(users);
     assert_eq!(place.print(&["-u", "bob:se:cret", "CREATE TABLE t(a)"], ""), "");
     assert_eq!(place.print(&["-csv", "-u", "eve:x", "SELECT 1 AS a"], ""), "a\n1\n");
-    for words in
-        [["-u", "eve:x", "DROP TABLE t"], ["-u", "bob:no", "SELECT 1"], ["-i", "-csv", "SELECT 1"]]
-    {
+    for (words, reason) in [
+        (["-u", "eve:x", "DROP TABLE t"], "lacks the permission query and execute\n"),
+        (["-u", "eve:x", ".backup a.db"], "lacks the permission backup\n"),
+        (["-u", "eve:x", "SELEC 1"], "syntax error"),
+        (["-u", "bob:no", "SELECT 1"], "Error: unauthorized: wrong name or password"),
+        (["-i", "-csv", "SELECT 1"], "Error: unauthorized: "),
+    ] {
         let outcome = place.shell(&words, "");
-        assert_eq!(
-            (outcome.status, outcome.errors.as_str()),
-            (1, "Error: unauthorized\n"),
-            "{words:?}"
-        );
+        assert!(outcome.status == 1 && outcome.errors.contains(reason), "{}", outcome.errors);
     }
 }
 

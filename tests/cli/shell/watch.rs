@@ -122,12 +122,16 @@ fn another_node_goes_on_without_a_gap_or_a_double() {
 
 #[test]
 fn a_gap_is_reported_and_the_changes_behind_it_follow() {
-    let mut place = Place::with_flags(&[LIST]);
-    // The changes of the other node begin at a higher index than the first node reaches.
-    let mut other = Node::start(&place.dir.path().join("other"), &["-node-id", "other"]);
+    let mut place = Place::new();
+    // A copy has the cluster's ID. Its changes begin at a higher index than the first node reaches.
+    place.node.kill9();
+    let mut copy = place.command(Path::new("cp"));
+    assert!(copy.args(["-a", "data", "other"]).status().expect("cp runs").success());
+    place.node = Node::start(&place.dir.path().join("data"), &[LIST]);
+    let mut other = Node::start(&place.dir.path().join("other"), &[]);
     (0..30).for_each(|at| write(&other, &format!("CREATE TABLE IF NOT EXISTS t{at}(x)")));
     other.kill9();
-    let other = Node::start(&place.dir.path().join("other"), &["-node-id", "other", LIST]);
+    let other = Node::start(&place.dir.path().join("other"), &[LIST]);
     let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
     let alternative = format!("localhost:{}", other.port());
     command.args(["shell", "-a", &alternative, &place.url(), ".changes"]);

@@ -1,14 +1,15 @@
 //! The commands about nodes: their state, who leads, and who is a member.
 
 use super::write;
-use crate::cli::shell::nodes::{Call, Unauthorized};
+use crate::cli::access::reason;
+use crate::cli::shell::nodes::{Call, refusal};
 use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::session::{Flavor, Session};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::sys::user_file;
 use ferrolite_transport::client::Answer;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
-use std::fs;
 
 /// The state of a document as lines `key: value`, sorted and indented by two spaces.
 fn outline(value: &Value, depth: usize, out: &mut String) {
@@ -67,6 +68,7 @@ fn members(session: &mut Session) -> Result<Vec<Value>> {
     if session.nodes.is_edge_replica() {
         bail!("an edge replica does not know the members: .status edge shows its source");
     }
+    session.nodes.learn_cluster();
     let mut response = session.nodes.json("nodes?nonvoters&ver=2&timeout=5s")?;
     match response["nodes"].take() {
         Value::Array(nodes) => Ok(nodes),
@@ -120,6 +122,7 @@ pub fn leader(session: &mut Session, _: &[String]) -> Result<()> {
 
 pub fn ready(session: &mut Session, _: &[String]) -> Result<()> {
     let response = session.nodes.ask(&Call::get("readyz"))?;
+    ensure!(response.status() != 401, refusal(response));
     write(session, if response.status() == 200 { "ready" } else { "not ready" })
 }
 
@@ -129,13 +132,12 @@ fn send_command(session: &mut Session, call: &Call) -> Result<Option<String>> {
 }
 
 fn command_result(response: Answer) -> Result<Option<String>> {
-    let status = response.status();
-    let text = response.text().unwrap_or_default();
-    match status {
-        200 | 204 => Ok((status == 200).then_some(text)),
-        401 => bail!(Unauthorized),
-        _ => {
-            bail!(format!("server responded with: {status} {}", text.trim()).trim_end().to_owned())
+    match response.status() {
+        200 => Ok(Some(response.text().unwrap_or_default())),
+        204 => Ok(None),
+        401 => Err(refusal(response)),
+        status => {
+            bail!("server responded with: {}", format!("{status} {}", reason(response)).trim())
         }
     }
 }
@@ -157,17 +159,12 @@ pub fn activity(session: &mut Session, _: &[String]) -> Result<()> {
     };
     let rows = list("activity").map(|row| COLUMNS.iter().map(|key| cell(&row[key])).collect());
     session.print(&COLUMNS, rows.collect())?;
-    for missing in list("missing") {
-        let text = |key: &str| missing[key].as_str().unwrap_or_default();
-        session.print_message(format_args!(
-            "Node {} is not listed: {}",
-            text("node"),
-            text("error")
-        ));
-    }
     if let Some(count) = document["omitted"].as_u64() {
         session.print_message(format_args!("{count} more are not listed."));
     }
+    let missing = list("missing").map(|it| format!("{} ({})", it["node"], it["error"]));
+    let missing = Vec::from_iter(missing).join(", ");
+    ensure!(missing.is_empty(), "these nodes are not listed: {missing}");
     Ok(())
 }
 
@@ -179,8 +176,7 @@ pub fn cancel(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn remove(session: &mut Session, arguments: &[String]) -> Result<()> {
     let id = arguments.first().context("please specify the ID of the node: .nodes lists them")?;
-    let is_forced = arguments.get(1).is_some_and(|word| word.trim_start_matches('-') == "force");
-    let path = if is_forced { "remove?force" } else { "remove" };
+    let path = if arguments.len() > 1 { "remove?force" } else { "remove" };
     // The user may not be allowed to ask.
     let members = session.nodes.json("status?key=store.nodes").unwrap_or_default();
     let was_member = members.as_array().is_some_and(|all| all.iter().any(|it| it["id"] == **id));
@@ -244,7 +240,7 @@ pub fn sysdump(session: &mut Session, arguments: &[String]) -> Result<()> {
             }?;
         }
     }
-    fs::write(name, text).context(name.clone())
+    user_file::save(text.as_bytes(), name).context(name.clone())
 }
 
 #[cfg(test)]

@@ -1,19 +1,20 @@
 //! The commands that back up and restore the database, and `.read`.
 
 use super::nested_load;
-use crate::cli::access::load_error;
+use crate::cli::access::{load_error, reason};
 use crate::cli::shell::held::{Held, Need};
 use crate::cli::shell::nodes::{Call, Refused};
 use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use ferrolite_base::sys::machine::disk::unnamed_file;
+use ferrolite_base::sys::user_file;
 use ferrolite_base::text::file::{not_utf8, utf16};
 use ferrolite_base::text::quote;
 use ferrolite_base::text::script::{decode, has_cr_lines};
 use ferrolite_import::{dump_refusal, script_refusal};
-use ferrolite_services::backup::journals::{self, Merged};
+use ferrolite_services::backup::journals;
 use ferrolite_sql::backup::dump_by_queries;
 use ferrolite_sql::load::{PACKED_START_BYTES, has_magic, is_packed, is_sql, unpacked_start};
 use serde_json::Value;
@@ -24,16 +25,27 @@ use std::path::Path;
 /// A script may read other scripts, but not itself for ever.
 const DEPTH_MAX: usize = 16;
 
+/// As in sqlite3, the name of the database may stand before the file.
+fn file_of(arguments: &[String]) -> Result<Option<&String>> {
+    ensure!(arguments.len() < 2 || arguments[0] == "main", "unknown database: {}", arguments[0]);
+    Ok(arguments.last())
+}
+
 pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
-    let name = arguments.last().context("please specify an output file for the backup")?;
-    if let Some(journal) = journals::beside(Path::new(name)) {
+    let name = file_of(arguments)?.context("please specify an output file for the backup")?;
+    if let Some(journal) = fs::canonicalize(name)
+        .ok()
+        .and_then(|path| journals::beside(&path))
+        .or_else(|| journals::beside(Path::new(name)))
+    {
         bail!("SQLite would apply {} to the backup: choose another name", journal.display());
     }
     if session.held.as_ref().is_some_and(Held::has_writes) {
         session
             .warn("the backup lacks the writes of this transaction, which are not committed yet");
     }
-    save(session.nodes.send(&Call::get("db/backup").bulk())?, name)?;
+    user_file::save(session.nodes.send(&Call::get("db/backup").bulk())?, name)
+        .context(name.clone())?;
     session.print_message("backup file written successfully");
     Ok(())
 }
@@ -45,8 +57,10 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
             bail!("please specify an output file for the SQL text");
         }
         [] => (None, arguments),
-        // In sqlite3, every word is a table. The name of a table is rarely that of a file.
-        [word, ..] if !is_rqlite && is_table(session, word)? => (None, arguments),
+        // In sqlite3, every word is a table. Only a dot or a slash makes it a file.
+        [word, ..] if !is_rqlite && (!word.contains(['.', '/']) || is_table(session, word)?) => {
+            (None, arguments)
+        }
         [name, tables @ ..] => (Some(name), tables),
     };
     let mut names = Vec::new();
@@ -70,7 +84,7 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
         }
     };
     let Some(name) = file else { return copy_lines(BufReader::new(text), session.out.guarded()) };
-    save(text, name)?;
+    user_file::save(text, name).context(name.clone())?;
     session.print_message("SQL text file written successfully");
     Ok(())
 }
@@ -133,64 +147,38 @@ pub fn encode(text: &str) -> String {
     ferrolite_base::text::percent::encode(text, ",")
 }
 
-/// An older file stays until the new one is whole.
-fn save(mut content: impl Read, name: &str) -> Result<()> {
-    let partial = format!("{name}.partial");
-    let copied = File::create(&partial)
-        .and_then(|mut file| io::copy(&mut content, &mut file).and_then(|_| file.sync_all()))
-        .and_then(|()| fs::rename(&partial, name));
-    copied.inspect_err(|_| drop(fs::remove_file(&partial))).context(name.to_owned())
-}
-
-/// Fails for the dump of another database. A pipe is not read, because it can be read only once.
-fn refuse_foreign_dump(name: &str, refusal: fn(File) -> Option<String>) -> Result<()> {
-    if Path::new(name).is_file()
-        && let Ok(file) = File::open(name)
-        && let Some(text) = refusal(file)
+/// Opens a file that is to be loaded, with its `-wal` or `-journal` file, and reads its start.
+fn open_load(name: &str) -> Result<(File, Vec<u8>)> {
+    let mut file = user_file::open(name)?;
+    let mut start = Vec::new();
+    (&file).take(PACKED_START_BYTES as u64).read_to_end(&mut start)?;
+    file.rewind()?;
+    dump_refusal(&file).map_or(Ok(()), |text| Err(anyhow!(text)))?;
+    if has_magic(&start)
+        && let Some(merged) =
+            journals::merge_file(Path::new(name), &std::env::temp_dir(), &Default::default())?
     {
-        bail!("{name}: {text}");
+        ensure!(
+            merged.warning.is_none(),
+            "a part of its -wal file is not valid, so the last writes may be lost. To go on \
+             without them, load a copy that sqlite3 has made with .backup"
+        );
+        file = merged.into_file()?;
     }
-    Ok(())
-}
-
-/// The first bytes of a file that is to be loaded.
-fn start(name: &str) -> Result<Vec<u8>> {
-    refuse_foreign_dump(name, dump_refusal)?;
-    let mut begin = Vec::new();
-    File::open(name)
-        .and_then(|file| file.take(PACKED_START_BYTES as u64).read_to_end(&mut begin))
-        .context(name.to_owned())?;
-    Ok(begin)
-}
-
-/// A database file together with its `-wal` or `-journal` file. `None`: it has none.
-fn merged(session: &mut Session, name: &str, start: &[u8]) -> Result<Option<Merged>> {
-    if !has_magic(start) {
-        return Ok(None);
-    }
-    let merged = journals::merge_file(Path::new(name), &std::env::temp_dir(), &Default::default())
-        .context(name.to_owned())?;
-    if let Some(warning) = merged.as_ref().and_then(|it| it.warning.as_ref()) {
-        session.print_message(warning);
-    }
-    Ok(merged)
+    Ok((file, start))
 }
 
 pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
-    let name = arguments.last().context("please specify an input file to restore from")?;
-    let start = start(name)?;
+    let name = file_of(arguments)?.context("please specify an input file to restore from")?;
+    let (file, start) = open_load(name).context(name.clone())?;
     let is_binary = has_magic(&start) || is_packed(&start);
-    // The node is sent as many bytes as the file says that it has.
-    let is_empty = fs::metadata(name)?.len() == 0;
-    ensure!(!is_empty, "nothing was loaded: {name} is empty, or is a pipe");
+    ensure!(!start.is_empty(), "nothing was loaded: {name} is empty");
     if session.held.is_some() {
         return nested_load::run(session, name, has_magic(&unpacked_start(start)), restore);
     }
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
-    let merged = merged(session, name, &start)?;
-    let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
-    let call = Call::upload("db/load", path, content_type);
+    let call = Call::upload("db/load", &file, content_type);
     let response = session.nodes.send(&call).map_err(|error| {
         let cause = error.downcast_ref().and_then(|Refused(_, body)| load_error(body));
         cause.map_or(error, anyhow::Error::msg)
@@ -214,7 +202,7 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.first().context("please specify an input file to boot with")?;
-    let start = start(name)?;
+    let (file, start) = open_load(name).context(name.clone())?;
     let is_sql = is_sql(&start) && session.flavor != Flavor::Rqlite;
     if !has_magic(&start) && !is_packed(&start) && !is_sql {
         bail!("{name} is not a valid SQLite file");
@@ -223,21 +211,21 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
         return nested_load::run(session, name, true, boot);
     }
     session.schema_is_old = true;
-    let merged = merged(session, name, &start)?;
-    let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
-    let call = Call::upload("boot", path, "application/octet-stream");
-    let response = session.nodes.ask(&call)?;
+    let response = session.nodes.ask(&Call::upload("boot", &file, "application/octet-stream"))?;
     let status = response.status();
-    let text = response.text().unwrap_or_default();
-    ensure!(status == 200, "boot failed, status code: {status}, {}", text.trim());
+    ensure!(status == 200, "boot failed, status code: {status}, {}", reason(response));
     session.print_message("Node booted successfully.");
     Ok(())
 }
 
 pub fn read(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.first().context("please specify an input file to read from")?;
-    refuse_foreign_dump(name, |file| script_refusal(file, is_command))?;
-    let file = File::open(name).context(name.to_owned())?;
+    let mut file = File::open(name).context(name.to_owned())?;
+    // A pipe runs while it arrives, so `run_lines` examines only its start.
+    if file.metadata()?.is_file() {
+        script_refusal(&file, is_command).map_or(Ok(()), |text| Err(anyhow!("{name}: {text}")))?;
+        file.rewind()?;
+    }
     ensure!(session.depth != DEPTH_MAX, "{} reads itself recursively", quote(name));
     session.depth += 1;
     let before = session.script.replace(format!("{name}:"));
@@ -255,6 +243,9 @@ pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<(
     let first = lines.fill_buf()?;
     if first.is_empty() {
         return Ok(());
+    }
+    if has_magic(first) {
+        return Err(io::Error::other("this is a SQLite database: load it with .restore"));
     }
     if let Some(text) = script_refusal(first, is_command) {
         return Err(io::Error::other(text));

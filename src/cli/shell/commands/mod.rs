@@ -33,10 +33,35 @@ const fn command(
     Command { name, arguments, help, run }
 }
 
+impl Command {
+    /// The arguments without a comment behind them. None of them may be ignored.
+    fn checked<'a>(&self, words: &'a [String]) -> Result<&'a [String]> {
+        let Command { name, arguments: usage, .. } = self;
+        let is_program = words.first().is_some_and(|word| word.starts_with('|'));
+        if *name == ".import" || is_program && matches!(*name, ".once" | ".output") {
+            return Ok(words);
+        }
+        let is_text = usize::from(*name == ".nullvalue");
+        let end = words.iter().skip(is_text).position(|word| word == "--" || word == "#");
+        let words = &words[..end.map_or(words.len(), |at| at + is_text)];
+        for (at, word) in words.iter().enumerate().skip(is_text) {
+            let bare = word.trim_start_matches('-');
+            let is_option = bare != word && bare.starts_with(char::is_alphabetic);
+            // `[force]` and `[all]` stand for themselves.
+            let is_known = match usage.split_whitespace().nth(at) {
+                Some(keyword @ ("[force]" | "[all]")) => keyword.trim_matches(['[', ']']) == bare,
+                place => !is_option && !is_program && (place.is_some() || usage.contains("...")),
+            };
+            ensure!(is_known, "unknown option or argument: {word}. Usage: {name} {usage}");
+        }
+        Ok(words)
+    }
+}
+
 /// Sorted by name, as `.help` prints them.
 const COMMANDS: &[Command] = &[
     command(".activity", "", "List what runs in the cluster", cluster::activity),
-    command(".backup", "FILE", "Write a backup of the database into FILE", files::backup),
+    command(".backup", "[main] FILE", "Write a backup of the database into FILE", files::backup),
     command(".bail", "[on|off]", "End a script at its first error", settings::bail),
     command(".blobarray", "[on|off]", "Show BLOBs as lists of bytes", settings::blob_array),
     command(".boot", "FILE", "Initialize a single node with the database in FILE", files::boot),
@@ -89,7 +114,7 @@ const COMMANDS: &[Command] = &[
     command(".ready", "", "Show whether this node is ready", cluster::ready),
     command(".reap", "", "Delete old snapshots", cluster::reap),
     command(".remove", "NODEID [force]", "Remove a node from the cluster", cluster::remove),
-    command(".restore", "FILE", "Replace the database with the one in FILE", files::restore),
+    command(".restore", "[main] FILE", "Replace the database with the one in FILE", files::restore),
     command(".schema", "[TABLE]", "Show the CREATE statements", schema::schema),
     command(".show", "", "Show the settings", settings::show),
     command(".snapshot", "[N]", "Compact the log, and keep N entries", cluster::snapshot),
@@ -120,6 +145,7 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
         Some(meant) => format!("unknown command: {name}. Do you mean {meant}?"),
         None => format!("unknown command: {name}. \".help\" lists all commands"),
     })?;
+    let arguments = command.checked(arguments)?;
     let caught_up = match command.name {
         // These commands need not catch up: held statements remember their settings, and the file
         // of `.read` may contain the COMMIT.

@@ -125,14 +125,12 @@ fn target(arguments: &[String]) -> Option<String> {
 }
 
 pub fn output(session: &mut Session, arguments: &[String]) -> Result<()> {
-    let name = target(arguments).filter(|name| name != "stdout");
-    let label = name.as_deref().unwrap_or("stdout");
-    session.out.redirect(name.as_deref(), false).context(label.to_owned())
+    Ok(session.out.redirect(target(arguments).as_deref(), false)?)
 }
 
 pub fn once(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = target(arguments).context("please specify an output file")?;
-    session.out.redirect(Some(&name), true).context(name)
+    Ok(session.out.redirect(Some(&name), true)?)
 }
 
 pub fn show(session: &mut Session, _: &[String]) -> Result<()> {

@@ -10,7 +10,10 @@ use super::results::Value;
 use super::sanitize::for_terminal;
 use ferrolite_sql::language::quote;
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::io::{self, Write};
+
+const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -42,11 +45,6 @@ impl Mode {
         Mode::Markdown,
         Mode::Insert,
     ];
-
-    /// Whether another program reads the output, and would take a text's literal for the text.
-    pub fn needs_valid_text(self) -> bool {
-        matches!(self, Mode::Csv | Mode::Tsv | Mode::Spreadsheet | Mode::Json)
-    }
 
     pub fn name(self) -> &'static str {
         match self {
@@ -80,6 +78,8 @@ impl Mode {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Style {
     pub mode: Mode,
+    /// Only a file's name has chosen the mode, so a spreadsheet may be its reader.
+    pub refuses_formulas: bool,
     /// Whether CSV, tables and Markdown begin with the column names.
     pub with_header: bool,
     /// The text for NULL. `None` selects the mode's default.
@@ -110,6 +110,38 @@ impl Style {
         }
     }
 
+    /// Why a row cannot be exported in this style. `names`: those of the columns, at the first row.
+    pub fn obstacle(&self, names: &[String], values: &[Value]) -> Option<String> {
+        let mode = self.mode.name();
+        let is_exact = match self.mode {
+            Mode::Csv | Mode::Tsv | Mode::Spreadsheet | Mode::Json => true,
+            other => other == Mode::List && self.width.is_none(),
+        };
+        if is_exact && values.iter().any(|it| matches!(it, Value::InvalidText(_))) {
+            return Some(
+                "this mode cannot hold one of its texts, which is not valid UTF-8: select \
+                it with CAST(... AS BLOB), or use .mode insert, which is exact"
+                    .to_owned(),
+            );
+        }
+        let mut seen = HashSet::new();
+        if self.mode == Mode::Json
+            && let Some(name) = names.iter().find(|name| !seen.insert(*name))
+        {
+            return Some(format!("JSON cannot hold two columns named {name}: rename one with AS"));
+        }
+        let texts = values
+            .iter()
+            .filter_map(|it| if let Value::Text(text) = it { Some(text) } else { None });
+        let texts = names.iter().filter(|_| self.with_header).chain(texts);
+        let formula = texts.take_while(|_| self.refuses_formulas).find(|it| is_formula(it))?;
+        Some(format!(
+            "a spreadsheet would run the text {} as a formula: choose .mode spreadsheet, which \
+             escapes it, or .mode {mode} for the exact text",
+            quote::literal(&format!("{formula:.40}"))
+        ))
+    }
+
     /// Formats a value for display, without quotes.
     fn text<'a>(&self, value: &'a Value) -> Cow<'a, str> {
         match value {
@@ -131,6 +163,13 @@ impl Style {
             (None, _) => "NULL",
         }
     }
+}
+
+/// A sign before digits makes a number. Spreadsheets of some countries divide a field at `;`.
+fn is_formula(text: &str) -> bool {
+    let is_number = |rest: &str| rest.chars().all(|c| c.is_ascii_digit() || ".,".contains(c));
+    let rest = text.trim().strip_prefix(FORMULA_STARTS).unwrap_or_default();
+    !rest.is_empty() && (text.contains(['=', '@']) || !is_number(rest)) || text.contains(";=")
 }
 
 /// Formats bytes as `[0,255]`.

@@ -1,7 +1,7 @@
 //! The modes that print each row when it arrives: CSV, JSON, lines, lists, Markdown and
 //! INSERT statements.
 
-use super::{Format, Mode, Style, literal, without_controls};
+use super::{FORMULA_STARTS, Format, Mode, Style, literal, without_controls};
 use crate::cli::shell::results::Value;
 use crate::cli::shell::sanitize::Guarded;
 use ferrolite_import::is_blob;
@@ -38,9 +38,8 @@ impl Rows {
 
     /// A spreadsheet takes what follows an apostrophe for a text.
     fn escape_formula<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let is_formula = || {
-            text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@'])
-        };
+        let is_formula =
+            || text.starts_with(['\t', '\r']) || text.trim_start().starts_with(FORMULA_STARTS);
         match self.style.mode == Mode::Spreadsheet && is_formula() {
             true => Cow::Owned(format!("'{text}")),
             false => Cow::Borrowed(text),

@@ -5,6 +5,7 @@ use super::*;
 fn style(mode: Mode) -> Style {
     Style {
         mode,
+        refuses_formulas: false,
         with_header: true,
         null: None,
         blob_array: false,

@@ -13,12 +13,11 @@ use super::results::{SqlError, Value as Cell};
 use super::session::Session;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ferrolite_base::command::Value;
-use ferrolite_base::sys::machine::disk::unnamed_file;
+use ferrolite_base::sys::user_file;
 use ferrolite_import::{
     Dump, Input, Message, Options, Outcome, Plan, Spelling, TableColumn, TableReader,
 };
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::time::Instant;
@@ -108,14 +107,9 @@ fn parse(arguments: &[String]) -> Result<Arguments<'_>> {
 
 /// Opens the input. An import reads it more than once, so a pipe is copied to a temporary file.
 fn open(path: &str) -> io::Result<Input> {
-    let mut file = File::open(path)?;
-    let metadata = file.metadata()?;
-    if metadata.is_file() {
-        return Ok(Input::file(file, metadata.len()));
-    }
-    let mut copy = unnamed_file(&std::env::temp_dir())?;
-    let size = io::copy(&mut file, &mut copy)?;
-    Ok(Input::file(copy, size))
+    let file = user_file::open(path)?;
+    let size = file.metadata()?.len();
+    Ok(Input::file(file, size))
 }
 
 fn columns_of(session: &mut Session, table: &str) -> Result<Vec<TableColumn>> {
