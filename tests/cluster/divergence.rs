@@ -104,12 +104,18 @@ fn the_result_that_a_client_was_told_is_kept_and_backed_up() {
     let named: u64 = named.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("{text}"));
     assert!(text.contains("had other results") && (good.0..written).contains(&named), "{text}");
 
-    // An undo of an earlier write says so too, and goes on from the newer base backup.
-    let mut undo = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
-    let output = undo.arg("undo").arg(&place).arg(mistake).output().expect("it runs");
-    let text = String::from_utf8_lossy(&output.stderr);
-    let warns = text.lines().any(|it| it.starts_with("Warning: ") && it.contains("is -to-index"));
-    assert!(output.status.success() && warns, "{text}");
+    // An undo of an earlier write says so too, and skips to the newer base backup only on request.
+    for (flags, status) in [(&[][..], 1), (&["-by-values"], 0)] {
+        let mut undo = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+        let output =
+            undo.arg("undo").args(flags).arg(&place).arg(&mistake).output().expect("it runs");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(status), "{text}");
+        assert!(
+            text.contains("is -to-index") && text.contains("-by-values") == (status == 1),
+            "{text}"
+        );
+    }
 }
 
 /// What each way to read answers.

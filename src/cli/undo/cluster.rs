@@ -63,7 +63,7 @@ impl<'a> Cluster<'a> {
         ensure!(
             self.relation != Relation::Unrelated || self.may_be_unrelated,
             "the node of -apply belongs to another cluster than this archive. If that has a copy of \
-             the same database, add -other-cluster"
+             the same database, add -other-cluster and -by-values"
         );
         Ok(())
     }

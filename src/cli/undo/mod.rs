@@ -9,23 +9,20 @@ mod interrupt;
 use super::access::{Access, CA_CERT, CERT, Defaults, INSECURE, KEY, USER};
 use super::command::{Command, ParsedArgs, flag, switch};
 use super::restore::{self, CLUSTER, EXTENSIONS_PATH, HISTORY, IDENTITY, SOURCE};
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use cluster::Cluster;
 use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::escape_controls;
 use ferrolite_services::backup::continuous::{RestoreOptions, Undo};
 use ferrolite_sql::limits::WORKER_STACK_BYTES;
-use ferrolite_sql::undo::{Aside, Comparison, Entries, Options, Report};
+use ferrolite_sql::undo::{Aside, BY_VALUES, Comparison, Entries, OUTDATED, Options};
 use interrupt::Stage;
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 
 const ATOMIC: &str = "The script runs completely or not at all, and a second run changes nothing.";
-const BY_VALUES: &str = "Writes after the archive's end are checked only by their values, so a reused \
-                         key or a write of an equal value goes unnoticed.";
-const SAVED: &str = "Warning: these rows were saved as a whole since, with the wrong values in them. \
-                     That is no conflict, so check whether a save meant those values:";
+/// How often a script is made if its rows change before it runs.
+const SCRIPTS_MAX: usize = 5;
 /// The most entries that are listed before they are undone.
 const SHOWN_MAX: usize = 10;
 
@@ -50,7 +47,11 @@ pub(super) const COMMAND: Command = Command {
         ),
         switch(
             "overwrite",
-            "Also change back values that a later write has set to the same wrong value.",
+            "Also change back values that a later write has set to the same wrong value, or saved with the whole row.",
+        ),
+        switch(
+            "by-values",
+            "Go on where later writes cannot be traced, and compare only the values that were wrong.",
         ),
         switch(
             "aside",
@@ -109,6 +110,7 @@ fn parse<'a>(args: &ParsedArgs<'a>) -> Result<UndoRequest<'a>> {
         entries,
         overwrites: args.has("overwrite"),
         renumbers: args.has("renumber"),
+        trusts_values: args.has("by-values"),
     };
     let cluster = args.value("apply").map(|url| {
         let access = Access::of(args)?;
@@ -132,48 +134,50 @@ fn main(args: &ParsedArgs) -> i32 {
     })
 }
 
-struct Planned {
-    comparison: Comparison,
-    script: File,
-    rehearsal: Report,
-    /// Whether the archive has caught up with the cluster of `-apply`.
-    is_followed: bool,
+fn unchanged(error: impl Into<anyhow::Error>) -> anyhow::Error {
+    anyhow!("{}\nNothing was changed.", error.into())
 }
 
 fn run(UndoRequest { source, options, mut cluster }: UndoRequest<'_>) -> Result<i32> {
-    let unchanged = |error: anyhow::Error| anyhow!("{error}\nNothing was changed.");
     let progress = interrupt::listen()?;
-    let mut undo = Undo::open(source, &|line| complain(line)).map_err(|it| unchanged(it.into()))?;
+    let mut undo = Undo::open(source, &|line| complain(line)).map_err(unchanged)?;
     progress.lock().work_dir = Some(undo.work_dir().to_owned());
-    let Planned { comparison, mut script, rehearsal, is_followed } =
-        plan(&mut undo, &options, cluster.as_mut()).map_err(unchanged)?;
-    warn(&rehearsal, &Report::default());
-    let Some(cluster) = cluster else {
+    let comparison = compare(&mut undo, &options, cluster.as_mut()).map_err(unchanged)?;
+    let Some(mut cluster) = cluster else {
+        let (script, rehearsal) = undo.script(&comparison, false).map_err(unchanged)?;
         show("The script will do this:", &rehearsal.summary);
         print(script).context("the script cannot be printed")?;
-        complain(format_args!("Warning: {BY_VALUES} -apply checks them too."));
         complain("Nothing was changed yet. -apply URL runs the script.");
         return Ok(0);
     };
 
-    progress.lock().stage = Stage::Sent;
-    let entry = cluster.run(&mut script)?;
-    progress.lock().stage = Stage::Applied(entry);
+    let mut retries = 1..SCRIPTS_MAX;
+    let (entry, rehearsal, is_followed) = loop {
+        // The archive catches up as late as possible, so that the script misses few writes.
+        let is_followed = catch_up(&mut cluster, &mut undo, &options).map_err(unchanged)?;
+        let (mut script, rehearsal) = undo.script(&comparison, is_followed).map_err(unchanged)?;
+        progress.lock().stage = Stage::Sent;
+        let result = cluster.run(&mut script);
+        let stage = &mut progress.lock().stage;
+        let may_retry = matches!(stage, Stage::Sent) && retries.next().is_some();
+        if may_retry && result.as_ref().is_err_and(|it| it.to_string().contains(OUTDATED)) {
+            *stage = Stage::Planning;
+            complain("Rows have changed meanwhile, so the script is made again ...");
+        } else {
+            let entry = result?;
+            *stage = Stage::Applied(entry);
+            break (entry, rehearsal, is_followed);
+        }
+    };
     // Other writes may have come between the rehearsal and the script, and changed its effect.
     let review = is_followed.then(|| {
         cluster.archive(&mut undo, Some(entry - 1))?;
         anyhow::Ok(undo.review(&comparison, entry)?)
     });
-    if let Some(Err(error)) = &review {
-        complain(format_args!(
-            "Warning: the last writes before the script cannot be read: {error}. {BY_VALUES}"
-        ));
-    }
     let (title, applied) = match &review {
         Some(Ok(applied)) => ("The script has done this:", applied.as_ref().unwrap_or(&rehearsal)),
         _ => ("The script has run. In the rehearsal it did this:", &rehearsal),
     };
-    warn(applied, &rehearsal);
     show(title, &applied.summary);
     complain(format_args!("Done, as entry {entry}."));
     show(
@@ -181,20 +185,31 @@ fn run(UndoRequest { source, options, mut cluster }: UndoRequest<'_>) -> Result<
          that. Correct them by hand; ferrolite log shows the writes:",
         &applied.overtaken,
     );
-    Ok(i32::from(!applied.overtaken.is_empty()))
+    let status = i32::from(!applied.overtaken.is_empty());
+    match review {
+        Some(Err(error)) if !options.trusts_values => Err(anyhow!(
+            "the script has run, but the writes just before it cannot be read: {error}. Check with \
+             ferrolite log that none of them has set a restored value to the wrong one on purpose"
+        )),
+        _ => Ok(status),
+    }
 }
 
-fn plan(
+fn compare(
     undo: &mut Undo<'_>,
     options: &Options,
-    mut cluster: Option<&mut Cluster<'_>>,
-) -> Result<Planned> {
+    cluster: Option<&mut Cluster<'_>>,
+) -> Result<Comparison> {
     let entries = &options.entries;
     let mut count = 0;
-    if let Some(cluster) = &mut cluster {
+    if let Some(cluster) = cluster {
         cluster.identify(undo)?;
-        if !undo.reaches(entries.last()) {
-            catch_up(cluster, undo)?;
+        // If that fails, the comparison says that the entry is missing.
+        if !undo.reaches(entries.last())
+            && let Err(error) = cluster.catch_up(undo)
+        {
+            cluster.refuse_if_unrelated()?;
+            complain(format_args!("The archive cannot be brought up to date: {error:#}."));
         }
     }
     undo.read(entries.first()..=entries.last(), |logged| {
@@ -207,34 +222,24 @@ fn plan(
             }
         }
     })?;
-    let comparison = undo.compare(options)?;
-    // The archive catches up as late as possible, so that the script misses few writes.
-    let is_followed = cluster.map_or(Ok(false), |cluster| catch_up(cluster, undo))?;
-    let (script, rehearsal) = undo.script(&comparison, is_followed)?;
-    Ok(Planned { comparison, script, rehearsal, is_followed })
+    Ok(undo.compare(options)?)
 }
 
-/// Brings the archive up to date. Returns false, after a warning, if it may still lack writes.
-fn catch_up(cluster: &mut Cluster<'_>, undo: &mut Undo<'_>) -> Result<bool> {
+/// Brings the archive up to date. False: it may still lack writes, and the user has accepted that.
+fn catch_up(cluster: &mut Cluster<'_>, undo: &mut Undo<'_>, options: &Options) -> Result<bool> {
     let Err(error) = cluster.catch_up(undo) else { return Ok(true) };
     cluster.refuse_if_unrelated()?;
-    complain(format_args!(
-        "Warning: the archive cannot be brought up to date: {error:#}. {BY_VALUES}"
-    ));
+    ensure!(
+        options.trusts_values,
+        "the latest writes are unknown, because the archive cannot be brought up to date: {error:#}. \
+         {BY_VALUES}"
+    );
     Ok(false)
 }
 
-/// Prints the warnings of `report` that were not already in `shown`.
-fn warn(report: &Report, shown: &Report) {
-    let shown = BTreeSet::from_iter(shown.warnings.iter().chain(&shown.saved));
-    let is_new = |line: &&String| !shown.contains(line);
-    report.warnings.iter().filter(is_new).for_each(|it| complain(format_args!("Warning: {it}.")));
-    show(SAVED, report.saved.iter().filter(is_new));
-}
-
 /// Prints a list to stderr. Unlike `complain`, it waits for a slow reader and drops no line.
-fn show<'a>(title: &str, lines: impl IntoIterator<Item = &'a String>) {
-    let lines = Vec::from_iter(lines.into_iter().map(|it| escape_controls(it, &[])));
+fn show(title: &str, lines: &[String]) {
+    let lines = Vec::from_iter(lines.iter().map(|it| escape_controls(it, &[])));
     if !lines.is_empty() {
         let _ = writeln!(io::stderr(), "{title}\n  {}", lines.join("\n  "));
     }

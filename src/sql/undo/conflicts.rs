@@ -12,15 +12,17 @@
 
 use super::schema::{Column, Reference, Unique};
 use super::staging::{
-    DELETED, DISPLACED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SURVIVOR, Staged, UPDATED,
-    has, quote_start,
+    DELETED, DISPLACED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR, Staged,
+    UPDATED, has, quote_start,
 };
 use super::{Options, list, same};
 use crate::language::quote::{identifier, literal};
 
 /// The reasons that `-overwrite` overrides.
-pub(super) const DELETED_AGAIN: &str = "was inserted and deleted again";
-pub(super) const EQUAL: &str = "was written again, with an equal value";
+pub(super) const OVERWRITABLE: [&str; 3] = [DELETED_AGAIN, EQUAL, WHOLE];
+const DELETED_AGAIN: &str = "was inserted and deleted again";
+const WHOLE: &str = "was saved as a whole, which may have meant the wrong value";
+const EQUAL: &str = "was written again, with an equal value";
 /// The reason of a row that somebody has restored. It keeps no other row from being restored.
 pub(super) const DONE: &str = "is already as it was";
 /// The reason that the last round gives.
@@ -119,6 +121,13 @@ pub(super) fn merge(staged: &Staged<'_>) -> Vec<String> {
     }));
     let present = format!("FROM {} AS t WHERE {}", staged.target, staged.finds('n'));
     staged.assign(&values, &present, &format!("kind = {UPDATED} AND why = ''"))
+}
+
+/// Nobody can tell whether the save of a whole row has meant the wrong value in it.
+pub(super) fn mark_saved(staged: &Staged<'_>) -> Option<String> {
+    let Staged { staging, difference, .. } = staged;
+    let rows = format!("why = '' AND {}", has(SAVED));
+    difference.has_new().then(|| format!("UPDATE {staging} AS s SET why = '{WHOLE}' WHERE {rows}"))
 }
 
 fn find<'a>(tables: &'a [Staged<'a>], name: &str) -> Option<&'a Staged<'a>> {

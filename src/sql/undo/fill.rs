@@ -315,8 +315,8 @@ fn mark(fate: Fate, is_late: bool) -> &'static str {
     match fate {
         Fate::Untouched => "",
         Fate::Restored => RESTORED,
-        Fate::Saved => SAVED,
         _ if is_late => LATE,
+        Fate::Saved => SAVED,
         Fate::Rewritten => REWRITTEN,
         Fate::Reused => REUSED,
     }

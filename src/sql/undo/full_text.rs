@@ -68,6 +68,11 @@ pub(super) fn references(
 /// What is left to do when the rows are restored, and the line for the summary.
 pub(super) type Rest = (Vec<String>, String);
 
+pub(super) fn rebuild(index: &Object) -> Rest {
+    let sql = format!("INSERT INTO main.{0}({0}) VALUES('rebuild')", identifier(&index.name));
+    (vec![sql], format!("{}: rebuild the full-text index", index.name))
+}
+
 /// Removes the rows that will change from the index, while their table still has the indexed text.
 pub(super) fn begin(
     script: &mut Script<'_>,
@@ -120,14 +125,12 @@ pub(super) fn begin(
     };
     let is_dropped =
         members.as_ref().is_some_and(|it| it.definition_change != DefinitionChange::Kept);
-    let rebuild = format!("INSERT INTO main.{name}({name}) VALUES('rebuild')");
-    let rebuilt = format!("{}: rebuild the full-text index", index.name);
     // A view chooses its rows itself.
     if live.table(&sizes).and(live.table(&content)).is_none()
         || staged.is_some() && id_at.is_none()
         || is_dropped && was_complete()
     {
-        return Ok(Some((vec![rebuild], rebuilt)));
+        return Ok(Some(rebuild(index)));
     }
 
     // `staged` is the rowid of a staged row, and `now` its id in the table.
@@ -151,8 +154,9 @@ pub(super) fn begin(
         ))?;
         let unwanted =
             format!("SELECT id FROM {rows} AS r WHERE NOT wanted AND {}", is_member("r.id"));
-        let remove = format!("DELETE FROM main.{name} WHERE rowid IN ({unwanted})");
-        return Ok(Some((vec![rebuild, remove], rebuilt)));
+        let mut rest = rebuild(index);
+        rest.0.push(format!("DELETE FROM main.{name} WHERE rowid IN ({unwanted})"));
+        return Ok(Some(rest));
     }
     let mut sources = vec![format!("{source} WHERE {id} = r.id")];
     if let Some((staged, at)) = staged.zip(id_at) {

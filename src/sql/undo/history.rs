@@ -241,6 +241,33 @@ impl Writes<'_> {
         Ok(answer)
     }
 
+    /// For each column, whether an entry after this one has changed it in a row.
+    pub fn updated_after(&self, entry: u64) -> io::Result<Vec<bool>> {
+        let mut all = vec![false; self.width];
+        let lasts = self.index.chunk_by(|one, other| one.0 == other.0).filter_map(<[_]>::last);
+        for (_, position, _) in lasts.filter(|it| it.2 > entry) {
+            let Some(row) = self.read(*position)?.new else { continue };
+            self.visit(&self.key_of(&row), |Event { index, old, new, .. }| {
+                if let Some((old, new)) = old.zip(new).filter(|_| index > entry) {
+                    (0..self.width).for_each(|at| all[at] |= old[at] != new[at]);
+                }
+            })?;
+        }
+        Ok(all)
+    }
+
+    /// Whether a statement of another entry has written both under this key and to the table.
+    pub fn is_written_with(&self, key: &Row, table: &str) -> io::Result<bool> {
+        let others = self.history.writes_to(table);
+        let mut found = false;
+        self.visit(key, |Event { index, statement, .. }| {
+            found |= !self.history.entries.contains(index)
+                && index > self.damaged_at(key)
+                && others.binary_search_by_key(&statement, |it| it.2).is_ok()
+        })?;
+        Ok(found)
+    }
+
     /// Whether a listed entry has made a new row with this rowid.
     pub fn is_renewed(&self, key: &Row) -> io::Result<bool> {
         let mut found = false;
@@ -360,7 +387,8 @@ impl Writes<'_> {
     }
 
     /// Visits what the listed entries have done to each row, without what the entries between them
-    /// have done. False: they have changed two rows under one key.
+    /// have done. False: they have changed two rows under one key, or a value that a save between
+    /// them may have meant.
     pub fn changes(
         &self,
         visit: &mut dyn FnMut(Change) -> Result<(), UndoError>,
@@ -383,7 +411,7 @@ impl Writes<'_> {
 
     fn change(&self, key: &Row) -> io::Result<Option<Change>> {
         let (mut old, mut new): Change = (None, None);
-        let mut rewritten = vec![false; self.width];
+        let mut since = vec![Fate::Untouched; self.width];
         let mut is_replaced = false;
         let mut is_clear = true;
         self.visit(key, |event| {
@@ -391,10 +419,7 @@ impl Writes<'_> {
             if !self.history.entries.contains(event.index) {
                 let Some((from, to)) = event.old.zip(event.new) else { return is_replaced = true };
                 let fates = self.fates(&event.set, &from, &to, &damaged);
-                return rewritten
-                    .iter_mut()
-                    .zip(fates)
-                    .for_each(|(it, fate)| *it |= fate > Fate::Saved);
+                return since.iter_mut().zip(fates).for_each(|(it, fate)| *it = fate.max(*it));
             }
             let changed = differing(event.old.as_ref(), event.new.as_ref(), self.width);
             let is_other_row = std::mem::take(&mut is_replaced);
@@ -404,7 +429,8 @@ impl Writes<'_> {
                 (old, new, from) if is_other_row || new.is_none() => *old = from,
                 (Some(old), Some(new), Some(from)) => {
                     for (at, value) in from.into_iter().enumerate() {
-                        if !damaged[at] || changed[at] && rewritten[at] {
+                        is_clear &= !(damaged[at] && changed[at] && since[at] == Fate::Saved);
+                        if !damaged[at] || changed[at] && since[at] > Fate::Saved {
                             old[at] = value;
                         } else if let Some(to) = to.as_mut().filter(|_| !changed[at]) {
                             to[at] = new[at].clone();
@@ -413,7 +439,7 @@ impl Writes<'_> {
                 }
                 _ => {}
             }
-            rewritten.iter_mut().zip(changed).for_each(|(it, changed)| *it &= !changed);
+            (0..self.width).filter(|at| changed[*at]).for_each(|at| since[at] = Fate::Untouched);
             new = to;
         })?;
         Ok(is_clear.then_some((old, new)))

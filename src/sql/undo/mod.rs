@@ -16,13 +16,16 @@
 //! | `staging`, `fill` | the temporary tables for the old and new values, and how they get there |
 //! | `renumber` | gives new ids to deleted rows whose ids have been reused |
 //! | `conflicts` | marks the rows that later writes keep from being restored |
+//! | `unchanged` | makes the script fail if its rows have changed since the rehearsal |
 //! | `changes` | restores the rows without conflicts |
 //! | `triggers`, `full_text` | keep full-text tables in step, through their triggers or directly |
 //! | `trial` | chooses between these two ways |
+//! | `derived` | refuses if a table that follows the restored rows would disagree with them |
 //! | `script` | rehearses and writes statements, and has the guard that aborts |
 
 mod changes;
 mod conflicts;
+mod derived;
 mod difference;
 mod entries;
 mod fill;
@@ -35,13 +38,16 @@ mod script;
 mod staging;
 mod trial;
 mod triggers;
+mod unchanged;
 
 pub use crate::apply::changes::row_journal::Journal;
 pub use entries::Entries;
+pub use unchanged::OUTDATED;
 
 use crate::language::quote::{identifier, literal};
 use crate::sqlite::{Access, Connection, SqliteError};
 use crate::{extensions, limits};
+use derived::Derived;
 use ferrolite_base::command::Extensions;
 use fill::Filler;
 use history::History;
@@ -49,7 +55,7 @@ use plan::Plan;
 use renumber::Renumbering;
 use schema::{Reference, Schema, Storage};
 use script::Script;
-use staging::{DELETED, INSERTED, SAVED, SURVIVOR, Staged, UPDATED, has};
+use staging::{DELETED, INSERTED, SURVIVOR, Staged, UPDATED, has};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -57,6 +63,10 @@ use std::path::{Path, PathBuf};
 const NAMED_MAX: usize = 10;
 /// The most rounds of spreading conflicts. Each follows foreign keys one step further.
 const ROUNDS_MAX: usize = 100;
+const GAP: &str = "a part of the later log is missing, or a load has replaced the database";
+/// The way to go on where later writes cannot be traced.
+pub const BY_VALUES: &str = "-by-values goes on and compares only the values that were wrong, so it may \
+     overwrite a new row that has an old key, or a later write of an equal value";
 
 /// A database file that nobody else uses.
 pub struct State {
@@ -83,10 +93,24 @@ pub struct Options {
     pub aside: Aside,
     /// Tables and other objects that stay as they are.
     pub excepted: Vec<String>,
-    /// A later write of an equal value is no conflict.
+    /// A later write of an equal value is no conflict, nor is the save of a whole row.
     pub overwrites: bool,
     /// A deleted row whose id is taken gets a new one.
     pub renumbers: bool,
+    /// Where later writes cannot be traced, the damaged values alone decide.
+    pub trusts_values: bool,
+}
+
+/// When a script will run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Occasion {
+    /// Never: it only shows what triggers do.
+    Trial,
+    /// After writes of which nothing is known.
+    Later,
+    /// Right after the known entries. If the rows have changed before an earlier script could run,
+    /// `busy_since` is the last entry that the first one knew.
+    Now { busy_since: Option<u64> },
 }
 
 impl Options {
@@ -99,9 +123,6 @@ impl Options {
 #[derive(Default)]
 pub struct Report {
     pub summary: Vec<String>,
-    pub warnings: Vec<String>,
-    /// The rows that the script changes although a later write has saved them as a whole.
-    pub saved: Vec<String>,
     /// The rows that the script would have spared if it had known all later writes.
     pub overtaken: Vec<String>,
     /// Some rows have a conflict, and stay as they are.
@@ -156,22 +177,29 @@ impl Comparison {
     }
 
     /// Writes the script, taking the journal into account up to the entry `known_until`, and
-    /// rehearses it on `newest`, which is changed. `is_current`: the script will run right after
-    /// that entry.
+    /// rehearses it on `newest`, which is changed.
     ///
     /// # Errors
     /// After any error, discard what was written to `out`.
     pub fn write_script(
         &self,
         newest: &State,
-        (journal, known_until, is_current): (&Journal, u64, bool),
+        (journal, known_until, occasion): (&Journal, u64, Occasion),
         out: &mut dyn Write,
         progress: &mut dyn FnMut(&str),
     ) -> Result<Report, UndoError> {
         let Comparison { past, plan, options, .. } = self;
+        let (is_current, busy_since) = match occasion {
+            Occasion::Now { busy_since } => (true, busy_since),
+            _ => (false, None),
+        };
+        let is_real = occasion != Occasion::Trial;
         let history = History::read(journal, &options.entries, (known_until, is_current))?;
         let live = open(&newest.path, &newest.extensions)?;
         let schema = Schema::read(&live)?;
+        if is_real {
+            plan.check_excepted(&schema)?;
+        }
         let mut differences = plan.tables.clone();
         let in_place = options.aside != Aside::All;
         let triggered = if in_place { self.triggered(&schema, &history) } else { Vec::new() };
@@ -201,6 +229,9 @@ impl Comparison {
         let fillers = tables.iter().map(filler).collect::<Result<Vec<_>, _>>()?;
         fillers.iter().try_for_each(|it| it.fill(&plan.references, &mut script, progress))?;
         fillers.into_iter().try_for_each(|it| it.add_survivors(&mut script))?;
+        if is_real && !options.trusts_values {
+            unchanged::guard(&mut script, (&tables, &references), &history, busy_since)?;
+        }
 
         progress("looking for conflicts");
         let renumbering = Renumbering::new(&tables, options);
@@ -210,6 +241,9 @@ impl Comparison {
         script.add_all(comparable().flat_map(|it| conflicts::compare(it, options)))?;
         renumbering.allocate(&mut script)?;
         script.add_all(comparable().flat_map(conflicts::merge))?;
+        if !options.overwrites {
+            script.add_all(comparable().filter_map(conflicts::mark_saved))?;
+        }
         renumbering.apply(&mut script)?;
         spread_conflicts(&mut script, &tables, &references, options)?;
         renumbering.settle(&mut script)?;
@@ -220,38 +254,30 @@ impl Comparison {
             is_effective |= table.count(live, "why = ''")? + aside > 0;
             report.is_partial |= table.count(live, "why <> ''")? > 0;
             let renumbered = renumbering.count(live, table)?;
-            let stale = schema.0.iter().filter(|it| {
-                matches!(it.storage(), Storage::IndexOf(content) if table.is(&content))
-                    && renumbered > 0
-                    && !triggered.contains(&it.name.as_str())
-                    && !plan.indexes.iter().any(|own| own.0 == it.name)
-            });
-            report.warnings.extend(stale.map(|it| {
-                format!("{} still has deleted rows under their old ids, so rebuild it", it.name)
-            }));
             report.summary.extend(describe(table, live, renumbered, aside, options)?);
-            let name = |condition: String| live.query_texts(&table.name_rows(&condition));
-            report.saved.extend(name(format!("why = '' AND {}", has(SAVED)))?);
-            report.overtaken.extend(name(conflicts::is_overtaken(table, &tables, &references))?);
+            let overtaken = conflicts::is_overtaken(table, &tables, &references);
+            report.overtaken.extend(live.query_texts(&table.name_rows(&overtaken))?);
             changes::guard_conflicts(&mut script, table, aside > 0, options)?;
         }
-        report.warnings.extend(comparable().filter_map(|it| blind_spot(it, &history)));
-        let widened =
-            comparable().filter(|it| it.difference.deleted > 0 && !it.table.added.is_empty());
-        report.warnings.extend(widened.map(|it| {
-            format!(
-                "{} has gained columns since. The restored rows get their defaults",
-                it.table.name
-            )
-        }));
-        let versions = plan.versions.iter().filter(|it| history.has_defined(false, &[it.0]));
-        report.warnings.extend(
-            versions.map(|it| format!("{} stays as it is, because it was set again", it.0)),
-        );
+        if is_real && in_place && !options.trusts_values {
+            if history.has_gap {
+                let text = format!("later writes cannot be traced, because {GAP}. {BY_VALUES}");
+                return Err(UndoError::Refused(text));
+            }
+            // Values alone show whether the key of a deleted row is free.
+            let mut risky = comparable().filter(|it| it.difference.has_new());
+            risky.try_for_each(|it| refuse_blind_spot(&mut script, it, &history))?;
+        }
 
         progress("rehearsing the changes");
-        let others =
+        let derived = (is_real && in_place)
+            .then(|| Derived::new(self, (&tables, &triggered), &history, &script.live))
+            .transpose()?;
+        let mut others =
             changes::restore(&mut script, (&tables, &triggered), plan, (past, &history), options)?;
+        if let Some(derived) = derived {
+            others.extend(derived.finish(&mut script, &renumbering)?);
+        }
         // Rebuilding an index does not count as an effect, because it only follows its table.
         let only_rows_differ =
             !tables.is_empty() && plan.dropped.is_empty() && plan.versions.is_empty();
@@ -260,32 +286,50 @@ impl Comparison {
         }
         script.commit(newest.foreign_keys)?;
         report.summary.extend(others);
+        let versions = plan.versions.iter().filter(|it| history.has_defined(false, &[it.0]));
+        report.summary.extend(versions.map(|it| format!("{}: keep its later value", it.0)));
         Ok(report)
     }
 }
 
-/// A warning if the history cannot follow the rows of this table.
-fn blind_spot(staged: &Staged<'_>, history: &History<'_>) -> Option<String> {
+/// Why the history cannot follow the rows of this table.
+fn blind_spot(staged: &Staged<'_>, history: &History<'_>) -> Option<&'static str> {
     let table = staged.table;
     let name = &staged.table.name;
-    let cause = if history.has_gap {
-        "a part of the later log is missing, or a load has replaced the database"
+    if history.has_gap {
+        Some(GAP)
     } else if history.is_rebuilt(name) {
-        "a table was rebuilt since"
-    } else if table.has_rowid && staged.key == [0] && history.has_defined(false, &["vacuum"]) {
-        "a VACUUM may have changed rowids"
+        Some("it was rebuilt since")
+    } else if table.has_rowid
+        && staged.key == [0]
+        && history.has_defined(false, &["vacuum"])
+        && history.has_written(false, name)
+    {
+        Some("a VACUUM may have changed its rowids")
     } else if table.storage == Storage::RTree
         && history.has_written(false, &format!("{name}_rowid"))
     {
-        "an R-tree was written since"
+        Some("it is an R-tree that was written since")
     } else {
-        return None;
-    };
+        None
+    }
+}
+
+fn refuse_blind_spot(
+    script: &mut Script<'_>,
+    staged: &Staged<'_>,
+    history: &History<'_>,
+) -> Result<(), UndoError> {
+    let Some(cause) = blind_spot(staged, history) else { return Ok(()) };
     let is_child = staged.difference.ids.iter().any(|it| staged.difference.changed[it.0]);
-    let more = if is_child { ", and its rows may not follow a renumbered parent" } else { "" };
-    Some(format!(
-        "{cause}. So a reused key or a write of an equal value in {name} may go unnoticed{more}"
-    ))
+    let more = if is_child { ". Its rows may also not follow a renumbered parent" } else { "" };
+    // The survivors that the history has missed are not staged.
+    let condition = format!("{is_child} OR ({}) > 0", staged.counts("why = ''"));
+    let name = &staged.table.name;
+    script.refuse_if(
+        &condition,
+        &format!("the later writes to {name} cannot be traced, because {cause}. {BY_VALUES}{more}"),
+    )
 }
 
 fn open(path: &Path, extensions: &Extensions) -> Result<Connection, SqliteError> {
@@ -340,10 +384,8 @@ fn refuse_conflicts(
     let mut equal = 0;
     for table in tables {
         named.extend(live.query_texts(&table.name_rows(&format!("why <> '' LIMIT {NAMED_MAX}")))?);
-        equal += table.count(
-            live,
-            &format!("why IN ('{}', '{}')", conflicts::EQUAL, conflicts::DELETED_AGAIN),
-        )?;
+        equal += table
+            .count(live, &format!("why IN ({})", list(conflicts::OVERWRITABLE, ", ", literal)))?;
         if table.table.is_rowid(&table.key)
             && table.table.storage == Storage::Ordinary
             && !options.renumbers
@@ -369,7 +411,7 @@ fn refuse_conflicts(
         ),
         (
             equal,
-            "-overwrite also changes back the rows that were written with an equal value, or deleted again.\n",
+            "-overwrite also changes back the rows that were written with an equal value, saved as a whole, or deleted again.\n",
         ),
     ];
     let remedies = list(remedies.iter().filter(|it| it.0 > 0), "", |it| it.1.to_owned());
@@ -408,6 +450,10 @@ fn describe(
     if renumbered > 0 {
         parts[0] += &format!(" ({renumbered} renumbered, see {})", renumber::mapping_name(options));
     }
+    let is_restored = format!("kind = {DELETED} AND why = ''");
+    if !table.table.added.is_empty() && table.count(live, &is_restored)? > 0 {
+        parts[0] += " with their defaults in the columns that were added since";
+    }
     let name = identifier(&changes::aside_name(&table.table.name, options));
     if aside > 0 {
         parts.push(format!("put {} into {name}", rows(aside)));
@@ -432,7 +478,7 @@ fn list<T>(
     const GROUP_MAX: usize = 50;
     let parts = Vec::from_iter(items.into_iter().map(sql));
     // A long chain of operators would exceed SQLite's limit for the depth of an expression.
-    match parts.len() > GROUP_MAX && [" AND ", " OR ", " + "].contains(&separator) {
+    match parts.len() > GROUP_MAX && [" AND ", " OR ", " + ", " || "].contains(&separator) {
         true => {
             Vec::from_iter(parts.chunks(GROUP_MAX).map(|it| format!("({})", it.join(separator))))
                 .join(separator)

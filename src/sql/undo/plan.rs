@@ -7,7 +7,7 @@
 use super::difference::{DefinitionChange, Difference, entangled};
 use super::history::History;
 use super::schema::{Object, Reference, Schema, Storage};
-use super::{Aside, Options, UndoError, triggers};
+use super::{Aside, Options, UndoError, derived, triggers};
 use crate::sqlite::Connection;
 use std::collections::BTreeSet;
 
@@ -24,6 +24,8 @@ pub(super) struct Plan {
     pub versions: Vec<(&'static str, i64, i64)>,
     /// The foreign keys of the earlier state.
     pub references: Vec<Reference>,
+    /// The excepted names that neither state has.
+    unknown: Vec<String>,
 }
 
 impl Plan {
@@ -44,11 +46,7 @@ impl Plan {
         let is_known = |name: &&String| {
             VERSIONS.contains(&name.as_str()) || all().any(|it| it.name.eq_ignore_ascii_case(name))
         };
-        if let Some(name) = options.excepted.iter().find(|name| !is_known(name)) {
-            return Err(UndoError::Refused(format!(
-                "-except names {name}, but there is no such table"
-            )));
-        }
+        let unknown = options.excepted.iter().filter(|name| !is_known(name)).cloned().collect();
         let mut shadows = Vec::new();
         for owner in all().filter(|it| it.is_table() && it.storage() != Storage::Ordinary) {
             let is_own =
@@ -124,6 +122,7 @@ impl Plan {
             indexes: Vec::new(),
             versions: Vec::new(),
             references,
+            unknown,
         };
         for name in VERSIONS
             .into_iter()
@@ -187,6 +186,14 @@ impl Plan {
         Ok(plan)
     }
 
+    /// An excepted table may be younger than the entries.
+    pub fn check_excepted(&self, newest: &Schema) -> Result<(), UndoError> {
+        let is_there = |name: &str| newest.0.iter().any(|it| it.name.eq_ignore_ascii_case(name));
+        self.unknown.iter().find(|name| !is_there(name)).map_or(Ok(()), |name| {
+            Err(UndoError::Refused(format!("-except names {name}, but there is no such table")))
+        })
+    }
+
     /// The tables whose later writes do not matter, in lower case.
     pub fn unrelated(
         &self,
@@ -216,6 +223,20 @@ impl Plan {
             }
         }
         all.retain(|it| !parents.contains(it));
+        // What follows a restored table may have been derived from its wrong rows.
+        let is_updated = |name: &str| {
+            self.tables.iter().any(|it| it.updated > 0 && it.table.name.eq_ignore_ascii_case(name))
+        };
+        for table in schema.0.iter().filter(|it| it.is_table()) {
+            let writers = || triggers::writers(&schema, &table.name);
+            let is_indexing = matches!(table.storage(), Storage::IndexOf(content)
+                if self.tables.iter().any(|it| it.table.name.eq_ignore_ascii_case(&content)));
+            if is_indexing || writers().any(|it| self.dropped.contains(it) || is_updated(&it.table))
+            {
+                let sources = writers().map(|it| it.table.to_ascii_lowercase());
+                sources.chain(derived::traces(&table.name)).for_each(|it| _ = all.remove(&it));
+            }
+        }
         Ok(all)
     }
 }

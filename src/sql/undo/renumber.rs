@@ -212,6 +212,11 @@ impl<'a> Renumbering<'a> {
         Ok(())
     }
 
+    /// The condition that rows of this table get new ids.
+    pub fn has_new_ids(&self, root: &Staged<'_>) -> String {
+        format!("EXISTS (SELECT 1 {})", self.rows_of(root))
+    }
+
     /// How many rows of the table get a new id.
     pub fn count(&self, live: &Connection, table: &Staged<'_>) -> Result<u64, UndoError> {
         let Some(root) = self.roots().find(|it| it.is(&table.table.name)) else { return Ok(0) };

@@ -113,6 +113,14 @@ impl<'a> Script<'a> {
         self.guard(&format!("SELECT {} WHERE {condition}", literal(text)))
     }
 
+    /// Like `fail_if`, for a condition that may hold in the rehearsal.
+    pub fn refuse_if(&mut self, condition: &str, text: &str) -> Result<(), UndoError> {
+        match self.live.query_integer(&format!("SELECT 1 WHERE {condition}"))? {
+            Some(_) => Err(UndoError::Refused(text.to_owned())),
+            None => self.fail_if(condition, text),
+        }
+    }
+
     /// The script fails unless its last statement has changed as many rows as the query gives.
     pub fn expect_changes(&mut self, count: &str, text: &str) -> Result<(), UndoError> {
         // A guard begins with a savepoint, at which a full-text table writes and sets `changes()`.

@@ -25,7 +25,7 @@ pub(super) const RESTORED: &str = "<restored>";
 pub(super) const SAVED: &str = "<saved>";
 pub(super) const REWRITTEN: &str = "<rewritten>";
 pub(super) const REUSED: &str = "<reused>";
-/// It was rewritten or reused while the script was made.
+/// It was saved, rewritten or reused while the script was made.
 pub(super) const LATE: &str = "<late>";
 /// The entries have put a new row under its id, which was written or referred to since.
 pub(super) const DISPLACED: &str = "<displaced>";

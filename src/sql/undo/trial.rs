@@ -8,7 +8,7 @@
 use super::history::History;
 use super::schema::{Object, Schema, Storage};
 use super::triggers::{Rowids, are_balanced, follows, misses_rows, repeated, rowids, writers};
-use super::{Comparison, Journal, Report, State, UndoError, open};
+use super::{Comparison, Journal, Occasion, Report, State, UndoError, open};
 use crate::apply::changes::row_journal::Cell;
 use crate::language::quote::{identifier, literal};
 use crate::sqlite::{Connection, SqliteError, Step};
@@ -98,7 +98,8 @@ impl Comparison {
         let path = after.path.with_extension("trial");
         fs::copy(&after.path, &path)?;
         let trial = State { path, extensions: after.extensions.clone(), foreign_keys: false };
-        let report = self.write_script(&trial, (journal, last, false), &mut io::sink(), progress);
+        let report =
+            self.write_script(&trial, (journal, last, Occasion::Trial), &mut io::sink(), progress);
         let undone = report.ok().zip(open(&trial.path, &trial.extensions).ok());
         for index in tried {
             let is_back = |it| self.is_back((index, &later), it, history).unwrap_or(false);

@@ -41,7 +41,7 @@ pub(super) fn follows(schema: &Schema, table: &str, event: &str) -> bool {
     writers(schema, table).any(|it| fires_on(it, event))
 }
 
-fn fires_on(trigger: &Object, event: &str) -> bool {
+pub(super) fn fires_on(trigger: &Object, event: &str) -> bool {
     Tokens::new(&trigger.sql).take_while(|it| !it.is("on")).any(|it| it.is(event))
 }
 
@@ -73,6 +73,14 @@ pub(super) fn reduced(trigger: &Object, tables: &[&str], aligned: &[&Object]) ->
 
 pub(super) fn names(sql: &str, name: &str) -> bool {
     Tokens::new(sql).any(|it| it.name().eq_ignore_ascii_case(name))
+}
+
+/// Whether a trigger uses this column of the row for which it fires.
+pub(super) fn passes_on(trigger: &Object, column: &str) -> bool {
+    let words = Vec::from_iter(Tokens::new(&trigger.sql).map(|it| it.name().to_ascii_lowercase()));
+    words.windows(3).any(|it| {
+        matches!((&*it[0], &*it[1]), ("old" | "new", ".")) && it[2].eq_ignore_ascii_case(column)
+    })
 }
 
 fn is_rowid(name: &str) -> bool {

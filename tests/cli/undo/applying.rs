@@ -57,7 +57,9 @@ fn writes_just_before_the_script_are_named_and_counted() {
     let shop = shop_with_orders();
     let index = shop.write(&["UPDATE orders SET state = 'void'; DELETE FROM items"]);
     let outcome = intercept(&shop, &["-renumber", &shop.source, &index], "/db/load", |_| {
-        shop.write(&["UPDATE orders SET note = 1; UPDATE orders SET state = 'void' WHERE id = 2; INSERT INTO items(o) VALUES(3)"]);
+        shop.write(&[
+            "UPDATE orders SET state = 'void' WHERE id = 2; INSERT INTO items(o) VALUES(3)",
+        ]);
     });
     assert!(
         outcome.status == 1 && outcome.errors.ends_with("writes:\n  orders: the row with id = 2\n"),
@@ -67,6 +69,34 @@ fn writes_just_before_the_script_are_named_and_counted() {
         outcome.errors.contains("has done this") && outcome.errors.contains("(1 renumbered"),
         "{outcome:?}"
     );
+}
+
+#[test]
+fn a_key_that_passes_to_another_row_just_before_the_script_is_a_conflict() {
+    let shop = shop_with_orders();
+    let index = shop.write(&["UPDATE orders SET state = NULL"]);
+    let outcome = intercept(&shop, &[&shop.source, &index], "/db/load", |_| {
+        shop.write(&[
+            "DELETE FROM orders WHERE id = 3; INSERT INTO orders(code) VALUES('stranger')",
+        ]);
+    });
+    assert!(outcome.status == 1 && outcome.errors.contains("its key was reused"), "{outcome:?}");
+    assert_eq!(shop.node.number("SELECT count(state) FROM orders"), 0);
+}
+
+#[test]
+fn rows_whose_other_columns_change_all_the_time_are_restored() {
+    let shop = shop_with_orders();
+    let index = shop.write(&["UPDATE orders SET state = NULL; DELETE FROM items"]);
+    let outcome = intercept(&shop, &[&shop.source, &index], "/db/load", |_| {
+        shop.write(&["UPDATE orders SET note = note + 1"]);
+    });
+    assert!(outcome.status == 0 && outcome.errors.contains("made again"), "{outcome:?}");
+    assert_eq!(
+        shop.texts("SELECT state, note FROM orders"),
+        r#"[["paid",2],["open",2],["open",2]]"#
+    );
+    assert_eq!(shop.node.number("SELECT count(*) FROM items"), 3);
 }
 
 #[test]
@@ -108,7 +138,7 @@ fn ctrl_c_says_what_became_of_the_script() {
 }
 
 #[test]
-fn only_a_cluster_that_stems_from_the_archive_needs_no_override() {
+fn a_copy_of_the_cluster_needs_by_values_and_an_unrelated_one_other_cluster_too() {
     let (shop, other) = (shop_with_orders(), shop_with_orders());
     let [_, index] = [&other, &shop].map(|it| it.write(&["DELETE FROM items"]));
     let refused = shop.script(&index, &["-apply", &other.url()]);
@@ -117,12 +147,15 @@ fn only_a_cluster_that_stems_from_the_archive_needs_no_override() {
     let dir = shop.dir.path().join("restored");
     assert_eq!(shop.run(&["restore", &shop.source, dir.to_str().unwrap()], "").status, 0);
     for (node, flags) in [(&other.node, &["-other-cluster"][..]), (&Node::start(&dir, &[]), &[])] {
-        let outcome = shop
-            .script(&index, &[flags, &["-apply", &format!("127.0.0.1:{}", node.port())]].concat());
+        let url = format!("127.0.0.1:{}", node.port());
+        let refused = shop.script(&index, &[flags, &["-apply", &url]].concat());
         assert!(
-            outcome.status == 0 && outcome.errors.contains("only by their values"),
-            "{outcome:?}"
+            refused.status == 1 && refused.errors.contains("-by-values goes on"),
+            "{refused:?}"
         );
+        assert_eq!(node.number("SELECT count(*) FROM items"), 0);
+        let outcome = shop.script(&index, &[flags, &["-by-values", "-apply", &url]].concat());
+        assert_eq!(outcome.status, 0, "{outcome:?}");
         assert_eq!(node.number("SELECT count(*) FROM items"), 3);
     }
 }

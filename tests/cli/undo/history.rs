@@ -29,6 +29,46 @@ fn an_equal_value_needs_overwrite_and_a_reused_key_is_never_overwritten() {
     shop.assert_refused(&index, &["-overwrite"], "'bob' was deleted, and its key was reused");
 }
 
+#[test]
+fn the_save_of_a_whole_row_needs_overwrite() {
+    for save in [
+        "UPDATE orders SET code = 'b', state = 'void', note = 'refunded' WHERE id = 2",
+        "REPLACE INTO orders VALUES(2, 'b', 'void', 'refunded')",
+    ] {
+        let shop = Shop::start(&[]);
+        shop.write(&[super::ORDERS[0], super::ORDERS[5]]);
+        let [index, _] = ["UPDATE orders SET state = 'void'", save].map(|it| shop.write(&[it]));
+        shop.assert_refused(
+            &index,
+            &[],
+            "1 row:\n  orders: the row with id = 2 was saved as a whole",
+        );
+        let again = shop.write(&["UPDATE orders SET state = 'lost'"]);
+        shop.assert_refused(&format!("{index},{again}"), &[], "one by one");
+        shop.assert_undone(&again, &[]);
+        shop.assert_refused(&index, &[], "\n-overwrite");
+        shop.assert_undone(&index, &["-overwrite"]);
+        assert_eq!(
+            shop.texts("SELECT state, note FROM orders WHERE id = 2"),
+            r#"[["open","refunded"]]"#
+        );
+    }
+}
+
+#[test]
+fn a_saved_child_follows_a_renumbered_parent_only_with_overwrite() {
+    let shop = Shop::start(&["-fk=false"]);
+    shop.write(&[
+        "CREATE TABLE p(id INTEGER PRIMARY KEY); INSERT INTO p VALUES(1)",
+        "CREATE TABLE c(id INTEGER PRIMARY KEY, p REFERENCES p, v); INSERT INTO c VALUES(1, 1, 1)",
+    ]);
+    let [index, _] = ["DELETE FROM p", "INSERT INTO p VALUES(NULL); UPDATE c SET p = 1, v = 2"]
+        .map(|it| shop.write(&[it]));
+    shop.assert_refused(&index, &["-renumber"], "c: the row with id = 1 was saved as a whole");
+    shop.assert_undone(&index, &["-renumber", "-overwrite"]);
+    assert_eq!(shop.texts("SELECT * FROM c"), "[[1,2,2]]");
+}
+
 /// An ordinary hook would give these statements other digests, for which undo would refuse.
 #[test]
 fn recording_the_later_writes_changes_none_of_their_results() {
@@ -45,11 +85,8 @@ fn recording_the_later_writes_changes_none_of_their_results() {
         ]);
         let answer = shop.post("/db/execute?keep_going", &later.to_string()).to_string();
         assert!(!answer.contains("error"), "{answer}");
-        let outcome = shop.undo(&index, &[]);
-        assert!(
-            outcome.status == 0 && outcome.errors.contains("Warning: a table was rebuilt"),
-            "{outcome:?}"
-        );
+        shop.assert_refused(&index, &[], "because it was rebuilt since. -by-values");
+        shop.assert_undone(&index, &["-by-values"]);
         assert_eq!(shop.texts("SELECT v FROM t"), "[[1]]");
     }
 }
@@ -216,7 +253,7 @@ fn a_new_row_of_the_wrong_entry_passes_nothing_on_to_the_old_row_with_its_id() {
         let index = shop.write(&wrong);
         shop.write(&[later]);
         shop.assert_refused(&index, &[], "id = 1 was deleted, and its key was reused");
-        shop.assert_undone(&index, &["-aside"]);
+        shop.assert_undone(&index, &["-aside", "-except", "audit"]);
         assert_eq!(shop.texts(&format!("SELECT what FROM items_undo_{index}")), r#"[["tea"]]"#);
     }
 }
@@ -271,15 +308,16 @@ fn a_second_deletion_counts_and_so_does_a_write_whose_undo_was_taken_back() {
 }
 
 #[test]
-fn after_a_rebuild_values_decide_and_a_warning_names_the_risk() {
+fn after_a_rebuild_values_decide_only_on_request() {
     let shop = Shop::start(&["-fk=false"]);
     shop.write(&["CREATE TABLE p(id INTEGER PRIMARY KEY); INSERT INTO p VALUES(1); CREATE TABLE t(p, v); INSERT INTO t VALUES(1, 1)"]);
     let [update, delete] = ["UPDATE t SET v = 2", "DELETE FROM p"].map(|it| shop.write(&[it]));
     shop.write(&["ALTER TABLE t RENAME TO old; CREATE TABLE t(p REFERENCES p, v); INSERT INTO t SELECT * FROM old"]);
     shop.write(&["INSERT INTO p VALUES(NULL)"]);
-    shop.assert_undone(&update, &[]);
-    let outcome = shop.undo(&delete, &["-renumber"]);
-    assert!(outcome.errors.contains("may not follow a renumbered parent"), "{outcome:?}");
+    shop.assert_refused(&update, &[], "-by-values");
+    shop.assert_undone(&update, &["-by-values"]);
+    shop.assert_refused(&delete, &["-renumber"], "may also not follow a renumbered parent");
+    shop.assert_undone(&delete, &["-renumber", "-by-values"]);
     assert_eq!(shop.texts("SELECT * FROM t"), "[[2,1]]");
 }
 

@@ -3,8 +3,10 @@
 
 mod added_columns;
 mod applying;
+mod derived;
 mod history;
 mod search;
+mod unknown_writes;
 
 use crate::support::Node;
 use crate::support::group::LIMIT;

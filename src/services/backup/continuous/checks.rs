@@ -110,7 +110,7 @@ impl Checks {
     }
 
     /// What to say about a mismatch of digests, and whether it fails the restore.
-    fn other_results(&self) -> Option<(String, bool)> {
+    pub fn other_results(&self) -> Option<(String, bool)> {
         let wrong_at = self.results_wrong_at?;
         let right_at = self.results_right_at.max(self.right_at);
         // No other restore could do better, and the client was told that the request had failed.

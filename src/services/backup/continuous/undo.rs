@@ -14,7 +14,7 @@ use crate::backup::work_dir::WorkDir;
 use ferrolite_base::sys::machine::disk::unnamed_file;
 use ferrolite_base::text::time;
 use ferrolite_sql::sqlite::keep_temporary_files_in;
-use ferrolite_sql::undo::{Comparison, Journal, Options, Report, State};
+use ferrolite_sql::undo::{Comparison, Journal, Occasion, Options, Report, State};
 use raft::Index;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -34,7 +34,9 @@ pub struct Undo<'a> {
     journal: Journal,
     /// The last entry that the script knows.
     known_until: u64,
-    is_reviewed: bool,
+    occasion: Occasion,
+    /// `-by-values`.
+    trusts_values: bool,
     work: WorkDir,
 }
 
@@ -57,7 +59,8 @@ impl<'a> Undo<'a> {
             replay: None,
             journal,
             known_until: 0,
-            is_reviewed: false,
+            occasion: Occasion::Later,
+            trusts_values: false,
             work,
         })
     }
@@ -94,6 +97,7 @@ impl<'a> Undo<'a> {
 
     /// Finds what the entries have changed, and replays the log after them.
     pub fn compare(&mut self, options: &Options) -> Result<Comparison, BackupError> {
+        self.trusts_values = options.trusts_values;
         let first = options.entries.first();
         let last = options.entries.last();
         let end = self.archived.end();
@@ -126,14 +130,20 @@ impl<'a> Undo<'a> {
     }
 
     /// Gives the script, ready to be read, and what it did in the rehearsal. To be reviewed later,
-    /// it needs another copy of the database.
+    /// it needs another copy of the database. Such a script can be made again.
     pub fn script(
         &mut self,
         comparison: &Comparison,
         is_reviewed: bool,
     ) -> Result<(File, Report), BackupError> {
+        self.occasion = match self.occasion {
+            _ if !is_reviewed => Occasion::Later,
+            Occasion::Now { busy_since } => {
+                Occasion::Now { busy_since: busy_since.or(Some(self.known_until)) }
+            }
+            _ => Occasion::Now { busy_since: None },
+        };
         self.known_until = self.archived.end().index;
-        self.is_reviewed = is_reviewed;
         self.follow_log(self.known_until)?;
         (self.report)("Comparing them, and rehearsing the script ...");
         let mut script = unnamed_file(&self.work.path)?;
@@ -169,7 +179,7 @@ impl<'a> Undo<'a> {
         let newest = self.state(copy)?;
         let mut meter = Meter::new(0);
         self.replay.take_if(|_| copy.is_none());
-        let known = (&self.journal, self.known_until, self.is_reviewed);
+        let known = (&self.journal, self.known_until, self.occasion);
         comparison
             .write_script(&newest, known, out, &mut |step| meter.show(step))
             .map_err(BackupError::other)
@@ -178,9 +188,15 @@ impl<'a> Undo<'a> {
     /// The state of the replay: a copy with this name, or else its own file.
     fn state(&mut self, copy: Option<&str>) -> Result<State, BackupError> {
         let Replay { checks, database, .. } = self.replay.as_mut().expect("a state was reached");
+        checks.difference().map(Failed).map_or(Ok(()), Err)?;
+        if let Some((text, _)) = checks.other_results().filter(|_| !self.trusts_values) {
+            return Err(Failed(format!(
+                "{text} So the old rows and the later writes may not be those of the cluster. \
+                 -by-values goes on with them"
+            )));
+        }
         let new = checks.summary().into_iter().filter(|line| self.reported.insert(line.clone()));
         new.for_each(|line| (self.report)(&line));
-        checks.difference().map(Failed).map_or(Ok(()), Err)?;
         database.checkpoint_for_stop()?;
         let path = copy.map_or(database.path().to_owned(), |name| self.work.path.join(name));
         copy.map(|_| fs::copy(database.path(), &path)).transpose().context(path.display())?;

@@ -6,7 +6,11 @@
 //! single rows, so each cell there ends with the value of its last rightful writer.
 //!
 //! Most seeds have a full-text table, in which a search must find the stored rows. Some have a
-//! unique index, and some change the schema after the wrong entries.
+//! unique index or a table that triggers maintain, and some change the schema after the wrong
+//! entries. Some print the script and run it after further writes.
+//!
+//! No warning excuses a wrong row. Only a write that leaves all values as they were can go unseen
+//! after the rehearsal, and `-apply` must then name its row and fail.
 
 use super::indexes::Index;
 use crate::support::group::{Group, LIMIT};
@@ -51,6 +55,23 @@ fn unique_index(table: &str) -> String {
     format!("CREATE UNIQUE INDEX IF NOT EXISTS once_{table} ON {table}(status, id);")
 }
 
+/// A table with the number of orders in each status, and the triggers that keep it right.
+fn totals() -> String {
+    let add = |row: &str, step: i64| {
+        format!("UPDATE totals SET n = n + {step} WHERE status = {row}.status;")
+    };
+    let (remove, add) = (add("old", -1), add("new", 1));
+    format!(
+        "CREATE TABLE totals(status INTEGER PRIMARY KEY, n);
+         INSERT INTO totals SELECT column1, (SELECT count(*) FROM orders WHERE status = column1) FROM (VALUES (0), (1), (2));
+         CREATE TRIGGER counts_new AFTER INSERT ON orders BEGIN {add} END;
+         CREATE TRIGGER counts_old AFTER DELETE ON orders BEGIN {remove} END;
+         CREATE TRIGGER counts_both AFTER UPDATE ON orders WHEN old.status <> new.status BEGIN {remove} {add} END;"
+    )
+}
+
+const WRONG_TOTALS: &str = "SELECT status, n FROM totals AS t WHERE n <> (SELECT count(*) FROM orders WHERE status = t.status)";
+
 fn rows(stock: &Connection) -> Rows {
     let mut all = Rows::new();
     for table in TABLES {
@@ -70,9 +91,14 @@ struct Play<'a> {
     actual: Connection,
     wanted: Connection,
     ids: BTreeMap<Key, i64>,
-    /// The rows in which later writes have met the damage, and those that were only saved with it.
+    /// The rows in which later writes have met the damage, or saved it.
     contested: BTreeSet<Key>,
-    saved: BTreeSet<Key>,
+    /// The ids that were written while this undo ran.
+    racing: BTreeSet<Key>,
+    has_totals: bool,
+    is_rebuilt: bool,
+    /// The script is printed, and runs after further writes.
+    is_printed: bool,
     story: Vec<String>,
     search: Option<Index>,
     /// The tables that have the extra column in the cluster.
@@ -162,6 +188,7 @@ impl<'a> Play<'a> {
         let key = key.or_else(|| self.pick(keys()));
         let Some(key @ (table, identity)) = key else { return drop(self.insert(None, false)) };
         let (id, [_, lot, status, ..]) = (self.ids[&key], actual[&key]);
+        self.racing.extend(is_blind.then_some((table, id)));
         let set = |column: &str, value: u64| {
             [id, identity]
                 .map(|id| format!("UPDATE {table} SET {column} = {value} WHERE id = {id}"))
@@ -171,6 +198,7 @@ impl<'a> Play<'a> {
         let is_damaged = is_new || wanted[&key][STATUS] != status;
         let has_children = |rows: &Rows| rows.values().any(|it| it[0] == identity);
         let is_widened = self.widened.contains(table);
+        let is_orphan = actual[&key][0] > 0 && !actual.contains_key(&("orders", actual[&key][0]));
         let meets_damage = match self.rng.below(if is_blind { 6 } else { 13 }) {
             0 | 11 | 12 => {
                 let [update, stock] = set("status", value);
@@ -215,8 +243,7 @@ impl<'a> Play<'a> {
                     ),
                 };
                 self.write(&sql, &set("note", value)[1]);
-                self.saved.extend(is_damaged.then_some(key));
-                false
+                is_damaged || wanted[&key][0] != actual[&key][0] || is_orphan
             }
             8 | 9 if !has_children(&actual) => {
                 let [sql, stock] =
@@ -232,10 +259,62 @@ impl<'a> Play<'a> {
         self.contested.extend(meets_damage.then_some(key));
     }
 
+    /// Saves a row with a note that no row has had, or gives the last order's id to such a row.
+    fn visible_write(&mut self) {
+        let (actual, wanted) = (rows(&self.actual), rows(&self.wanted));
+        let note = self.story.len();
+        let last = actual.keys().filter(|it| it.0 == "orders").max_by_key(|it| self.ids[it]);
+        let Some(key @ (_, identity)) = last.copied() else { return };
+        let (id, [_, lot, status, ..]) = (self.ids[&key], actual[&key]);
+        let has_children = |rows: &Rows| rows.values().any(|it| it[0] == identity);
+        if has_children(&actual) || note.is_multiple_of(3) {
+            let stock = format!("UPDATE orders SET note = {note} WHERE id = {identity}");
+            self.write(&format!("UPDATE orders SET lot = {lot}, status = {status}, note = {note} WHERE id = {id}"), &stock);
+        } else {
+            let [sql, stock] =
+                [id, identity].map(|id| format!("DELETE FROM orders WHERE id = {id}"));
+            self.write(&sql, &stock);
+            let new = self.ids.len() as i64 + 1;
+            let insert = |id| {
+                format!(
+                    "INSERT INTO orders(id, lot, status, note) VALUES({id}, {lot}, {status}, {note})"
+                )
+            };
+            let answer = self.write(&insert("NULL".to_owned()), &insert(new.to_string()));
+            self.ids.insert(
+                ("orders", new),
+                answer["results"][0]["last_insert_id"].as_i64().expect("an id"),
+            );
+        }
+        let meets_damage = wanted.get(&key) != actual.get(&key) || has_children(&wanted);
+        self.contested.extend(meets_damage.then_some(key));
+    }
+
+    /// Runs a printed script after further writes, and gives the outcome as `-apply` would.
+    fn run_later(&mut self, mut printed: Outcome) -> Outcome {
+        if printed.status == 0 {
+            (0..self.rng.below(3)).for_each(|_| self.visible_write());
+            let answer = post(self.node(), "/db/load", &printed.out).to_string();
+            printed.status = i32::from(answer.contains("\"error\""));
+            printed.errors += if printed.status == 0 { "Done, as entry" } else { &answer };
+        }
+        printed
+    }
+
     fn migrate(&mut self) {
         let table = TABLES[self.rng.below(4) as usize / 3];
-        let sql = match self.rng.below(4) {
+        let sql = match self.rng.below(6) {
             0 => unique_index(table),
+            4 if !std::mem::replace(&mut self.has_totals, true) => totals(),
+            5 if !self.widened.contains("items") => {
+                self.is_rebuilt = true;
+                let create = self.node().rows("SELECT sql FROM sqlite_schema WHERE name = 'items'");
+                format!(
+                    "CREATE TABLE copy AS SELECT * FROM items; DROP TABLE items; {}; \
+                     INSERT INTO items SELECT * FROM copy; DROP TABLE copy",
+                    create[0][0].as_str().expect("its definition")
+                )
+            }
             1 if self.search.is_none() => self.search.insert(Index::choose(&mut self.rng)).create(),
             _ if self.widened.insert(table) => format!("ALTER TABLE {table} ADD {EXTRA}"),
             _ => return,
@@ -279,6 +358,11 @@ impl<'a> Play<'a> {
             text.contains(&format!("{table}: the row with id = {id}\n"))
         };
         let done = outcome.errors.split_once("Done, as entry").map(|it| it.1);
+        let is_late = |key| {
+            outcome.status == 1
+                && self.racing.contains(&key)
+                && done.is_some_and(|it| names(it, key))
+        };
         let (mut expected, aside) = (actual.clone(), self.stored(&format!("_undo_{first}")));
         let damaged = Vec::from_iter(self.ids.keys().filter(|it| actual.get(it) != wanted.get(it)));
         let shares_id = |key: &Key, other: &Key| {
@@ -296,11 +380,6 @@ impl<'a> Play<'a> {
                     );
                     if !actual.contains_key(key) {
                         ids.extend(self.read(&sql).first().map(|it| (*key, it[0])));
-                    } else if self.saved.contains(key)
-                        && !self.contested.contains(key)
-                        && !names(&outcome.errors, (table, id))
-                    {
-                        return Err(format!("the saved row {id} of {table} is not listed"));
                     }
                     expected.insert(*key, *row);
                 }
@@ -312,14 +391,22 @@ impl<'a> Play<'a> {
         }));
         let mut found = Vec::from_iter(self.stored(""));
         for rows in [&mut expected, &mut found] {
-            rows.retain(|it| !(outcome.status == 1 && done.is_some_and(|text| names(text, it.0))));
+            rows.retain(|it| !is_late(it.0));
             rows.sort_unstable();
         }
         let collides = damaged.iter().any(|key| actual.keys().any(|other| shares_id(key, other)));
         let is_entangled = outcome.errors.contains("one by one")
             && damaged.iter().any(|key| ids.keys().any(|other| shares_id(key, other)));
-        let is_disjoint =
-            self.contested.is_empty() && !is_entangled && (!collides || flag == "-renumber");
+        let says = |text: &str| outcome.errors.contains(text);
+        let is_obstructed =
+            self.has_totals && says("totals") && (done.is_none() || says("totals_undo"))
+                || self.is_rebuilt && says("items cannot be traced")
+                || self.is_printed && says("has changed since this script was made");
+        let is_disjoint = self.contested.is_empty()
+            && !is_entangled
+            && !is_obstructed
+            && (!collides || flag == "-renumber");
+        let wrong_totals = self.read(WRONG_TOTALS);
         let [hits, right_hits] = self
             .search
             .as_ref()
@@ -328,6 +415,10 @@ impl<'a> Play<'a> {
         match (done, outcome.status) {
             _ if found != expected => {
                 Err(format!("the rows are\n{found:?}, and should be\n{expected:?}"))
+            }
+            _ if says("Warning") => Err("it warns".to_owned()),
+            _ if !wrong_totals.is_empty() => {
+                Err(format!("these totals are wrong: {wrong_totals:?}"))
             }
             _ if hits != right_hits => {
                 Err(format!("searches find\n{hits:?}, and should find\n{right_hits:?}"))
@@ -360,14 +451,30 @@ impl<'a> Play<'a> {
             stock
         });
         let search = (rng.below(3) > 0).then(|| Index::choose(&mut rng));
-        let mut all =
-            ["items", "orders", "search"].map(|it| format!("DROP TABLE IF EXISTS {it};")).concat();
+        let mut all = ["items", "orders", "search", "totals"]
+            .map(|it| format!("DROP TABLE IF EXISTS {it};"))
+            .concat();
         all += &schema;
         all.extend(search.as_ref().map(Index::create));
         all.extend(TABLES.into_iter().filter(|_| rng.below(3) == 0).map(unique_index));
-        let (ids, contested, saved, story, widened) = Default::default();
-        let mut play =
-            Play { rng, group, actual, wanted, ids, contested, saved, story, search, widened };
+        let (has_totals, is_printed) = (rng.below(6) == 0, rng.below(4) == 0);
+        all.extend(has_totals.then(totals));
+        let (ids, contested, racing, story, widened, is_rebuilt) = Default::default();
+        let mut play = Play {
+            rng,
+            group,
+            actual,
+            wanted,
+            ids,
+            contested,
+            racing,
+            has_totals,
+            is_rebuilt,
+            is_printed,
+            story,
+            search,
+            widened,
+        };
         play.define(&all);
         for number in 0..7 {
             let parent = (number > 2).then(|| ("orders", play.rng.below(3) as i64 + 1));
@@ -419,19 +526,27 @@ fn no_later_write_is_reverted_silently() {
             back_up();
             for flag in ["", "-renumber", "-aside"] {
                 let list = entries.join(",");
-                let mut words = vec!["undo", flag, "-apply", &url, &source, &list];
+                let apply = if play.is_printed { ["", ""] } else { ["-apply", &url] };
+                let mut words = vec!["undo", flag, apply[0], apply[1], &source, &list];
                 words.retain(|it| !it.is_empty());
-                let (outcome, took) = std::thread::scope(|scope| {
-                    let (began, dir, words) = (Instant::now(), &dir, &words);
-                    let undo = scope.spawn(move || (run(dir, words, ""), began.elapsed()));
-                    play.maybe_change_leader();
-                    for _ in 0..4 {
-                        std::thread::sleep(pace * play.rng.below(40) as u32 / 100);
-                        play.later_write(true);
-                    }
-                    undo.join().unwrap()
-                });
-                pace = took.min(Duration::from_secs(1));
+                play.racing.clear();
+                let outcome = if play.is_printed {
+                    back_up();
+                    play.run_later(run(&dir, &words, ""))
+                } else {
+                    let (outcome, took) = std::thread::scope(|scope| {
+                        let (began, dir, words) = (Instant::now(), &dir, &words);
+                        let undo = scope.spawn(move || (run(dir, words, ""), began.elapsed()));
+                        play.maybe_change_leader();
+                        for _ in 0..4 {
+                            std::thread::sleep(pace * play.rng.below(40) as u32 / 100);
+                            play.later_write(true);
+                        }
+                        undo.join().unwrap()
+                    });
+                    pace = took.min(Duration::from_secs(1));
+                    outcome
+                };
                 play.story.push(format!("-- {words:?}\n{}", outcome.errors));
                 let verdict = play.judge(&entries[0], flag, &outcome).unwrap_or_else(|fault| {
                     println!("{}\nseed {seed}: {fault}\n", play.story.join("\n"));

@@ -194,8 +194,13 @@ fn play(seed: u64) -> u32 {
                 count += 1;
                 break;
             }
-            let reasons =
-                ["conflict with", "taken back already", "nothing is left", "UNIQUE constraint"];
+            let reasons = [
+                "conflict with",
+                "taken back already",
+                "nothing is left",
+                "UNIQUE constraint",
+                "would disagree",
+            ];
             let is_explained = reasons.iter().any(|it| outcome.errors.contains(it));
             assert!(undone == newest && is_explained, "{}", story.join(";\n"));
         }

@@ -1,0 +1,157 @@
+//! Tables that triggers maintain, and full-text indexes, must agree with the restored rows.
+
+use crate::support::undo::Shop;
+
+const POSTS: &str = "CREATE TABLE p(id INTEGER PRIMARY KEY, body)";
+const FILL: &str = "INSERT INTO p(body) VALUES('tea'), ('milk')";
+const EXTERNAL: &str =
+    "CREATE VIRTUAL TABLE IF NOT EXISTS f USING fts5(body, content=p, content_rowid=id)";
+const REBUILD: &str = "INSERT INTO f(f) VALUES('rebuild')";
+const CHECK: &str = "INSERT INTO f(f, rank) VALUES('integrity-check', 1)";
+const TOTAL: &str = "CREATE TABLE IF NOT EXISTS total(n); DELETE FROM total; INSERT INTO total SELECT count(*) FROM p";
+
+fn triggers(add: &str, remove: &str) -> String {
+    format!(
+        "CREATE TRIGGER adds AFTER INSERT ON p BEGIN {add}; END; CREATE TRIGGER removes BEFORE DELETE ON p BEGIN {remove}; END"
+    )
+}
+
+fn counting() -> String {
+    triggers("UPDATE total SET n = n + 1", "UPDATE total SET n = n - 1")
+}
+
+fn indexing(condition: &str) -> String {
+    triggers(
+        &format!("INSERT INTO f(rowid, body) SELECT new.id, new.body WHERE {condition}"),
+        "DELETE FROM f WHERE rowid = old.id",
+    )
+}
+
+/// Gives the index of the wrong entry.
+fn history(first: &[&str], wrong: &str, later: &[&str]) -> (Shop, String) {
+    let shop = Shop::start(&[]);
+    shop.write(first);
+    let index = shop.write(&[wrong]);
+    shop.write(later);
+    (shop, index)
+}
+
+#[test]
+fn an_index_that_was_rebuilt_from_the_wrong_rows_is_rebuilt_again() {
+    let fts4 = "CREATE VIRTUAL TABLE IF NOT EXISTS f USING fts4(body, content=p)";
+    let all = indexing("1");
+    for (first, wrong, later) in [
+        (&[POSTS, EXTERNAL, &all, FILL][..], "DROP TABLE p", &[POSTS, EXTERNAL, &all, REBUILD][..]),
+        (&[POSTS, fts4, &all, FILL], "DROP TABLE p", &[POSTS, &all, REBUILD]),
+        (&[POSTS, EXTERNAL, FILL, REBUILD], "UPDATE p SET body = 'salt'", &[REBUILD]),
+        (&[POSTS, FILL], "DELETE FROM p", &[EXTERNAL, REBUILD]),
+    ] {
+        let (shop, index) = history(first, wrong, later);
+        shop.assert_undone(&index, &[]);
+        assert_eq!(shop.texts("SELECT rowid FROM f WHERE f MATCH 'tea'"), "[[1]]", "{first:?}");
+        shop.write(&["DELETE FROM p WHERE id = 2"]);
+    }
+}
+
+#[test]
+fn a_table_that_was_derived_from_the_wrong_rows_must_be_excepted() {
+    let own = "CREATE VIRTUAL TABLE f USING fts5(body)";
+    let (all, some, counting) = (indexing("1"), indexing("new.body <> 'milk'"), counting());
+    for (first, wrong, later, name) in [
+        (&[POSTS, EXTERNAL, &some, FILL][..], "DROP TABLE p", &[POSTS, &some, REBUILD][..], "f"),
+        (&[POSTS, own, &all, FILL], "DROP TABLE p", &[POSTS, &all, "DELETE FROM f"], "f"),
+        (&[POSTS, TOTAL, &counting, FILL], "DROP TABLE p", &[POSTS, &counting, TOTAL], "total"),
+        (&[POSTS, FILL], "DELETE FROM p", &[TOTAL, &counting], "total"),
+    ] {
+        let (shop, index) = history(first, wrong, later);
+        shop.assert_refused(&index, &[], &format!("-except {name} leaves it"));
+        shop.assert_refused(&index, &["-except", "typo"], "no such table");
+        shop.assert_undone(&index, &["-except", name]);
+        assert_eq!(shop.node.number("SELECT count(*) FROM p"), 2);
+    }
+}
+
+#[test]
+fn a_total_that_only_its_triggers_have_written_since_a_drop_stays_right() {
+    let later = [POSTS, &counting(), "INSERT INTO p VALUES(7, 'salt')"];
+    let (shop, index) = history(&[POSTS, TOTAL, &counting(), FILL], "DROP TABLE p", &later);
+    shop.assert_undone(&index, &[]);
+    assert_eq!(shop.texts("SELECT count(*), n FROM p, total"), "[[3,3]]");
+}
+
+#[test]
+fn aside_restores_no_part_of_what_belongs_together() {
+    let new = "INSERT INTO p(body) VALUES('salt')";
+    let (shop, index) = history(&[POSTS, TOTAL, &counting(), FILL], "DELETE FROM p", &[new]);
+    shop.assert_refused(&index, &["-aside"], "total follows p, and would disagree");
+    shop.assert_undone(&index, &["-aside", "-except", "total"]);
+    assert_eq!(shop.texts("SELECT count(*), n FROM p, total"), "[[2,1]]");
+
+    let first = [POSTS, EXTERNAL, &indexing("1"), FILL];
+    let (shop, index) = history(&first, "DROP TABLE p", &[POSTS, &indexing("1"), new]);
+    shop.assert_refused(&index, &["-aside"], "f follows p, and would disagree");
+    let (shop, index) = history(&first, "DROP TABLE p", &[POSTS, &indexing("1"), REBUILD, new]);
+    shop.assert_undone(&index, &["-aside"]);
+    shop.write(&[CHECK]);
+}
+
+#[test]
+fn a_printed_script_with_aside_refuses_a_new_conflict_that_would_split_them() {
+    let log = triggers("SELECT 1", "INSERT INTO log VALUES(old.body)");
+    let first = [POSTS, "CREATE TABLE log(body)", &log, FILL];
+    let (shop, index) = history(&first, "DELETE FROM p", &["INSERT INTO p VALUES(7, 'salt')"]);
+    let script = shop.script(&index, &["-aside"]).out;
+    shop.write(&[
+        "DELETE FROM log WHERE rowid = 1; INSERT INTO log(rowid, body) VALUES(1, 'other')",
+    ]);
+    let before = shop.content();
+    assert!(shop.post("/db/load", &script).to_string().contains("log follows p"));
+    assert_eq!(shop.content(), before);
+}
+
+#[test]
+fn renumber_leaves_no_old_ids_in_a_table_that_follows() {
+    let mirror =
+        triggers("INSERT INTO f VALUES(new.id, new.body)", "DELETE FROM f WHERE p = old.id");
+    for first in
+        [&[POSTS, "CREATE TABLE f(p, body)", &mirror, FILL][..], &[POSTS, EXTERNAL, FILL, REBUILD]]
+    {
+        let (shop, index) =
+            history(first, "DELETE FROM p", &["INSERT INTO p(body) VALUES('salt')"]);
+        shop.assert_refused(&index, &["-renumber"], "it would keep their old ids. -except f");
+        shop.assert_undone(&index, &["-renumber", "-except", "f"]);
+    }
+}
+
+#[test]
+fn a_trigger_that_has_used_a_wrong_value_since_is_an_obstacle() {
+    let first = [
+        "CREATE TABLE o(id INTEGER PRIMARY KEY, amount, is_paid, note); CREATE TABLE total(n)",
+        "CREATE TRIGGER paid AFTER UPDATE OF is_paid ON o BEGIN UPDATE total SET n = n + new.amount; END",
+        "INSERT INTO o VALUES(1, 5, 0, 0), (2, 7, 0, 0); INSERT INTO total VALUES(0)",
+    ];
+    let wrong = "UPDATE o SET amount = 0 WHERE id = 1";
+    let (shop, index) = history(&first, wrong, &["UPDATE o SET is_paid = 1"]);
+    shop.assert_refused(&index, &[], "from the wrong values since. -except total");
+    let (shop, index) =
+        history(&first, wrong, &["UPDATE o SET note = 1; UPDATE o SET is_paid = 1 WHERE id = 2"]);
+    shop.assert_undone(&index, &[]);
+    assert_eq!(shop.texts("SELECT sum(amount), n FROM o, total"), "[[12,7]]");
+}
+
+#[test]
+fn a_full_text_table_that_the_application_fills_goes_back_with_its_rows() {
+    let first = [
+        POSTS,
+        FILL,
+        "CREATE VIRTUAL TABLE f USING fts5(body); INSERT INTO f(rowid, body) SELECT * FROM p",
+    ];
+    let (wrong, new) = ("DELETE FROM p; DELETE FROM f", "INSERT INTO p(body) VALUES('salt')");
+    let (shop, index) = history(&first, wrong, &[new]);
+    for flag in ["-aside", "-renumber"] {
+        shop.assert_refused(&index, &[flag], "their ids would no longer match. -except f");
+    }
+    shop.write(&["INSERT INTO f(rowid, body) VALUES(1, 'salt')"]);
+    shop.assert_undone(&index, &["-aside"]);
+    assert_eq!(shop.texts("SELECT rowid, * FROM f"), shop.texts("SELECT * FROM p"));
+}
