@@ -341,7 +341,8 @@ impl Held {
             bail!(session.explain(&text, Some(commit)));
         }
         // What is deleted after an export must stay if the export fails.
-        let exports = session.out.is_redirected() && self.pending().iter().any(has_rows);
+        let may_fail = |it: &Statement| session.out.is_redirected() || it.look.style.is_exact();
+        let exports = self.pending().iter().any(|it| may_fail(it) && has_rows(it));
         if session.open.is_some() || exports && self.has_writes() || self.would_cascade(session) {
             self.advance(session, false)?;
         }

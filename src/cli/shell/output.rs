@@ -3,11 +3,13 @@
 use super::format::Mode;
 use super::sanitize::Guarded;
 use ferrolite_base::sys::user_file;
+use rustix::io::ioctl_fionread;
 use rustix::termios::{isatty, tcgetwinsize};
 use std::fs::File;
 use std::io::{self, BufWriter, Stdout, Write};
 use std::os::fd::OwnedFd;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
@@ -145,15 +147,29 @@ impl Redirect {
         })
     }
 
+    /// Returns when the program has read all results or has ended, so that a script does not delete
+    /// rows after an export that could not even begin.
+    fn deliver(&mut self) -> io::Result<()> {
+        self.attempt(|file| file.flush())?;
+        let (Some(program), Some(pipe)) = (&mut self.program, &self.file) else { return Ok(()) };
+        let mut pause = Duration::from_micros(50);
+        while program.try_wait()?.is_none() && ioctl_fionread(pipe.get_ref())? > 0 {
+            std::thread::sleep(pause);
+            pause = Duration::from_millis(20).min(pause * 2);
+        }
+        program.try_wait()?.map_or(Ok(()), |status| self.check(status))
+    }
+
     /// Waits for the program, which also runs if there were no results.
     fn close(mut self) -> io::Result<()> {
         let flushed = self.attempt(|file| file.flush());
         self.file = None;
-        let Some(mut program) = self.program else { return flushed };
-        match program.wait()? {
-            status if status.success() => Ok(()),
-            status => Err(io::Error::other(format!("{} has failed with {status}", self.name))),
-        }
+        self.program.take().map_or(flushed, |mut program| self.check(program.wait()?))
+    }
+
+    fn check(&self, status: ExitStatus) -> io::Result<()> {
+        let failure = || io::Error::other(format!("{} has failed with {status}", self.name));
+        status.success().then_some(()).ok_or_else(failure)
     }
 }
 
@@ -167,7 +183,7 @@ impl Write for Output {
 
     fn flush(&mut self) -> io::Result<()> {
         if let Some(target) = self.file.as_mut().filter(|target| target.file.is_some()) {
-            target.attempt(|file| file.flush())?;
+            target.deliver()?;
         }
         self.stdout.flush()
     }

@@ -36,6 +36,7 @@ fn a_program_that_fails_is_an_error_and_keeps_the_rows() {
     let query = "SELECT * FROM orders;";
     for export in [
         format!(".once |cat > missing/x\n{query}"),
+        format!(".output |sleep 0.1; cat > missing/x\n{query}"),
         format!(".output |cat; exit 3\n{query}\n.output"),
         ".mode list\n.once |exit 3\nSELECT 1 WHERE 0;".to_owned(),
     ] {
@@ -141,6 +142,9 @@ fn a_database_is_no_dump_whatever_text_it_holds() {
 fn an_export_is_exact_or_fails() {
     let place = shop();
     place.refuses(".mode json\nSELECT 1 AS a, 2 AS a;", "two columns named a");
+    let script = ".mode json\nBEGIN; SELECT item, item FROM orders; DELETE FROM orders; COMMIT;";
+    place.refuses(script, "two columns named item");
+    assert_eq!(place.node.number("SELECT count(*) FROM orders"), 1);
     for query in
         ["SELECT '=1+1' AS a", "SELECT ' @A1' AS a", "SELECT '-1+A1' AS a", "SELECT 1 AS \"=a\""]
     {

@@ -110,14 +110,16 @@ impl Style {
         }
     }
 
+    /// Whether a program reads the output, so that a row can have an `obstacle`.
+    pub fn is_exact(&self) -> bool {
+        matches!(self.mode, Mode::Csv | Mode::Tsv | Mode::Spreadsheet | Mode::Json)
+            || self.mode == Mode::List && self.width.is_none()
+    }
+
     /// Why a row cannot be exported in this style. `names`: those of the columns, at the first row.
     pub fn obstacle(&self, names: &[String], values: &[Value]) -> Option<String> {
         let mode = self.mode.name();
-        let is_exact = match self.mode {
-            Mode::Csv | Mode::Tsv | Mode::Spreadsheet | Mode::Json => true,
-            other => other == Mode::List && self.width.is_none(),
-        };
-        if is_exact && values.iter().any(|it| matches!(it, Value::InvalidText(_))) {
+        if self.is_exact() && values.iter().any(|it| matches!(it, Value::InvalidText(_))) {
             return Some(
                 "this mode cannot hold one of its texts, which is not valid UTF-8: select \
                 it with CAST(... AS BLOB), or use .mode insert, which is exact"
