@@ -7,8 +7,8 @@
 //! Every restore and recovery begins a new epoch (`node::history::epoch`), whose backups name the
 //! clusters that it replaces and how far each had come. Either side can witness an overlap: the
 //! successor asks the voters of its ancestors before its first backup ([`replaced_by`]), and an
-//! ancestor that finds a successor's backups records that it has [`outlived`] it. A successor cannot
-//! tell an unreachable ancestor from a lost one, so each leader looks every [`look_interval`].
+//! ancestor that finds a successor's backups records that it has [`outlived`] it. A successor
+//! cannot tell an unreachable ancestor from a lost one, so leaders look every [`look_interval`].
 //!
 //! Within a cluster, term and log index give the order. Clocks decide only for backups of release
 //! 0.1, which name no ancestors. Among files without metadata, such as rqlite's, a restore takes
