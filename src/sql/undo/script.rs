@@ -14,9 +14,11 @@ use std::io::Write;
 pub(super) const SIGNATURE: &str = "CREATE TEMP TABLE \"undo errors\"(text";
 const ERRORS: &str = "temp.\"undo errors\"";
 const MISSED: &str = "temp.\"undo missed\"";
-const ABORTS: &str = "CREATE TEMP TRIGGER \"undo aborts\" AFTER INSERT ON \"undo errors\" BEGIN \
-     SELECT RAISE(ROLLBACK, 'undo is rolled back') WHERE NEW.text IS NULL; \
-     SELECT RAISE(FAIL, 'undo changes nothing: ' || NEW.text); END";
+const ABORTS: &str = "CREATE TEMP TRIGGER \"undo aborts\" AFTER INSERT ON \"undo errors\" \
+     WHEN NEW.text IS NOT NULL BEGIN SELECT RAISE(FAIL, 'undo changes nothing: ' || NEW.text); END";
+/// It stands alone, because a `sqlite3` before 3.47 cannot create the other one, and goes on.
+const ROLLS_BACK: &str = "CREATE TEMP TRIGGER \"undo ends\" AFTER INSERT ON \"undo errors\" \
+     WHEN NEW.text IS NULL BEGIN SELECT RAISE(ROLLBACK, 'undo is rolled back'); END";
 
 /// An INSERT ends after so many bytes.
 const STATEMENT_BYTES: usize = 64 * 1024;
@@ -73,8 +75,9 @@ impl<'a> Script<'a> {
         let mut script = Script { literals, live, out, temporary: vec![ERRORS.to_owned()] };
         let errors = format!("{SIGNATURE} DEFAULT '{entries}')");
         // The effects of cascades are in the difference already.
-        script
-            .add_all(["PRAGMA foreign_keys = OFF", "BEGIN", &errors, ABORTS].map(str::to_owned))?;
+        script.add_all(
+            ["PRAGMA foreign_keys = OFF", "BEGIN", &errors, ABORTS, ROLLS_BACK].map(str::to_owned),
+        )?;
         script.create(MISSED, "rows")?;
         Ok(script)
     }
@@ -130,7 +133,7 @@ impl<'a> Script<'a> {
 
     pub fn commit(mut self, foreign_keys: bool) -> Result<(), UndoError> {
         self.guard(&format!("SELECT NULL FROM {ERRORS} LIMIT 1"))?;
-        self.add("DROP TRIGGER temp.\"undo aborts\"")?;
+        self.add_all(["aborts", "ends"].map(|it| format!("DROP TRIGGER temp.\"undo {it}\"")))?;
         let tables = std::mem::take(&mut self.temporary).into_iter().rev();
         self.add_all(tables.map(|table| format!("DROP TABLE {table}")))?;
         self.add("COMMIT")?;

@@ -1,7 +1,9 @@
 //! Writes that the history does not show: those after a script was printed, and those in a gap.
 
 use super::shop_with_orders;
+use crate::support::needs;
 use crate::support::undo::Shop;
+use std::process::Command;
 
 #[test]
 fn a_printed_script_refuses_if_its_rows_or_their_parents_have_changed() {
@@ -28,6 +30,23 @@ fn a_printed_script_refuses_if_its_rows_or_their_parents_have_changed() {
         }
         assert_eq!(shop.content(), before, "{wrong}; {later}");
     }
+}
+
+#[test]
+fn an_outdated_script_changes_nothing_in_sqlite3_which_goes_on_after_errors() {
+    needs!("sqlite3");
+    let shop = shop_with_orders();
+    let script = shop.script(&shop.write(&["UPDATE orders SET state = NULL"]), &[]).out;
+    shop.write(&["DELETE FROM orders WHERE id = 3; INSERT INTO orders(code) VALUES('stranger')"]);
+    let [copy, file] = ["copy.db", "undo.sql"].map(|it| shop.dir.path().join(it));
+    std::fs::write(&file, script + "SELECT count(*), count(state) FROM orders;").unwrap();
+    assert_eq!(
+        shop.run(&["shell", &shop.url()], &format!(".backup {}\n", copy.display())).status,
+        0
+    );
+    let script = std::fs::File::open(file).unwrap();
+    let output = Command::new("sqlite3").arg(copy).stdin(script).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "3|0\n", "{output:?}");
 }
 
 #[test]
