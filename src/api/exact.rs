@@ -11,7 +11,7 @@ use crate::params::Flag;
 use crate::{errors, headers, reply};
 use ferrolite_base::command::{Column, Request, ResultSink, SinkFull, ValueRef};
 use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, Written};
-use ferrolite_sql::json;
+use ferrolite_sql::json::{self, refusal};
 use std::io::{self, Write};
 
 /// So many bytes are sent at once.
@@ -35,6 +35,7 @@ pub fn read(
         let read = call.api.backend.read(&permit, &request, &options, &mut writer);
         let error = read.err().map(|error| error.to_string());
         if let Some(text) = error.as_ref().filter(|_| writer.rows.is_none()) {
+            writer.is_refusal = refusal::is_own_at_end;
             (writer.statements..call.statements).for_each(|_| writer.error(text, false));
         }
         writer.finish(error)
@@ -72,6 +73,8 @@ struct Writer<'a> {
     failure: Option<io::Error>,
     /// Ends the response, unless it is 0.
     raft_index: u64,
+    /// Tells which errors get the code of a refusal.
+    is_refusal: fn(&str) -> bool,
 }
 
 impl<'a> Writer<'a> {
@@ -82,7 +85,18 @@ impl<'a> Writer<'a> {
         let statements = 0;
         let rows = None;
         let failure = None;
-        Writer { out, buffer, sent, with_times, start, statements, rows, failure, raft_index: 0 }
+        Writer {
+            out,
+            buffer,
+            sent,
+            with_times,
+            start,
+            statements,
+            rows,
+            failure,
+            raft_index: 0,
+            is_refusal: refusal::is_own,
+        }
     }
 
     /// Ends the response, perhaps with an error of the whole request.
@@ -213,6 +227,9 @@ impl ResultSink for Writer<'_> {
         }
         self.member("error");
         json::write_string(&mut self.buffer, text.as_bytes());
+        if (self.is_refusal)(text) {
+            self.buffer.extend_from_slice(refusal::MEMBER.as_bytes());
+        }
         self.buffer.push(b'}');
     }
 }
@@ -247,7 +264,7 @@ mod tests {
         writer.finish(None).expect("a vector takes everything");
         let rows = r#"["9007199254740993"],["1.0"],["1e-7"],["-9e999"],["'2024-02-14'"],["X'00FF'"],[null]"#;
         let expected = format!(
-            r#"{{"results":[{{"columns":["b"],"types":["date"],"values":[{rows}],"error":"query timeout"}},{{"last_insert_id":1}}]}}"#
+            r#"{{"results":[{{"columns":["b"],"types":["date"],"values":[{rows}],"error":"query timeout","code":"REFUSED"}},{{"last_insert_id":1}}]}}"#
         );
         assert_eq!(String::from_utf8(out).expect("UTF-8"), expected);
     }

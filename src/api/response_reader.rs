@@ -56,6 +56,8 @@ pub struct Done {
     /// Seconds, if the request has asked for it.
     pub time: Option<f64>,
     pub error: Option<String>,
+    /// The node has marked the error as one that SQLite would not give.
+    pub is_refusal: bool,
 }
 
 /// Receives the results of a request in their order. For each statement: perhaps `columns` and any
@@ -213,6 +215,7 @@ impl<'de> Visitor<'de> for Statement<'_, '_> {
                 "rows_affected" => done.rows_affected = map.next_value()?,
                 "time" => done.time = Some(map.next_value()?),
                 "error" => done.error = Some(map.next_value()?),
+                "code" => done.is_refusal = map.next_value::<String>()? == "REFUSED",
                 _ => drop(map.next_value::<IgnoredAny>()?),
             }
         }

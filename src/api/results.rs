@@ -147,6 +147,9 @@ pub(crate) fn list<'a>(
     tail: &ResponseTail<'_>,
 ) -> Response {
     let mut encoder = encoder(call, 1);
+    if tail.error.is_some() {
+        encoder.after_failure();
+    }
     results.into_iter().for_each(|result| encoder.push(result));
     reply::json(encoder.finish(tail))
 }
@@ -154,7 +157,7 @@ pub(crate) fn list<'a>(
 fn encoder(call: &ApiCall, slack: u64) -> ResultEncoder {
     let bytes_max = call.api.config.db.result_bytes_max.saturating_mul(slack);
     let params = &call.params;
-    ResultEncoder::for_client(EncodeOptions {
+    let mut encoder = ResultEncoder::for_client(EncodeOptions {
         associative: params.has(Flag::Associative),
         is_strict: params.is_strict,
         timings: params.has(Flag::Timings),
@@ -162,7 +165,12 @@ fn encoder(call: &ApiCall, slack: u64) -> ResultEncoder {
         exact: params.has(Flag::Exact),
         pretty: params.has(Flag::Pretty),
         bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
-    })
+    });
+    // For other clients, errors keep rqlite's shape.
+    if params.has(Flag::Exact) || call.request.headers.get("x-ferrolite-codes").is_some() {
+        encoder.mark_refusals();
+    }
+    encoder
 }
 
 /// Finishes a response with status 200. `served_by` is the leader, or `None` for this node.

@@ -64,7 +64,7 @@
 //! - Level 7: the thresholds in `apply::limits::marks`, and the exact sums of the variance
 //!   functions.
 //! - Level 9: the sizes in `ResponseLimit`, the search in `sqlite/c/own_effects.c`, and the texts
-//!   of `command::strict`.
+//!   of `command::strict` and `apply::temporary`.
 //!
 //! Each file in `sqlite/patches/` names its level. A patch with a level does nothing until a
 //! connection switches it on, so earlier levels replay as they did.

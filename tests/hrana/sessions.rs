@@ -100,12 +100,14 @@ fn temporary_tables_and_counters_outlast_a_rollback_in_their_batch() {
             "COMMIT",
             "INSERT INTO t SELECT a + 3 FROM s",
             "SELECT total_changes()",
+            "DROP TABLE s",
         ],
     );
     assert!(results[2].contains("UNIQUE") && results[5].contains("UNIQUE"), "{results:?}");
-    assert_eq!(results[7..], ["", "3"]);
+    assert_eq!(results[7..], ["", "3", ""]);
     assert_eq!(server.node.number("SELECT sum(a) FROM t"), 1 + 4);
 
+    let scratch = "CREATE TEMP VIEW s AS SELECT 1 a";
     let results = batch(&mut stream, &[&[scratch][..], &[fails; 10]].concat());
     assert!(results[1..9].iter().all(|it| it.contains("UNIQUE")), "{results:?}");
     assert!(results[9..].iter().all(|it| it.contains("too many errors")), "{results:?}");
@@ -124,8 +126,12 @@ fn a_script_with_a_temporary_table_reports_the_error_that_leaves_its_transaction
     let server = Server::start(&[]);
     let mut stream = Stream::of(&server.node);
     stream.run("CREATE TABLE child(a REFERENCES t(a) DEFERRABLE INITIALLY DEFERRED)");
-    let script = "CREATE TEMP TABLE s AS SELECT 7 a; INSERT INTO t VALUES(1);
+    let script = "CREATE TEMP VIEW s AS SELECT 7 a; INSERT INTO t VALUES(1);
         BEGIN; INSERT INTO child SELECT a FROM s; COMMIT";
+    // This one would lose rows, so none of it is kept.
+    let error = sequence(&mut stream, &script.replace("VIEW", "TABLE"))["error"].to_string();
+    assert!(error.contains("s has rows") && error.contains("FOREIGN KEY"), "{error}");
+    assert!(is_autocommit(&mut stream) && server.count() == 0);
     assert!(sequence(&mut stream, script)["error"].to_string().contains("FOREIGN KEY"));
     assert!(!is_autocommit(&mut stream));
     assert!(stream.error("INSERT INTO t VALUES(7)").to_string().contains("temporary tables"));
@@ -185,7 +191,8 @@ fn a_request_can_use_temporary_tables() {
         create,
         ["INSERT INTO s VALUES(?)", 2],
         "INSERT INTO t SELECT a FROM s",
-        "SELECT a FROM s"
+        "SELECT a FROM s",
+        "DROP TABLE s"
     ]);
     let results = post("/db/request", body.clone());
     assert_eq!(results[2], json!({"last_insert_id": 2, "rows_affected": 2}));

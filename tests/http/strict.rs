@@ -82,7 +82,11 @@ fn any_error_rolls_back_the_whole_request() {
             json!(["", "/* all */ VACUUM; "]),
             json!(["PRAGMA optimize"]),
             json!(["BEGIN", insert(1), "COMMIT", "DELETE FROM t WHERE a = 1"]),
-            json!(["CREATE TEMP TABLE c AS SELECT * FROM t", "UPDATE t SET b = (SELECT a FROM c)"]),
+            json!([
+                "CREATE TEMP TABLE c AS SELECT * FROM t",
+                "UPDATE t SET b = (SELECT a FROM c)",
+                "DROP TABLE c"
+            ]),
             json!([
                 "PRAGMA foreign_keys = OFF",
                 "INSERT INTO child VALUES(9)",
@@ -410,7 +414,7 @@ fn a_script_of_the_shell_goes_on_after_an_error_of_which_nothing_stays() {
     let rest = "PRAGMA foreign_keys = ON;\nINSERT OR FAIL INTO t(a) VALUES(3), (0);\nVACUUM;";
     std::fs::write(&script, format!("{inserts};\n{rest}\n")).unwrap();
     let mut shell = Command::new(program());
-    shell.args(["shell", &address]).stdin(std::fs::File::open(script).unwrap());
+    shell.args(["shell", "-bail=false", &address]).stdin(std::fs::File::open(script).unwrap());
     let said = String::from_utf8(shell.output().expect("the shell runs").stderr).unwrap();
     let is_plain = |line: &str| line.contains("UNIQUE") && !line.contains("not stored");
     assert!(said.lines().count() == 2 && said.lines().all(is_plain), "{said}");

@@ -25,7 +25,7 @@ use ferrolite_base::command::{
 use ferrolite_base::sys::random;
 use ferrolite_base::text::script;
 use ferrolite_replica::coordinator::{Answer, RequestOptions, Session, split_statements};
-use ferrolite_sql::json::{self, EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_sql::json::{self, EncodeOptions, ResponseTail, ResultEncoder, refusal};
 use ferrolite_sql::language::tokens;
 use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::{PragmaSetting, PragmaSettings};
@@ -323,6 +323,7 @@ impl Exchange {
                 self.streams.result_bytes_max
             },
         });
+        encoder.mark_refusals();
         if has_written {
             encoder.after_write();
         }
@@ -375,14 +376,24 @@ fn append_independent(steps: &mut Vec<Step>, statements: Vec<Statement>) {
     }
 }
 
-/// Builds the session's settings from the parameters `pragma=NAME:VALUE`.
+/// Builds the session's settings and counters from the parameters `pragma=NAME:VALUE`.
 fn initial_state(query: &str) -> Result<SessionState, Response> {
     let mut state = SessionState::native();
     for given in query.split('&').filter_map(|pair| pair.strip_prefix("pragma=")) {
         let text = params::decode_path(given).unwrap_or_default().to_ascii_lowercase();
-        let known = text
-            .split_once(':')
-            .and_then(|(name, value)| Some((PragmaSetting::named(name)?, value)));
+        let pair = text.split_once(':');
+        match pair.map(|(name, value)| (name, value.parse())) {
+            Some(("last_insert_rowid", Ok(rowid))) => {
+                state.last_insert_rowid = rowid;
+                continue;
+            }
+            Some(("changes", Ok(changes @ 0..))) => {
+                state.changes = changes;
+                continue;
+            }
+            _ => {}
+        }
+        let known = pair.and_then(|(name, value)| Some((PragmaSetting::named(name)?, value)));
         let (setting, value) = known.ok_or_else(|| {
             bad_request(format!("pragma must be a setting such as foreign_keys:on, not {given}"))
         })?;
@@ -464,7 +475,9 @@ fn not_open(streams: &Streams) -> Response {
 }
 
 fn failure(status: u16, code: &str, text: &str) -> Response {
+    let mark = if refusal::is_own_at_end(text) { refusal::MEMBER } else { "" };
     let text = serde_json::Value::from(text);
-    let body = format!(r#"{{"results":[{{"error":{text}}}],"error":{text},"code":"{code}"}}"#);
+    let body =
+        format!(r#"{{"results":[{{"error":{text}{mark}}}],"error":{text},"code":"{code}"}}"#);
     reply::body(status, headers::JSON, body)
 }

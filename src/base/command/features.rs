@@ -125,4 +125,6 @@ features! {
     logs_response_limits: NINTH,
     /// Grants can limit what `RETURNING` shows to a user with the permission `execute`.
     guards_returning: NINTH,
+    /// A request or COMMIT fails if it would discard a temporary trigger or temporary rows.
+    protects_temporary: NINTH,
 }

@@ -48,7 +48,7 @@ pub(crate) const COMMAND: Command = Command {
         switch("insert", "Print INSERT statements."),
         switch("header", "Print the names of the columns (the default)."),
         switch("noheader", "Leave out the names of the columns."),
-        switch("bail", "Stop a script at its first error.").begins("Other flags"),
+        switch("bail", "Stop a script at its first error. That is the default, except under the name rqlite.").begins("Other flags"),
         switch("version", "Print the version and exit.").or(&["v"]),
     ],
     notes: &["The exit status is 0, or 1 after an error. RQLITE_HOST is the address of the node if no \
@@ -83,7 +83,7 @@ Usage: ferrolite shell [flags] [address] [SQL ...]
   -table, -csv, -tsv, -spreadsheet, -json, -line, -list, -markdown, -insert, -column
                               how results are printed
   -noheader                   without the names of the columns
-  -bail                       a script ends at its first error
+  -bail                       a script ends at its first error (default, except as rqlite)
   -h, --help                  this text
   -v, --version               the version
 
@@ -134,7 +134,7 @@ pub fn parse(
         None => {}
     }
     let mut accepts_any = false;
-    let mut stops_at_error = false;
+    let mut stops_at_error = !is_rqlite;
     let mut mode = None;
     let mut with_header = true;
     for &(name, value) in &args.line.flags {

@@ -8,36 +8,33 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | an interactive transaction |
-//! | `held` | a script's transaction, buffered until COMMIT; `steps` and `effects` tell what it does to tables |
+//! | `held` | a script's transaction, buffered until COMMIT |
 //! | `spelling` | `BEGIN WORK` and the like |
-//! | `pragmas`, `lost_state` | connection state that a node forgets between requests |
-//! | `refusals` | ends a script that would destroy rows after a refused write |
+//! | `pragmas`, `counters`, `temporaries` | connection state that a node forgets between requests |
 //! | `nodes` | sends requests, and fails over to other nodes |
 //! | `results`, `ordered_object` | parse responses |
 //! | `printer`, `format`, `sanitize`, `output` | print results |
 //! | `interrupt` | Ctrl-C |
 
 mod commands;
+mod counters;
 mod editor;
-mod effects;
 mod flags;
 mod format;
 mod held;
 mod import;
 pub(super) mod interrupt;
-mod lost_state;
 mod nodes;
 mod ordered_object;
 mod output;
 mod pragmas;
 mod printer;
-mod refusals;
 mod results;
 mod sanitize;
 mod script;
 mod session;
 mod spelling;
-mod steps;
+mod temporaries;
 mod transaction;
 mod watch;
 
@@ -146,7 +143,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
     if flags.statements.is_empty() {
         session.script = Some("line ".to_owned());
         if let Err(error) = commands::run_lines(session, io::stdin().lock()) {
-            session.report_error(&format!("stdin: {error}"));
+            session.note(Err(anyhow::anyhow!("stdin: {error}")));
         }
     }
     for text in &flags.statements {
@@ -154,7 +151,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
         let mut inputs = script.lines(text);
         inputs.extend(script.end());
         session.run(inputs);
-        if session.has_failed {
+        if session.has_failed && session.flavor == Flavor::Rqlite {
             break;
         }
     }
@@ -178,9 +175,9 @@ fn run_interactive(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
         // A Ctrl-C from before this input must not cancel it.
         session.nodes.begin();
         let mut script = Script::new(session.flavor == Flavor::Rqlite);
+        let was_in_transaction = session.is_in_transaction();
         session.run(script.lines(&text));
-        session.has_abandoned_script = false;
-        session.refusals = Default::default();
+        session.end_input(was_in_transaction);
     }
     session.end_conversation();
     Ok(())

@@ -448,7 +448,7 @@ impl Nodes {
             request = request.basic(name, password);
         }
         if let Some(key) = &call.key {
-            request = request.header("idempotency-key", key);
+            request = request.header("idempotency-key", key).header("x-ferrolite-codes", "1");
         }
         if let Some(age) = call.drawn_at.map(|at| at.elapsed().as_secs().to_string()) {
             request = request.header("idempotency-key-lifetime", "short");

@@ -143,6 +143,7 @@ impl Redirect {
         };
         done.map_err(|error| match error.kind() {
             io::ErrorKind::BrokenPipe if self.program.is_some() => error,
+            kind if self.file.is_none() => io::Error::new(kind, format!("{}: {error}", self.name)),
             _ => io::Error::other(format!("{}: {error}", self.name)),
         })
     }

@@ -1,6 +1,9 @@
 //! What the shell makes of the responses to SQL.
 
+use super::counters::Counters;
+use super::printer::Printer;
 pub use ferrolite_api::response_reader::{Done, Failure, Results, Value, read};
+use ferrolite_base::command::strict;
 use ferrolite_sql::limits;
 use ferrolite_sql::session::size;
 use std::io::{self, Read};
@@ -30,10 +33,51 @@ impl SqlError<'_> {
     pub fn is_limit(text: &str) -> bool {
         size::is_exceeded(text) || limits::is_result_too_large(text)
     }
+}
 
-    /// The rest of a message from the name of the table that it misses.
-    pub fn missing_table(message: &str) -> Option<&str> {
-        message.split_once(TEXT_NO_TABLE).map(|(_, rest)| rest)
+/// An error that `sqlite3` gives too, so that a script may go on after it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct OfSqlite(pub String);
+
+/// Passes results to the printer, and notes what the session needs of them.
+pub struct Noting<'a> {
+    pub printer: Printer<'a>,
+    pub counters: Counters,
+    /// The counters before the request.
+    pub before: Counters,
+    /// Whether the node has marked its first error as a refusal. `None`: it has given none.
+    pub is_refusal: Option<bool>,
+    pub has_error: bool,
+}
+
+impl Results for Noting<'_> {
+    fn columns(&mut self, names: Vec<String>) -> io::Result<()> {
+        self.printer.columns(names)
+    }
+
+    fn row(&mut self, values: Vec<Value>) -> io::Result<()> {
+        // Only `counters::QUERY` follows the statements.
+        if self.printer.at == self.printer.statements.len() {
+            self.counters.learn(&values, self.before);
+        }
+        self.printer.row(values)
+    }
+
+    fn end(&mut self, done: Done) -> io::Result<()> {
+        let Printer { statements, at, is_at_prelude, error, .. } = &self.printer;
+        if let Some(statement) = statements.get(*at).filter(|_| !is_at_prelude && error.is_none()) {
+            self.counters.note(&statement.sql, &done);
+        }
+        if let Some(text) = &done.error {
+            if !strict::is_consequence(text) {
+                // The printer may have refused a row before.
+                self.is_refusal
+                    .get_or_insert(done.is_refusal || error.is_some() && !self.has_error);
+            }
+            self.has_error = true;
+        }
+        self.printer.end(done)
     }
 }
 

@@ -1,26 +1,30 @@
 //! A session: its settings, and how it runs statements and prints their results.
 //!
+//! A script ends at its first error. After `.bail off` it goes on after those that `sqlite3` gives
+//! too, but not after a refusal, with which its author has not reckoned.
+//!
 //! If a statement that should begin a transaction fails to, no SQL runs until the next `COMMIT`,
 //! `ROLLBACK` or valid `BEGIN`. Neither do `.import`, `.restore` and `.boot`.
 
 use super::commands;
+use super::counters::{self, Counters};
 use super::editor::KEYWORDS;
 use super::flags::Flags;
 use super::format::{Mode, Style};
-use super::held::{Held, Need, RefusedRows, TEXT_NOTHING_KEPT, without_nothing_kept};
-use super::lost_state::{self, LostState};
+use super::held::{Held, Need, RefusedRows, TEXT_NOTHING_KEPT};
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
 use super::pragmas::{self, Pragmas};
 use super::printer::{Look, Printer, Showing, Statement, print_count, texts};
-use super::refusals::{Refusals, destroys, is_of_sqlite};
-use super::results::{self, Done, Failure, Results, SqlError, Value};
+use super::results::{self, Done, Failure, Noting, OfSqlite, Results, SqlError, Value};
 use super::sanitize::for_terminal;
 use super::script::Input;
 use super::spelling;
 use super::suggest::closest;
+use super::temporaries::Temporaries;
 use super::transaction::{self, Transaction};
 use anyhow::{Result, anyhow, bail};
+use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
 use ferrolite_sql::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
@@ -34,8 +38,6 @@ use std::io::{self, Write};
 use std::rc::Rc;
 
 const TEXT_NOT_BEGUN: &str = "not run, because the transaction failed to begin";
-const TEXT_ENDS: &str =
-    "not run, because it could destroy rows that a failed write was to keep. The script ends here";
 
 /// Which program the shell replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +54,14 @@ pub enum Flavor {
 pub struct StatementError {
     location: String,
     pub text: String,
+    is_of_sqlite: bool,
+}
+
+impl StatementError {
+    /// Says that `sqlite3` would give an error too.
+    pub fn of_sqlite(self) -> StatementError {
+        StatementError { is_of_sqlite: true, ..self }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -94,7 +104,6 @@ pub struct Session {
     pub script: Option<String>,
     /// The rest of the running scripts must not run. The prompt goes on.
     pub has_abandoned_script: bool,
-    pub refusals: Refusals,
     /// The transaction of a script.
     pub held: Option<Held>,
     /// The one in which that catches up, or else that of the prompt, whose statements run at once.
@@ -105,7 +114,17 @@ pub struct Session {
     pub pragmas: Pragmas,
     /// The PRAGMAs that the current transaction has set.
     later_pragmas: Vec<(PragmaSetting, i64)>,
-    lost: LostState,
+    /// The counters after the last request or transaction.
+    pub counters: Counters,
+    /// Which of them the current transaction knows.
+    pub known: Counters,
+    /// The current transaction has a write or an import.
+    pub has_written: bool,
+    pub temporaries: Temporaries,
+    /// A COMMIT that leaves temporary objects, until it is known whether the script ends with it.
+    last_commit: Option<Statement>,
+    /// The result of `transaction::feature_level`.
+    level: Option<Option<FeatureLevel>>,
     /// How many files `.read` has open.
     pub depth: usize,
 }
@@ -143,14 +162,18 @@ impl Session {
             names: Vec::new(),
             script: None,
             has_abandoned_script: false,
-            refusals: Refusals::default(),
             held: None,
             open: None,
             has_failed_begin: false,
             nesting: Nesting::default(),
             pragmas: Pragmas::default(),
             later_pragmas: Vec::new(),
-            lost: LostState::default(),
+            counters: Counters::NEW,
+            known: Counters::NEW,
+            has_written: false,
+            temporaries: Temporaries::default(),
+            last_commit: None,
+            level: None,
             depth: 0,
         }
     }
@@ -163,10 +186,7 @@ impl Session {
             }
             let done = match &input {
                 Input::Command(line) => commands::run(self, line),
-                Input::Sql(sql, line) => {
-                    self.refusals.note(sql);
-                    self.sql(sql, *line)
-                }
+                Input::Sql(sql, line) => self.sql(sql, *line),
             };
             self.note(done);
             if self.out.ends_with_command() {
@@ -176,37 +196,56 @@ impl Session {
             if let Err(error) = self.out.end_command() {
                 self.stop_writing(&error);
             }
-            self.refusals.end_input(self.held.is_some() || self.has_failed_begin);
         }
     }
 
     /// Reports the error of a statement or command.
     pub fn note(&mut self, done: Result<()>) {
         let Err(error) = done else { return };
+        let is_script = !self.is_at_prompt();
+        // SQLite would have run a COMMIT that still waits.
+        let stops = self.settings.stops_at_error || self.last_commit.is_some();
+        let ends = is_script && (stops || !self.is_of_sqlite(&error));
         // At the prompt, a mistyped command does not cost the transaction.
-        if !error.is::<RefusedRows>() && (!self.is_at_prompt() || self.open.is_some()) {
+        if ends || !error.is::<RefusedRows>() && (is_script || self.open.is_some()) {
             let earlier = self.catch_up(Need::Error);
             self.note(earlier);
             self.abort();
         }
-        let text = format!("{error:#}");
-        if !self.is_at_prompt() && !self.refusals.has_refused && !error.is::<RefusedRows>() {
-            self.refusals.has_refused = self.refusals.loses_copy()
-                || self.refusals.writes
-                    && (self.lost.is_cause_of(&text)
-                        || !is_of_sqlite(&text) && !self.is_raised(&error));
+        let mut text = format!("{error:#}");
+        if ends && !self.has_abandoned_script {
+            if self.held.is_some() && !text.contains(TEXT_NOTHING_KEPT) {
+                text += TEXT_NOTHING_KEPT;
+            }
+            if !self.settings.stops_at_error && !self.is_interrupted() {
+                text += ". The script ends here";
+            }
         }
-        match error.downcast::<StatementError>() {
-            Ok(error) => self.report(&error.to_string()),
-            Err(_) => self.report_error(&text),
-        }
+        self.has_abandoned_script |= ends;
+        if error.is::<StatementError>() { self.report(&text) } else { self.report_error(&text) }
     }
 
-    /// Whether a trigger has raised this error, as it would in SQLite.
-    fn is_raised(&mut self, error: &anyhow::Error) -> bool {
-        let sql = "SELECT 1 FROM sqlite_schema WHERE type = 'trigger' AND instr(sql, quote(?))";
-        let text = error.downcast_ref::<StatementError>().map(|it| without_nothing_kept(&it.text));
-        text.is_some_and(|text| self.ask(&[sql, &text], "").is_ok_and(|rows| !rows.is_empty()))
+    /// Whether `sqlite3` would give this error too.
+    fn is_of_sqlite(&mut self, error: &anyhow::Error) -> bool {
+        use io::ErrorKind::{IsADirectory, NotFound, PermissionDenied};
+        if let Some(error) = error.downcast_ref::<StatementError>() {
+            // An older node marks no refusals.
+            return error.is_of_sqlite && self.ask_level() != Some(None);
+        }
+        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
+        error.is::<OfSqlite>()
+            || error.is::<RefusedRows>()
+            || matches!(kind, Some(NotFound | PermissionDenied | IsADirectory))
+    }
+
+    fn ask_level(&mut self) -> Option<Option<FeatureLevel>> {
+        self.level = self.level.or_else(|| transaction::feature_level(&mut self.nodes).ok());
+        self.level
+    }
+
+    /// Whether this is a cluster of Ferrolite that may lack the feature.
+    pub fn lacks(&mut self, feature: fn(FeatureLevel) -> bool) -> bool {
+        !self.ask_level().flatten().is_some_and(feature) && self.nodes.is_ferrolite()
     }
 
     pub fn must_stop(&self) -> bool {
@@ -230,7 +269,6 @@ impl Session {
 
     fn report(&mut self, text: &str) {
         self.has_failed = true;
-        self.has_ended |= self.settings.stops_at_error && !self.is_interactive;
         let text = for_terminal(text);
         let text = match self.out.with_colours {
             true => format!("\x1b[31m{text}\x1b[0m\n"),
@@ -272,35 +310,25 @@ impl Session {
         self.held.is_some() || self.open.is_some() || self.has_failed_begin
     }
 
-    pub fn warn(&mut self, text: &str) {
+    fn warn(&mut self, text: &str) {
         let _ = self.out.flush();
         let _ = writeln!(io::stderr(), "Warning: {}", for_terminal(text));
     }
 
-    /// Ends the script if it is about to destroy rows after a refusal.
-    fn ends_if(&mut self, destroys: impl FnOnce() -> bool) -> bool {
-        let is_skipped = self.held.as_ref().is_some_and(|held| held.has_failed);
-        self.has_abandoned_script |= self.refusals.has_refused && !is_skipped && destroys();
-        self.has_abandoned_script
-    }
-
-    /// A transaction may read its copy until it commits.
-    fn lost_copy(&self, sql: &str) -> Option<String> {
-        let Some(held) = &self.held else { return self.lost.lost_copy(sql) };
-        let commits = !held.has_failed && Kind::of(sql) == Kind::Control(Control::Commit);
-        commits.then(|| held.writes().find_map(|sql| self.lost.lost_copy(sql)))?
-    }
-
     /// Checks a command that loads data.
-    pub fn allow_load(&mut self, may_destroy: bool) -> Result<()> {
-        self.refusals.writes = true;
-        if self.ends_if(|| may_destroy) {
-            bail!(TEXT_ENDS);
-        }
+    pub fn allow_load(&self) -> Result<()> {
         if self.has_failed_begin {
-            bail!("{TEXT_NOT_BEGUN}. Leave it with ROLLBACK");
+            bail!(OfSqlite(format!("{TEXT_NOT_BEGUN}. Leave it with ROLLBACK")));
+        }
+        if self.open.is_some() && self.held.is_none() {
+            bail!("a load would not be a part of this transaction: end it with COMMIT first");
         }
         Ok(())
+    }
+
+    /// Whether the current transaction has a write, which only it can see.
+    pub fn has_writes(&self) -> bool {
+        self.is_in_transaction() && self.has_written
     }
 
     /// A statement with the present settings.
@@ -315,12 +343,17 @@ impl Session {
 
     /// Runs a statement, unless the BEGIN of its transaction has failed.
     fn sql(&mut self, sql: &str, line: u64) -> Result<()> {
+        self.run_last_commit(false);
+        if self.must_stop() {
+            return Ok(());
+        }
         // A line of rqlite's shell is one request, unless a transaction reaches beyond it.
         if self.flavor == Flavor::Rqlite && split::statements(sql).len() > 1 {
             let mut parts = split::statements(sql).into_iter();
             if !self.is_in_transaction()
                 && !leaves_transaction_open(parts.clone())
                 && !parts.clone().any(spelling::is_invalid_begin)
+                && !self.needs_parts(parts.as_slice())
             {
                 return self.statement(sql, line);
             }
@@ -342,10 +375,54 @@ impl Session {
                     let advice =
                         if self.has_failed_begin { ". Leave it with ROLLBACK" } else { "" };
                     let text = format!("{TEXT_NOT_BEGUN}{advice}");
-                    bail!(self.explain(&text, Some(&self.prepare(sql, line))))
+                    bail!(self.explain(&text, Some(&self.prepare(sql, line))).of_sqlite())
                 }
             }
         }
+        if self.temporaries.are_left() && !self.is_at_prompt() && self.commits_held(sql) {
+            self.last_commit = Some(self.prepare(sql, line));
+            return Ok(());
+        }
+        self.acknowledged_statement(sql, line)
+    }
+
+    /// Whether a line needs the shell between its statements, to do what it does in SQLite.
+    fn needs_parts(&mut self, parts: &[&str]) -> bool {
+        let mut temporaries = Temporaries::default();
+        parts.iter().for_each(|sql| temporaries.note(sql));
+        self.nodes.is_ferrolite()
+            && (temporaries.are_left() && parts.iter().any(|sql| begins_with(sql, &["begin"]))
+                || self.counters.in_request().check(parts).is_err()
+                || self.may_cascade(parts, &self.pragmas.clone()))
+    }
+
+    fn commits(&self, sql: &str) -> bool {
+        matches!(Kind::of(sql), Kind::Control(it) if it == Control::Commit || self.nesting.is_last_release(&it))
+    }
+
+    fn commits_held(&self, sql: &str) -> bool {
+        self.held.as_ref().is_some_and(|held| !held.has_failed) && self.commits(sql)
+    }
+
+    /// Runs the COMMIT that has waited. If the script ends with it, nothing can miss the temporary
+    /// objects, so they are dropped.
+    pub fn run_last_commit(&mut self, is_end: bool) {
+        let Some(commit) = self.last_commit.take() else { return };
+        if is_end && let Some(held) = &mut self.held {
+            let drop = |sql: String| Statement {
+                sql: sql.into(),
+                showing: Showing::Errors,
+                ..commit.clone()
+            };
+            held.statements.extend(self.temporaries.take_drops().into_iter().map(drop));
+        }
+        let later = std::mem::replace(&mut self.script, commit.look.script.clone());
+        let done = self.acknowledged_statement(&commit.sql, commit.line);
+        self.script = later;
+        self.note(done);
+    }
+
+    fn acknowledged_statement(&mut self, sql: &str, line: u64) -> Result<()> {
         let was_in_transaction = self.is_in_transaction();
         self.statement(sql, line).inspect_err(|_| {
             self.has_failed_begin = !was_in_transaction && spelling::is_invalid_begin(sql);
@@ -359,13 +436,6 @@ impl Session {
 
     /// Runs a statement, and keeps track of what it would leave on a connection.
     fn statement(&mut self, sql: &str, line: u64) -> Result<()> {
-        if self.ends_if(|| split::each(sql).any(destroys)) {
-            bail!(self.explain(TEXT_ENDS, Some(&self.prepare(sql, line))));
-        }
-        if let Some(text) = self.lost_copy(sql).filter(|_| !self.is_at_prompt()) {
-            self.has_abandoned_script = true;
-            bail!(self.explain(&text, Some(&self.prepare(sql, line))));
-        }
         match pragma::assignment(sql) {
             Some((setting, value)) if !self.is_in_transaction() => {
                 return self.set_pragma(setting, value, self.prepare(sql, line));
@@ -380,10 +450,24 @@ impl Session {
             }
             _ => {}
         }
-        self.report_lost_state(sql, line)?;
-        let done = self.dispatch(sql, line);
         if !self.is_in_transaction() {
-            self.lost.end_transaction();
+            (self.known, self.has_written) = (self.counters, false);
+            self.temporaries.end();
+        }
+        let commits = self.commits(sql);
+        let done = match self.check_state(sql) {
+            Ok(()) => self.dispatch(sql, line),
+            // The script's transaction ends with this COMMIT in any case.
+            Err(error) if commits && self.held.is_some() && error.is::<StatementError>() => {
+                self.abort();
+                self.held = None;
+                Err(error)
+            }
+            Err(error) => {
+                Err(self.explain(&format!("{error:#}"), Some(&self.prepare(sql, line))).into())
+            }
+        };
+        if !self.is_in_transaction() {
             self.later_pragmas.drain(..).for_each(|(it, value)| self.pragmas.set(it, value));
             if !begins_with(sql, &["pragma"]) {
                 self.pragmas.set(PragmaSetting::DeferForeignKeys, 0);
@@ -428,23 +512,21 @@ impl Session {
         Ok(())
     }
 
-    fn report_lost_state(&mut self, sql: &str, line: u64) -> Result<()> {
-        // A transaction must not lose one of its statements, and rqlite's shell refuses nothing.
-        let may_refuse = !self.is_in_transaction() && self.flavor == Flavor::Ferrolite;
-        for part in split::each(sql) {
-            match self.lost.lost_counter(part).filter(|_| self.nodes.is_ferrolite()) {
-                Some(text) if may_refuse => {
-                    bail!(self.explain(&text, Some(&self.prepare(sql, line))))
-                }
-                Some(text) => self.warn(&text),
-                None => {}
-            }
-            self.lost.note(part);
-            while let Some(text) = self.lost.lost_temporary(part) {
-                self.warn(&text);
-            }
+    /// Fails if the statement relies on what a connection of SQLite would have kept.
+    fn check_state(&mut self, sql: &str) -> Result<()> {
+        if self.held.as_ref().is_some_and(|held| held.has_failed) {
+            return Ok(());
         }
-        Ok(())
+        if self.nodes.is_ferrolite() {
+            self.known = self.known.check(&[sql])?;
+        }
+        self.has_written |= Kind::of(sql).writes();
+        split::each(sql).for_each(|part| self.temporaries.note(part));
+        match self.is_in_transaction() {
+            true if self.commits(sql) => self.check_temporaries(),
+            true => Ok(()),
+            false => self.check_temporaries_of_request(split::each(sql).nth(1).is_none()),
+        }
     }
 
     fn dispatch(&mut self, sql: &str, line: u64) -> Result<()> {
@@ -477,12 +559,20 @@ impl Session {
                 (None, true) => Ok(()),
                 (None, false) => self.send(&[statement], ""),
             };
+            self.learn_counters();
             self.roll_back();
             return done;
         }
         if let Some(held) = &mut self.held {
             held.statements.push(statement);
             return Ok(());
+        }
+        let needs_session = self.open.is_none()
+            && split::each(sql).nth(1).is_none()
+            && (self.nodes.is_ferrolite() && self.counters.are_needed(&[sql])
+                || self.may_cascade(&[sql], &self.pragmas.clone()));
+        if needs_session {
+            return Held::run_alone(self, statement);
         }
         let statements = [statement];
         let Some(open) = &self.open else { return self.send(&statements, "") };
@@ -493,6 +583,7 @@ impl Session {
 
     /// Commits the interactive transaction.
     pub fn commit(&mut self) -> Result<()> {
+        self.learn_counters();
         let Some(open) = self.open.take() else { return Ok(()) };
         open.commit(&mut self.nodes).map_err(|error| self.or_cancel(error, &["COMMIT"]))
     }
@@ -503,16 +594,27 @@ impl Session {
         }
     }
 
+    /// Begins an interactive transaction. False: the node knows none.
+    pub fn open_transaction(&mut self, sql: &str, pragmas: &Pragmas) -> Result<bool> {
+        let (pragmas, counters) = (pragmas.parameters(), self.counters.parameters());
+        let mut begun = Transaction::begin(&mut self.nodes, sql, &format!("{pragmas}{counters}"));
+        if begun.is_err() && !counters.is_empty() && self.ask_level() == Some(None) {
+            // An older node takes no counters.
+            self.counters = self.counters.in_request();
+            self.known = self.counters;
+            begun = Transaction::begin(&mut self.nodes, sql, &pragmas);
+        }
+        self.open = begun?;
+        Ok(self.open.is_some())
+    }
+
     fn begin(&mut self, sql: &str, first: &Control) -> Result<()> {
         self.nesting = Nesting::default();
         self.nesting.note(first);
         if self.is_at_prompt() {
-            match Transaction::begin(&mut self.nodes, sql, &self.pragmas) {
-                Ok(Some(open)) => {
-                    self.open = Some(open);
-                    return Ok(());
-                }
-                Ok(None) => {}
+            match self.open_transaction(sql, &self.pragmas.clone()) {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
                 // What is pasted behind a failed BEGIN must not run statement by statement.
                 Err(why) => self.print_message(format_args!(
                     "The node cannot begin an interactive transaction: {why:#}."
@@ -532,8 +634,21 @@ impl Session {
         }
     }
 
+    /// Ends what the prompt has started. A script that has failed leaves no transaction.
+    pub fn end_input(&mut self, was_in_transaction: bool) {
+        if !self.has_abandoned_script && !self.is_interrupted() {
+            self.run_last_commit(true);
+        }
+        let is_cut = self.last_commit.take().is_some();
+        if (std::mem::take(&mut self.has_abandoned_script) || is_cut) && !was_in_transaction {
+            self.roll_back();
+            (self.held, self.has_failed_begin) = (None, false);
+        }
+    }
+
     /// Reports a transaction that a script has begun and not ended.
     pub fn end_script(&mut self) {
+        self.end_input(false);
         self.roll_back();
         if self.held.take().is_some_and(|held| !held.has_failed) {
             self.report_error("the last transaction has no COMMIT, and was not run");
@@ -558,6 +673,16 @@ impl Session {
             // A node refuses settings that only other PRAGMAs follow.
             prelude + if texts.iter().any(|sql| tokens::has_effect(sql)) { "" } else { "SELECT 1" }
         });
+        // These results do not tell the counters, or below feature level 9 not reliably.
+        let hides = |sql: &&str| {
+            counters::changes_rows(sql)
+                && ["returning", "conflict"]
+                    .iter()
+                    .any(|it| tokens::mentions(sql, it) && has_word(sql, it))
+        };
+        if !self.settings.force_writes && texts.iter().any(hides) {
+            texts.push(counters::QUERY);
+        }
         texts.splice(..0, prelude.as_deref());
         let endpoint = if self.settings.force_writes { "execute" } else { "request" };
         let options = options + if end.is_empty() { "" } else { "&transaction" };
@@ -620,7 +745,7 @@ impl Session {
         end: &str,
         read: impl FnOnce(&mut dyn Results) -> Result<(), Failure>,
     ) -> Result<()> {
-        let mut printer = Printer {
+        let printer = Printer {
             flavor: self.flavor,
             // A script may have a million of them.
             is_watched: self.out.is_screen() && self.script.is_none(),
@@ -632,18 +757,27 @@ impl Session {
             format: None,
             error: None,
         };
-        let read = read(&mut printer);
-        let error = printer.error;
+        let counters = self.counters;
+        let mut noting =
+            Noting { printer, counters, before: counters, is_refusal: None, has_error: false };
+        let read = read(&mut noting);
+        let (error, is_of_sqlite) = (noting.printer.error, noting.is_refusal == Some(false));
+        // An interactive transaction tells its counters at its end.
+        if self.open.is_none() {
+            self.counters = noting.counters;
+        }
         match read {
             Ok(()) => error.map_or(Ok(()), |(at, text)| {
-                let is_alone = statements.len() == 1 && end.is_empty() && self.open.is_none();
-                let text =
-                    if is_alone && self.is_exact() { lost_state::reword(&text) } else { &text };
-                let mut error = self.explain(text, statements.get(at).or(statements.last()));
+                let statement = statements.get(at).or(statements.last());
+                let misses = statement.is_some_and(|it| self.temporaries.are_missed_by(&it.sql));
+                let is_of_sqlite = is_of_sqlite && !misses;
+                let mut error = self.explain(&text, statement);
                 error.text += end;
-                bail!(error)
+                bail!(StatementError { is_of_sqlite, ..error })
             }),
-            Err(Failure::Request(text)) => bail!(self.explain(&text, statements.first())),
+            Err(Failure::Request(text)) => {
+                bail!(StatementError { is_of_sqlite, ..self.explain(&text, statements.first()) })
+            }
             // In a transaction, rows arrive only when the statement has ended.
             Err(_) if self.is_interrupted() && self.open.is_some() => bail!("interrupted"),
             Err(_) if self.is_interrupted() => Err(self.cancel(&texts(statements))),
@@ -704,12 +838,12 @@ impl Session {
                 let text = format!(
                     "{text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
                 );
-                return StatementError { location, text };
+                return StatementError { location, text, is_of_sqlite: false };
             }
             _ => None,
         };
         let advice = meant.map(|meant| format!(". Do you mean {meant}?")).unwrap_or_default();
-        StatementError { location, text: format!("{text}{advice}") }
+        StatementError { location, text: format!("{text}{advice}"), is_of_sqlite: false }
     }
 
     fn style(&self) -> Style {

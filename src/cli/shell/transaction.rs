@@ -3,6 +3,7 @@
 
 use super::nodes::{Call, Nodes, refusal};
 use super::pragmas::Pragmas;
+use super::results::OfSqlite;
 use super::session::{has_word, json};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
@@ -25,9 +26,9 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// `None`: the node knows no such transactions.
-    pub fn begin(nodes: &mut Nodes, sql: &str, pragmas: &Pragmas) -> Result<Option<Transaction>> {
-        let path = format!("{PATH}?{}{}", query_of(sql), pragmas.parameters());
+    /// `settings` ends the query string. `None`: the node knows no such transactions.
+    pub fn begin(nodes: &mut Nodes, sql: &str, settings: &str) -> Result<Option<Transaction>> {
+        let path = format!("{PATH}?{}{settings}", query_of(sql));
         let response = nodes.ask(&Call::once(path, String::new()))?;
         if response.status() == 404 {
             return Ok(None);
@@ -67,7 +68,14 @@ impl Transaction {
     pub fn commit(self, nodes: &mut Nodes) -> Result<()> {
         let _in_use = self.in_use.lock();
         let call = Call::statements(format!("{}/commit", self.path), String::new());
-        accepted(nodes.ask(&call)?).map(drop)
+        let response = nodes.ask(&call)?;
+        if response.status() != 409 {
+            return accepted(response).map(drop);
+        }
+        let failure: Value = serde_json::from_str(&response.text()?)?;
+        let text = failure["error"].as_str().unwrap_or_default().to_owned();
+        ensure!(failure["results"][0]["code"] == "REFUSED", OfSqlite(text));
+        bail!(text)
     }
 
     /// After Ctrl-C: rolls back, whether or not the last statement has ended. False: the node has
@@ -98,11 +106,13 @@ pub fn rehearse(
     nodes.ask(&Call::once(path, json(&[texts, &["ROLLBACK"]].concat())))
 }
 
-/// `None`: the node does not tell it, as before release 0.8.0.
-pub fn feature_level(nodes: &mut Nodes) -> Option<FeatureLevel> {
-    let response = rehearse(nodes, &[], "level=none", &Pragmas::default()).ok()?;
+/// The cluster's feature level. `Ok(None)`: the node does not tell it, as before release 0.8.0.
+pub fn feature_level(nodes: &mut Nodes) -> Result<Option<FeatureLevel>> {
+    let call = Call::once(format!("{PATH}?mode=deferred&level=none"), json(&["ROLLBACK"]));
+    let response = accepted(nodes.ask(&call)?)?;
     let level = response.header("x-ferrolite-feature-level").and_then(|it| it.parse().ok());
-    response.text().ok().and(level.map(FeatureLevel))
+    response.text()?;
+    Ok(level.map(FeatureLevel))
 }
 
 /// The parameters with which a transaction begins as it would with this BEGIN through a driver.

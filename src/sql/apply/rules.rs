@@ -113,6 +113,8 @@ pub(crate) struct Rules {
     pub loads_whole: bool,
     /// In a transaction that its client has not asked for, `PRAGMA foreign_keys` has an effect.
     pub switches_keys_in_added_transactions: bool,
+    /// No temporary trigger, and no row of a temporary table, ends with its entry in silence.
+    pub protects_temporary: bool,
 }
 
 impl Rules {
@@ -171,6 +173,7 @@ impl Rules {
             protects_children: ninth,
             loads_whole: ninth,
             switches_keys_in_added_transactions: ninth,
+            protects_temporary: ninth,
         }
     }
 }

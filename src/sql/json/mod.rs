@@ -22,6 +22,7 @@ mod columns;
 mod indent;
 mod literal;
 mod number;
+pub mod refusal;
 mod result;
 mod text;
 mod time;

@@ -31,11 +31,6 @@ pub const TEXT_RESERVED: &str = "no such table: sqlite_ferrolite";
 pub const TEXT_PARENT: &str = "foreign keys onto tables of SQLite's own are not allowed";
 pub const TEXT_PHYSICAL: &str = "access to the pages of the database is prohibited";
 
-/// Whether the error is [`TEXT_TEMP`], with or without advice behind it.
-pub fn refuses_temporary(error: &str) -> bool {
-    error.starts_with(TEXT_TEMP)
-}
-
 /// The values of these functions contain a number that differs from process to process, or name the
 /// compiler.
 const FUNCTIONS_OF_THE_NODE: [&str; 3] =

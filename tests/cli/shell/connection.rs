@@ -64,40 +64,59 @@ fn pragmas_give_the_results_of_sqlite() {
 }
 
 #[test]
-fn what_does_not_last_is_reported() {
+fn what_does_not_last_is_an_error() {
     let place = family(&[]);
-    let child = "INSERT INTO c VALUES(last_insert_rowid());";
-    for (script, status, report) in [
-        (&*format!("INSERT INTO p VALUES(1); {child}"), 1, "last_insert_rowid() sees only"),
-        ("DELETE FROM p; SELECT changes();", 1, "changes() sees only"),
-        ("DELETE FROM p; BEGIN; SELECT total_changes(); COMMIT;", 0, "total_changes() sees only"),
-        ("CREATE TEMP TABLE t(x);", 1, "create and use it between BEGIN and COMMIT"),
-        ("SAVEPOINT a;", 1, "transaction"),
-        (
-            "BEGIN; CREATE TABLE temp.t(x); DELETE FROM t; COMMIT; SELECT * FROM t;",
-            1,
-            "t was temporary",
-        ),
-        (
-            "BEGIN; CREATE TEMP TRIGGER g DELETE ON p BEGIN SELECT 1; END; DELETE FROM p; COMMIT;
-          DELETE FROM p;",
-            0,
-            "g was temporary",
-        ),
+    place.write("rows.csv", "1\n");
+    for (script, report) in [
+        ("DELETE FROM p; BEGIN; SELECT total_changes(); COMMIT;", "total_changes() cannot see"),
+        (".import rows.csv p\nSELECT changes();", "changes() cannot see"),
+        ("CREATE TEMP TABLE t(x);", "create and use it between BEGIN and COMMIT"),
+        ("SAVEPOINT a;", "transaction"),
     ] {
         let outcome = place.shell(&[], script);
         assert!(
-            outcome.status == status && outcome.errors.contains(report),
+            outcome.status == 1 && outcome.errors.contains(report),
             "{script}: {}",
             outcome.errors
         );
     }
-    let script = format!(
-        "SELECT changes(); INSERT INTO p VALUES(6); CREATE VIEW v AS SELECT changes();
-         BEGIN; INSERT INTO p VALUES(7); {child} COMMIT;"
-    );
-    assert_eq!(place.shell(&[], &script).errors, "");
-    assert_eq!(json!(place.node.rows("SELECT * FROM c")), json!([[7]]));
+}
+
+#[test]
+fn the_counters_carry_over_as_in_sqlite() {
+    let steps = [
+        "INSERT INTO p VALUES(5), (7);",
+        "INSERT INTO c VALUES(last_insert_rowid());",
+        "UPDATE p SET id = id + 10;",
+        "CREATE TABLE w(a PRIMARY KEY) WITHOUT ROWID; CREATE VIEW v AS SELECT changes();",
+        "INSERT OR IGNORE INTO p VALUES(15);",
+        "INSERT INTO p VALUES(20), (21), (22) RETURNING 0;",
+        "INSERT INTO p VALUES(20) ON CONFLICT DO UPDATE SET id = 20;",
+        "BEGIN; INSERT INTO w VALUES(1); INSERT INTO c VALUES(last_insert_rowid()); COMMIT;",
+        "BEGIN; INSERT INTO p VALUES(30), (31); COMMIT;",
+        "BEGIN; INSERT INTO p VALUES(40); ROLLBACK;",
+        "BEGIN; DELETE FROM p WHERE id < last_insert_rowid(); ROLLBACK;",
+        "DELETE FROM p WHERE id < 21 RETURNING 0;",
+    ];
+    let query = "SELECT 'is ' || last_insert_rowid() || ' ' || changes();";
+    let stock = rusqlite::Connection::open_in_memory().expect("memory");
+    stock
+        .execute_batch("CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p)")
+        .expect("tables");
+    let expected = steps.map(|step| {
+        for sql in step.split_inclusive(';') {
+            let mut statement = stock.prepare(sql).expect(sql);
+            assert!(statement.query_map([], |_| Ok(())).expect(sql).all(|row| row.is_ok()));
+        }
+        stock.query_row(query, [], |row| row.get::<_, String>(0)).expect("a row")
+    });
+    for level in ["8", "9"] {
+        let place = family(&["-fk", "-feature-level-max", level]);
+        let script = format!("PRAGMA foreign_keys = OFF; {}{query}", steps.join(query));
+        let out = place.print(&["-list"], &script);
+        assert_eq!(Vec::from_iter(out.lines().filter(|it| it.starts_with("is"))), expected);
+        assert_eq!(json!(place.node.rows("SELECT * FROM c")), json!([[7], [22]]));
+    }
 }
 
 #[test]
@@ -121,13 +140,4 @@ fn an_insert_may_return_its_own_rowid() {
     );
     let outcome = place.shell(&["-list"], &script);
     assert_eq!((&*outcome.out, &*outcome.errors), ("2\n3\n4\n5\n", ""));
-    for earlier in [
-        "INSERT INTO c VALUES(last_insert_rowid()) RETURNING p",
-        "INSERT INTO c VALUES(1) RETURNING changes()",
-        "INSERT INTO p VALUES(1) ON CONFLICT DO UPDATE SET rowid = 1 RETURNING last_insert_rowid()",
-        "DELETE FROM p RETURNING last_insert_rowid()",
-    ] {
-        let errors = place.shell(&["INSERT INTO p VALUES(NULL)", earlier], "").errors;
-        assert!(errors.contains("sees only"), "{earlier}: {errors}");
-    }
 }

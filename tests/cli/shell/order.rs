@@ -1,7 +1,8 @@
-//! A script's transaction where sqlite3 is no guide: without `-bail`, and at a node's limits.
+//! A script's transaction where sqlite3 is no guide: after `.bail off`, and at a node's limits.
 
 use crate::support::shell::Place;
 
+const GO_ON: &[&str] = &["-bail=false"];
 const IMPORT: &str = ".import --csv rows.csv t";
 /// With this budget, an interactive transaction has the lowest limit, 12 MiB.
 const BUDGET: [&str; 2] = ["-memory-budget", "72MiB"];
@@ -26,15 +27,18 @@ impl Place {
 #[test]
 fn an_error_keeps_nothing_and_the_script_goes_on_after_the_transaction() {
     let place = Place::new();
-    for error in ["SELECT x;", ".import no.csv t", ".read no.sql", ".once /dev/full\nSELECT 1;"] {
+    for error in ["SELECT x;", ".import no.csv t", ".read no.sql", ".once no/x"] {
         for before in ["", "IMPORT"] {
             let script = format!(
                 "SAVEPOINT a; DELETE FROM t; {before}\n{error}\nIMPORT SAVEPOINT a; RELEASE a;
                  DELETE FROM t; RELEASE a; INSERT INTO t VALUES(9, '');"
             );
-            place.check_scripts(&[], &[(&script, 1, "nothing of the transaction", "1,9")]);
+            place.check_scripts(GO_ON, &[(&script, 1, "nothing of the transaction", "1,9")]);
+            place.check_scripts(&[], &[(&script, 1, "nothing of the transaction", "1")]);
         }
     }
+    let refused_row = "BEGIN; UPDATE t SET n = 3; IMPORT COMMIT;";
+    place.check_scripts(GO_ON, &[(refused_row, 1, "1 rows were refused", "3,2")]);
     place.check_scripts(
         &[],
         &[
@@ -45,7 +49,8 @@ fn an_error_keeps_nothing_and_the_script_goes_on_after_the_transaction() {
                 "1",
             ),
             ("BEGIN; DELETE FROM t; IMPORT", 1, "no COMMIT", "1"),
-            ("BEGIN; UPDATE t SET n = 3; IMPORT COMMIT;", 1, "1 rows were refused", "3,2"),
+            (refused_row, 1, "1 rows were refused", "1"),
+            ("BEGIN; SELECT x;\n.bail off\nCOMMIT; DELETE FROM t;", 1, "no such column", "1"),
             ("BEGIN; DELETE FROM nope; ROLLBACK;", 1, "no such table", "1"),
         ],
     );
@@ -74,23 +79,36 @@ fn commands_see_the_statements_before_them_or_fail() {
             ("BEGIN; SELECT 1, 2;\n.mode csv\nSELECT 3, 4; COMMIT;", 0, "1|2\n3,4", "1"),
             ("BEGIN; DELETE FROM u;\n.dump t\nDELETE FROM t; COMMIT;", 0, "VALUES(1,'')", ""),
             ("BEGIN; UPDATE t SET n = 7;\n.dump t\nROLLBACK;", 0, "VALUES(7,'')", "1"),
-            ("BEGIN; IMPORT.backup b.db\nCOMMIT;", 0, "Warning: the backup lacks", "1,2,3"),
-            ("BEGIN; DELETE FROM t;\n.backup b.db\nCOMMIT;\n.restore b.db", 0, "lacks", "1"),
-            ("BEGIN; DELETE FROM u;\n.restore five.sql\nCOMMIT;", 0, "Warning", "1,5"),
-            ("BEGIN; DELETE FROM t;\n.restore five.sql\nCOMMIT;", 0, "join", "5"),
-            ("BEGIN;\n.restore five.sql\nROLLBACK;", 0, "Warning", "1"),
+            ("BEGIN; IMPORT.backup b.db\nCOMMIT;", 1, "put .backup behind COMMIT", "1"),
+            ("BEGIN;\n.backup b.db\nDELETE FROM t; COMMIT;\n.restore b.db", 0, "", "1"),
+            ("BEGIN; DELETE FROM t;\n.restore b.db\nCOMMIT;", 1, "Restore it before BEGIN", "1"),
+            ("BEGIN;\n.boot b.db\nDELETE FROM t; COMMIT;", 1, "put it before BEGIN", "1"),
+            ("BEGIN;\n.restore five.sql\nSELECT x; COMMIT;", 1, "no such column", "1"),
+            ("BEGIN; DELETE FROM u;\n.restore five.sql\nCOMMIT;", 0, "", "1,5"),
+            ("BEGIN; DELETE FROM t;\n.restore five.sql\nCOMMIT;", 0, "", "5"),
+            ("BEGIN;\n.restore five.sql\nROLLBACK;", 0, "", "1"),
             ("BEGIN;\n.import pg.sql\nSELECT p FROM c; ROLLBACK;\n.tables", 0, "7\nt\nu\n", "1"),
             ("BEGIN;\n.import pg.sql\nCOMMIT;", 0, "c has 1 row without a parent in p", "1"),
-            ("BEGIN; INSERT INTO u VALUES(9);\n.import pg.sql p\nCOMMIT;", 1, "FOREIGN KEY", "1"),
+            (
+                ".bail off\nBEGIN; INSERT INTO u VALUES(9);\n.import pg.sql p\nCOMMIT;",
+                1,
+                "FOREIGN KEY",
+                "1",
+            ),
             (&format!("BEGIN; {off} IMPORT INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
-            (&format!("BEGIN; IMPORT {off} INSERT INTO c VALUES(8); COMMIT;"), 0, "", "1,2,3"),
+            (
+                &format!("BEGIN; IMPORT {off} INSERT INTO c VALUES(8); COMMIT;"),
+                1,
+                "FOREIGN KEY",
+                "1",
+            ),
             (&format!("BEGIN; {off} INSERT INTO c VALUES(8); ROLLBACK;"), 0, "", "1"),
         ],
     );
 }
 
 #[test]
-fn an_oversized_import_runs_first_unless_that_changes_the_result() {
+fn an_oversized_import_fails_its_transaction_and_says_how_to_split_it() {
     let place = Place::with_flags(&BUDGET);
     let row = |n| format!("{n},{}\n", "x".repeat(100_000));
     place.write("big.csv", String::from_iter((99..230).map(row)));
@@ -100,9 +118,9 @@ fn an_oversized_import_runs_first_unless_that_changes_the_result() {
         &[
             (
                 &format!("BEGIN; INSERT INTO t VALUES(4, ''); IMPORT{big}COMMIT;"),
-                0,
-                "Warning",
-                "1,2,3,99,4",
+                1,
+                "into a spare table before BEGIN",
+                "1",
             ),
             (&format!("BEGIN; DELETE FROM t;{big}COMMIT;"), 1, "12 MiB", "1"),
         ],
@@ -117,50 +135,21 @@ fn scripts_run_on_a_cluster_without_interactive_transactions() {
     Place::with_flags(&["-feature-level-max", "2"]).check_scripts(
         &[],
         &[
-            ("BEGIN; IMPORT DELETE FROM t WHERE n = 2;\n.tables\nCOMMIT;", 0, "Warning", "1,3"),
+            ("BEGIN; IMPORT DELETE FROM t WHERE n = 2; COMMIT;", 1, "spare table", "1"),
+            ("BEGIN; DELETE FROM t;\n.tables\nCOMMIT;", 1, "behind COMMIT", "1"),
+            ("BEGIN; DELETE FROM t;\n.dump t\nCOMMIT;", 1, "behind COMMIT", "1"),
+            ("BEGIN; DELETE FROM t;\n.show\nCOMMIT;", 0, "mode: table", ""),
             (
                 "BEGIN; WITH w AS (SELECT 1) UPDATE OR FAIL main.T SET n = 0; IMPORT END;",
                 1,
                 "level 3",
                 "1",
             ),
-            ("BEGIN; IMPORT DELETE FROM t; ROLLBACK;", 0, "not rehearsed", "1"),
+            ("BEGIN; DELETE FROM t; ROLLBACK;", 0, "", "1"),
+            (&format!("{export} SELECT n FROM t; COMMIT;"), 1, "export", "1"),
             (&format!("{export} COMMIT;"), 0, "42", "1"),
             (&format!("{export} DELETE FROM t; COMMIT;"), 1, "export", "1"),
             (&format!("BEGIN; {rebuild} COMMIT;"), 0, "", "2"),
-        ],
-    );
-}
-
-#[test]
-fn a_load_overtakes_no_statement_that_reaches_its_rows() {
-    // At this level, every import is treated as oversized.
-    let place = Place::with_flags(&["-fk", "-feature-level-max", "2"]);
-    place.list("CREATE TABLE p(id PRIMARY KEY); INSERT INTO p VALUES(''), ('x'), ('y')");
-    place.list("CREATE TABLE log(n); CREATE VIEW v AS SELECT 1");
-    place.write("five.sql", "INSERT INTO main.t SELECT 5 AS log, 'log';");
-    let child = "DROP TABLE t; CREATE TABLE t(n INTEGER, s TEXT REFERENCES p ON DELETE CASCADE);
-                 INSERT INTO t VALUES(1, ''); BEGIN;";
-    let view = "BEGIN; CREATE TRIGGER g INSTEAD OF DELETE ON v BEGIN SELECT 1; DELETE FROM t; END;";
-    let logged = "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log VALUES(1);
-                  UPDATE t SET s = '' WHERE n = new.n; END; BEGIN;";
-    place.check_scripts(
-        &[],
-        &[
-            (&format!("{child} DELETE FROM p; IMPORT END;"), 1, "changes t", "1"),
-            (&format!("{child} REPLACE INTO p VALUES('x'); IMPORT END;"), 1, "changes t", "1"),
-            (&format!("{child} UPDATE p SET id = id; IMPORT END;"), 0, "", "1,2,3"),
-            (&format!("{child} DELETE FROM p;\n.dump t\nEND;"), 1, "only committed", "1"),
-            (&format!("{view} DELETE FROM v; IMPORT END;"), 1, "changes t", "1"),
-            (&format!("{logged} DELETE FROM log; IMPORT END;"), 1, "changes log", "1"),
-            (&format!("{logged} INSERT INTO t VALUES(4, ''); IMPORT END;"), 0, "", "1,2,3,4"),
-            ("BEGIN; ALTER TABLE t DROP s; ALTER TABLE t ADD s; IMPORT END;", 1, "changes t", "1"),
-            ("BEGIN; SAVEPOINT s; IMPORT ROLLBACK TO s; END;", 0, "", "1"),
-            ("BEGIN; IMPORT SAVEPOINT s; ROLLBACK TO s; END;", 0, "", "1,2,3"),
-            ("BEGIN; IMPORT.tables\nROLLBACK;", 1, "too late", "1,2,3"),
-            ("BEGIN; INSERT INTO log SELECT n FROM t;\n.dump t\nEND;", 0, "VALUES(1,'')", "1"),
-            ("BEGIN; DELETE FROM log;\n.restore five.sql\nEND;", 0, "", "1,5"),
-            ("BEGIN; DELETE FROM t;\n.restore five.sql\nEND;", 0, "", "5"),
         ],
     );
 }
@@ -268,15 +257,15 @@ fn sql_that_is_restored_in_a_transaction_keeps_its_place() {
     place.check_scripts(
         &[],
         &[
-            (&pruned("five.gz"), 0, "join the transaction", "5"),
+            (&pruned("five.gz"), 0, "", "5"),
             (&pruned("five.gz").replace("COMMIT", "ROLLBACK"), 0, "", "1"),
             (&(pruned("child.sql") + " DELETE FROM c;"), 0, "", "5"),
             (&pruned("twice.sql"), 1, "near twice.sql:4: UNIQUE", "1"),
-            (&pruned("cut.sql"), 1, "changes ", "1"),
-            (&pruned("broken.sql"), 1, "changes ", "1"),
-            (&pruned("command.sql"), 1, "changes ", "1"),
+            (&pruned("cut.sql"), 1, "its COMMIT is missing", "1"),
+            (&pruned("broken.sql"), 1, "see its line 4", "1"),
+            (&pruned("command.sql"), 1, "a dot command", "1"),
             // Its DELETE must not cascade, but would in the transaction.
-            (&pruned("swap.sql"), 1, "changes ", "1"),
+            (&pruned("swap.sql"), 1, "needs its PRAGMA foreign_keys", "1"),
             (&format!("PRAGMA foreign_keys = OFF; {}", pruned("swap.sql")), 0, "", "1,6"),
             (read, 0, "", "5"),
             (&pruned("lines.sql"), 0, "", "5"),
@@ -288,7 +277,7 @@ fn sql_that_is_restored_in_a_transaction_keeps_its_place() {
                 "",
             ),
             (&format!("BEGIN; {five}\n.restore abort.sql\nCOMMIT;"), 0, "", "11,15"),
-            (&format!("BEGIN; {five}\n.restore vacuum.sql\nCOMMIT;"), 0, "in parts", "11,15"),
+            (&format!("BEGIN; {five}\n.restore vacuum.sql\nCOMMIT;"), 1, "before BEGIN", "1"),
         ],
     );
 }
@@ -306,73 +295,119 @@ fn only_the_node_limits_the_size_of_a_transaction() {
 }
 
 #[test]
-fn after_a_refusal_the_script_goes_on_until_it_would_destroy_rows() {
+fn a_script_ends_at_any_error_and_after_bail_off_at_a_refusal() {
     let place = Place::new();
     place.list("CREATE TABLE u(n NOT NULL)");
     place.list("CREATE TRIGGER g BEFORE INSERT ON u WHEN new.n = 0 BEGIN SELECT RAISE(ABORT, 'it''s 0'); END");
-    place.write("wipe.sql", "DELETE FROM t;");
-    let script = |first: &str, last: &str| format!("{first}\nINSERT INTO t VALUES(2, '');\n{last}");
-    let ends = "The script ends here";
+    place.list("CREATE TABLE p(id PRIMARY KEY); CREATE TABLE c(p REFERENCES p DEFERRABLE INITIALLY DEFERRED)");
+    let script = |first: &str| format!("{first}\nUPDATE t SET n = 2;");
     for refused in [
         "CREATE TEMP TABLE x AS SELECT * FROM t;",
+        "CREATE TEMP VIEW x AS SELECT * FROM t;",
         "BEGIN; CREATE TEMP TABLE x AS SELECT * FROM t; COMMIT;",
+        "BEGIN; CREATE TEMP TABLE x AS SELECT * FROM t;\n.tables\nCOMMIT;",
         "BEGIN; CREATE TEMP TABLE x(n); DELETE FROM x; COMMIT; INSERT INTO x SELECT n FROM t;",
         "ATTACH 'other.db' AS other;",
+        "BEGIN; ATTACH 'other.db' AS other; COMMIT;",
         "VACUUM INTO 'other.db';",
-        "INSERT INTO u VALUES(1); INSERT INTO u VALUES(last_insert_rowid());",
+        "PRAGMA query_only = ON;",
+        "INSERT INTO u VALUES(1); SELECT total_changes();",
         "INSERT INTO u VALUES(zeroblob(900000000));",
-        "BEGIN; INSERT INTO u SELECT n FROM t; SELECT nope; COMMIT;",
-        "BEGIN; UPDATE t SET s = n; SELECT nope; COMMIT;",
-        "BEGIN; ALTER TABLE t RENAME TO kept; CREATE TABLE t(n); SELECT nope; COMMIT;",
         "INSERT INTO u SELECT n FROM t, generate_series(1, 2);",
+        "INSERT INTO c VALUES(1);",
+        ".separator ,",
+        ".once /dev/full\nSELECT 1;",
     ] {
-        place.check_scripts(&[], &[(&script(refused, "DELETE FROM t;"), 1, ends, "1,2")]);
+        place.check_scripts(GO_ON, &[(&script(refused), 1, "The script ends here", "1")]);
     }
-    for destroying in [
-        "DROP TABLE t;",
-        "UPDATE t SET n = n + 5; INSERT INTO t VALUES(3, '');",
-        "REPLACE INTO t(rowid, n) VALUES(1, 7);",
-        "BEGIN; INSERT INTO t VALUES(3, ''); DELETE FROM t; COMMIT;",
-        ".read wipe.sql\nINSERT INTO t VALUES(3, '');",
-        ".restore wipe.sql",
-    ] {
-        place.check_scripts(&[], &[(&script("ATTACH '' AS a;", destroying), 1, ends, "1,2")]);
-    }
-    // These fail in sqlite3 too, or lose nothing.
     for failed in [
         "INSERT INTO u VALUES(NULL);",
-        "INSERT INTO u VALUES(0);",
+        "INSERT INTO u VALUES(0) RETURNING n;",
         "CREATE TABLE u(n);",
         "ALTER TABLE u ADD n;",
-        "DROP INDEX nope;",
+        "DELETE FROM sqlite_sequence;",
         "DELET FROM t;",
-        "INSERT INTO u SELECT n FROM t ORDER BY 5;",
         "SELECT nope();",
+        "COMMIT;",
         ".import nope.csv t",
+        ".mode nope",
+        ".nope",
         "BEGIN; INSERT INTO u VALUES(1); INSERT INTO u VALUES(0);\n.tables\nCOMMIT;",
-        "BEGIN; CREATE TEMP TABLE x(n); DELETE FROM x; COMMIT; DROP TABLE x;",
+        "BEGIN; INSERT INTO u VALUES(1); INSERT INTO u VALUES(0); ROLLBACK;",
+        "PRAGMA foreign_keys = ON; BEGIN; INSERT INTO c VALUES(1); COMMIT;",
+        "PRAGMA foreign_keys = ON; BEGIN; INSERT INTO c VALUES(1);\n.tables\nCOMMIT;",
     ] {
-        place.check_scripts(&[], &[(&script(failed, "DELETE FROM t WHERE n = 1;"), 1, "", "2")]);
+        place.check_scripts(GO_ON, &[(&script(failed), 1, "", "2")]);
+        place.check_scripts(&[], &[(&script(failed), 1, "", "1")]);
     }
+    assert_eq!(place.shell(&["SELECT nope; DELETE FROM t"], "").status, 1);
+    place.write("bad.sql", "BEGIN; DELETE FROM t;\n.read nope.sql\nCOMMIT; DELETE FROM t;");
+    let mut terminal = place.talk(300);
+    terminal.keys(".read bad.sql\r");
+    terminal.see("nothing of the transaction was kept");
+    terminal.see("leader> ");
+    terminal.keys("SELECT 7000 + count(*) FROM t;\r");
+    terminal.see("7001");
 }
 
 #[test]
-fn a_table_outlives_a_temporary_copy_that_nothing_has_read() {
-    let copy = "BEGIN; CREATE TEMP TABLE x AS SELECT * FROM t; SELECT count(*) FROM x;";
-    let ends = "the temporary copy x of t ends with its transaction";
+fn nothing_temporary_vanishes_unless_the_script_ends() {
+    let copy = "BEGIN; CREATE TEMP TABLE x AS SELECT * FROM t; DELETE FROM t;";
+    let trigger = "BEGIN; CREATE TEMP TRIGGER g DELETE ON t BEGIN SELECT 1; END; DELETE FROM t;";
     let back = "INSERT INTO t SELECT n + 1, s FROM x;";
-    Place::new().check_scripts(
-        &[],
-        &[
-            (&format!("{copy} COMMIT; DELETE FROM t; {back}"), 1, ends, "1"),
-            (&format!("{copy} DELETE FROM t; COMMIT; {back}"), 1, ends, "1"),
-            (&format!("{copy} COMMIT; BEGIN; DROP TABLE t; COMMIT;"), 1, ends, "1"),
-            (&format!("{copy} DELETE FROM t; {back} COMMIT;"), 0, "", "2"),
-            (&format!("{copy} {back} COMMIT; DELETE FROM t WHERE n = 1;"), 0, "", "2"),
-            (&format!("{copy} UPDATE t SET n = 5; COMMIT;"), 0, "", "5"),
-            (&format!("{copy} ROLLBACK; DELETE FROM t;"), 0, "", ""),
-        ],
-    );
+    for level in ["8", "9"] {
+        Place::with_flags(&["-feature-level-max", level]).check_scripts(
+            &[],
+            &[
+                (&format!("{copy} COMMIT; {back}"), 1, "temporary table x", "1"),
+                (&format!("{copy} IMPORT COMMIT;\n.tables"), 1, "temporary table x", "1"),
+                (&format!("{copy} ALTER TABLE x RENAME TO y; END; SELECT 1;"), 1, "table y", "1"),
+                (
+                    &format!("{copy} SAVEPOINT s; DROP TABLE x; ROLLBACK TO s; END; {back}"),
+                    1,
+                    "temporary table x",
+                    "1",
+                ),
+                (&format!("{trigger} COMMIT; SELECT 1;"), 1, "temporary trigger g", "1"),
+                (&format!("{trigger} COMMIT;"), 0, "", ""),
+                (&format!("{copy} {back} COMMIT;\n.output stdout\n.quit"), 0, "", "2"),
+                (&format!("{copy} {back} ALTER TABLE x RENAME TO y; IMPORT END;"), 1, "", "1"),
+                (&format!("{copy} ALTER TABLE x RENAME TO y; IMPORT END;"), 0, "", "2,3"),
+                (&format!("{copy} {back} DROP TABLE x; COMMIT; SELECT 1;"), 0, "", "2"),
+                (&format!("{copy} {back} DELETE FROM x; COMMIT; SELECT 1;"), 0, "", "2"),
+                (&format!("{copy} ROLLBACK; DELETE FROM t;"), 0, "", ""),
+            ],
+        );
+    }
+    let place = Place::new();
+    let mut terminal = place.talk(300);
+    terminal.keys("BEGIN; CREATE TEMP TABLE x AS SELECT 7000 AS n; COMMIT;\r");
+    terminal.see("Drop it before COMMIT");
+    terminal
+        .keys("CREATE TABLE t AS SELECT n + 1 FROM x; DROP TABLE x; COMMIT; SELECT * FROM t;\r");
+    terminal.see("7001");
+}
+
+#[test]
+fn a_rebuild_keeps_its_children_however_it_arrives() {
+    let rebuild = "CREATE TABLE q(id PRIMARY KEY); INSERT INTO q SELECT * FROM p; DROP TABLE p;
+                   ALTER TABLE q RENAME TO p;";
+    let start = "DROP TABLE t; DROP TABLE IF EXISTS p; DROP TABLE IF EXISTS q;
+                 CREATE TABLE t(n REFERENCES p ON DELETE CASCADE);
+                 CREATE TABLE p(id PRIMARY KEY); INSERT INTO p VALUES(1); INSERT INTO t VALUES(1);";
+    for (level, status) in [("8", 1), ("9", 0)] {
+        let place = Place::with_flags(&["-fk", "-feature-level-max", level]);
+        place.write("rebuild.sql", format!("BEGIN; {rebuild} COMMIT;"));
+        place.check_scripts(
+            &[],
+            &[
+                (&format!("{start} {rebuild}"), 1, "would delete", "1"),
+                (&format!("{start}\n.restore rebuild.sql"), status, "", "1"),
+                (&format!("{start} BEGIN;\n.restore rebuild.sql\nCOMMIT;"), 0, "", "1"),
+                (&format!("{start}\n.read rebuild.sql"), 0, "", "1"),
+            ],
+        );
+    }
 }
 
 #[test]
@@ -404,11 +439,11 @@ fn a_refused_copy_ends_the_script() {
                   INSERT INTO u(n, slug) SELECT n, \"slug\" FROM t; DELETE FROM t;";
     place.write("copy.sql", script);
     for script in [script, ".read copy.sql\nDELETE FROM t;"] {
-        place.check_scripts(&[], &[(script, 1, "The script ends here", "1")]);
+        place.check_scripts(GO_ON, &[(script, 1, "The script ends here", "1")]);
     }
     let mut terminal = place.talk(300);
     terminal.keys(".read copy.sql\r");
-    terminal.see("The script ends here");
+    terminal.see("with its own name");
     terminal.see("leader> ");
     terminal.keys("SELECT 7000 + count(*) FROM t;\r");
     terminal.see("7001");

@@ -174,7 +174,7 @@ fn a_transaction_over_several_lines_runs_whole_or_not_at_all() {
 }
 
 #[test]
-fn an_oversized_import_keeps_its_place_in_a_transaction() {
+fn an_oversized_import_ends_the_script_and_keeps_nothing() {
     // With this budget, an interactive transaction has the lowest limit, 12 MiB.
     let place = Place::with_flags(&["-memory-budget", "72MiB"]);
     place.list("CREATE TABLE t(n INTEGER, s TEXT); INSERT INTO t VALUES(1000, '')");
@@ -183,7 +183,25 @@ fn an_oversized_import_keeps_its_place_in_a_transaction() {
     let script = "BEGIN\nDELETE FROM t\n.import --csv one.csv t\nUPDATE t SET n = 2 * n
 .import --csv big.csv t\n.once sum.txt\nSELECT sum(n) FROM t\nDELETE FROM t WHERE n = 10\nCOMMIT";
     let outcome = place.rqlite(&["-p", &place.node.port().to_string()], script);
-    assert!(outcome.errors.contains("in parts"), "{}{}", outcome.out, outcome.errors);
-    assert!(place.read("sum.txt").contains("140"));
-    assert_eq!(place.node.number("SELECT sum(n) FROM t"), 130);
+    assert!(outcome.out.contains("into a spare table"), "{}{}", outcome.out, outcome.errors);
+    assert_eq!(place.node.number("SELECT sum(n) FROM t"), 1000);
+}
+
+#[test]
+fn a_script_goes_on_after_the_errors_of_sqlite_but_not_after_a_refusal() {
+    for level in ["8", "9"] {
+        let place = Place::with_flags(&["-feature-level-max", level]);
+        place.list("CREATE TABLE t AS SELECT 0 AS a");
+        let copy = "CREATE TEMP TABLE x AS SELECT 1; SELECT 2";
+        for (first, value) in [
+            ("SELECT nope", 1),
+            ("ATTACH '' AS other", 1),
+            (copy, 1),
+            (&format!("BEGIN; {copy}; COMMIT"), 1),
+            (&format!("{copy}; DROP TABLE x"), 2),
+        ] {
+            let out = place.answer(&format!("{first}\nUPDATE t SET a = a + 1"));
+            assert_eq!(place.node.number("SELECT a FROM t"), value, "{first}: {out}");
+        }
+    }
 }

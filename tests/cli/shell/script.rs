@@ -18,11 +18,11 @@ fn sql_comes_as_an_argument_or_through_a_pipe() {
         "a,b\n9007199254740993,0;7\n"
     );
 
-    // The rest of a script runs after an error, and the status tells of it.
-    let outcome = place.shell(&["-csv"], "SELECT x;\nSELECT 2 AS a;\n");
+    // After `.bail off`, the rest of a script runs after an error, and the status tells of it.
+    let outcome = place.shell(&["-csv"], ".bail off\nSELECT x;\nSELECT 2 AS a;\n");
     assert_eq!((outcome.status, outcome.out.as_str()), (1, "a\n2\n"));
-    assert_eq!(outcome.errors, "Error near line 1: no such column: x\n");
-    let outcome = place.shell(&["-csv", "-bail"], "SELECT x;\nSELECT 2 AS a;\n");
+    assert_eq!(outcome.errors, "Error near line 2: no such column: x\n");
+    let outcome = place.shell(&["-csv"], "SELECT x;\nSELECT 2 AS a;\n");
     assert_eq!((outcome.status, outcome.out.as_str()), (1, ""));
     let outcome = place.shell(&["SELECT 'open"], "");
     assert!(outcome.status == 1 && outcome.errors.starts_with("Error: "), "{}", outcome.errors);
@@ -35,7 +35,7 @@ fn an_error_names_the_line_of_its_statement() {
     let script = "CREATE TABLE t(a);\n\n-- the next one\n-- is wrong\nSELECT\n  b FROM t;\nBEGIN;\n\
                   INSERT INTO t VALUES(1);\nINSERT INTO u VALUES(1);\nCOMMIT;\n.read s.sql\n";
     place.write("s.sql", "\nSELECT c;");
-    let errors = place.shell(&[], script).errors;
+    let errors = place.shell(&["-bail=false"], script).errors;
     let expected = "Error near line 5: no such column: b\nError near line 9: no such table: u (nothing of the transaction was kept)\n\
                     Error near s.sql:2: no such column: c\n";
     assert_eq!(errors, expected);
@@ -158,7 +158,7 @@ fn nothing_of_a_transaction_runs_after_its_begin_has_failed() {
             );
             place.write("s.sql", &script);
             for words in [&["-list"][..], &["-list", &script], &["-list", ".read s.sql"]] {
-                let outcome = place.shell(words, &script);
+                let outcome = place.shell(&[&["-bail=false"], words].concat(), &script);
                 assert_eq!((outcome.status, outcome.out.as_str()), (1, "7\n"), "{script}");
                 assert!(outcome.errors.contains("failed to begin"), "{}", outcome.errors);
             }
@@ -330,10 +330,10 @@ fn results_go_to_programs() {
 }
 
 #[test]
-fn a_full_disk_does_not_keep_the_next_results() {
+fn a_full_disk_ends_the_script() {
     let outcome = Place::new()
         .shell(&["-list"], ".output /dev/full\nSELECT 1;\nSELECT 2;\n.output\nSELECT 3;\n");
-    assert_eq!((outcome.status, outcome.out.as_str()), (1, "2\n3\n"));
+    assert_eq!((outcome.status, outcome.out.as_str()), (1, ""));
     assert_eq!(outcome.errors, "Error: /dev/full: No space left on device (os error 28)\n");
 }
 

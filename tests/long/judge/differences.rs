@@ -27,6 +27,7 @@
 //!    `PRAGMA foreign_keys` checks the keys and has an effect outside of the client's transactions.
 //! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
 //!    one of them still hides a table or fires on it, or if a request has only just made its first.
+//!    From level 9 on, it is also refused for any trigger, and for a table with rows.
 //!    A transaction that outlasts its batch is no part of it. If an error has left it open, and the
 //!    batch has older temporary objects, it is rolled back as in (5).
 //! 8. **DROP TABLE** never changes the rows of another table, in a request from level 9 on. Its
@@ -333,7 +334,15 @@ impl Client {
          AND (t.name = m.name OR {} AND t.tbl_name = m.name)",
             self.route.is_hrana()
         );
-        (self.has_temporary && self.stock.finds(&sql)).then(|| Answer::failed("the temporary"))
+        let is_missed = || {
+            let tables = "SELECT name FROM sqlite_temp_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*'";
+            let has_rows =
+                |name: &String| self.stock.finds(&format!("SELECT 'x' FROM temp.{name}"));
+            self.stock.finds("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'")
+                || self.stock.texts(tables).iter().any(has_rows)
+        };
+        (self.has_temporary && (self.stock.finds(&sql) || self.is_ninth && is_missed()))
+            .then(|| Answer::failed("the temporary"))
     }
 
     fn virtual_tables(&self) -> Vec<String> {
@@ -692,9 +701,11 @@ impl<'a> Request<'a> {
     /// (7) The last statement commits nothing while a temporary table hides another.
     fn last(&mut self, sql: &str) -> Answer {
         let is_at_risk = self.client.leftover().is_some()
-            || self.client.has_temporary && sql.starts_with("CREATE");
+            || self.client.has_temporary
+                && (sql.starts_with("CREATE") || self.client.is_ninth && sql.contains(" tmp"));
+        let is_left = self.client.leftover().is_some();
         match self.begun {
-            Some((_, first)) if is_at_risk && ends(first, sql) && sql != "ROLLBACK" => REFUSED,
+            Some((_, first)) if is_left && ends(first, sql) && sql != "ROLLBACK" => REFUSED,
             None if is_at_risk && acts(sql) => {
                 self.client.stock.run("BEGIN");
                 let answer = self.client.run_tracked(sql, true);

@@ -135,7 +135,9 @@ test("DDL, temporary tables, random() and the time are committed as the client s
     await values("SELECT random() % 10", tx);
     // An unrelated write moves the commit to another place in the log.
     await db.execute(add("bob"));
-    return values("INSERT INTO notes(d) SELECT d FROM scratch RETURNING *", tx);
+    const rows = await values("INSERT INTO notes(d) SELECT d FROM scratch RETURNING *", tx);
+    await tx.execute("DELETE FROM scratch");
+    return rows;
   });
   assert.deepEqual(await values("SELECT * FROM notes"), seen);
   await assert.rejects(db.execute("SELECT * FROM scratch"), /no such table/);

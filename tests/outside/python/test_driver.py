@@ -237,6 +237,9 @@ def test_a_temporary_table_lasts_until_the_commit(connect):
     with connect() as db:
         db.execute("CREATE TEMP TABLE scratch AS SELECT 1 AS a")
         assert db.execute("SELECT a FROM scratch").fetchall() == [(1,)]
+        with pytest.raises(ferrolite.OperationalError, match="temporary table scratch has rows"):
+            db.commit()
+        db.execute("DELETE FROM scratch")
     with pytest.raises(ferrolite.OperationalError, match="no such table"):
         db.execute("SELECT a FROM scratch")
 

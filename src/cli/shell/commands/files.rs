@@ -1,10 +1,10 @@
 //! The commands that back up and restore the database, and `.read`.
 
-use super::nested_load;
+use super::sql_file;
 use crate::cli::access::{load_error, reason};
-use crate::cli::shell::held::{Held, Need};
+use crate::cli::shell::held::Need;
 use crate::cli::shell::nodes::{Call, Refused};
-use crate::cli::shell::results::Value as Cell;
+use crate::cli::shell::results::{OfSqlite, Value as Cell};
 use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -16,7 +16,7 @@ use ferrolite_base::text::script::{decode, has_cr_lines};
 use ferrolite_import::{dump_refusal, script_refusal};
 use ferrolite_services::backup::journals;
 use ferrolite_sql::backup::dump_by_queries;
-use ferrolite_sql::load::{PACKED_START_BYTES, has_magic, is_packed, is_sql, unpacked_start};
+use ferrolite_sql::load::{PACKED_START_BYTES, has_magic, is_packed, is_sql};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
@@ -40,10 +40,7 @@ pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
     {
         bail!("SQLite would apply {} to the backup: choose another name", journal.display());
     }
-    if session.held.as_ref().is_some_and(Held::has_writes) {
-        session
-            .warn("the backup lacks the writes of this transaction, which are not committed yet");
-    }
+    ensure!(!session.has_writes(), "a backup has only committed data: put .backup behind COMMIT");
     user_file::save(session.nodes.send(&Call::get("db/backup").bulk())?, name)
         .context(name.clone())?;
     session.print_message("backup file written successfully");
@@ -72,49 +69,36 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
         });
     }
     session.catch_up(Need::Dump)?;
-    let text: Box<dyn Read> = match dump_of_transaction(session, &names) {
-        Some(text) => Box::new(text),
-        None => {
-            check_committed(session, &names)?;
-            let path = match names.as_slice() {
-                [] => "db/backup?fmt=sql".to_owned(),
-                names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
-            };
-            Box::new(session.nodes.send(&Call::get(path).bulk())?)
-        }
-    };
+    let text: Box<dyn Read> =
+        match session.open.is_some().then(|| dump_of_transaction(session, &names)) {
+            Some(Ok(text)) => Box::new(text),
+            Some(Err(why)) => {
+                bail!("the transaction cannot be read: {why}. Put .dump behind its end")
+            }
+            None => {
+                let path = match names.as_slice() {
+                    [] => "db/backup?fmt=sql".to_owned(),
+                    names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
+                };
+                Box::new(session.nodes.send(&Call::get(path).bulk())?)
+            }
+        };
     let Some(name) = file else { return copy_lines(BufReader::new(text), session.out.guarded()) };
     user_file::save(text, name).context(name.clone())?;
     session.print_message("SQL text file written successfully");
     Ok(())
 }
 
-/// What a script's transaction sees, if it can be read. A node dumps only committed data.
-fn dump_of_transaction(session: &mut Session, tables: &[String]) -> Option<File> {
-    session.held.as_ref().and(session.open.as_ref())?;
+/// What the open transaction sees. A node dumps only committed data.
+fn dump_of_transaction(session: &mut Session, tables: &[String]) -> io::Result<File> {
     let text = |cell| if let Cell::Number(digits) = cell { Some(digits) } else { cell.into_text() };
     let mut query = |sql: &str| {
         let rows = session.ask(&[sql], "").map_err(io::Error::other)?;
         Ok(rows.into_iter().map(|row| row.into_iter().filter_map(text).collect()).collect())
     };
-    let dumped = unnamed_file(&std::env::temp_dir()).and_then(|mut file| {
-        dump_by_queries(&mut query, tables, &mut file)?;
-        file.rewind().map(|()| file)
-    });
-    dumped.inspect_err(|why| session.warn(&format!("the transaction cannot be read: {why}"))).ok()
-}
-
-/// Fails if a dump of these tables, or of all, would lack earlier writes of a script's transaction.
-fn check_committed(session: &mut Session, tables: &[String]) -> Result<()> {
-    if !session.held.as_ref().is_some_and(Held::has_writes) {
-        return Ok(());
-    }
-    let text = ".dump copies only committed data";
-    if tables.is_empty() || session.has_written(tables) {
-        bail!("{text}: put it before the writes of the transaction, or after COMMIT");
-    }
-    session.warn(text);
-    Ok(())
+    let mut file = unnamed_file(&std::env::temp_dir())?;
+    dump_by_queries(&mut query, tables, &mut file)?;
+    file.rewind().map(|()| file)
 }
 
 /// Never cuts a character in two.
@@ -174,8 +158,10 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     let is_binary = has_magic(&start) || is_packed(&start);
     ensure!(!start.is_empty(), "nothing was loaded: {name} is empty");
     if session.held.is_some() {
-        return nested_load::run(session, name, has_magic(&unpacked_start(start)), restore);
+        return sql_file::join(session, name, &file);
     }
+    sql_file::protect_children(session, name, &file)?;
+    session.forget_counters();
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
     let call = Call::upload("db/load", &file, content_type);
@@ -205,11 +191,9 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let (file, start) = open_load(name).context(name.clone())?;
     let is_sql = is_sql(&start) && session.flavor != Flavor::Rqlite;
     if !has_magic(&start) && !is_packed(&start) && !is_sql {
-        bail!("{name} is not a valid SQLite file");
+        bail!(OfSqlite(format!("{name} is not a valid SQLite file")));
     }
-    if session.held.is_some() {
-        return nested_load::run(session, name, true, boot);
-    }
+    ensure!(session.held.is_none(), ".boot cannot be a part of a transaction: put it before BEGIN");
     session.schema_is_old = true;
     let response = session.nodes.ask(&Call::upload("boot", &file, "application/octet-stream"))?;
     let status = response.status();

@@ -6,16 +6,17 @@
 
 mod cluster;
 mod files;
-mod nested_load;
 mod schema;
 mod settings;
+mod sql_file;
 
 pub use files::{encode, run_lines};
 
 use super::held::Need;
-use super::session::Session;
+use super::results::OfSqlite;
+use super::session::{Flavor, Session};
 use super::suggest::closest;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 struct Command {
     name: &'static str,
@@ -34,6 +35,18 @@ const fn command(
 }
 
 impl Command {
+    /// Only the commands that move data can fail in a way on which a script relies.
+    fn call(&self, session: &mut Session, arguments: &[String]) -> Result<()> {
+        let arguments = self.checked(arguments)?;
+        let done = (self.run)(session, arguments);
+        let lacks_file = arguments.is_empty()
+            && (session.flavor == Flavor::Rqlite || !self.arguments.starts_with("[FILE"));
+        match self.arguments.contains("FILE") && !lacks_file {
+            true => done,
+            false => done.map_err(|error| OfSqlite(format!("{error:#}")).into()),
+        }
+    }
+
     /// The arguments without a comment behind them. None of them may be ignored.
     fn checked<'a>(&self, words: &'a [String]) -> Result<&'a [String]> {
         let Command { name, arguments: usage, .. } = self;
@@ -62,7 +75,12 @@ impl Command {
 const COMMANDS: &[Command] = &[
     command(".activity", "", "List what runs in the cluster", cluster::activity),
     command(".backup", "[main] FILE", "Write a backup of the database into FILE", files::backup),
-    command(".bail", "[on|off]", "End a script at its first error", settings::bail),
+    command(
+        ".bail",
+        "[on|off]",
+        "Off: go on after the errors that SQLite gives too",
+        settings::bail,
+    ),
     command(".blobarray", "[on|off]", "Show BLOBs as lists of bytes", settings::blob_array),
     command(".boot", "FILE", "Initialize a single node with the database in FILE", files::boot),
     command(".cancel", "ID", "Cancel a statement or transaction of .activity", cluster::cancel),
@@ -125,6 +143,10 @@ const COMMANDS: &[Command] = &[
     command(".timer", "[on|off]", "Show how long each statement takes", settings::timer),
 ];
 
+/// Commands that `sqlite3` would run, and on which the rest of a script may rely.
+const OF_SQLITE3: &str = ".archive .cd .clone .dbconfig .load .open .parameter .recover .save \
+                          .separator .shell .system";
+
 /// The names of all commands, for completion and suggestions.
 pub fn names() -> impl Iterator<Item = &'static str> {
     COMMANDS.iter().map(|command| command.name)
@@ -141,32 +163,44 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
         (Some(only), None) if name.len() > 2 => Some(only),
         _ => None,
     });
-    let command = found.with_context(|| match closest(name, names()) {
-        Some(meant) => format!("unknown command: {name}. Do you mean {meant}?"),
-        None => format!("unknown command: {name}. \".help\" lists all commands"),
-    })?;
-    let arguments = command.checked(arguments)?;
-    let caught_up = match command.name {
+    let Some(command) = found else {
+        session.run_last_commit(false);
+        let text = match closest(name, names()) {
+            Some(meant) => format!("unknown command: {name}. Do you mean {meant}?"),
+            None => format!("unknown command: {name}. \".help\" lists all commands"),
+        };
+        ensure!(name.len() > 2 && OF_SQLITE3.contains(name.as_str()), OfSqlite(text));
+        bail!(text);
+    };
+    let need = match command.name {
         // These commands need not catch up: held statements remember their settings, and the file
         // of `.read` may contain the COMMIT.
-        ".bail" | ".blobarray" | ".changes" | ".consistency" | ".exit" | ".forcewrites"
-        | ".headers" | ".maxrows" | ".mode" | ".nullvalue" | ".quit" | ".read" | ".timer" => {
-            return (command.run)(session, arguments);
+        ".blobarray" | ".changes" | ".consistency" | ".exit" | ".forcewrites" | ".headers"
+        | ".maxrows" | ".mode" | ".nullvalue" | ".quit" | ".read" | ".timer" => {
+            return command.call(session, arguments);
         }
-        ".boot" | ".import" | ".restore" => {
-            session.allow_load(command.name != ".import")?;
-            Ok(())
-        }
-        ".once" | ".output" => session.catch_up(Need::Redirect),
-        _ => session.catch_up(Need::Command),
+        ".boot" | ".import" | ".restore" => None,
+        ".once" | ".output" => Some(Need::Redirect),
+        ".indexes" | ".schema" | ".tables" => Some(Need::Read),
+        _ => Some(Need::Command),
     };
-    session.note(caught_up);
-    // The rest of a failed transaction is skipped, except `.output`, whose effect outlasts it.
+    // A script may end with COMMIT and `.output`.
+    if command.name != ".output" {
+        session.run_last_commit(false);
+    }
+    match need {
+        Some(need) => {
+            let caught_up = session.catch_up(need);
+            session.note(caught_up);
+        }
+        None => session.allow_load()?,
+    }
+    // The rest of a failed transaction is skipped, except the settings that outlast it.
     let is_skipped = session.held.as_ref().is_some_and(|held| held.has_failed);
-    if session.must_stop() || is_skipped && command.name != ".output" {
+    if session.must_stop() || is_skipped && !matches!(command.name, ".bail" | ".output") {
         return Ok(());
     }
-    (command.run)(session, arguments)
+    command.call(session, arguments)
 }
 
 /// Splits a line at blanks. A word with blanks stands in quotes.

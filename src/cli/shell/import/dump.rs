@@ -2,7 +2,7 @@
 
 use super::target::Destination;
 use super::{finish, finish_dry_run, located, progress};
-use crate::cli::shell::held::{Held, Load};
+use crate::cli::shell::held::Held;
 use crate::cli::shell::results::Value;
 use crate::cli::shell::session::Session;
 use anyhow::{Result, anyhow};
@@ -16,17 +16,15 @@ pub fn run(
     file: &str,
     only: Option<&str>,
     is_dry: bool,
-    again: Load,
 ) -> Result<()> {
     let began = Instant::now();
     let mut bar = progress(session, "reading");
     let plan = dump.plan(only, &mut Destination::new(None, session), &mut bar);
     drop(bar);
     let mut plan = plan.map_err(|error| anyhow!(located(file, error)))?;
-    let tables = plan.tables().map(|(_, table)| table.name.clone()).collect();
     let follows_writes = session.held.as_ref().is_some_and(Held::has_writes);
-    if !is_dry && !session.admit(tables, again)? {
-        return Ok(());
+    if !is_dry {
+        session.note_import();
     }
     plan.notes.drain(..).for_each(|note| session.print_message(located(file, note)));
     let format = dump.format();

@@ -2,13 +2,13 @@
 //! reports the outcome. `target` sends the rows as ordinary statements; `dump` handles SQL dumps.
 //!
 //! Within a script's transaction, earlier statements may be *held*: buffered until COMMIT. They are
-//! run first. If the transaction grows too large, `held` rolls it back and repeats the import.
+//! run first. If the transaction grows too large, it fails.
 
 mod dump;
 mod target;
 
 use super::format::Mode;
-use super::held::{Load, Need, RefusedRows, TEXT_NOTHING_KEPT};
+use super::held::{Need, RefusedRows, TEXT_NOTHING_KEPT, TEXT_SPLIT_IMPORT};
 use super::results::{SqlError, Value as Cell};
 use super::session::Session;
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -146,11 +146,11 @@ fn located(file: &str, message: Message) -> String {
 
 pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Arguments { file, is_dry, .. } = parse(arguments)?;
-    let open = || open(file).map_err(|error| anyhow!(located(file, error.into())));
+    let open = || open(file).with_context(|| file.to_owned());
     // A slow pipe is read before the held statements take the write lock. A file is opened again
     // afterwards, because a held query may have written to it.
     let input = open()?;
-    session.catch_up(if is_dry { Need::Command } else { Need::Import(input.progress().1) })?;
+    session.catch_up(if is_dry { Need::Read } else { Need::Import(input.progress().1) })?;
     let input = if Path::new(file).is_file() { open()? } else { input };
     import(session, arguments, input)
 }
@@ -165,18 +165,14 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
         _ => b'|',
     });
     let locate = |message| anyhow!(located(file, message));
-    let saved_arguments = arguments.to_vec();
-    let saved_input = input.clone();
-    let again: Load = Box::new(move |session| import(session, &saved_arguments, saved_input));
     if let Some(dump) = Dump::open(&input, file, &options).map_err(locate)? {
-        return dump::run(session, dump, file, table, is_dry, again);
+        return dump::run(session, dump, file, table, is_dry);
     }
     let stem = || Path::new(file).file_name()?.to_str()?.split('.').next();
     let table = table.or_else(stem).unwrap_or("data");
     let mut reader = TableReader::open(input, file, &options).map_err(locate)?;
-    if !is_dry && !session.admit(vec![table.to_owned()], again)? {
-        // The import is postponed, and `again` will run it.
-        return Ok(());
+    if !is_dry {
+        session.note_import();
     }
     let existing = columns_of(session, table)?;
     let plan =
@@ -231,7 +227,7 @@ fn finish(
     if let Some(error) = outcome.error.as_ref().filter(|_| session.held.is_some()) {
         let text = located(file, error.clone());
         ensure!(SqlError::is_limit(&text), "{text}{TEXT_NOTHING_KEPT}");
-        return session.fall_back(text);
+        bail!("{text}. {TEXT_SPLIT_IMPORT}{TEXT_NOTHING_KEPT}");
     }
     let state = outcome.state(table);
     let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;

@@ -184,7 +184,12 @@ impl Passes<'_> {
     /// Fails the steps that must not run, or all of them if the temporary objects must not end.
     fn finish(&self, db: &mut Applier, mut result: BatchResult) -> Result<BatchResult, Fatal> {
         let count = self.batch.steps.len();
-        if let Some(error) = refuse_leftovers(db, &result.state, Ending::Batch)? {
+        if let Some(mut error) = refuse_leftovers(db, &result.state, Ending::Batch)? {
+            // That may be why the DROP has not run.
+            let first = result.steps.iter().flatten().find_map(|step| step.as_ref().err());
+            if let Some(first) = first.filter(|_| db.rules.protects_temporary) {
+                error.message += &format!(". The first error was: {:.160}", first.message);
+            }
             // Failing only the CREATE would send later steps to the table that it was to hide.
             db.roll_back()?;
             db.begin()?;

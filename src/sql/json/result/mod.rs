@@ -11,7 +11,7 @@ use super::indent::Indenter;
 use super::literal::write_literal;
 use super::text::InvalidText;
 use super::value::{write_array, write_items};
-use super::{advice, blob, number, text, time};
+use super::{advice, blob, number, refusal, text, time};
 use crate::unfit_rows;
 use ferrolite_base::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
 use ferrolite_base::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
@@ -78,6 +78,8 @@ pub struct ResultEncoder {
     /// The first limit that a statement has met, if its error does not name it.
     limit: Option<String>,
     names_limits: bool,
+    /// Tells which errors get the code of a refusal.
+    is_refusal: Option<fn(&str) -> bool>,
     /// The response became large, and there was no permission in time.
     is_turned_away: bool,
     /// Why the rows of the current statement cannot be written, unless that is their size.
@@ -123,6 +125,7 @@ impl ResultEncoder {
             permits: Vec::new(),
             limit: None,
             names_limits: false,
+            is_refusal: None,
             is_turned_away: false,
             refusal: None,
             has_written: false,
@@ -141,6 +144,16 @@ impl ResultEncoder {
     /// An encoder for a client's response: errors at a limit name it.
     pub fn for_client(options: EncodeOptions) -> Self {
         ResultEncoder { names_limits: true, ..ResultEncoder::new(options) }
+    }
+
+    /// Errors that SQLite would not give get a code.
+    pub fn mark_refusals(&mut self) {
+        self.is_refusal = Some(refusal::is_own);
+    }
+
+    /// The results only repeat the error of the whole request.
+    pub fn after_failure(&mut self) {
+        self.is_refusal = self.is_refusal.and(Some(refusal::is_own_at_end as fn(&str) -> bool));
     }
 
     /// The results are those of a request that has written. An error about their rows says so.
@@ -473,6 +486,7 @@ impl ResultSink for ResultEncoder {
             self.member(b"\"rows\":[]");
         }
         self.member(b"\"error\":");
+        let has_code = self.is_refusal.is_some_and(|is_own| refusal.is_some() || is_own(error));
         if let Some(refusal) = refusal {
             text::write_string(&mut self.out, refusal.as_bytes());
         } else if !self.names_limits {
@@ -480,6 +494,9 @@ impl ResultSink for ResultEncoder {
         } else {
             self.limit = self.limit.take().or_else(|| advice::limit_behind(error));
             text::write_string(&mut self.out, advice::with_limit(error).as_bytes());
+        }
+        if has_code {
+            self.out.extend_from_slice(refusal::MEMBER.as_bytes());
         }
         self.end_statement();
     }

@@ -207,7 +207,7 @@ const WHOLE: [(&str, &str, &str); 14] = [
         "0,1",
     ),
     (
-        "CREATE TEMP TABLE x AS SELECT 4;\nBEGIN;\nINSERT INTO t SELECT * FROM x;\nCOMMIT;\n",
+        "CREATE TEMP TABLE x AS SELECT 4;\nBEGIN;\nINSERT INTO t SELECT * FROM x;\nCOMMIT;\nDROP TABLE x;",
         "",
         "0,4",
     ),

@@ -1,18 +1,20 @@
-//! Seeded scripts run in `sqlite3` and in our shell, with and without `-bail`. Success, tables,
-//! printed rows and exported files must agree. `FERROLITE_SEEDS=0..1000` makes it longer.
+//! Seeded scripts run in `sqlite3 -bail` and in our shell, or in both after `.bail off`. Success,
+//! tables, printed rows and exported files must agree. `FERROLITE_SEEDS=0..1000` makes it longer.
 //!
 //! A line that begins with `ours:` or `theirs:` is for one shell only. Such lines say that:
 //! - `.restore` of SQL does what `.read` does in sqlite3, and `.backup` changes nothing.
-//! - After we refuse a copy, the script ends before it destroys the original.
+//! - A script ends at our refusal, and its open transaction is rolled back. We refuse a temporary
+//!   object that would end too early, `ATTACH`, a failed `|PROGRAM`, a backup of uncommitted
+//!   writes, and a DROP TABLE that would cascade.
+//! - A rebuild in a transaction keeps the child rows, as it does in sqlite3 with foreign keys off.
 //!
 //! The scripts leave out these differences, which `order.rs` and `script.rs` test:
 //! - Rows that an import refuses: the status of sqlite3 depends on its version and on the last row.
 //! - A transaction beyond a node's limits, of which SQLite has none.
 //! - `.dump`, which has the format of rqlite.
-//! - An error in a transaction without `-bail`: sqlite3 commits the other statements.
+//! - An error in a transaction after `.bail off`: sqlite3 commits the other statements.
 //! - A missing COMMIT is an error, and not a silent rollback.
-//! - `PRAGMA foreign_keys` right after BEGIN has an effect, and a rebuild keeps child rows: SQLite
-//!   would delete rows that the author means to keep. So DROP TABLE never runs a cascade.
+//! - `PRAGMA foreign_keys` right after BEGIN has an effect.
 
 use crate::support::shell::{Place, run};
 use crate::support::{Rng, Settings, TempDir, needs, node, seeds};
@@ -20,7 +22,7 @@ use std::path::Path;
 
 const SCHEMA: &str = "BEGIN;
 DROP TABLE IF EXISTS a; DROP TABLE IF EXISTS b; DROP TABLE IF EXISTS c; DROP TABLE IF EXISTS p;
-DROP TABLE IF EXISTS x; DROP TABLE IF EXISTS one; DROP TABLE IF EXISTS two;
+DROP TABLE IF EXISTS x; DROP TABLE IF EXISTS q; DROP TABLE IF EXISTS one; DROP TABLE IF EXISTS two;
 CREATE TABLE one(s TEXT); CREATE TABLE two(s TEXT, t TEXT);
 CREATE TABLE a(n INTEGER NOT NULL, s TEXT); CREATE TABLE b(n INTEGER NOT NULL, s TEXT);
 CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(n REFERENCES p ON DELETE CASCADE);
@@ -32,6 +34,8 @@ const CONTENT: &str =
 SELECT name FROM sqlite_schema WHERE name NOT LIKE 'sqlite%' ORDER BY 1; SELECT 'p', * FROM p;
 SELECT 'one', quote(s) FROM one; SELECT 'two', quote(s), quote(t) FROM two;";
 const EXPORTS: [&str; 3] = ["x.txt", "y.txt", "z.txt"];
+/// Stands before what we refuse.
+const REFUSED: &str = "theirs:.exit 1";
 const SEEDS_PER_NODE: u64 = 15;
 
 struct Generator {
@@ -40,12 +44,13 @@ struct Generator {
     files: Vec<String>,
     bails: bool,
     is_in_transaction: bool,
+    has_foreign_keys: bool,
     /// The script is still to get a transaction of over 12 MiB.
     wants_size: bool,
 }
 
 impl Generator {
-    fn new(seed: u64) -> Generator {
+    fn new(seed: u64, has_foreign_keys: bool) -> Generator {
         let (rng, files) = (Rng::new(seed), Vec::new());
         let wants_size = seed.is_multiple_of(SEEDS_PER_NODE);
         Generator {
@@ -53,12 +58,14 @@ impl Generator {
             files,
             bails: seed.is_multiple_of(2),
             is_in_transaction: false,
+            has_foreign_keys,
             wants_size,
         }
     }
 
     fn script(&mut self) -> String {
         let mut lines = vec![self.rng.pick(&["", "PRAGMA foreign_keys = ON;"]).to_owned()];
+        self.has_foreign_keys |= !lines[0].is_empty();
         let tuning = ["", "", "PRAGMA journal_mode = WAL;", "PRAGMA synchronous = NORMAL;"];
         lines.push(self.rng.pick(&tuning).to_owned());
         if std::mem::take(&mut self.wants_size) {
@@ -81,13 +88,62 @@ impl Generator {
             ]);
             self.is_in_transaction = !begin.is_empty();
             lines.extend([begin.to_owned(), self.steps(5), end.to_owned()]);
+            self.is_in_transaction = false;
+            match self.rng.below(8) {
+                0 => lines.push(self.rebuild_parent()),
+                1 => lines.push(self.leave_temporary(false)),
+                _ => {}
+            }
+        }
+        if self.rng.below(3) == 0 {
+            lines.push(self.leave_temporary(true));
         }
         // A file may also begin or end a transaction of its caller.
         let from = self.rng.index(lines.len());
         let part = from..=from + self.rng.index(lines.len() - from);
         let read = self.read(lines[part.clone()].join("\n"));
         lines.splice(part, [read]);
-        lines.join("\n") + "\n"
+        format!("{}{}\n", if self.bails { "" } else { ".bail off\n" }, lines.join("\n"))
+    }
+
+    /// A transaction that leaves a temporary object, which later statements need unless `is_last`.
+    fn leave_temporary(&mut self, is_last: bool) -> String {
+        let (make, later) = self.rng.pick(&[
+            (
+                "CREATE TEMP TABLE kept AS SELECT * FROM a;\nUPDATE kept SET n = n + 1;",
+                "DELETE FROM a;\nINSERT INTO a SELECT * FROM kept;",
+            ),
+            (
+                "CREATE TEMP TABLE kept AS SELECT * FROM a;\nUPDATE b SET n = (SELECT count(*) FROM kept);\nDELETE FROM a;",
+                "INSERT INTO a SELECT * FROM kept;",
+            ),
+            (
+                "CREATE TEMP TRIGGER kept DELETE ON a BEGIN INSERT INTO b VALUES(old.n, 'kept'); END;",
+                "DELETE FROM a;",
+            ),
+        ]);
+        let end = if is_last {
+            "SELECT count(*) FROM a;\nCOMMIT;".to_owned()
+        } else {
+            format!("{REFUSED}\nCOMMIT;\n{later}")
+        };
+        format!("BEGIN;\nINSERT INTO a VALUES(9, 'some');\n{make}\n{end}")
+    }
+
+    /// Rebuilds the parent table, outside of the script's transactions.
+    fn rebuild_parent(&mut self) -> String {
+        let copy = "INSERT OR IGNORE INTO p VALUES(8);\nINSERT INTO c VALUES(8);
+CREATE TABLE q(id INTEGER PRIMARY KEY);\nINSERT INTO q SELECT * FROM p;";
+        let swap = "DROP TABLE p;\nALTER TABLE q RENAME TO p;";
+        let whole = format!("BEGIN;\n{copy}\n{swap}\nCOMMIT;\n");
+        let rebuild = match self.rng.below(3) {
+            0 if self.has_foreign_keys => return format!("{copy}\n{REFUSED}\n{swap}"),
+            0 => return format!("{copy}\n{swap}"),
+            1 => whole,
+            _ => format!("ours:.restore {0}\ntheirs:.read {0}\n", self.file(whole)),
+        };
+        let keys = self.has_foreign_keys;
+        format!("theirs:PRAGMA foreign_keys = OFF;\n{rebuild}theirs:PRAGMA foreign_keys = {keys};")
     }
 
     fn read(&mut self, text: String) -> String {
@@ -128,8 +184,8 @@ DROP TABLE a;\nALTER TABLE x RENAME TO a;",
             "DELETE FROM @;",
             "UPDATE @ SET n = 0;",
         ]);
-        let exit = if self.is_in_transaction { "" } else { "theirs:.exit 1\n" };
-        format!("{exit}{copy}\n{destroy}\nINSERT INTO @ SELECT * FROM x;\nDROP TABLE x;{end}")
+        let exit = if self.is_in_transaction { "" } else { REFUSED };
+        format!("{exit}\n{copy}\n{destroy}\nINSERT INTO @ SELECT * FROM x;\nDROP TABLE x;{end}")
             .replace('@', t)
     }
 
@@ -173,7 +229,7 @@ DROP TABLE a;\nALTER TABLE x RENAME TO a;",
         let (t, n) = (self.rng.pick(&["a", "b"]), self.rng.between(1, 4));
         let (file, query) = (self.rng.pick(&EXPORTS), format!("SELECT * FROM {t};"));
         let may_fail = self.bails || !self.is_in_transaction;
-        match self.rng.below(32) {
+        match self.rng.below(38) {
             0 | 1 => format!("INSERT INTO {t} VALUES({n}, NULL);"),
             2 => format!("UPDATE {t} SET n = n + {n};"),
             3 => format!("DELETE FROM {t};"),
@@ -205,12 +261,27 @@ DROP TABLE a;\nALTER TABLE x RENAME TO a;",
             23 | 24 => self.rebuild(t),
             25..=27 => self.import(),
             28 | 29 => self.restore(t, n),
+            30 if self.is_in_transaction => {
+                format!("UPDATE a SET n = n;\n{REFUSED}\n.backup copy.db")
+            }
             30 => "ours:.backup copy.db".to_owned(),
+            31 => format!(".once \"|sort > {file}\"\n{query}"),
+            32 if self.rng.below(3) == 0 => {
+                format!(".output stdout\n{REFUSED}\n.once |false\nSELECT 1;\nDELETE FROM {t};")
+            }
+            32..=34 => {
+                let between = self.rng.pick(&["", "UPDATE a SET n = n;", "SELECT changes();"]);
+                let used = "INSERT INTO b VALUES(last_insert_rowid(), changes());";
+                let (begin, end) = self.rng.pick(&[("", ""), ("SAVEPOINT c;", "RELEASE c;")]);
+                format!("INSERT INTO {t} VALUES({n}, 'id');\n{between}\n{begin} {used} {end}")
+            }
             _ if !may_fail => query,
             _ => String::from(self.rng.pick(&[
                 "INSERT INTO a VALUES(NULL, 'bad');",
                 "INSERT OR ROLLBACK INTO a VALUES(NULL, 'bad');",
                 "DELETE FROM missing;",
+                "DELETE FROM sqlite_sequence;",
+                "SELECT missing();",
                 "SELEC 1;",
                 "RELEASE missing;",
                 ".import --csv missing.csv a",
@@ -241,15 +312,19 @@ fn differing(seeds: &[u64]) -> Vec<u64> {
     let (site, settings) =
         (TempDir::new("oracle"), Settings::choose(Some(seeds[0] / SEEDS_PER_NODE)));
     println!("from seed {}: {settings}", seeds[0]);
-    let flags = settings.flags(node::program().as_ref(), site.path(), &[]).expect("the settings");
+    // Concurrent transactions leave gaps between rowids.
+    let flags = settings
+        .flags(node::program().as_ref(), site.path(), &["transaction-mode"])
+        .expect("the settings");
     let flags = Vec::from_iter(flags.iter().map(String::as_str));
     let place = Place::with_flags(&flags);
-    let foreign_keys = format!("PRAGMA foreign_keys = {}", flags.contains(&"-fk=true"));
+    let has_foreign_keys = flags.contains(&"-fk=true");
+    let foreign_keys = format!("PRAGMA foreign_keys = {has_foreign_keys}");
     let ours = std::env::var("FERROLITE_TEST_SERVER");
     let ours = [ours.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ferrolite")), "shell", &place.url()];
-    let theirs = ["sqlite3", "-init", "/dev/null", "-cmd", &foreign_keys, "db"];
+    let theirs = ["sqlite3", "-bail", "-init", "/dev/null", "-cmd", &foreign_keys, "db"];
     let differs = |seed: &u64| {
-        let mut generator = Generator::new(*seed);
+        let mut generator = Generator::new(*seed, has_foreign_keys);
         let script = generator.script();
         let Generator { files, bails, .. } = generator;
         let [expected, found] =
@@ -262,7 +337,7 @@ fn differing(seeds: &[u64]) -> Vec<u64> {
                     write(&format!("file{at}"), &only_for(side, text));
                 }
                 let mut shell = place.command(Path::new(words[0]));
-                shell.args(&words[1..]).arg("-list").args(bails.then_some("-bail"));
+                shell.args(&words[1..]).arg("-list");
                 shell.current_dir(dir.path());
                 assert_eq!(run(&mut shell, SCHEMA).status, 0);
                 let outcome = run(&mut shell, &only_for(side, &script));
