@@ -5,6 +5,7 @@ mod connection;
 mod conversation;
 mod dump_constraints;
 mod dumps;
+mod files;
 mod foreign_scripts;
 mod import;
 mod indexes;

@@ -1,21 +1,22 @@
 //! The commands that back up and restore the database, and `.read`.
 
-use super::nested_load;
-use crate::cli::access::load_error;
-use crate::cli::shell::held::{Held, Need};
+use super::sql_file;
+use crate::cli::access::{load_error, reason};
+use crate::cli::shell::held::Need;
 use crate::cli::shell::nodes::{Call, Refused};
-use crate::cli::shell::results::Value as Cell;
+use crate::cli::shell::results::{OfSqlite, Value as Cell};
 use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use ferrolite_base::sys::machine::disk::unnamed_file;
+use ferrolite_base::sys::user_file;
 use ferrolite_base::text::file::{not_utf8, utf16};
 use ferrolite_base::text::quote;
 use ferrolite_base::text::script::{decode, has_cr_lines};
 use ferrolite_import::{dump_refusal, script_refusal};
-use ferrolite_services::backup::journals::{self, Merged};
+use ferrolite_services::backup::journals;
 use ferrolite_sql::backup::dump_by_queries;
-use ferrolite_sql::load::{PACKED_START_BYTES, has_magic, is_packed, is_sql, unpacked_start};
+use ferrolite_sql::load::{PACKED_START_BYTES, has_magic, is_packed, is_sql};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
@@ -24,16 +25,24 @@ use std::path::Path;
 /// A script may read other scripts, but not itself for ever.
 const DEPTH_MAX: usize = 16;
 
+/// As in sqlite3, the name of the database may stand before the file.
+fn file_of(arguments: &[String]) -> Result<Option<&String>> {
+    ensure!(arguments.len() < 2 || arguments[0] == "main", "unknown database: {}", arguments[0]);
+    Ok(arguments.last())
+}
+
 pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
-    let name = arguments.last().context("please specify an output file for the backup")?;
-    if let Some(journal) = journals::beside(Path::new(name)) {
+    let name = file_of(arguments)?.context("please specify an output file for the backup")?;
+    if let Some(journal) = fs::canonicalize(name)
+        .ok()
+        .and_then(|path| journals::beside(&path))
+        .or_else(|| journals::beside(Path::new(name)))
+    {
         bail!("SQLite would apply {} to the backup: choose another name", journal.display());
     }
-    if session.held.as_ref().is_some_and(Held::has_writes) {
-        session
-            .warn("the backup lacks the writes of this transaction, which are not committed yet");
-    }
-    save(session.nodes.send(&Call::get("db/backup").bulk())?, name)?;
+    ensure!(!session.has_writes(), "a backup has only committed data: put .backup behind COMMIT");
+    user_file::save(session.nodes.send(&Call::get("db/backup").bulk())?, name)
+        .context(name.clone())?;
     session.print_message("backup file written successfully");
     Ok(())
 }
@@ -45,8 +54,10 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
             bail!("please specify an output file for the SQL text");
         }
         [] => (None, arguments),
-        // In sqlite3, every word is a table. The name of a table is rarely that of a file.
-        [word, ..] if !is_rqlite && is_table(session, word)? => (None, arguments),
+        // In sqlite3, every word is a table. Only a dot or a slash makes it a file.
+        [word, ..] if !is_rqlite && (!word.contains(['.', '/']) || is_table(session, word)?) => {
+            (None, arguments)
+        }
         [name, tables @ ..] => (Some(name), tables),
     };
     let mut names = Vec::new();
@@ -58,49 +69,36 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
         });
     }
     session.catch_up(Need::Dump)?;
-    let text: Box<dyn Read> = match dump_of_transaction(session, &names) {
-        Some(text) => Box::new(text),
-        None => {
-            check_committed(session, &names)?;
-            let path = match names.as_slice() {
-                [] => "db/backup?fmt=sql".to_owned(),
-                names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
-            };
-            Box::new(session.nodes.send(&Call::get(path).bulk())?)
-        }
-    };
+    let text: Box<dyn Read> =
+        match session.open.is_some().then(|| dump_of_transaction(session, &names)) {
+            Some(Ok(text)) => Box::new(text),
+            Some(Err(why)) => {
+                bail!("the transaction cannot be read: {why}. Put .dump behind its end")
+            }
+            None => {
+                let path = match names.as_slice() {
+                    [] => "db/backup?fmt=sql".to_owned(),
+                    names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
+                };
+                Box::new(session.nodes.send(&Call::get(path).bulk())?)
+            }
+        };
     let Some(name) = file else { return copy_lines(BufReader::new(text), session.out.guarded()) };
-    save(text, name)?;
+    user_file::save(text, name).context(name.clone())?;
     session.print_message("SQL text file written successfully");
     Ok(())
 }
 
-/// What a script's transaction sees, if it can be read. A node dumps only committed data.
-fn dump_of_transaction(session: &mut Session, tables: &[String]) -> Option<File> {
-    session.held.as_ref().and(session.open.as_ref())?;
+/// What the open transaction sees. A node dumps only committed data.
+fn dump_of_transaction(session: &mut Session, tables: &[String]) -> io::Result<File> {
     let text = |cell| if let Cell::Number(digits) = cell { Some(digits) } else { cell.into_text() };
     let mut query = |sql: &str| {
         let rows = session.ask(&[sql], "").map_err(io::Error::other)?;
         Ok(rows.into_iter().map(|row| row.into_iter().filter_map(text).collect()).collect())
     };
-    let dumped = unnamed_file(&std::env::temp_dir()).and_then(|mut file| {
-        dump_by_queries(&mut query, tables, &mut file)?;
-        file.rewind().map(|()| file)
-    });
-    dumped.inspect_err(|why| session.warn(&format!("the transaction cannot be read: {why}"))).ok()
-}
-
-/// Fails if a dump of these tables, or of all, would lack earlier writes of a script's transaction.
-fn check_committed(session: &mut Session, tables: &[String]) -> Result<()> {
-    if !session.held.as_ref().is_some_and(Held::has_writes) {
-        return Ok(());
-    }
-    let text = ".dump copies only committed data";
-    if tables.is_empty() || session.has_written(tables) {
-        bail!("{text}: put it before the writes of the transaction, or after COMMIT");
-    }
-    session.warn(text);
-    Ok(())
+    let mut file = unnamed_file(&std::env::temp_dir())?;
+    dump_by_queries(&mut query, tables, &mut file)?;
+    file.rewind().map(|()| file)
 }
 
 /// Never cuts a character in two.
@@ -133,64 +131,40 @@ pub fn encode(text: &str) -> String {
     ferrolite_base::text::percent::encode(text, ",")
 }
 
-/// An older file stays until the new one is whole.
-fn save(mut content: impl Read, name: &str) -> Result<()> {
-    let partial = format!("{name}.partial");
-    let copied = File::create(&partial)
-        .and_then(|mut file| io::copy(&mut content, &mut file).and_then(|_| file.sync_all()))
-        .and_then(|()| fs::rename(&partial, name));
-    copied.inspect_err(|_| drop(fs::remove_file(&partial))).context(name.to_owned())
-}
-
-/// Fails for the dump of another database. A pipe is not read, because it can be read only once.
-fn refuse_foreign_dump(name: &str, refusal: fn(File) -> Option<String>) -> Result<()> {
-    if Path::new(name).is_file()
-        && let Ok(file) = File::open(name)
-        && let Some(text) = refusal(file)
+/// Opens a file that is to be loaded, with its `-wal` or `-journal` file, and reads its start.
+fn open_load(name: &str) -> Result<(File, Vec<u8>)> {
+    let mut file = user_file::open(name)?;
+    let mut start = Vec::new();
+    (&file).take(PACKED_START_BYTES as u64).read_to_end(&mut start)?;
+    file.rewind()?;
+    dump_refusal(&file).map_or(Ok(()), |text| Err(anyhow!(text)))?;
+    if has_magic(&start)
+        && let Some(merged) =
+            journals::merge_file(Path::new(name), &std::env::temp_dir(), &Default::default())?
     {
-        bail!("{name}: {text}");
+        ensure!(
+            merged.warning.is_none(),
+            "a part of its -wal file is not valid, so the last writes may be lost. To go on \
+             without them, load a copy that sqlite3 has made with .backup"
+        );
+        file = merged.into_file()?;
     }
-    Ok(())
-}
-
-/// The first bytes of a file that is to be loaded.
-fn start(name: &str) -> Result<Vec<u8>> {
-    refuse_foreign_dump(name, dump_refusal)?;
-    let mut begin = Vec::new();
-    File::open(name)
-        .and_then(|file| file.take(PACKED_START_BYTES as u64).read_to_end(&mut begin))
-        .context(name.to_owned())?;
-    Ok(begin)
-}
-
-/// A database file together with its `-wal` or `-journal` file. `None`: it has none.
-fn merged(session: &mut Session, name: &str, start: &[u8]) -> Result<Option<Merged>> {
-    if !has_magic(start) {
-        return Ok(None);
-    }
-    let merged = journals::merge_file(Path::new(name), &std::env::temp_dir(), &Default::default())
-        .context(name.to_owned())?;
-    if let Some(warning) = merged.as_ref().and_then(|it| it.warning.as_ref()) {
-        session.print_message(warning);
-    }
-    Ok(merged)
+    Ok((file, start))
 }
 
 pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
-    let name = arguments.last().context("please specify an input file to restore from")?;
-    let start = start(name)?;
+    let name = file_of(arguments)?.context("please specify an input file to restore from")?;
+    let (file, start) = open_load(name).context(name.clone())?;
     let is_binary = has_magic(&start) || is_packed(&start);
-    // The node is sent as many bytes as the file says that it has.
-    let is_empty = fs::metadata(name)?.len() == 0;
-    ensure!(!is_empty, "nothing was loaded: {name} is empty, or is a pipe");
+    ensure!(!start.is_empty(), "nothing was loaded: {name} is empty");
     if session.held.is_some() {
-        return nested_load::run(session, name, has_magic(&unpacked_start(start)), restore);
+        return sql_file::join(session, name, &file);
     }
+    sql_file::protect_children(session, name, &file)?;
+    session.forget_counters();
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
-    let merged = merged(session, name, &start)?;
-    let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
-    let call = Call::upload("db/load", path, content_type);
+    let call = Call::upload("db/load", &file, content_type);
     let response = session.nodes.send(&call).map_err(|error| {
         let cause = error.downcast_ref().and_then(|Refused(_, body)| load_error(body));
         cause.map_or(error, anyhow::Error::msg)
@@ -214,30 +188,28 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.first().context("please specify an input file to boot with")?;
-    let start = start(name)?;
+    let (file, start) = open_load(name).context(name.clone())?;
     let is_sql = is_sql(&start) && session.flavor != Flavor::Rqlite;
     if !has_magic(&start) && !is_packed(&start) && !is_sql {
-        bail!("{name} is not a valid SQLite file");
+        bail!(OfSqlite(format!("{name} is not a valid SQLite file")));
     }
-    if session.held.is_some() {
-        return nested_load::run(session, name, true, boot);
-    }
+    ensure!(session.held.is_none(), ".boot cannot be a part of a transaction: put it before BEGIN");
     session.schema_is_old = true;
-    let merged = merged(session, name, &start)?;
-    let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
-    let call = Call::upload("boot", path, "application/octet-stream");
-    let response = session.nodes.ask(&call)?;
+    let response = session.nodes.ask(&Call::upload("boot", &file, "application/octet-stream"))?;
     let status = response.status();
-    let text = response.text().unwrap_or_default();
-    ensure!(status == 200, "boot failed, status code: {status}, {}", text.trim());
+    ensure!(status == 200, "boot failed, status code: {status}, {}", reason(response));
     session.print_message("Node booted successfully.");
     Ok(())
 }
 
 pub fn read(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.first().context("please specify an input file to read from")?;
-    refuse_foreign_dump(name, |file| script_refusal(file, is_command))?;
-    let file = File::open(name).context(name.to_owned())?;
+    let mut file = File::open(name).context(name.to_owned())?;
+    // A pipe runs while it arrives, so `run_lines` examines only its start.
+    if file.metadata()?.is_file() {
+        script_refusal(&file, is_command).map_or(Ok(()), |text| Err(anyhow!("{name}: {text}")))?;
+        file.rewind()?;
+    }
     ensure!(session.depth != DEPTH_MAX, "{} reads itself recursively", quote(name));
     session.depth += 1;
     let before = session.script.replace(format!("{name}:"));
@@ -255,6 +227,9 @@ pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<(
     let first = lines.fill_buf()?;
     if first.is_empty() {
         return Ok(());
+    }
+    if has_magic(first) {
+        return Err(io::Error::other("this is a SQLite database: load it with .restore"));
     }
     if let Some(text) = script_refusal(first, is_command) {
         return Err(io::Error::other(text));

@@ -2,22 +2,21 @@
 //! reports the outcome. `target` sends the rows as ordinary statements; `dump` handles SQL dumps.
 //!
 //! Within a script's transaction, earlier statements may be *held*: buffered until COMMIT. They are
-//! run first. If the transaction grows too large, `held` rolls it back and repeats the import.
+//! run first. If the transaction grows too large, it fails.
 
 mod dump;
 mod target;
 
-use super::held::{Load, Need, RefusedRows, TEXT_NOTHING_KEPT};
+use super::held::{Need, RefusedRows, TEXT_NOTHING_KEPT, TEXT_SPLIT_IMPORT};
 use super::results::{SqlError, Value as Cell};
 use super::session::Session;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ferrolite_base::command::Value;
-use ferrolite_base::sys::machine::disk::unnamed_file;
+use ferrolite_base::sys::user_file;
 use ferrolite_import::{
     Dump, Input, Message, Options, Outcome, Plan, Spelling, TableColumn, TableReader,
 };
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::time::Instant;
@@ -114,14 +113,9 @@ fn parse(arguments: &[String]) -> Result<Arguments<'_>> {
 
 /// Opens the input. An import reads it more than once, so a pipe is copied to a temporary file.
 fn open(path: &str) -> io::Result<Input> {
-    let mut file = File::open(path)?;
-    let metadata = file.metadata()?;
-    if metadata.is_file() {
-        return Ok(Input::file(file, metadata.len()));
-    }
-    let mut copy = unnamed_file(&std::env::temp_dir())?;
-    let size = io::copy(&mut file, &mut copy)?;
-    Ok(Input::file(copy, size))
+    let file = user_file::open(path)?;
+    let size = file.metadata()?.len();
+    Ok(Input::file(file, size))
 }
 
 fn columns_of(session: &mut Session, table: &str) -> Result<Vec<TableColumn>> {
@@ -166,11 +160,11 @@ fn print_notes(session: &mut Session, file: &str, notes: &[Message]) {
 
 pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Arguments { file, is_dry, .. } = parse(arguments)?;
-    let open = || open(file).map_err(|error| anyhow!(located(file, error.into())));
+    let open = || open(file).with_context(|| file.to_owned());
     // A slow pipe is read before the held statements take the write lock. A file is opened again
     // afterwards, because a held query may have written to it.
     let input = open()?;
-    session.catch_up(if is_dry { Need::Command } else { Need::Import(input.progress().1) })?;
+    session.catch_up(if is_dry { Need::Read } else { Need::Import(input.progress().1) })?;
     let input = if Path::new(file).is_file() { open()? } else { input };
     import(session, arguments, input)
 }
@@ -179,18 +173,14 @@ fn import(session: &mut Session, arguments: &[String], input: Input) -> Result<(
     let began = Instant::now();
     let Arguments { file, table, options, is_dry } = parse(arguments)?;
     let locate = |message| anyhow!(located(file, message));
-    let saved_arguments = arguments.to_vec();
-    let saved_input = input.clone();
-    let again: Load = Box::new(move |session| import(session, &saved_arguments, saved_input));
     if let Some(dump) = Dump::open(&input, file, &options).map_err(locate)? {
-        return dump::run(session, dump, file, table, is_dry, again);
+        return dump::run(session, dump, file, table, is_dry);
     }
     let stem = || Path::new(file).file_name()?.to_str()?.split('.').next();
     let table = table.or_else(stem).unwrap_or("data");
     let mut reader = TableReader::open(input, file, &options).map_err(locate)?;
-    if !is_dry && !session.admit(vec![table.to_owned()], again)? {
-        // The import is postponed, and `again` will run it.
-        return Ok(());
+    if !is_dry {
+        session.note_import();
     }
     let existing = columns_of(session, table)?;
     let plan =
@@ -245,7 +235,7 @@ fn finish(
     if let Some(error) = outcome.error.as_ref().filter(|_| session.held.is_some()) {
         let text = located(file, error.clone());
         ensure!(SqlError::is_limit(&text), "{text}{TEXT_NOTHING_KEPT}");
-        return session.fall_back(text);
+        bail!("{text}. {TEXT_SPLIT_IMPORT}{TEXT_NOTHING_KEPT}");
     }
     let state = outcome.state(table);
     let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;
