@@ -130,9 +130,11 @@ impl<'a> Derived<'a> {
         let mut summary = Vec::new();
         let mut exact = Vec::new();
         for index in &self.indexes {
-            if is_exact(&script.live, &index.object) {
+            let is_right = is_exact(&script.live, &index.object);
+            if is_right && index.is_exact {
                 exact.push(&index.object);
-            } else if index.was_exact && index.is_exact {
+            } else if is_right || index.was_exact && index.is_exact {
+                // An index that still has the old rows may be rebuilt before the script runs.
                 let (statements, line) = full_text::rebuild(&index.object);
                 script.add_all(statements)?;
                 summary.push(line);
@@ -205,6 +207,13 @@ impl<'a> Derived<'a> {
             && self.has_fired(source, name, state)?
         {
             risks.push((restores.clone(), "a trigger has written it from the wrong values since"));
+        }
+
+        let is_written_since = |it: &String| history.has_written_without(false, it, &[]);
+        if triggers::recompute(live, table, &source.table.name)
+            && traces(name).iter().any(is_written_since)
+        {
+            risks.push((restores.clone(), "a trigger has computed it from the wrong rows since"));
         }
 
         // The entries have left it with the old rows, as DROP TABLE fires no trigger.

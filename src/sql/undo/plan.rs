@@ -231,7 +231,11 @@ impl Plan {
             let writers = || triggers::writers(&schema, &table.name);
             let is_indexing = matches!(table.storage(), Storage::IndexOf(content)
                 if self.tables.iter().any(|it| it.table.name.eq_ignore_ascii_case(&content)));
-            if is_indexing || writers().any(|it| self.dropped.contains(it) || is_updated(&it.table))
+            let is_computed =
+                self.tables.iter().any(|it| triggers::recompute(&schema, table, &it.table.name));
+            if is_indexing
+                || is_computed
+                || writers().any(|it| self.dropped.contains(it) || is_updated(&it.table))
             {
                 let sources = writers().map(|it| it.table.to_ascii_lowercase());
                 sources.chain(derived::traces(&table.name)).for_each(|it| _ = all.remove(&it));

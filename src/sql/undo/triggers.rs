@@ -139,7 +139,21 @@ fn reads<'a>(
     index: &str,
     triggers: impl Iterator<Item = &'a Object>,
 ) -> impl Fn(&str) -> bool {
-    let mut texts = Vec::from_iter(triggers.filter_map(|it| reduced(it, &[index], &[])));
+    named_by(schema, triggers.filter_map(|it| reduced(it, &[index], &[])).collect())
+}
+
+/// Whether triggers compute the rows of `table` anew from `source`, and do not only append to it.
+pub(super) fn recompute(schema: &Schema, table: &Object, source: &str) -> bool {
+    let writes = writers(schema, &table.name).flat_map(|it| parts(&it.sql).1);
+    let own = writes.filter(|it| it.0.eq_ignore_ascii_case(&table.name));
+    let own = Vec::from_iter(own.map(|it| it.1));
+    let appends = |sql: &&str| is_insert(sql) && !names(sql, "replace") && !names(sql, "conflict");
+    let queries = own.iter().filter(|sql| names(sql, "select")).map(ToString::to_string);
+    !table.is_full_text() && !own.iter().all(appends) && named_by(schema, queries.collect())(source)
+}
+
+/// Gives a test of whether these statements name a table, or a view of it.
+fn named_by(schema: &Schema, mut texts: Vec<String>) -> impl Fn(&str) -> bool + use<> {
     let is_read = |texts: &[String], name: &str| texts.iter().any(|sql| names(sql, name));
     let views = || schema.0.iter().filter(|it| it.kind == "view");
     while let Some(view) = views().find(|it| !texts.contains(&it.sql) && is_read(&texts, &it.name))

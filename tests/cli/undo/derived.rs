@@ -155,3 +155,16 @@ fn a_full_text_table_that_the_application_fills_goes_back_with_its_rows() {
     shop.assert_undone(&index, &["-aside"]);
     assert_eq!(shop.texts("SELECT rowid, * FROM f"), shop.texts("SELECT * FROM p"));
 }
+
+#[test]
+fn a_table_that_triggers_compute_anew_must_be_excepted_after_a_later_write() {
+    let computing = "CREATE TRIGGER computes AFTER DELETE ON p
+        BEGIN UPDATE total SET n = (SELECT min(id) FROM p); END";
+    let first = [POSTS, FILL, "CREATE TABLE total AS SELECT 1 AS n", computing];
+    let wrong = "DELETE FROM p WHERE id = 2";
+    let (shop, index) = history(&first, wrong, &["DELETE FROM p WHERE id = 1"]);
+    shop.assert_refused(&index, &[], "computed it from the wrong rows");
+    let (shop, index) = history(&first, wrong, &["CREATE TABLE other(a)"]);
+    shop.assert_undone(&index, &[]);
+    assert_eq!(shop.texts("SELECT n FROM total"), "[[1]]");
+}
