@@ -28,7 +28,9 @@ const STARTS: &[&str] = &[
     "attempt to change database",
     "authorization denied",
     "cannot alter column ",
+    "cannot create triggers on shadow tables",
     "not authorized",
+    "not enough args",
     "permission denied",
     "this form of the statement",
     "this needs feature level",
@@ -45,6 +47,7 @@ const STARTS: &[&str] = &[
     TEXT_NO_KEYS,
     TEXT_NO_SPACE,
     TEXT_READ_CANCELLED,
+    "another load has begun",
     "context deadline exceeded",
     "database is locked",
     "database or disk is full",
@@ -53,15 +56,19 @@ const STARTS: &[&str] = &[
     "not executed: ",
     "outcome unknown",
     "result larger than",
+    "the disk ",
+    "the file did not arrive",
     "the idempotency key was used",
     "the largest rowid",
     "the node is ",
+    "the parameters need",
     "the read ",
     "the request was ",
     "the results before it",
     "the rows were dropped",
     "the statement was cancelled",
     "the transaction is rolled back",
+    "the write was ",
     "too many savepoints",
 ];
 
@@ -75,35 +82,61 @@ const PARTS: &[&str] = &[
     "with its own name",
 ];
 
-/// What the program `sqlite3` adds to SQLite, and a node lacks.
-const TABLES: [&str; 6] =
-    ["bytecode", "fsdir", "generate_series", "sqlite_dbpage", "sqlite_stmt", "zipfile"];
-const FUNCTIONS: [&str; 9] = [
+/// The tables, collations and families of functions that the program `sqlite3` adds to SQLite, and
+/// a node lacks.
+const ADDITIONS: &[&str] = &[
     "base64",
+    "base85",
+    "bytecode",
+    "completion",
     "decimal",
-    "decimal_sum",
+    "edit",
+    "fsdir",
+    "generate_series",
+    "ieee754",
     "load_extension",
+    "lsmode",
     "readfile",
+    "regexpi",
     "sha1",
     "sha3",
-    "sha3_query",
+    "soundex",
+    "sqlar_",
+    "sqlite_dbdata",
+    "sqlite_dbpage",
+    "sqlite_dbptr",
+    "sqlite_stmt",
+    "tables_used",
+    "uint",
+    "usleep",
     "writefile",
+    "zipfile",
 ];
 
 /// Whether SQLite would not have given this error of a statement.
 pub fn is_own(error: &str) -> bool {
-    let lacks = |start: &str, names: &[&str]| {
-        let name = error.strip_prefix(start);
-        name.is_some_and(|name| names.iter().any(|it| it.eq_ignore_ascii_case(name)))
-    };
     !strict::is_consequence(error)
         && (STARTS.iter().any(|start| error.starts_with(start))
             || PARTS.iter().any(|part| error.contains(part))
             || advice::with_limit(error).len() > error.len()
             || advice::limit_behind(error).is_some()
-            || lacks("no such table: ", &TABLES)
-            || lacks("no such module: ", &TABLES)
-            || lacks("no such function: ", &FUNCTIONS))
+            || depends_on_build(&error.to_ascii_lowercase()))
+}
+
+/// Whether SQLite gives this error only with our options.
+fn depends_on_build(error: &str) -> bool {
+    let missing = error.strip_prefix("no such ").and_then(|it| it.split_once(": "));
+    let is_addition = |(kind, name): (&str, &str)| {
+        let name = name.trim_start_matches("main.");
+        // Users choose the names of tables, which may begin with anything.
+        let fits = |it: &&str| name == *it || kind == "function" && name.starts_with(it);
+        kind != "column" && ADDITIONS.iter().any(fits)
+    };
+    let is_shadow = error.starts_with("table ") && !error.starts_with("table sqlite_");
+    missing.is_some_and(is_addition)
+        || is_shadow && error.contains(" may not be ")
+        // Some builds take these clauses in DELETE and UPDATE.
+        || ["near \"limit\"", "near \"order\""].iter().any(|it| error.starts_with(it))
 }
 
 /// The same for the error of a whole request or a COMMIT, which SQLite gives only for foreign keys.
@@ -128,13 +161,20 @@ mod tests {
             &crate::session::overlays::cancelled().message,
             "query timeout",
             "string or blob too big",
-            "no such table: generate_series",
+            "no such table: main.generate_series",
+            "no such function: DECIMAL_ADD",
+            "no such collation sequence: uint",
+            "not enough args to execute query: want 1 got 0",
+            "table f_data may not be modified",
+            "near \"LIMIT\": syntax error",
         ] {
             assert!(is_own(error), "{error}");
         }
         for error in [
             "no such table: sqlite_sequence",
             "no such function: nope",
+            "no such table: editors",
+            "table sqlite_master may not be modified",
             "UNIQUE constraint failed: t.a",
             "cannot commit - no transaction is active",
             "whatever a trigger raises",
