@@ -35,10 +35,13 @@ pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
     check(&pin(path)?.0, path)
 }
 
-/// Like `check_integrity`, for a file that is a loan. A recall interrupts it.
+/// Checks the tables and indexes of a file that is a loan. A recall interrupts it. As in
+/// `check_pages`, virtual tables do not check themselves.
 pub fn check_integrity_of_loan(path: &Path, loan: &Loan) -> Result<(), Fatal> {
+    let (connection, _) = pin(path)?;
+    connection.drop_modules();
     LOAN.set(Some(loan.clone()));
-    let checked = check_integrity(path);
+    let checked = check(&connection, path);
     LOAN.set(None);
     checked
 }

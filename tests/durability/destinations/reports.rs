@@ -100,3 +100,15 @@ fn maintenance_causes_no_backup_and_an_idle_archive_counts_as_a_success() {
         poll("the metric", LIMIT, || ((success() > before.2) == advances).then_some(()));
     }
 }
+
+#[test]
+fn a_search_index_that_lacks_rows_of_its_table_fails_no_restore_test() {
+    let site = Site::new(&continuous());
+    let mut node = site.launch_with("node", &[]).start();
+    node.execute(
+        r#"["CREATE TABLE p AS SELECT 'draft' AS body",
+            "CREATE VIRTUAL TABLE f USING fts4(body, content=p)"]"#,
+    );
+    node.terminate();
+    wait_for_restore_test(&site.launch("node").start(), 0);
+}
