@@ -64,6 +64,8 @@ pub struct NumberStats {
     pub triples: Occurrences,
     /// Another number has decimals, a sign or marks between thousands.
     pub has_amounts: bool,
+    /// A number with decimals is unlike the months `10.2020` and `2020.10`.
+    has_fraction: bool,
     /// Bit n: a number has n decimals.
     pub decimals: u32,
     pub is_decorated: bool,
@@ -128,6 +130,13 @@ impl ColumnStats {
     /// The values that are numbers with some mark.
     pub fn numbers(&self) -> u64 {
         self.values - self.texts.count - self.dates.count - self.iso_dates
+    }
+
+    /// Whether all values are numbers that also spell a month and its year.
+    pub fn may_be_months(&self) -> bool {
+        let reading = self.reading(DecimalMark::Point);
+        let reals = reading.reals + reading.lossy.count;
+        reading.reals > 0 && reals == self.values && !reading.has_fraction && !reading.is_decorated
     }
 
     /// What the column has if these texts mean NULL in it. The first pass knows no names.
@@ -318,6 +327,15 @@ impl ColumnStats {
     }
 }
 
+fn is_month(text: &str) -> bool {
+    let (month, year) = match text.split_once('.') {
+        Some((month, year)) if year.len() == 4 => (month, year),
+        Some((year, month)) if month.len() == 2 => (month, year),
+        _ => return false,
+    };
+    matches!((month.parse::<u8>(), year.parse::<u16>()), (Ok(1..=12), Ok(1900..=2099)))
+}
+
 impl NumberStats {
     fn take(&mut self, number: Number, text: &str, line: u64) {
         self.sum += number.real;
@@ -352,6 +370,7 @@ impl NumberStats {
             Some(_) => {}
             None => {
                 self.reals += 1;
+                self.has_fraction = self.has_fraction || !is_month(text);
                 self.decimals |= 1 << number.decimals.min(31);
                 // `0,1` may well be a list.
                 self.has_padding_zero |= text.starts_with("0,") && !["0,1", "0,2"].contains(&text)

@@ -63,6 +63,7 @@ fn weight(seen: &ColumnStats, mark: DecimalMark) -> Option<u8> {
         Comma if reading.has_padding_zero => CONVINCING,
         // A program that writes 4,10 for 4.1 gives all numbers two decimals.
         _ if reading.last_zero.any() && !reading.has_round_cents && !is_fixed => 0,
+        Point if seen.may_be_months() => return None,
         Point => CONVINCING,
         Comma if is_price && reading.reals >= PRICES_MIN => CONVINCING,
         // As in `52,5231`.

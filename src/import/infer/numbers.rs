@@ -173,12 +173,17 @@ fn loss_question(subject: &Subject, mark: DecimalMark) -> Option<Message> {
     let reading = seen.reading(mark);
     let is_real = subject.affinity() == Affinity::Real;
     let is_version = may_be_version(reading, mark) && subject.decimal.is_none();
+    let is_month = seen.may_be_months() && subject.decimal.is_none();
     if subject.expected == Expected::Open {
-        if !(is_version && reading.decimals == 0b110 && !reading.has_round_cents) {
-            return None;
-        }
-        let text = format!("may be the number {} or a version", read(&reading.last_zero, mark));
-        let question = subject.ask(&reading.last_zero, &text);
+        let (value, other) = match () {
+            () if is_month => (&seen.first_number, "a month"),
+            () if is_version && reading.decimals == 0b110 && !reading.has_round_cents => {
+                (&reading.last_zero, "a version")
+            }
+            () => return None,
+        };
+        let text = format!("may be the number {} or {other}", read(value, mark));
+        let question = subject.ask(value, &text);
         let question = question.type_hint(name, "REAL", "stores numbers");
         return Some(question.type_hint(name, "TEXT", "keeps the text"));
     }
@@ -188,6 +193,7 @@ fn loss_question(subject: &Subject, mark: DecimalMark) -> Option<Message> {
     let value = match () {
         () if reading.lossy.any() => &reading.lossy,
         () if is_real && reading.wide.any() => &reading.wide,
+        () if is_month && subject.expected != Expected::Numbers => &seen.first_number,
         () if is_code && !is_real => &reading.most_ambiguous,
         () if is_version && (is_version_name(name) || subject.expected == Expected::Loose) => {
             &reading.last_zero

@@ -13,6 +13,10 @@ pub const WHOLE: &str = ".";
 const PATH_KEYS_MAX: usize = 16;
 const ARRAYS_MAX: usize = 100;
 const KEY_BYTES_MAX: usize = 1024;
+/// The keys under which programs put their rows, and those of what they say about them.
+const ROW_KEYS: &str = "data rows records results result items entries value values features hits";
+const SIDE_KEYS: &str = "errors warnings messages notices failures links _links meta metadata \
+                         pagination paging included tags columns fields";
 
 /// Where the rows are.
 #[derive(Default)]
@@ -26,11 +30,45 @@ pub struct Shape {
     is_array_lines: bool,
 }
 
-/// An array of objects or arrays inside of an object.
+/// An array inside of an object.
 struct Array {
     path: Vec<String>,
     has_keys: bool,
+    /// It is empty, or has single values.
+    is_flat: bool,
     items: usize,
+}
+
+/// What its keys say about an array.
+#[derive(PartialEq, PartialOrd)]
+enum Role {
+    Side,
+    Unknown,
+    Rows,
+}
+
+impl Array {
+    fn role(&self) -> Role {
+        let is_in = |keys: &str, key: &str| keys.split(' ').any(|it| it.eq_ignore_ascii_case(key));
+        match self.path.last() {
+            _ if self.path.iter().any(|key| is_in(SIDE_KEYS, key)) => Role::Side,
+            Some(key) if is_in(ROW_KEYS, key) => Role::Rows,
+            _ => Role::Unknown,
+        }
+    }
+}
+
+/// Keeps the arrays that may be the table. A flat one may, unless the keys speak for another one:
+/// `errors` is no rival of `orders`, but `orders` is one of `refunds`, also in a month without any.
+fn keep_candidates(arrays: &mut Vec<Array>) {
+    let longest = arrays.iter().filter(|it| !it.is_flat).max_by_key(|it| it.items).map(Array::role);
+    arrays.retain(|array| match &longest {
+        _ if !array.is_flat => true,
+        Some(role) => array.role() >= *role,
+        // A list of values is usual in an object that is one row.
+        None if array.items > 0 => array.role() == Role::Rows,
+        None => array.role() > Role::Side,
+    });
 }
 
 /// Whether a text starts as JSON does, and not as a header such as `[id],[name]`.
@@ -68,10 +106,14 @@ impl Shape {
             shape.has_keys = true;
             depth = find_arrays(&mut tokens, key, &mut Vec::new(), &mut arrays)?;
         }
+        arrays.sort_by_key(|array| array.is_flat);
+        if key.is_none() {
+            keep_candidates(&mut arrays);
+        }
         let has_objects = arrays.iter().any(|array| array.has_keys);
         if key.is_none() && !has_objects && depth > 1 && tokens.peek()?.is_none() {
             let note = Message::new("the file is one object, and becomes one row with JSON in it");
-            notes.push(match arrays.iter().max_by_key(|array| array.items) {
+            notes.push(match arrays.iter().max_by_key(|array| (!array.is_flat, array.items)) {
                 Some(array) => {
                     let key = array.path.join(".");
                     Message::new(format!(
@@ -148,14 +190,16 @@ fn find_arrays(
     if tokens.take(b'[')? {
         let first = tokens.peek()?;
         let items = count_items(tokens)?;
-        if matches!(first, Some(b'{' | b'[')) {
-            if path.iter().any(|key| key.len() > KEY_BYTES_MAX) {
-                return Err(long_key(tokens.line));
-            }
-            found.push(Array { path: path.clone(), has_keys: first == Some(b'{'), items });
+        let is_flat = !matches!(first, Some(b'{' | b'['));
+        if path.iter().all(|key| key.len() <= KEY_BYTES_MAX) {
+            found.push(Array { path: path.clone(), has_keys: first == Some(b'{'), is_flat, items });
+        } else if !is_flat {
+            return Err(long_key(tokens.line));
         }
         if found.len() > ARRAYS_MAX {
-            let rank = |it: &Array| (wanted.is_some_and(|key| key == it.path.join(".")), it.items);
+            let rank = |it: &Array| {
+                (wanted.is_some_and(|key| key == it.path.join(".")), !it.is_flat, it.items)
+            };
             let shortest = (0..found.len()).rev().min_by_key(|at| rank(&found[*at]));
             found.remove(shortest.unwrap_or(0));
         }

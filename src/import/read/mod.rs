@@ -102,7 +102,8 @@ impl Choice {
         }
         if self.candidates.len() > 1 {
             let names: Vec<_> = self.candidates.iter().map(|at| self.names[*at].clone()).collect();
-            let text = format!("more than one {} has rows: {}", self.option, listed(&names));
+            let text =
+                format!("more than one {} may have the rows: {}", self.option, listed(&names));
             let choose = |it: Message, name| it.hint(self.option, name, "imports that one");
             return Some(names.iter().take(LISTED_MAX).fold(Message::new(text).question(), choose));
         }

@@ -1,7 +1,7 @@
 //! Files of each kind, with the rows and the messages that they must give.
 
 mod guesses;
-mod months;
+pub mod months;
 mod properties;
 mod questions;
 

@@ -10,16 +10,16 @@ use std::path::Path;
 
 const SEEDS: u64 = 600;
 
-struct Sqlite(Connection);
+pub struct Sqlite(Connection);
 
 impl Sqlite {
-    fn new(script: &str) -> Sqlite {
+    pub fn new(script: &str) -> Sqlite {
         let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();
         connection.execute(script).unwrap();
         Sqlite(connection)
     }
 
-    fn run(&self, sql: &str, values: &[Value]) -> Result<Vec<Vec<String>>, SqliteError> {
+    pub fn run(&self, sql: &str, values: &[Value]) -> Result<Vec<Vec<String>>, SqliteError> {
         let mut statement = self.0.prepare(sql)?.0.unwrap();
         for (at, value) in values.iter().enumerate() {
             statement.bind(at + 1, value.as_ref())?;
@@ -52,7 +52,7 @@ impl Sqlite {
     }
 
     /// The values of a column as literals. Whole numbers look the same as INTEGER and as REAL.
-    fn column(&self, name: &str) -> Vec<String> {
+    pub fn column(&self, name: &str) -> Vec<String> {
         let rows = self.run(&format!("SELECT quote({name}) FROM t"), &[]).unwrap().concat();
         rows.iter().map(|value| value.trim_end_matches(".0").to_owned()).collect()
     }
@@ -167,6 +167,36 @@ fn dates_get_the_form_that_the_column_has() {
         ("TEXT", "'soon'", "01/31/2024", "", "'01/31/2024'"),
         ("TEXT", "'2024-01-05T10:00'", "2024-01-31 09:30", "", "'2024-01-31T09:30'"),
     ]);
+}
+
+#[test]
+fn the_strings_of_json_get_the_form_of_an_existing_column() {
+    let iso = "'2024-01-05'";
+    // Without an expected value, it is a question.
+    for (kind, held, value, expected) in [
+        ("DATE", "NULL", r#""31.01.2024""#, "'2024-01-31'"),
+        ("DATE", iso, r#""1/31/2024""#, "'2024-01-31'"),
+        ("TEXT", iso, r#""31.01.2024""#, "'2024-01-31'"),
+        ("DATETIME", "'2024-01-05 10:00'", r#""2024-01-31T09:30""#, "'2024-01-31 09:30'"),
+        ("DATE", iso, r#""03/04/2024""#, ""),
+        ("DATE", iso, "1706659200", ""),
+        ("TIMESTAMP", "1706659200", r#""2024-01-31""#, ""),
+        ("REAL", "1.5", r#""1,200.50""#, "1200.5"),
+        ("REAL", "1.5", r#""3,50""#, "3.5"),
+        ("REAL", "1.5", r#""""#, "NULL"),
+        ("", "1", r#""2""#, "2"),
+        ("BOOLEAN", "1", r#""false""#, "0"),
+        ("INTEGER", "1", r#""007""#, ""),
+        ("INTEGER", "1", r#""many""#, ""),
+    ] {
+        let script = format!("CREATE TABLE t(v {kind}); INSERT INTO t VALUES({held})");
+        let mut database = Sqlite::new(&script);
+        let questions = database.import(&format!(r#"[{{"v":{value}}}]"#), &[]);
+        assert_eq!(database.column("v")[1..].concat(), expected, "{kind} {value}: {questions:?}");
+    }
+    let mut database = Sqlite::new("");
+    assert!(database.import(r#"[{"d":"31.01.2024","n":"2"}]"#, &[]).is_empty());
+    assert_eq!([database.column("d"), database.column("n")].concat(), ["'31.01.2024'", "'2'"]);
 }
 
 #[test]

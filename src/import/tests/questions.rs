@@ -132,6 +132,45 @@ fn several_tables_in_a_file_are_a_question() {
 }
 
 #[test]
+fn an_array_without_objects_may_be_the_table_unless_the_keys_say_otherwise() {
+    let empty = r#"{"orders":[],"warnings":[{"msg":"none"}]}"#;
+    asks(empty, &[("key=warnings", "msg('none')"), ("key=orders", &import(b"[]", "").0)]);
+    assert_eq!(import(empty.as_bytes(), "key=orders"), import(b"[]", ""));
+    asks(
+        r#"{"values":[1,2,3],"links":[{"rel":"self"}]}"#,
+        &[("key=values", "column1(1)(2)(3)"), ("key=links", "rel('self')")],
+    );
+    asks(r#"{"orders":[],"refunds":[{"a":1}]}"#, &[("key=refunds", "a(1)")]);
+    asks(r#"{"orders":[],"count":0}"#, &[("key=.", "orders,count('[]',0)")]);
+    check(&[
+        (r#"{"data":[{"a":1}],"errors":[],"ids":[1]}"#, "", "a(1)", "the key \"data\""),
+        (r#"{"orders":[{"a":1}],"errors":[],"meta":{"sort":["a"]}}"#, "", "a(1)", "orders"),
+        (r#"{"a":1,"sizes":[2],"tags":[]}"#, "", "a,sizes,tags(1,'[2]','[]')", "one row"),
+    ]);
+}
+
+#[test]
+fn a_month_with_its_year_is_not_taken_for_a_number() {
+    asks(
+        "name;d\na;10.2020\nb;11.2020\n",
+        &[
+            ("type=d:TEXT", "name,d('a','10.2020')('b','11.2020')"),
+            ("type=d:REAL", "name,d('a',10.202)('b',11.202)"),
+        ],
+    );
+    asks(
+        "name,d\na,2020.09\nb,2020.10\n",
+        &[("type=d:TEXT", "name,d('a','2020.09')('b','2020.10')")],
+    );
+    check(&[
+        ("name,d\na,10.2020\nb,11.4711\n", "", "name,d('a',10.202)('b',11.4711)", ""),
+        ("name,d\na,10.2020\n", "into=name TEXT&into=d REAL", "name,d('a',10.202)", ""),
+        ("name,d\na,10.2020\n", "into=name TEXT&into=d DATE", "", "the number 10.202 or a text"),
+        ("d;n\n10.2020;1.200\n", "type=d:TEXT", "", "may be 1.2 or 1200"),
+    ]);
+}
+
+#[test]
 fn a_sheet_repeats_merged_labels_and_needs_computed_formulas() {
     assert_eq!(import(&workbook(&[("a,b\nx,1\n,2", "A2:A3")]), "").0, "a,b('x',1)('x',2)");
     asks(
