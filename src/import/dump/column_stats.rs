@@ -59,7 +59,8 @@ pub struct ColumnStats {
     integers: u64,
     quoted: u64,
     pub binaries: u64,
-    booleans: u64,
+    trues: u64,
+    falses: u64,
     byteas: u64,
     bits: u64,
     pub zoned: u64,
@@ -191,7 +192,11 @@ impl ColumnStats {
         let is_binary = literal == Literal::Binary;
         self.quoted += u64::from(literal == Literal::Text);
         self.binaries += u64::from(is_binary);
-        self.booleans += u64::from(matches!(bytes, b"t" | b"f"));
+        match bytes {
+            b"t" => self.trues += 1,
+            b"f" => self.falses += 1,
+            _ => {}
+        }
         self.byteas += u64::from(bytes.strip_prefix(b"\\x").is_some_and(is_hex));
         self.bits += u64::from(is_binary && bytes.len() <= 8 || matches!(bytes, [0 | 1]));
         self.zoned +=
@@ -200,6 +205,16 @@ impl ColumnStats {
 
     pub fn has_only_uuids(&self) -> bool {
         self.uuids > 0 && self.uuids == self.values
+    }
+
+    /// Whether all values are `t` or `f`, as `COPY` writes booleans.
+    pub fn has_only_truths(&self) -> bool {
+        self.values > 0 && self.trues + self.falses == self.values
+    }
+
+    /// One of these letters alone does not show a boolean: `f` is also a sex or a grade.
+    pub fn has_both_truths(&self) -> bool {
+        self.trues > 0 && self.falses > 0
     }
 
     /// The type of a column that the dump does not define. `target` is the affinity of the column
@@ -213,7 +228,7 @@ impl ColumnStats {
             _ if is_postgres && all(self.zoned) => Type::Time,
             Some(Affinity::Text) => Type::Text,
             _ if is_postgres && (all(self.byteas) || all(self.binaries)) => Type::Bytes,
-            _ if is_copied && all(self.booleans) => Type::Boolean,
+            _ if is_copied && self.has_only_truths() => Type::Boolean,
             Some(Affinity::Blob) => Type::Bytes,
             Some(Affinity::Integer | Affinity::Numeric) if all(self.bits) => Type::Bits,
             Some(Affinity::Integer | Affinity::Numeric | Affinity::Real) => Type::Decimal,

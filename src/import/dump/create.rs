@@ -26,7 +26,7 @@ pub struct Creator<'a> {
     pub notes: Vec<Message>,
     /// The sequences that the ids of a table continue.
     pub continued: HashSet<Name>,
-    /// A new table ignores or changes the case of some text.
+    /// A column of a new table ignores case.
     pub folds: bool,
 }
 
@@ -153,6 +153,7 @@ impl Creator<'_> {
             }
             if let Some(expression) = &target.computed {
                 item += &format!(" GENERATED ALWAYS AS ({expression}) STORED");
+                item.extend(target.guards.iter().map(|guard| format!(" CHECK ({guard})")));
             }
             // A column that is no longer computed gets no value in new rows.
             if column.is_required && column.generated.is_some() == target.computed.is_some()

@@ -7,6 +7,7 @@ use super::engine::Engine;
 use super::expression::Translator;
 use super::losses::would_lose;
 use super::reader::OnConflict;
+use super::rules::ONLY_ASCII;
 use super::schema::{Column, Table};
 use super::time_form::TimeForm;
 use super::tokens::Words;
@@ -33,6 +34,8 @@ pub struct Target {
     pub(super) conversion: Type,
     /// The expression by which SQLite computes it, in place of the dump's values.
     pub(super) computed: Option<String>,
+    /// The conditions without which the dump's database fails to compute it.
+    pub(super) guards: Vec<String>,
     /// That of the times in an existing column.
     pub(super) form: Option<TimeForm>,
 }
@@ -117,9 +120,12 @@ impl Matcher<'_> {
     }
 
     /// The type that the user asks for. The outer `None`: the column is to be left out.
-    fn chosen(&self, path: &str) -> Option<Option<Type>> {
+    fn chosen(&self, path: &str, column: &Column) -> Option<Option<Type>> {
         match self.options.type_of(path) {
             Some(options::Type::Skip) => None,
+            Some(options::Type::Integer) if column.seen.has_only_truths() => {
+                Some(Some(Type::Boolean))
+            }
             Some(options::Type::Integer) => Some(Some(Type::Integer)),
             Some(options::Type::Real) => Some(Some(Type::Float)),
             Some(options::Type::Text) => Some(Some(Type::Text)),
@@ -140,7 +146,7 @@ impl Matcher<'_> {
         let mut taken = HashSet::new();
         let target = |column: &Column| {
             let path = format!("{name}.{}", column.name);
-            let chosen = self.chosen(&path)?;
+            let chosen = self.chosen(&path, column)?;
             if column.has_lost_default && column.seen.fields < table.rows {
                 let text = format!("left out: the default of {path} in the rows without a value");
                 self.notes.push(would_lose(table.line, text));
@@ -166,7 +172,14 @@ impl Matcher<'_> {
             self.check_nulls(table, column, &path, conversion);
             self.report_values(table, column, &path, conversion, None);
             let type_name = conversion.sql().to_owned();
-            Some(Target { name: own, type_name, conversion, computed: None, form: None })
+            Some(Target {
+                name: own,
+                type_name,
+                conversion,
+                computed: None,
+                guards: Vec::new(),
+                form: None,
+            })
         };
         let mut targets: Vec<_> = table.columns.iter().map(target).collect();
         self.compute(table, name, &mut targets);
@@ -192,6 +205,12 @@ impl Matcher<'_> {
                 let what = if has_values { "the expression of" } else { "the computed column" };
                 let text = format!("left out: {what} {name}.{}, AS ({words})", column.name);
                 self.notes.push(would_lose(table.line, text));
+            } else {
+                target.guards = translator.guards.unwrap_or_default();
+                if translator.folds {
+                    let text = format!("SQLite computes {name}.{} {ONLY_ASCII}", column.name);
+                    self.note(table.line, text);
+                }
             }
             targets[at] = (has_values || target.computed.is_some()).then_some(target);
         }
@@ -282,7 +301,7 @@ impl Matcher<'_> {
             let shown_name =
                 at.filter(|_| table.is_positional).map_or(&column.name, |at| &all[at].name);
             let path = format!("{name}.{shown_name}");
-            let chosen = self.chosen(&path)?;
+            let chosen = self.chosen(&path, column)?;
             if column.seen.fields == 0 {
                 return None;
             }
@@ -324,7 +343,14 @@ impl Matcher<'_> {
                 && (column.seen.not_numbers.any() || column.seen.current_times.any()))
             .then(|| self.time_form(table.line, &path, &own.type_name, sample));
             let (name, type_name) = (own.name.clone(), own.type_name.clone());
-            Some(Target { name, type_name, conversion, computed: None, form: form.flatten() })
+            Some(Target {
+                name,
+                type_name,
+                conversion,
+                computed: None,
+                guards: Vec::new(),
+                form: form.flatten(),
+            })
         };
         let targets = table.columns.iter().enumerate().map(target).collect();
         let unfilled = stored.iter().filter(|at| !filled.contains(at)).map(|at| &*all[*at].name);
@@ -384,6 +410,16 @@ impl Matcher<'_> {
         if column.is_serial && self.engine == Engine::Mysql && !self.found.keeps_zeros {
             let fate = "stays 0. Without NO_AUTO_VALUE_ON_ZERO, MySQL gives such a row the next id";
             self.notes.extend(first(&seen.zeros, path, fate).map(Message::question));
+        }
+        let is_shown = seen.has_both_truths()
+            || existing_type.is_some_and(|it| affinity == Affinity::Integer || it.contains("BOOL"));
+        let is_given = column.declared.is_some() || self.options.type_of(path).is_some();
+        if conversion == Type::Boolean && !is_shown && !is_given {
+            let question = first(&seen.not_numbers, path, "may be a boolean or a letter");
+            self.notes.extend(question.map(|it| {
+                let it = it.question().type_hint(path, "INTEGER", "stores t as 1 and f as 0");
+                it.type_hint(path, "TEXT", "keeps the letter")
+            }));
         }
         if conversion == Type::Opaque {
             let text =

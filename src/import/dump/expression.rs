@@ -19,6 +19,8 @@ use std::collections::HashMap;
 const TOKENS_MAX: usize = 10_000;
 /// It bounds the stack here, and the depth of the expression in SQLite.
 const DEPTH_MAX: usize = 50;
+/// Words behind which a part of an expression may stay uncomputed.
+const LAZY: [&str; 6] = ["case", "coalesce", "and", "or", "in", "any"];
 /// Texts whose values can be equal in different spellings.
 const NOT_SPELLED: [&str; 8] =
     ["json", "jsonb", "xml", "inet", "inet4", "inet6", "cidr", "macaddr"];
@@ -148,6 +150,8 @@ pub struct Translator<'a> {
     pub folds: bool,
     /// It does so for a text that has other characters, so its result may differ.
     pub is_weaker: bool,
+    /// Checks that refuse a division by zero, which is NULL in SQLite. `None`: they cannot.
+    pub guards: Option<Vec<String>>,
 }
 
 impl<'a> Translator<'a> {
@@ -157,7 +161,16 @@ impl<'a> Translator<'a> {
         targets: &'a [Option<Target>],
         types: &'a HashMap<String, Type>,
     ) -> Translator<'a> {
-        Translator { engine, table, targets, types, depth: 0, folds: false, is_weaker: false }
+        Translator {
+            engine,
+            table,
+            targets,
+            types,
+            depth: 0,
+            folds: false,
+            is_weaker: false,
+            guards: None,
+        }
     }
 
     /// In parentheses.
@@ -166,14 +179,24 @@ impl<'a> Translator<'a> {
         Some(if term.sql.starts_with('(') { term.sql } else { format!("({})", term.sql) })
     }
 
-    /// The expression of a computed column, if storing its result converts nothing.
+    /// The expression of a computed column, if SQLite then stores the same value.
     pub fn value_of(&mut self, column: &Column, words: Words) -> Option<String> {
+        // A float of 4 bytes is another number than the REAL with its digits.
+        let is_single = |it: &Column| it.declared == Some(Type::Float) && !it.is_double();
+        let may_divide = !words.0.iter().any(|token| {
+            let named = self.table.position(token.text()).map(|at| &self.table.columns[at]);
+            LAZY.iter().any(|word| token.is(word)) || named.is_some_and(is_single)
+        });
+        self.guards = (may_divide && self.engine == Engine::Postgres).then(Vec::new);
         let term = self.whole(words)?;
         let fits = match (self.sort_of(column)?, term.sort) {
             (Sort::Text { .. }, Sort::Text { .. }) => column.declared == Some(Type::Text),
             (Sort::Double, sort) => matches!(sort, Sort::Double | Sort::Integer),
             (Sort::Decimal(None), sort) => {
                 column.declared == Some(Type::Decimal) && sort.scale().is_some()
+            }
+            (Sort::Decimal(Some(own)), Sort::Decimal(Some(scale))) if scale > own => {
+                return rounded(&term.sql, scale, own, size(column, 0)?);
             }
             (own, sort) if own.is_number() => {
                 sort.scale().is_some_and(|it| Some(it) <= own.scale())
@@ -389,12 +412,16 @@ impl<'a> Translator<'a> {
         Some(left)
     }
 
-    fn arithmetic(&self, sign: &str, terms: &[Term; 2]) -> Option<Term> {
+    fn arithmetic(&mut self, sign: &str, terms: &[Term; 2]) -> Option<Term> {
         let [left, right] = terms;
         let sql = format!("({} {sign} {})", left.sql, right.sql);
         let sort = left.sort.with(right.sort).filter(|sort| sort.is_number())?;
         let scales = left.sort.scale().zip(right.sort.scale());
         match (sign, sort) {
+            ("/", Sort::Double) => {
+                self.guards.as_mut()?.push(format!("{} IS NULL OR {} <> 0", left.sql, right.sql));
+                Term::of(format!("(CAST({} AS REAL) / {})", left.sql, right.sql), sort, terms)
+            }
             // A division by zero is NULL in SQLite, and MySQL's `/` has a fraction.
             ("/" | "%", _) => {
                 let is_alike = sort == Sort::Integer
@@ -552,6 +579,7 @@ impl<'a> Translator<'a> {
             "json_valid" if is_of_text => (name, Sort::Boolean),
             "abs" if terms.len() == 1 && first.is_number() => (name, first),
             "coalesce" | "ifnull" if terms.len() > 1 => ("coalesce", self.unify(&mut terms)?),
+            "nullif" if terms.len() == 2 && first.is_number() => (name, self.unify(&mut terms)?),
             "concat" if is_mysql => return self.concatenation(&terms),
             "num_nonnulls" | "num_nulls" => {
                 let test = if name == "num_nulls" { " IS NULL)" } else { " IS NOT NULL)" };
@@ -578,15 +606,16 @@ impl<'a> Translator<'a> {
     }
 
     fn sort_of(&self, column: &Column) -> Option<Sort> {
-        let sizes = column.type_name.split(['(', ')']).nth(1);
-        let size = |at: usize| sizes?.split(',').nth(at)?.trim().parse::<u32>().ok();
+        let size = |at: usize| size(column, at);
         let is_mysql = self.engine == Engine::Mysql;
         Some(match column.declared? {
             _ if NOT_SPELLED.contains(&&*column.type_name.to_ascii_lowercase()) => Sort::Other,
             Type::Boolean => Sort::Boolean,
             Type::Integer | Type::Year | Type::Bits => Sort::Integer,
             Type::Fixed => Sort::Decimal(size(1).filter(|scale| *scale < 100)),
-            Type::Decimal => Sort::Decimal((is_mysql || sizes.is_some()).then_some(0)),
+            Type::Decimal => {
+                Sort::Decimal((is_mysql || column.type_name.contains('(')).then_some(0))
+            }
             Type::Float if column.is_double() => Sort::Double,
             // It can be compared, but its arithmetic has fewer digits.
             Type::Float => Sort::Decimal(None),
@@ -599,6 +628,20 @@ impl<'a> Translator<'a> {
             _ => Sort::Other,
         })
     }
+}
+
+/// One of the numbers in a type such as `numeric(10,2)`.
+fn size(column: &Column, at: usize) -> Option<u32> {
+    let sizes = column.type_name.split(['(', ')']).nth(1)?;
+    sizes.split(',').nth(at)?.trim().parse().ok()
+}
+
+/// Rounds from `scale` decimals to `own`, with halves away from zero. It goes by way of a whole
+/// number, since the REAL 0.575 is less than that. `None`: a REAL has too few digits for this.
+fn rounded(sql: &str, scale: u32, own: u32, precision: u32) -> Option<String> {
+    let surplus = scale - own;
+    (precision.saturating_add(surplus) <= f64::DIGITS)
+        .then(|| format!("(round(round({sql} * 1e{scale}) / 1e{surplus}) / 1e{own})"))
 }
 
 /// A number that a REAL or an INTEGER keeps.

@@ -6,10 +6,13 @@ use super::expression::Translator;
 use super::losses::would_lose;
 use super::schema::{Rule, RuleKind, Table};
 use super::tokens::Words;
-use crate::message::shown;
+use crate::message::{Message, shown};
 
 /// What `NOCASE` and `lower` of SQLite lack.
 const BEYOND_ASCII: &str = "accents, trailing spaces and the case of letters beyond A to Z";
+/// The end of a note about an expression that is right for all texts of the dump.
+pub const ONLY_ASCII: &str =
+    "only for A to Z: it neither changes nor ignores the case of other letters, such as Ł";
 
 impl Creator<'_> {
     /// What follows `CHECK`, or the name of the table in `CREATE UNIQUE INDEX`. `None`: a question
@@ -37,10 +40,15 @@ impl Creator<'_> {
                 (!std::mem::replace(&mut translator.is_weaker, is_weaker)).then(|| keys + &filter)
             }),
         };
-        self.folds |= translator.folds && sql.is_some();
         let what = match sql {
             None => rule.shown.clone(),
             Some(_) if translator.is_weaker => format!("{BEYOND_ASCII} in {}", rule.shown),
+            Some(_) if translator.folds => {
+                let (name, what) = (&destination.name, &rule.shown);
+                let text = format!("{name}: SQLite enforces {what} {ONLY_ASCII}");
+                self.notes.push(Message::at(rule.line, text));
+                return sql;
+            }
             Some(_) => return sql,
         };
         self.notes.push(would_lose(rule.line, format!("left out of {}: {what}", destination.name)));

@@ -6,7 +6,6 @@ use super::lexer::Kind;
 use super::schema::{Column, ForeignKey, Index, Rule, RuleKind, Table};
 use super::tokens::{Name, Namespace, Words};
 use super::value::{SERIALS, Type};
-use crate::message::Message;
 use std::collections::HashMap;
 
 /// The keywords that end the type or the default of a column.
@@ -163,12 +162,14 @@ impl Context<'_> {
                 Some("references") => {
                     let is_kept = self.references(table, own(), &mut words).is_some();
                     if is_kept && self.engine == Engine::Mysql {
-                        let text = format!(
-                            "{}.{} gets a foreign key, though MySQL before 9.0 ignores REFERENCES \
-                             in a column",
-                            table.name.bare, column.name
+                        // Only scripts have this form, and they do not say which server ran them.
+                        table.foreign_keys.pop();
+                        let what = format_args!(
+                            "REFERENCES in the column {}, which MySQL enforces since 9.0 and \
+                             ignores before. To keep it, write it as a FOREIGN KEY clause",
+                            column.name
                         );
-                        table.omissions.push(Message::at(self.line, text));
+                        table.lose(self.line, what);
                     }
                     is_kept
                 }

@@ -250,9 +250,10 @@ fn rows_go_into_the_tables_of_a_migration_in_any_order() {
 #[test]
 fn rows_without_a_table_get_one_with_the_types_of_their_values() {
     let place = Place::new();
-    let report = place.import_dump("dry_run", DATA_ONLY.as_bytes());
+    let answers = "type=child.letter:TEXT&type=child.ok:INTEGER";
+    let report = place.import_dump(&format!("dry_run&{answers}"), DATA_ONLY.as_bytes());
     assert_eq!((&report["rows_in_file"], place.list(".tables")), (&json!(2), String::new()));
-    place.import_dump("type=child.letter:TEXT", DATA_ONLY.as_bytes());
+    place.import_dump(answers, DATA_ONLY.as_bytes());
     let columns =
         "id INTEGER,parent_id INTEGER,ok INTEGER,at TEXT,raw BLOB,code TEXT,sum TEXT,letter TEXT";
     let row = "(1,7,1,'2024-01-05 10:00:00+00:00',x'00ff','007','0.1234567890123456789','t')";

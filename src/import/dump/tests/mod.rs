@@ -1,5 +1,6 @@
 //! Recognition, and damaged dumps. `tests/cli/shell/dumps.rs` imports dumps into real nodes.
 
+mod meanings;
 mod rows;
 mod scripts;
 
