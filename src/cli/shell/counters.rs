@@ -73,8 +73,10 @@ impl Counters {
             return;
         }
         let [rowid, changes, total] = &mut self.0;
-        (*changes, *total) = ((!done.is_read).then_some(done.rows_affected), None);
-        if done.is_read && split::each(sql).any(kind::inserts) {
+        // A statement that fails may have written rows, and a line has only its last result.
+        let is_told = !done.is_read && done.error.is_none() && split::each(sql).nth(1).is_none();
+        (*changes, *total) = (is_told.then_some(done.rows_affected), None);
+        if !is_told && split::each(sql).any(kind::inserts) {
             *rowid = None;
         } else if done.last_insert_id != 0 && done.rows_affected > 0 {
             // Below feature level 9, other writes repeat the id of some earlier insert.

@@ -6,12 +6,13 @@
 //! If the node cannot provide one of that size, the shell *falls back* to the one request, and
 //! fails if a command has needed more than that.
 
+use super::counters::changes_rows;
 use super::pragmas::Pragmas;
 use super::printer::{Showing, Statement, texts};
 use super::results::{self, Failure, SqlError, Value};
 use super::session::{Session, has_word, json};
 use super::transaction;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::language::definition::{Head, Object, Verb};
 use ferrolite_sql::language::tokens::{self, begins_with};
@@ -59,7 +60,7 @@ pub struct Held {
     pub statements: Vec<Statement>,
     /// So many of them have run and shown their results.
     shown: usize,
-    /// It is a single statement that needs an interactive transaction.
+    /// It is a single statement, whose errors need not speak of a transaction.
     is_implicit: bool,
     has_imported: bool,
     has_exported: bool,
@@ -78,9 +79,12 @@ impl Held {
 
     /// Runs a statement in an interactive transaction of its own.
     pub fn run_alone(session: &mut Session, statement: Statement) -> Result<()> {
-        let statements = vec![statement.clone()];
-        let done = Held { statements, is_implicit: true, ..Held::new("BEGIN") }
-            .commit(session, &statement);
+        let is_implicit = !session.exports_write(&statement);
+        let held = Held { statements: vec![statement.clone()], is_implicit, ..Held::new("BEGIN") };
+        let done = held.commit(session, &statement);
+        if done.is_err() && session.has_written {
+            session.forget_counters();
+        }
         session.roll_back();
         done
     }
@@ -212,10 +216,10 @@ impl Held {
             }
             Need::Error if !self.pending().iter().any(has_rows) => return Ok(()),
             Need::Error => return self.advance(session, false),
-            Need::Dump => self.advance(session, false)?,
-            _ if self.pending().is_empty() => {}
+            _ if need != Need::Dump && self.pending().is_empty() => {}
             _ => self.advance(session, false)?,
         }
+        self.has_exported |= need == Need::Dump && session.out.is_program();
         let Some(obstacle) = &self.obstacle else { return Ok(()) };
         ensure!(!matches!(need, Need::Import(_)), "{obstacle}. {TEXT_SPLIT_IMPORT}");
         let has_query = self.pending().iter().any(has_rows);
@@ -243,8 +247,7 @@ impl Held {
             bail!(session.explain(&text, Some(commit)).of_sqlite());
         }
         // What is deleted after an export must stay if the export fails.
-        let may_fail = |it: &Statement| session.out.is_redirected() || it.look.style.is_exact();
-        let exports = self.pending().iter().any(|it| may_fail(it) && has_rows(it));
+        let exports = self.pending().iter().any(|it| session.exports(it));
         let all = texts(&self.statements);
         let may_cascade =
             session.open.is_none() && session.may_cascade(&all, &self.pragmas(session));
@@ -253,6 +256,9 @@ impl Held {
             self.advance(session, false)?;
         }
         if session.open.is_some() {
+            if self.has_exported && self.has_writes() {
+                session.confirm_export().map_err(|error| anyhow!("{error}{}", self.end()))?;
+            }
             return session.commit();
         }
         let all = texts(&self.statements);
@@ -264,6 +270,11 @@ impl Held {
             );
             bail!(session.explain(&text, self.statements.first()));
         }
+        // One request would commit before a program has ended, or the only copy of a row is safe.
+        let is_risky =
+            session.out.is_program() || self.pending().iter().any(|it| session.exports_write(it));
+        self.has_exported |=
+            exports && is_risky && session.out.is_redirected() && session.nodes.is_ferrolite();
         if let Some(obstacle) = &self.obstacle {
             self.check_fallback()?;
             session.counters.in_request().check(&all)?;
@@ -321,6 +332,28 @@ impl Session {
             self.learn_counters();
             self.roll_back();
         }
+    }
+
+    /// Whether the statement has rows that may fail to be delivered.
+    fn exports(&self, statement: &Statement) -> bool {
+        (self.out.is_redirected() || statement.look.style.is_exact()) && has_rows(statement)
+    }
+
+    /// Whether it is a write that must not commit before its rows are delivered.
+    pub fn exports_write(&self, statement: &Statement) -> bool {
+        changes_rows(&statement.sql) && self.exports(statement)
+    }
+
+    /// Before a COMMIT: only the exit status of a program tells that it has kept its rows.
+    pub fn confirm_export(&mut self) -> Result<()> {
+        if self.out.is_program() {
+            ensure!(
+                self.has_ended || self.out.ends_with_command(),
+                "the program of .output may still fail: put .output before COMMIT, or use .once"
+            );
+            self.out.redirect(None, false)?;
+        }
+        Ok(())
     }
 
     /// Notes that an import is about to write.

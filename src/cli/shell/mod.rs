@@ -79,9 +79,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     let interrupt = Interrupt::default();
     let nodes = match Nodes::new(&flags, interrupt.clone()) {
         Ok(nodes) => nodes,
-        Err(error) => {
-            return failed(format_args!("{error:#}"));
-        }
+        Err(error) => return failed(format_args!("{error:#}")),
     };
     let mut session = Session::new(flavor, &flags, nodes, is_interactive);
     if let Err(error) = greet(&mut session) {
@@ -111,7 +109,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     }
     if flavor == Flavor::Rqlite {
         session.print_message("bye~");
-        return 0;
+        return if session.has_abandoned_script { FAILED } else { 0 };
     }
     // An interactive user has seen the errors, so only a script's errors set the exit status.
     let status = if session.has_failed && !is_interactive { FAILED } else { 0 };
@@ -147,10 +145,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
         }
     }
     for text in &flags.statements {
-        let mut script = Script::new(false);
-        let mut inputs = script.lines(text);
-        inputs.extend(script.end());
-        session.run(inputs);
+        session.run(Script::whole(text));
         if session.has_failed && session.flavor == Flavor::Rqlite {
             break;
         }

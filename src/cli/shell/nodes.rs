@@ -20,6 +20,8 @@ const ELECTION_MAX: Duration = Duration::from_secs(10);
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);
 /// For small questions between two statements, such as who leads.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// No node is replaced in a shorter time without a request that fails.
+const CHECK_LASTS: Duration = Duration::from_millis(100);
 const REDIRECTS_MAX: u32 = 21;
 /// Large backups and loads take their time. A silent connection ends earlier.
 const TRANSFER_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -139,6 +141,7 @@ pub struct Nodes {
     cluster: Option<String>,
     /// The node that has passed `check_cluster`, and has not failed since.
     checked: Option<usize>,
+    answered_at: Instant,
     addresses: Addresses,
     prefix: String,
     user: Option<(String, String)>,
@@ -176,6 +179,7 @@ impl Nodes {
             named: flags.nodes.len(),
             cluster: None,
             checked: None,
+            answered_at: Instant::now(),
             addresses,
             prefix: flags.prefix.clone(),
             user: flags.user.clone(),
@@ -259,8 +263,6 @@ impl Nodes {
 
     /// Begins a new command: a Ctrl-C before it has no effect on it.
     pub fn begin(&mut self) {
-        // While a person thinks, another node may take over the address, as with a tunnel.
-        self.checked = None;
         let cancel = self.interrupt.current();
         if self.settings.cancel.is_cancelled() {
             self.settings.cancel = cancel;
@@ -307,6 +309,8 @@ impl Nodes {
     }
 
     fn ask_each(&mut self, call: &Call) -> Result<Answer> {
+        // While the shell waits, another node may take over the address, as with a tunnel.
+        self.checked.take_if(|_| self.answered_at.elapsed() > CHECK_LASTS);
         let mut failure = None;
         let mut has_perhaps_run = false;
         for step in 0.. {
@@ -334,7 +338,7 @@ impl Nodes {
             self.interrupt.set_awaits_statement(false);
             match response {
                 Ok(response) => {
-                    self.at = at;
+                    (self.at, self.answered_at) = (at, Instant::now());
                     self.version = version_of(&response);
                     return Ok(response);
                 }

@@ -66,6 +66,10 @@ impl Output {
         self.file.is_some()
     }
 
+    pub fn is_program(&self) -> bool {
+        self.name().starts_with('|')
+    }
+
     /// Whether the current command is the one that `.once` was for.
     pub fn ends_with_command(&self) -> bool {
         self.file.as_ref().is_some_and(|target| target.commands_left == Some(1))

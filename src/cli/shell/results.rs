@@ -58,7 +58,7 @@ impl Results for Noting<'_> {
 
     fn row(&mut self, values: Vec<Value>) -> io::Result<()> {
         // Only `counters::QUERY` follows the statements.
-        if self.printer.at == self.printer.statements.len() {
+        if self.printer.at == self.printer.statements.len() && !self.has_error {
             self.counters.learn(&values, self.before);
         }
         self.printer.row(values)

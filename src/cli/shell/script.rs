@@ -29,6 +29,12 @@ impl Script {
         Script { pending: String::new(), progress: Progress::default(), begin: 0, line: 0, by_line }
     }
 
+    /// All of a text, whose last semicolon may be missing.
+    pub fn whole(text: &str) -> Vec<Input> {
+        let mut script = Script::new(false);
+        script.lines(text).into_iter().chain(script.end()).collect()
+    }
+
     /// Takes whole lines.
     pub fn lines(&mut self, text: &str) -> Vec<Input> {
         text.split_terminator('\n').flat_map(|line| self.line(line)).collect()

@@ -23,7 +23,7 @@ use super::spelling;
 use super::suggest::closest;
 use super::temporaries::Temporaries;
 use super::transaction::{self, Transaction};
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
@@ -38,13 +38,14 @@ use std::io::{self, Write};
 use std::rc::Rc;
 
 const TEXT_NOT_BEGUN: &str = "not run, because the transaction failed to begin";
+const TEXT_CUT_SHORT: &str = "stdout is closed, so the rest of the script has not run";
 
 /// Which program the shell replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flavor {
     Ferrolite,
     /// Scripts for rqlite's shell see what they know: its greeting, its modes, a statement on each
-    /// line, and the status 0 after errors of SQL.
+    /// line, and the status 0 unless the script was cut short.
     Rqlite,
 }
 
@@ -92,8 +93,10 @@ pub struct Session {
     pub is_interactive: bool,
     /// A command has failed.
     pub has_failed: bool,
-    /// `.quit`, or nobody reads the results any more.
+    /// `.quit`, or the end of the input.
     pub has_ended: bool,
+    /// Nobody reads stdout any more.
+    has_lost_reader: bool,
     /// The exit status that `.quit` has named.
     pub status: Option<u8>,
     /// Tables have perhaps changed since the last completion.
@@ -121,7 +124,7 @@ pub struct Session {
     /// The current transaction has a write or an import.
     pub has_written: bool,
     pub temporaries: Temporaries,
-    /// A COMMIT that leaves temporary objects, until it is known whether the script ends with it.
+    /// A COMMIT that leaves temporary objects or a running program, until it is known what follows.
     last_commit: Option<Statement>,
     /// The result of `transaction::feature_level`.
     level: Option<Option<FeatureLevel>>,
@@ -131,10 +134,7 @@ pub struct Session {
 
 impl Session {
     pub fn new(flavor: Flavor, flags: &Flags, nodes: Nodes, is_interactive: bool) -> Session {
-        let mode = match flavor {
-            Flavor::Ferrolite => Mode::Table,
-            Flavor::Rqlite => Mode::Column,
-        };
+        let mode = if flavor == Flavor::Rqlite { Mode::Column } else { Mode::Table };
         let settings = Settings {
             blob_array: false,
             changes: false,
@@ -157,6 +157,7 @@ impl Session {
             is_interactive,
             has_failed: false,
             has_ended: false,
+            has_lost_reader: false,
             status: None,
             schema_is_old: true,
             names: Vec::new(),
@@ -184,7 +185,9 @@ impl Session {
             if self.must_stop() {
                 return;
             }
+            let quits = matches!(&input, Input::Command(it) if it == ".quit" || it == ".exit");
             let done = match &input {
+                _ if self.has_lost_reader && !quits => Err(anyhow!(TEXT_CUT_SHORT)),
                 Input::Command(line) => commands::run(self, line),
                 Input::Sql(sql, line) => self.sql(sql, *line),
             };
@@ -282,10 +285,11 @@ impl Session {
         };
     }
 
-    /// `| head` reads no more than it needs, which is no error.
+    /// `| head` reads no more than it needs, which is no error if the script ends there.
     fn stop_writing(&mut self, error: &io::Error) {
         let is_enough = error.kind() == io::ErrorKind::BrokenPipe;
-        self.has_ended |= is_enough && !self.out.is_redirected();
+        self.has_lost_reader |= is_enough && !self.out.is_redirected();
+        self.has_ended |= self.has_lost_reader && self.is_interactive;
         let closed = self.out.redirect(None, false).map_err(Into::into);
         self.note(if is_enough { closed } else { Err(anyhow!("{error}")) });
     }
@@ -308,11 +312,6 @@ impl Session {
 
     pub fn is_in_transaction(&self) -> bool {
         self.held.is_some() || self.open.is_some() || self.has_failed_begin
-    }
-
-    fn warn(&mut self, text: &str) {
-        let _ = self.out.flush();
-        let _ = writeln!(io::stderr(), "Warning: {}", for_terminal(text));
     }
 
     /// Checks a command that loads data.
@@ -379,7 +378,8 @@ impl Session {
                 }
             }
         }
-        if self.temporaries.are_left() && !self.is_at_prompt() && self.commits_held(sql) {
+        let waits = self.temporaries.are_left() || self.has_written && self.out.is_program();
+        if waits && !self.is_at_prompt() && self.commits_held(sql) {
             self.last_commit = Some(self.prepare(sql, line));
             return Ok(());
         }
@@ -393,6 +393,7 @@ impl Session {
         self.nodes.is_ferrolite()
             && (temporaries.are_left() && parts.iter().any(|sql| begins_with(sql, &["begin"]))
                 || self.counters.in_request().check(parts).is_err()
+                || parts.iter().any(|sql| self.exports_write(&self.prepare(sql, 0)))
                 || self.may_cascade(parts, &self.pragmas.clone()))
     }
 
@@ -445,7 +446,8 @@ impl Session {
             Some((it @ PragmaSetting::ForeignKeys, _))
                 if self.open.is_some() && self.held.is_none() || self.pragmas.get(it).is_some() =>
             {
-                self.warn("PRAGMA foreign_keys has no effect within a transaction");
+                // SQLite ignores it too, and every dump has one.
+                ensure!(!self.is_at_prompt(), "this PRAGMA has no effect within a transaction");
                 return self.acknowledge();
             }
             _ => {}
@@ -494,12 +496,9 @@ impl Session {
         }
         let rows =
             transaction::accepted(response).and_then(|response| results::rows(response, false));
-        let why = match rows {
-            Ok(rows) if rows == [[Value::Number(value.to_string())]] => return self.acknowledge(),
-            Ok(_) => "the node runs an older release".to_owned(),
-            Err(error) => format!("{error:#}"),
-        };
-        self.warn(&format!("{read} may not hold for reads and interactive transactions: {why}"));
+        // If the node refuses this transaction, so it does those that would need the value.
+        let is_ignored = rows.is_ok_and(|rows| rows != [[Value::Number(value.to_string())]]);
+        ensure!(!is_ignored, "the node would ignore {read} in transactions: upgrade it");
         self.acknowledge()
     }
 
@@ -522,6 +521,9 @@ impl Session {
         }
         self.has_written |= Kind::of(sql).writes();
         split::each(sql).for_each(|part| self.temporaries.note(part));
+        if self.held.is_none() && self.has_writes() && self.commits(sql) {
+            self.confirm_export()?;
+        }
         match self.is_in_transaction() {
             true if self.commits(sql) => self.check_temporaries(),
             true => Ok(()),
@@ -570,6 +572,7 @@ impl Session {
         let needs_session = self.open.is_none()
             && split::each(sql).nth(1).is_none()
             && (self.nodes.is_ferrolite() && self.counters.are_needed(&[sql])
+                || self.exports_write(&statement)
                 || self.may_cascade(&[sql], &self.pragmas.clone()));
         if needs_session {
             return Held::run_alone(self, statement);
@@ -628,8 +631,8 @@ impl Session {
 
     /// Rolls back what the person has left open.
     pub fn end_conversation(&mut self) {
-        if let Some(open) = self.open.take() {
-            open.roll_back(&mut self.nodes);
+        if self.open.is_some() {
+            self.roll_back();
             self.print_message("The open transaction was rolled back.");
         }
     }
@@ -637,10 +640,11 @@ impl Session {
     /// Ends what the prompt has started. A script that has failed leaves no transaction.
     pub fn end_input(&mut self, was_in_transaction: bool) {
         if !self.has_abandoned_script && !self.is_interrupted() {
-            self.run_last_commit(true);
+            self.run_last_commit(!self.is_interactive);
         }
-        let is_cut = self.last_commit.take().is_some();
-        if (std::mem::take(&mut self.has_abandoned_script) || is_cut) && !was_in_transaction {
+        let is_cut = self.last_commit.take().is_some() || self.has_abandoned_script;
+        self.has_abandoned_script &= !self.is_interactive;
+        if is_cut && !was_in_transaction {
             self.roll_back();
             (self.held, self.has_failed_begin) = (None, false);
         }
@@ -648,6 +652,7 @@ impl Session {
 
     /// Reports a transaction that a script has begun and not ended.
     pub fn end_script(&mut self) {
+        self.has_ended = true;
         self.end_input(false);
         self.roll_back();
         if self.held.take().is_some_and(|held| !held.has_failed) {
@@ -675,10 +680,9 @@ impl Session {
         });
         // These results do not tell the counters, or below feature level 9 not reliably.
         let hides = |sql: &&str| {
-            counters::changes_rows(sql)
-                && ["returning", "conflict"]
-                    .iter()
-                    .any(|it| tokens::mentions(sql, it) && has_word(sql, it))
+            let has = |word| tokens::mentions(sql, word) && has_word(sql, word);
+            split::each(sql).any(counters::changes_rows)
+                && (has("returning") || has("conflict") || split::each(sql).nth(1).is_some())
         };
         if !self.settings.force_writes && texts.iter().any(hides) {
             texts.push(counters::QUERY);
@@ -788,6 +792,8 @@ impl Session {
             }
             Err(Failure::Receiver(error)) => {
                 self.stop_writing(&error);
+                let is_known = end.is_empty() || !self.has_written;
+                ensure!(is_known, "the output has ended, so it is unknown if COMMIT succeeded");
                 Ok(())
             }
         }

@@ -4,12 +4,12 @@
 
 use super::held::Need;
 use super::results::Value;
-use super::session::Session;
+use super::session::{Session, has_word};
 use anyhow::{Result, ensure};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::language::definition::{Head, Object, Verb};
 use ferrolite_sql::language::quote::identifier;
-use ferrolite_sql::language::tokens::Tokens;
+use ferrolite_sql::language::tokens::{Tokens, begins_with};
 
 #[derive(Default)]
 pub struct Temporaries {
@@ -21,6 +21,9 @@ pub struct Temporaries {
 
 impl Temporaries {
     pub fn note(&mut self, sql: &str) {
+        if begins_with(sql, &["rollback"]) && has_word(sql, "to") {
+            self.made.iter_mut().for_each(|it| it.2 = false);
+        }
         let Some(Head { verb, object, is_temporary, name, rest }) = Head::of(sql) else { return };
         let is_it = |it: &&mut (Object, String, bool)| {
             (it.0, it.2) == (object, false) && it.1.eq_ignore_ascii_case(&name)
@@ -35,7 +38,8 @@ impl Temporaries {
                     && rename.is("rename")
                     && to.is("to")
                 {
-                    known.1 = new.name();
+                    known.2 = true;
+                    self.made.push((object, new.name(), false));
                 }
             }
             _ => {}
@@ -57,7 +61,7 @@ impl Temporaries {
         self.made.iter().any(|(object, _, is_dropped)| *object != Object::View && !is_dropped)
     }
 
-    /// The statements that drop them, children before their parents.
+    /// The statements that drop them. A parent may come before its children.
     pub fn take_drops(&mut self) -> Vec<String> {
         let drop = |(object, name, _): (Object, String, bool)| {
             let word = match object {
@@ -67,7 +71,8 @@ impl Temporaries {
             };
             Some(format!("DROP {word} IF EXISTS temp.{}", identifier(&name)))
         };
-        self.made.drain(..).rev().filter_map(drop).collect()
+        let defer = (self.made.len() > 1).then(|| "PRAGMA defer_foreign_keys = ON".to_owned());
+        defer.into_iter().chain(self.made.drain(..).rev().filter_map(drop)).collect()
     }
 }
 

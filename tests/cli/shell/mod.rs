@@ -10,6 +10,7 @@ mod foreign_scripts;
 mod import;
 mod indexes;
 mod inputs;
+mod losses;
 mod order;
 mod rqlite;
 mod script;

@@ -128,6 +128,15 @@ fn every_command_prints_what_scripts_expect() {
 }
 
 #[test]
+fn the_counters_are_right_after_a_line_of_several_statements() {
+    let place = Place::new();
+    place.list("CREATE TABLE t(a)");
+    let line = "INSERT INTO t VALUES(1), (2); UPDATE t SET a = 0 WHERE a = 1";
+    let out = place.answer(&format!("{line}\nSELECT last_insert_rowid() || '/' || changes()"));
+    assert!(out.contains("2/1"), "{out}");
+}
+
+#[test]
 fn flags_and_variables_name_the_node() {
     let place = Place::new();
     let url = place.url();
@@ -200,7 +209,11 @@ fn a_script_goes_on_after_the_errors_of_sqlite_but_not_after_a_refusal() {
             (&format!("BEGIN; {copy}; COMMIT"), 1),
             (&format!("{copy}; DROP TABLE x"), 2),
         ] {
-            let out = place.answer(&format!("{first}\nUPDATE t SET a = a + 1"));
+            let script = format!("{first}\nUPDATE t SET a = a + 1");
+            let before = place.node.number("SELECT a FROM t");
+            let Outcome { status, out, .. } =
+                place.rqlite(&["-p", &place.node.port().to_string()], &script);
+            assert_eq!(status, i32::from(value == before), "{first}: {out}");
             assert_eq!(place.node.number("SELECT a FROM t"), value, "{first}: {out}");
         }
     }

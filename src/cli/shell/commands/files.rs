@@ -50,9 +50,7 @@ pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
 pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
     let is_rqlite = session.flavor == Flavor::Rqlite;
     let (file, tables) = match arguments {
-        [] if is_rqlite => {
-            bail!("please specify an output file for the SQL text");
-        }
+        [] if is_rqlite => bail!("please specify an output file for the SQL text"),
         [] => (None, arguments),
         // In sqlite3, every word is a table. Only a dot or a slash makes it a file.
         [word, ..] if !is_rqlite && (!word.contains(['.', '/']) || is_table(session, word)?) => {
@@ -160,7 +158,7 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     if session.held.is_some() {
         return sql_file::join(session, name, &file);
     }
-    sql_file::protect_children(session, name, &file)?;
+    sql_file::check_old_load(session, name, &file)?;
     session.forget_counters();
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
@@ -234,6 +232,7 @@ pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<(
     if let Some(text) = script_refusal(first, is_command) {
         return Err(io::Error::other(text));
     }
+    session.nodes.learn_cluster();
     let mut start = Vec::new();
     lines.read_until(b'\n', &mut start)?;
     let is_converted = utf16(&start).is_some() || has_cr_lines(&start);

@@ -3,6 +3,7 @@
 
 use crate::cli::shell::script::{Input, Script};
 use crate::cli::shell::session::Session;
+use crate::cli::shell::temporaries::Temporaries;
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::text::script::decode;
@@ -29,10 +30,7 @@ fn read(mut file: &File) -> Result<Option<(Vec<Input>, bool)>> {
     }
     let is_whole = bytes.len() < BYTES_MAX;
     let text = if is_whole { decode(bytes)? } else { String::from_utf8_lossy(&bytes).into_owned() };
-    let mut script = Script::new(false);
-    let mut inputs = script.lines(&text);
-    inputs.extend(script.end());
-    Ok(Some((inputs, is_whole)))
+    Ok(Some((Script::whole(&text), is_whole)))
 }
 
 pub fn join(session: &mut Session, name: &str, file: &File) -> Result<()> {
@@ -64,6 +62,8 @@ fn statements(session: &mut Session, file: &File) -> Result<Vec<Input>> {
             (_, Some((PragmaSetting::DeferForeignKeys, _))) => {}
             (Kind::Control(_) | Kind::Vacuum, _) | (_, Some(_)) => bail!("see its line {line}"),
             _ => {
+                let edits = begins_with(sql, &["pragma"]) && mentions(sql, "writable_schema");
+                ensure!(!edits, "see its line {line}");
                 let changes = ["delete", "update", "replace"];
                 let acts = !begins_with(sql, &["create"])
                     && !mentions(sql, "sqlite_sequence")
@@ -77,31 +77,51 @@ fn statements(session: &mut Session, file: &File) -> Result<Vec<Input>> {
     Ok(inputs)
 }
 
-/// Fails if the load could run the ON DELETE actions of a table that it drops.
-pub fn protect_children(session: &mut Session, name: &str, file: &File) -> Result<()> {
+/// Fails if a load below feature level 9 could run the ON DELETE actions of a table that it drops,
+/// or discard temporary objects.
+pub fn check_old_load(session: &mut Session, name: &str, file: &File) -> Result<()> {
     // A small file is examined sooner than the node is asked.
-    let is_small = file.metadata()?.len() < 1 << 16;
-    let drops = |it: &Input| matches!(it, Input::Sql(sql, _) if begins_with(sql, &["drop"]));
-    if is_small && matches!(read(file), Ok(Some((all, true))) if !all.iter().any(drops)) {
+    if file.metadata()?.len() >= 1 << 16 && !session.lacks(FeatureLevel::protects_children) {
         return Ok(());
     }
-    // A user who may only load cannot ask, and a load ignores the PRAGMAs of the shell.
-    let has_keys = |session: &mut Session| session.cluster_has_foreign_keys().unwrap_or(false);
-    if !session.lacks(FeatureLevel::protects_children) || !has_keys(session) {
-        return Ok(());
-    }
-    let Some((mut inputs, is_whole)) = read(file)? else { return Ok(()) };
-    if !is_whole {
-        // The rest may have any statement.
-        inputs.push(Input::Sql("DROP TABLE any".to_owned(), 0));
-    }
+    let (inputs, is_whole) = match read(file) {
+        Err(error) if session.lacks(FeatureLevel::protects_children) => return Err(error),
+        read => read.ok().flatten().unwrap_or((Vec::new(), true)),
+    };
     let texts = inputs.iter().filter_map(|input| match input {
         Input::Sql(sql, _) => Some(sql.as_str()),
         Input::Command(_) => None,
     });
-    let is_off = |sql: &str| pragma::assignment(sql) == Some((PragmaSetting::ForeignKeys, 0));
+    let mut temporaries = Temporaries::default();
+    // What runs with the cluster's setting, and what with foreign keys on.
+    let (mut unset, mut on) = (Vec::new(), Vec::new());
+    let (mut keys, mut has_begun) = (None, false);
+    // The rest may have any statement.
+    for sql in texts.chain((!is_whole).then_some("DROP TABLE any")) {
+        temporaries.note(sql);
+        match (pragma::assignment(sql), keys) {
+            // Within a transaction, OFF would have no effect.
+            (Some((PragmaSetting::ForeignKeys, it)), _) if it != 0 || !has_begun => keys = Some(it),
+            // A child counts wherever it is created.
+            _ if begins_with(sql, &["create", "alter"]) => on.push(sql),
+            (_, None) => unset.push(sql),
+            (_, Some(0)) => {}
+            _ => on.push(sql),
+        }
+        has_begun |= Kind::of(sql).writes() && !begins_with(sql, &["pragma"]);
+    }
     ensure!(
-        !session.may_drop_parent(&Vec::from_iter(texts.take_while(|sql| !is_off(sql)))),
+        !(temporaries.are_left() && session.lacks(FeatureLevel::protects_temporary)),
+        "the temporary tables and triggers of {name} would end with the load: drop them in it"
+    );
+    // A user who may only load cannot ask, and a load ignores the PRAGMAs of the shell.
+    let drops = unset.iter().chain(&on).any(|sql| begins_with(sql, &["drop"]));
+    let lacks = drops && session.lacks(FeatureLevel::protects_children);
+    if lacks && session.cluster_has_foreign_keys().unwrap_or(false) {
+        on.extend(unset);
+    }
+    ensure!(
+        !(lacks && session.may_drop_parent(&on)),
         "below feature level 9, a DROP TABLE in {name} could delete child rows: run it with .read"
     );
     Ok(())
