@@ -2,19 +2,18 @@
 //! of each column.
 
 use crate::column_stats::ColumnStats;
+use crate::edges::Edges;
 use crate::layout::Layout;
 use crate::message::{Message, Occurrences, TEXT_EMPTY, counted, shown};
-use crate::number::{self, DecimalMark};
 use crate::options::{FOOTER_ROWS_MAX, Format, Options};
 use crate::read::TableReader;
 use crate::record::{Cell, Kind, RECORD_BYTES_MAX, Record, too_large};
 use crate::sample::{is_comment, is_typed};
-use crate::totals::{is_plain_total, may_be_total};
+use crate::totals::{MARKS, is_plain_total, is_sum, may_be_total};
 use std::collections::VecDeque;
 
 /// The most lines with the same fault that a message names.
 pub const NAMED_LINES_MAX: usize = 10;
-const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
 const PROGRESS_RECORDS: u64 = 4096;
 /// A longer record is no footer, unless the user says so.
 const FOOTER_BYTES_MAX: usize = 16 * 1024;
@@ -157,8 +156,7 @@ pub struct FirstPass<'a> {
     subtotal_sums: Vec<[f64; 2]>,
     /// The latest record that is set off by an empty line and has a single text.
     lone: Option<Record>,
-    /// The latest row, if it has no value in the first column.
-    unlabelled: Option<Record>,
+    edges: Edges,
     pub notes: Vec<Message>,
 }
 
@@ -196,14 +194,16 @@ impl<'a> FirstPass<'a> {
             totals: Vec::new(),
             subtotal_sums: Vec::new(),
             lone: None,
-            unlabelled: None,
+            edges: Edges::default(),
             notes: Vec::new(),
         };
         let mut role_of = roles(layout, options, format);
-        let mut count = 0_u64;
+        let (mut count, mut blanks) = (0_u64, 0);
         let mut empty = Occurrences::default();
         let mut is_set_off = false;
         let mut filler = Occurrences::default();
+        let mut headings = Occurrences::default();
+        let mut is_remark = true;
         let mut has_text = false;
         first_pass.keys = reader.read(&mut |record| {
             count += 1;
@@ -214,9 +214,14 @@ impl<'a> FirstPass<'a> {
             let role = role_of(record);
             has_text = has_text || role == Role::Row || !record.is_blank();
             match role {
-                Role::Row => first_pass.offer(record, is_set_off)?,
+                Role::Row => first_pass.offer(record, (count - 1, blanks), is_set_off)?,
                 Role::Filler => {
-                    filler.add(record.line, record.label());
+                    if layout.is_heading(record) {
+                        headings.add(record.line, record.label());
+                        is_remark &= first_pass.may_be_footer(record, is_set_off);
+                    } else {
+                        filler.add(record.line, record.label());
+                    }
                     // Who counts the lines of a footer counts these too.
                     match options.footer {
                         Some(lines @ 1..) => first_pass.hold(record, lines)?,
@@ -226,10 +231,13 @@ impl<'a> FirstPass<'a> {
                         _ => {}
                     }
                 }
-                Role::Empty if record.len() > 1 || layout.has_one_column => {
-                    empty.add(record.line, "")
+                Role::Empty => {
+                    blanks += 1;
+                    if record.len() > 1 || layout.has_one_column {
+                        empty.add(record.line, "");
+                    }
                 }
-                Role::Empty | Role::Above => {}
+                Role::Above => {}
             }
             is_set_off = role == Role::Empty;
             Ok(true)
@@ -245,7 +253,13 @@ impl<'a> FirstPass<'a> {
         if options.footer.is_none() {
             first_pass.check_footer();
             first_pass.check_last_row();
+            let FirstPass { edges, last_line, footer, notes, .. } = &mut first_pass;
+            notes.extend(edges.second_table((count, blanks), *last_line, footer.len()));
         }
+        if options.totals != Some(true) {
+            first_pass.notes.extend(first_pass.edges.first_row(&first_pass.columns, layout));
+        }
+        first_pass.report_headings(&headings, is_remark);
         first_pass.sum_up(&empty, &filler);
         Ok(first_pass)
     }
@@ -265,8 +279,19 @@ impl<'a> FirstPass<'a> {
         }
     }
 
-    /// Takes a row, or holds it back. `is_set_off`: an empty line is above it.
-    fn offer(&mut self, record: &Record, is_set_off: bool) -> Result<(), Message> {
+    /// Takes a row, or holds it back. `above` has the records before it, and the empty ones.
+    /// `is_set_off`: the last of them is empty.
+    fn offer(
+        &mut self,
+        record: &Record,
+        above: (u64, u64),
+        is_set_off: bool,
+    ) -> Result<(), Message> {
+        if self.rows == 0 {
+            self.edges.start = (record.line, above.0);
+        } else if is_set_off {
+            self.edges.take_set_off(record, above, &self.columns, self.options);
+        }
         if is_set_off && record.filled().count() == 1 && !is_typed(record.label()) {
             self.lone = Some(record.clone());
         }
@@ -310,8 +335,8 @@ impl<'a> FirstPass<'a> {
     fn is_total(&self, record: &Record) -> bool {
         self.options.totals != Some(true)
             && self.format != Format::Json
-            && self.rows > 0
             && may_be_total(record.label())
+            && (self.rows > 0 || is_plain_total(record.label()))
     }
 
     fn leave_out(&mut self, total: &Record) {
@@ -321,8 +346,10 @@ impl<'a> FirstPass<'a> {
     }
 
     fn may_be_footer(&self, record: &Record, is_set_off: bool) -> bool {
-        if self.format == Format::Json || self.rows == 0 || record.bytes() > FOOTER_BYTES_MAX {
+        if self.format == Format::Json || record.bytes() > FOOTER_BYTES_MAX {
             return false;
+        } else if self.rows == 0 {
+            return self.is_total(record);
         }
         let label = record.label();
         let is_separate = (is_set_off || !self.footer.is_empty()) && !self.layout.has_one_column;
@@ -345,42 +372,28 @@ impl<'a> FirstPass<'a> {
         }
     }
 
-    /// Whether the values of a column so far, less `before`, add up to so many `times` this number.
-    fn is_sum(&self, at: usize, text: &str, times: f64, before: [f64; 2]) -> bool {
-        let amount = number::split_unit(text).map_or(text.to_owned(), |(amount, _)| amount);
-        MARKS.into_iter().zip(before).any(|(mark, before)| {
-            let found = number::parse(&amount, mark).zip(self.columns.get(at));
-            found.is_some_and(|(number, column)| {
-                let sum = number.real * times;
-                sum != 0.0 && (sum + before - column.sum(mark)).abs() <= sum.abs() * 1e-9
-            })
-        })
-    }
-
     /// Whether a record has the sum of a column, from its start or from the latest total.
     fn has_sum(&self, record: &Record) -> bool {
         record.filled().skip(1).any(|(at, text)| {
             let latest = self.subtotal_sums.get(at).copied().unwrap_or_default();
-            [[0.0; 2], latest].into_iter().any(|before| self.is_sum(at, text, 1.0, before))
+            self.columns.get(at).is_some_and(|column| {
+                [[0.0; 2], latest].into_iter().any(|before| is_sum(column, text, 1.0, before))
+            })
         })
     }
 
-    /// Asks about a last row that is a sum without a label, or a single text below an empty line.
+    /// Asks about a last row that may be a total, or is a single text below an empty line.
     fn check_last_row(&mut self) {
-        let unlabelled = self.unlabelled.take().filter(|_| self.rows > 2);
-        let sum = unlabelled.as_ref().and_then(|last| {
-            last.filled().find(|(at, text)| self.is_sum(*at, text, 2.0, [0.0; 2]))
-        });
+        let total = self.edges.last_row(self.last_line, &self.columns);
+        let total = total.filter(|_| self.options.totals != Some(true));
         let lone = self.lone.take().filter(|it| {
             it.line == self.last_line
                 && self.rows > 1
                 && it.label().starts_with(char::is_alphabetic)
                 && (!self.layout.has_one_column || it.label().contains(": "))
         });
-        let text = match (sum, lone) {
-            (Some((_, sum)), _) => {
-                format!("{} is the sum of the others, so this may be a total or a row", shown(sum))
-            }
+        let text = match (total, lone) {
+            (Some(text), _) => text,
             (_, Some(lone)) => format!("{} may be a remark or a row", shown(lone.label())),
             _ => return,
         };
@@ -451,7 +464,7 @@ impl<'a> FirstPass<'a> {
             column.take(cell, line, self.options, self.is_thorough);
         }
         if self.format != Format::Json {
-            self.unlabelled = record.get(0).text.is_empty().then(|| record.clone());
+            self.edges.take(record, self.rows);
         }
         if record.has_stray_quote {
             let stray = record.filled().find(|(_, text)| text.starts_with(['"', '\'']));
@@ -521,6 +534,20 @@ impl<'a> FirstPass<'a> {
         let question = question.question().hint("empty_rows", "no", "leaves out such lines");
         self.notes.push(question.hint("empty_rows", "yes", "imports them"));
         true
+    }
+
+    /// `is_remark`: they are all worded like the remarks below a table.
+    fn report_headings(&mut self, headings: &Occurrences, is_remark: bool) {
+        let Occurrences { count: count @ 1.., line, sample } = headings else { return };
+        let (label, lines) = (shown(sample), counted(*count, "line"));
+        let note = if self.options.empty_rows.is_some() || is_remark && *line > self.last_line {
+            let text = format!("{label} is merged over columns, and is left out ({lines})");
+            Message::at(*line, text).changing()
+        } else {
+            let text = format!("{label} is merged over columns, and may be a heading or a row");
+            Message::at(*line, text).question().hint("empty_rows", "no", "leaves out such lines")
+        };
+        self.notes.push(note.hint("empty_rows", "yes", "imports them"));
     }
 
     fn sum_up(&mut self, empty: &Occurrences, filler: &Occurrences) {

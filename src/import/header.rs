@@ -15,6 +15,8 @@ use crate::sample::{Sample, is_comment, is_name, is_typed};
 const YEAR_DISTANCE_MAX: u64 = 150;
 /// So many hexadecimal digits are a hash or a UUID.
 const HASH_BYTES_MIN: usize = 16;
+/// So many rows of numbers or dates show that a table begins amid lines of words.
+const ROWS_MIN: usize = 3;
 
 /// What a value looks like. Unlike a type, it includes values that are stored as text.
 #[derive(Clone, Copy, PartialEq)]
@@ -125,7 +127,8 @@ fn is_series(record: &Record) -> bool {
     let numbers = record.filled().filter(|(_, text)| is_typed(text));
     let numbers: Option<Vec<i64>> = numbers.map(|(_, text)| small_integer(text)).collect();
     match numbers.as_deref() {
-        // As pandas names two columns.
+        // As pandas names one or two columns.
+        Some([0]) => record.len() == 2 && record.get(0).is_blank(),
         Some([0, 1]) => record.get(0).is_blank(),
         Some([0, 1, ..] | [1, 2, ..] | [1500..=2100, ..]) => is_even(record),
         _ => false,
@@ -154,11 +157,7 @@ fn has_numbers_as_names(record: &Record, rows: &[&Record]) -> bool {
 
 /// The records below a position, without repetitions of the one there.
 fn rows_below(sample: &Sample, at: usize) -> Vec<&Record> {
-    let differs = |row: &&Record| !row.filled().skip(1).eq(sample.records[at].filled().skip(1));
-    let is_row = |row: &&Record| {
-        differs(row) || row.label().trim_start_matches('\u{feff}') != sample.records[at].label()
-    };
-    sample.from(at + 1).filter(is_row).collect()
+    sample.from(at + 1).filter(|row| !row.repeats(&sample.records[at])).collect()
 }
 
 fn votes<'a>(record: &'a Record, rows: &[&Record]) -> Vec<(Vote, &'a str)> {
@@ -250,12 +249,42 @@ fn has_usual_name(record: &Record, rows: &[&Record]) -> bool {
 }
 
 /// Whether a record below the first has names in most columns, or above all numbers and dates.
-pub fn is_second_header(sample: &Sample, at: usize) -> bool {
-    let (record, rows) = (&sample.records[at], rows_below(sample, at));
-    sample.has_names(at)
-        || !rows.is_empty()
-            && record.filled().all(|(_, text)| !is_typed(text))
-            && 2 * usual_names(record, &rows) > record.len()
+pub fn is_second_header(sample: &Sample, top: usize, at: usize) -> bool {
+    let (first, record) = (&sample.records[top], &sample.records[at]);
+    let is_set_off = sample.records[at - 1].is_blank();
+    let is_apart = is_set_off || at == top + 1;
+    if record.is_blank() || record.repeats(first) || record.filled().any(|it| is_typed(it.1)) {
+        return false;
+    }
+    let has_names = sample.has_names(at);
+    if !has_names && !is_apart {
+        return false;
+    }
+    let rows = rows_below(sample, at);
+    let above = |column: usize| {
+        let texts = sample.records[top + 1..at].iter().map(move |row| row.get(column).text.trim());
+        texts.filter(|text| is_present(text))
+    };
+    // The first pass asks about a table below another one, since it may be anywhere.
+    let is_table = |(column, _)| above(column).count() > 1 && above(column).all(is_typed);
+    if rows.is_empty() || is_set_off && record.filled().count() > 1 && record.filled().any(is_table)
+    {
+        return false;
+    }
+    let usual = usual_names(record, &rows);
+    if 2 * usual > record.len() || !has_names {
+        return 2 * usual > record.len();
+    }
+    let typed = Vec::from_iter(record.filled().filter(|it| sample.is_typed_below(at, it.0)));
+    let begins_values = |(column, name): &(usize, &str)| {
+        above(*column).all(|text| !is_typed(text) && text != *name)
+    };
+    match typed[..] {
+        _ if is_set_off => true,
+        // One word among the numbers below `qty` is a value.
+        [(column, _)] if usual == 0 && is_usual_name(first.get(column).name()) => false,
+        _ => is_apart || rows.len() >= ROWS_MIN && typed.iter().any(begins_values),
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]

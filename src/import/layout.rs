@@ -6,11 +6,11 @@ use crate::message::{Message, counted, shown};
 use crate::names::is_usual_name;
 use crate::options::{Format, Options};
 use crate::read::TableReader;
-use crate::record::{Cell, Kind, Record};
+use crate::record::{Kind, Record};
 use crate::sample::{Sample, is_comment};
 
-/// So many lines below the first are searched for another header.
-const SECOND_HEADER_LINES_MAX: usize = 6;
+/// So many lines above the names of the table are a title, however wide they are.
+const WIDE_TITLE_LINES_MAX: usize = 6;
 
 /// A column of a table that exists.
 #[derive(Clone, Debug)]
@@ -124,15 +124,19 @@ impl Layout {
         let format = reader.format();
         let notes = &mut reader.notes;
         let likeness = HeaderMatch::of(record, table);
-        let verdict = match header::judge(&sample, top) {
+        let judged = header::judge(&sample, top);
+        // Words that the table does not know may be a row, or its names in other words.
+        let is_foreign = judged == Verdict::Words && !table.is_empty() && !likeness.has_any;
+        let verdict = match judged {
             _ if likeness.is_likely => Verdict::Header,
             _ if format == Format::Json && record.len() == 1 => Verdict::Row,
+            _ if is_foreign => Verdict::Row,
             // The names of the table decide. One that it lacks is a question of the plan.
-            Verdict::Words if !table.is_empty() && !likeness.has_any => Verdict::Row,
             Verdict::Words | Verdict::Mixed if !table.is_empty() => Verdict::Header,
             verdict => verdict,
         };
         let has_header = options.header.map_or(verdict != Verdict::Row, |records| records > 0);
+        let header_at = top;
         let top = match has_header {
             true => top,
             false => header::first_row(&sample, top, format == Format::Csv),
@@ -149,7 +153,16 @@ impl Layout {
             }
             let is_settled = likeness.is_likely || layout.header == 2;
             let second = second_header(&sample, top, &layout).filter(|_| !is_settled);
-            notes.extend(second.or_else(|| first_line(record, verdict, table.is_empty())));
+            let is_below_header = header_at == 0
+                && sample.skipped.as_ref().is_some_and(|it| it.filled().count() >= table.len());
+            notes.extend(second.or_else(|| match is_foreign && !is_below_header {
+                true => Some(name_or_value(record).hint(
+                    "skip",
+                    skip + header_at + 1,
+                    "leaves it out, and fills the columns by position",
+                )),
+                false => first_line(record, verdict, table.is_empty()),
+            }));
         }
 
         let mut names = has_header.then_some(record);
@@ -176,19 +189,26 @@ impl Layout {
             _ => None,
         };
         layout.has_one_column = layout.width.or(widest) == Some(1);
-        layout.names = names.map(|record| record.cells().map(|cell| name(cell).into()).collect());
+        layout.names = names.map(|record| record.cells().map(|cell| cell.name().into()).collect());
         Ok(layout)
     }
 
-    /// Whether a record between the rows is a ruler, a comment, or the header of an appended file.
+    /// Whether a record has a single value, which is merged over the columns of a sheet.
+    pub fn is_heading(&self, record: &Record) -> bool {
+        record.has_span && !self.has_one_column && record.filled().count() == 1
+    }
+
+    /// Whether a record between the rows is a ruler, a comment, a heading, or the header of an
+    /// appended file.
     pub fn is_filler(&self, record: &Record) -> bool {
-        let Some(names) = &self.names else { return false };
+        let Some(names) = &self.names else { return self.is_heading(record) };
         record.is_ruler()
+            || self.is_heading(record)
             || record.len() == 1
                 && names.len() > 1
                 && record.get(0).kind == Kind::Bare
                 && is_comment(record)
-            || names.iter().enumerate().all(|(at, known)| name(record.get(at)) == known)
+            || names.iter().enumerate().all(|(at, known)| record.get(at).name() == known)
                 && (self.has_one_column || record.filled().count() > 1)
     }
 }
@@ -212,7 +232,7 @@ fn named_top(sample: &Sample, table: &[TableColumn]) -> Option<usize> {
     })?;
     let above = || records[..at].iter().filter(|record| !record.is_blank());
     let is_title = above().all(|record| record.filled().count() < records[at].filled().count())
-        || at <= SECOND_HEADER_LINES_MAX && records[at - 1].is_blank();
+        || at <= WIDE_TITLE_LINES_MAX && records[at - 1].is_blank();
     is_title.then_some(at)
 }
 
@@ -232,7 +252,20 @@ fn title(
         let question = Message::at(title.line, format!("{label} may be a title or {other}"));
         question.question().hint("skip", top, "leaves it out")
     };
-    Some(if !is_certain && may_join && top == 1 && title.len() == 1 {
+    let start = |record: &Record| record.filled().next().map(|(at, _)| at);
+    let is_group =
+        last.has_span && (last.filled().count() > 1 || start(last) > start(&sample.records[top]));
+    Some(if is_group {
+        let label = shown(last.filled().last().map_or("", |(_, text)| text));
+        let text = format!("{label} is merged over columns, and may be a title or a part of names");
+        let question = Message::at(last.line, text).question().hint("skip", top, "leaves it out");
+        question.hint("skip", top - 1, "starts at this line")
+    } else if sample.has_rows_above(top) {
+        let lines = counted(top as u64, "line");
+        let text = format!("{label} may begin a title or a narrower table ({lines})");
+        let question = Message::at(title.line, text).hint("skip", top, "leaves these lines out");
+        question.question().hint("skip", 0, "starts at the first line")
+    } else if !is_certain && may_join && top == 1 && title.len() == 1 {
         ask("the start of a single column").hint("separator", "none", "reads whole lines as values")
     } else if !is_certain && !has_header {
         ask("a row").hint("header", 0, "imports it")
@@ -255,16 +288,10 @@ fn units(record: &Record) -> Message {
     note.hint("header", 1, "makes it a row")
 }
 
-/// Asks about names in the next line, or in one of the next that is set off.
+/// Asks about names in a later line, above which all may be a preamble.
 fn second_header(sample: &Sample, top: usize, layout: &Layout) -> Option<Message> {
     let records = &sample.records;
-    let end = records.len().min(top + 1 + SECOND_HEADER_LINES_MAX);
-    let at = (top + 1..end).find(|at| {
-        (*at == top + 1 || records[at - 1].is_blank())
-            && !records[*at].is_blank()
-            && !records[*at].filled().eq(records[top].filled())
-            && header::is_second_header(sample, *at)
-    })?;
+    let at = (top + 1..records.len()).find(|at| header::is_second_header(sample, top, *at))?;
     let text = format!("{} may be in a header or in a row", shown(records[at].label()));
     let question = Message::at(records[at].line, text)
         .hint("skip", layout.skip + at - top, "takes the names from this line")
@@ -281,20 +308,12 @@ fn first_line(record: &Record, verdict: Verdict, is_new: bool) -> Option<Message
             let text = "no header was found: the first line has no names, and becomes a row";
             Message::at(record.line, text)
         }
-        Verdict::Words | Verdict::Mixed => {
-            let text = format!("{} may be the name of a column or a value", shown(record.label()));
-            Message::at(record.line, text).question().hint("header", 0, "makes the line a row")
-        }
+        Verdict::Words | Verdict::Mixed => name_or_value(record),
     };
     Some(note.hint("header", 1, "takes it for the names"))
 }
 
-/// The name in a cell, without the invisible characters that nobody could type in a query.
-fn name(cell: Cell<'_>) -> &str {
-    let is_invisible =
-        |c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{feff}');
-    match cell.kind {
-        Kind::Timestamp => cell.text.trim_end_matches(" 00:00:00"),
-        _ => cell.text.trim_matches(is_invisible),
-    }
+fn name_or_value(record: &Record) -> Message {
+    let text = format!("{} may be the name of a column or a value", shown(record.label()));
+    Message::at(record.line, text).question().hint("header", 0, "makes the line a row")
 }

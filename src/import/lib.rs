@@ -15,7 +15,7 @@
 //! | `read` | turns the bytes of any format into `record`s |
 //! | `sample`, `dialect`, `header`, `names`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
-//! | `first_pass`, `totals`, `column_stats` | the first pass: which records are rows, and what each column holds |
+//! | `first_pass`, `edges`, `totals`, `column_stats` | the first pass: which records are rows, and what each column holds |
 //! | `affinity`, `held`, `infer`, `column`, `row_size`, `plan` | choose column types and make the plan |
 //! | `load`, `batches`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
@@ -33,6 +33,7 @@ mod column_stats;
 mod date;
 mod dialect;
 mod dump;
+mod edges;
 mod escape;
 mod first_pass;
 mod fuzz;

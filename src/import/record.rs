@@ -34,9 +34,21 @@ pub struct Cell<'a> {
     pub text: &'a str,
 }
 
-impl Cell<'_> {
+impl<'a> Cell<'a> {
     pub fn is_blank(self) -> bool {
         self.text.trim_start().is_empty()
+    }
+
+    /// The name in a cell, without the invisible characters that nobody could type in a query.
+    pub fn name(self) -> &'a str {
+        let is_invisible = |c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}');
+        // Decoding removes only the first byte order mark. Where files were joined, another one
+        // stands before each repeated header, and before its quotes.
+        let text = self.text.strip_prefix('\u{feff}').map_or(self.text, |it| it.trim_matches('"'));
+        match self.kind {
+            Kind::Timestamp => text.trim_end_matches(" 00:00:00"),
+            _ => text.trim_matches(is_invisible),
+        }
     }
 }
 
@@ -53,6 +65,10 @@ pub struct Record {
     pub has_bare_null: bool,
     /// A field is `\N`, so the record is a row even if it has no text.
     pub is_explicit: bool,
+    /// A cell of a sheet is merged over columns.
+    pub has_span: bool,
+    /// The table may end here. Only such rows are worth a copy, to be compared with the others.
+    pub may_be_last: bool,
     text: String,
     cells: Vec<(Kind, usize, usize)>,
 }
@@ -66,6 +82,7 @@ impl Record {
         self.has_stray_quote = false;
         self.has_padded_quote = false;
         self.is_explicit = false;
+        self.has_span = false;
         self.has_bare_null = false;
         self.text.clear();
         self.cells.clear();
@@ -111,6 +128,11 @@ impl Record {
     /// The cells that are not blank, with their positions and without spaces around them.
     pub fn filled(&self) -> impl Iterator<Item = (usize, &str)> {
         self.cells().map(|cell| cell.text.trim()).enumerate().filter(|(_, text)| !text.is_empty())
+    }
+
+    /// Whether it has the same names as a header.
+    pub fn repeats(&self, header: &Record) -> bool {
+        (0..self.len().max(header.len())).all(|at| self.get(at).name() == header.get(at).name())
     }
 
     fn has_quote(&self) -> bool {

@@ -13,6 +13,8 @@ const BYTES_MAX: usize = 2 << 20;
 const TITLE_RECORDS_MAX: usize = 60;
 /// So many rows show whether a column holds numbers or dates.
 const TYPED_ROWS: usize = 10;
+/// So many lines of several fields, one below the other, are more than a preamble has.
+const TABLE_LINES_MIN: usize = 12;
 const UNIT_CHARS_MAX: usize = 4;
 
 #[derive(Default)]
@@ -111,6 +113,26 @@ impl Sample {
                     || names == width && (is_alone || 2 * count < width)
                     || is_alone && width > 2 && names > 0
             })
+    }
+
+    /// Whether the lines above a header look like a table of their own, and not like a title.
+    pub fn has_rows_above(&self, top: usize) -> bool {
+        let header = &self.records[top];
+        let is_remark = |it: &Record| it.is_blank() || is_comment(it) || it.label().ends_with(':');
+        let is_wide = |it: &&Record| it.filled().count() > 1;
+        let is_known = |(_, name): (usize, &str)| header.filled().any(|it| it.1 == name);
+        self.records[..top].split(is_remark).any(|lines| {
+            let [first, rest @ ..] = lines else { return false };
+            let is_column = |(column, _): (usize, &str)| {
+                let typed = rest.iter().filter(|it| is_typed(it.get(column).text.trim()));
+                rest.len() > 1 && 4 * typed.count() > 3 * rest.len()
+            };
+            lines.iter().filter(is_wide).count() >= TABLE_LINES_MIN
+                || lines.iter().filter(|it| is_typed(it.label())).count() > 1
+                || lines.iter().filter(is_wide).any(|it| it.filled().all(|it| is_typed(it.1)))
+                || first.filled().any(is_column)
+                || !rest.is_empty() && first.filled().all(is_known)
+        })
     }
 
     /// Whether a column has only numbers or dates in the rows below a position.

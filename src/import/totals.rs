@@ -1,5 +1,9 @@
-//! The labels of rows that sum up others.
+//! The labels and the amounts of rows that sum up others.
 
+use crate::column_stats::ColumnStats;
+use crate::number::{self, DecimalMark};
+
+pub const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
 const WORDS: [&str; 24] = [
     "total",
     "totals",
@@ -39,6 +43,20 @@ pub fn may_be_total(label: &str) -> bool {
     }
     let mut words = label.as_bytes().split(|byte| matches!(byte, b' ' | b':'));
     words.next().is_some_and(is_word) || words.rfind(|word| !word.is_empty()).is_some_and(is_word)
+}
+
+/// The amount in a text, with each decimal mark.
+pub fn amounts(text: &str) -> [Option<f64>; 2] {
+    let amount = number::split_unit(text).map_or(text.to_owned(), |(amount, _)| amount);
+    MARKS.map(|mark| number::parse(&amount, mark).map(|number| number.real))
+}
+
+/// Whether the values of a column so far, less `before`, add up to so many `times` this number.
+pub fn is_sum(column: &ColumnStats, text: &str, times: f64, before: [f64; 2]) -> bool {
+    amounts(text).into_iter().zip(MARKS).zip(before).any(|((amount, mark), before)| {
+        let sum = amount.unwrap_or(0.0) * times;
+        sum != 0.0 && (sum + before - column.sum(mark)).abs() <= sum.abs() * 1e-9
+    })
 }
 
 /// Whether a label says nothing else, unlike `Total Recall`.

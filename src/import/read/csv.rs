@@ -7,6 +7,9 @@ use crate::message::Message;
 use crate::options::Quote;
 use crate::record::{FIELDS_MAX, Kind, RECORD_BYTES_MAX, Record, Visit, too_large};
 
+/// Remarks directly below a table are hardly longer.
+const REMARKS_BYTES_MAX: usize = 512;
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Dialect {
     /// `None`: there is one column.
@@ -51,6 +54,10 @@ pub fn read(mut text: Text, dialect: Dialect, visit: &mut Visit) -> Result<(), M
                 let is_marker = dialect.escapes && text.rest()[..bytes].trim_end() == "\\.";
                 text.advance(bytes);
                 line += lines;
+                let rest = text.rest().as_bytes();
+                record.may_be_last = rest.len() <= REMARKS_BYTES_MAX
+                    || rest[0] <= b'\r'
+                    || Some(rest[0]) == dialect.separator;
                 if !is_marker && !visit(&record)? {
                     break;
                 }

@@ -1,4 +1,5 @@
-//! Repeats the value of cells that are merged over rows in each of these rows.
+//! Repeats the value of cells that are merged over rows in each of these rows, and marks the
+//! rows that have a cell which is merged over columns.
 
 use crate::message::Message;
 use crate::record::{Kind, Record};
@@ -44,9 +45,11 @@ impl Merges<'_> {
             self.waiting = rest;
             let column = range.start.1 as usize;
             let cell = record.get(column);
-            if cell.kind != Kind::Null {
+            let has_value = cell.kind != Kind::Null;
+            if has_value && range.end.0 > range.start.0 {
                 self.open.insert(column, (u64::from(range.end.0) + 1, cell.kind, cell.text.into()));
             }
+            record.has_span |= has_value && range.end.1 > range.start.1;
         }
         Ok(())
     }

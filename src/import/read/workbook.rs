@@ -31,7 +31,7 @@ const DAYS_MAX: f64 = 2_958_466.0;
 pub struct Workbook {
     book: Xlsx<Input>,
     sheet: String,
-    /// The cells that are merged over rows, in the order of their first rows.
+    /// The cells that are merged, in the order of their first rows.
     merged: Vec<Dimensions>,
     repeats_numbers: bool,
 }
@@ -95,10 +95,9 @@ impl Workbook {
         if features.merges > 0 {
             let merged = workbook.book.merge_cells_by_sheet_name(&workbook.sheet);
             workbook.merged = merged.map_err(unreadable)?;
-            workbook.merged.retain(|range| range.end.0 > range.start.0);
             workbook.merged.sort_by_key(|range| range.start.0);
         }
-        if !workbook.merged.is_empty()
+        if workbook.merged.iter().any(|range| range.end.0 > range.start.0)
             && options.repeats_numbers.is_none()
             && let Some((line, number)) = workbook.read_merged(&mut |_| Ok(true))?
         {
@@ -145,6 +144,7 @@ impl Workbook {
         let mut cells = self.book.worksheet_cells_reader(&self.sheet).map_err(unreadable)?;
         let mut record = Record::default();
         record.reset(1);
+        let end = u64::from(cells.dimensions().end.0) + 1;
         let digits: Vec<usize> = cells.styles().iter().map(padded_digits).collect();
         while let Some((cell, style)) = cells.next_cell_with_style_id().map_err(unreadable)? {
             let Some((mut kind, mut text)) = spelled(cell.get_value()) else { continue };
@@ -161,6 +161,8 @@ impl Workbook {
                 return Err(unreadable(format!("row {line} is out of place")));
             }
             while record.line < line {
+                // Remarks are set off, or are the last line of the sheet.
+                record.may_be_last = record.line + 1 < line || line == end;
                 merges.fill(&mut record)?;
                 if !visit(&record)? {
                     return Ok(merges.unrepeated);
@@ -169,6 +171,7 @@ impl Workbook {
             }
             record.put(column as usize, kind, &text)?;
         }
+        record.may_be_last = true;
         merges.fill(&mut record)?;
         visit(&record)?;
         Ok(merges.unrepeated)

@@ -5,13 +5,17 @@ use std::io::{Cursor, Write};
 
 /// The file stores nothing, and its questions offer these choices, which give these tables.
 fn asks(file: impl AsRef<[u8]>, choices: &[(&str, &str)]) {
+    asks_with("", file, choices);
+}
+
+fn asks_with(options: &str, file: impl AsRef<[u8]>, choices: &[(&str, &str)]) {
     let file = file.as_ref();
-    let (table, questions) = import(file, "");
+    let (table, questions) = import(file, options);
     let name = String::from_utf8_lossy(&file[..file.len().min(60)]);
     assert_eq!(table, "", "{name:?}");
     for (choice, expected) in choices {
         assert!(choice.split('&').all(|it| questions.contains(it)), "{name:?}: {questions}");
-        let (table, notes) = import(file, choice);
+        let (table, notes) = import(file, &format!("{options}&{choice}"));
         assert_eq!(table, *expected, "{name:?} {choice}: {notes}");
     }
 }
@@ -76,7 +80,17 @@ fn ordinary_files_ask_nothing() {
         ("# by: x\n# on: y\nName\nAnn\n", "", "Name('Ann')", "the title"),
         ("Our friends\n\nName\nAnn\n", "", "Name('Ann')", "the title"),
         ("a,b\nx,1\n\nExported by z,\n", "", "a,b('x',1)", "the footer"),
-        ("Oak,Quercus\nAsh,Fraxinus\n", trees, "tree,genus('Oak','Quercus')('Ash','Fraxinus')", ""),
+        ("item,qty\na,pending\nb,2\n", "type=qty:text", "item,qty('a','pending')('b','2')", ""),
+        (",0\na,1.5\nb,2.5\n", "", "column1,0('a',1.5)('b',2.5)", ""),
+        (
+            "Account;Giro\nOwner;Ann\nFrom;1.1.2024\n\na;b;c\nx;y;1\n",
+            "",
+            "a,b,c('x','y',1)",
+            "title",
+        ),
+        ("a,b\n0,0\n1,5\n2,0\n3,5\n", "", "a,b(0,0)(1,5)(2,0)(3,5)", ""),
+        ("a,b\nx,1\ny,2\nz,3\n", "", "a,b('x',1)('y',2)('z',3)", ""),
+        ("a,b\nx,1\ny,2\n\nz,4\n", "", "a,b('x',1)('y',2)('z',4)", ""),
         ("Park,North\n\nGenus,Tree\nAbies,Fir\n", trees, "genus,tree('Abies','Fir')", "the title"),
         ("tree,genus\n", trees, "tree,genus", ""),
     ]);
@@ -110,6 +124,88 @@ fn a_line_that_may_be_no_row_is_a_question() {
     asks("a\n1\n2\nTotal: 3\n", &[("totals=no", "a(1)(2)")]);
     asks("a\n1\n\n2\n", &[("empty_rows=no", "a(1)(2)"), ("empty_rows=yes", "a(1)(NULL)(2)")]);
     asks("name\nAnn\nname\nBob\n", &[("empty_rows=no", "name('Ann')('Bob')")]);
+}
+
+#[test]
+fn rows_above_a_wider_table_are_no_title() {
+    let wider = format!("Date,Amount,Status\n{}", "2024-02-01,2,ok\n".repeat(200));
+    let rows = format!("Date,Amount,Status{}", "('2024-02-01',2,'ok')".repeat(200));
+    for narrower in [
+        format!("Date,Amount\n{}", "2024-01-10,1\n".repeat(45)),
+        "2024-01-10,1\n".to_owned(),
+        "item,qty\na,1\nb,2\n\n".to_owned(),
+        "Date,Status\nsoon,open\n".to_owned(),
+    ] {
+        asks(narrower.clone() + &wider, &[(&format!("skip={}", narrower.lines().count()), &rows)]);
+    }
+}
+
+#[test]
+fn words_that_a_table_does_not_know_may_be_its_header() {
+    asks_with(
+        "into=tree TEXT&into=genus TEXT",
+        "Baum,Gattung\nAsh,Fraxinus\nElm,Ulmus\n",
+        &[
+            ("skip=1", "tree,genus('Ash','Fraxinus')('Elm','Ulmus')"),
+            ("header=0", "tree,genus('Baum','Gattung')('Ash','Fraxinus')('Elm','Ulmus')"),
+        ],
+    );
+    asks_with("into=fruit TEXT", "Fruits\nApple\n", &[("skip=1", "fruit('Apple')")]);
+}
+
+#[test]
+fn a_preamble_or_a_second_table_of_the_same_width_is_a_question() {
+    let table = format!("Tag,Betrag\n{}", "2024-01-10,3.5\n".repeat(5));
+    let rows = format!("Tag,Betrag{}", "('2024-01-10',3.5)".repeat(5));
+    asks(format!("Account,Checking\nOwner,Ann Lee\n{table}"), &[("skip=2", &rows)]);
+    asks(format!("Account,Checking\n{}\n{table}", "Bank,Big\n".repeat(6)), &[("skip=8", &rows)]);
+    for count in [11, 300] {
+        let file = format!("name,qty\n{}\nregion,n\nN,5\n", "a,1\n".repeat(count));
+        let first = format!("name,qty{}", "('a',1)".repeat(count));
+        asks(file, &[("footer=2", &first), (&format!("skip={}", count + 2), "region,n('N',5)")]);
+    }
+    let file = "a,b\nx,1\ny,2\n\nregion,n\nN,5\n\nTotal,5\n";
+    asks(file, &[("footer=3", "a,b('x',1)('y',2)")]);
+}
+
+#[test]
+fn a_total_or_a_balance_is_a_question_whatever_its_label() {
+    let (lines, rows) = ("a,10\nb,20\nc,7\n", "Region,Sales('a',10)('b',20)('c',7)");
+    asks(format!("Region,Sales\nGrand Total,37\n{lines}"), &[("totals=no", rows)]);
+    asks(format!("Region,Sales\nAll,37\n{lines}"), &[("header=2", rows)]);
+    let all = format!("{rows}('All',37)");
+    asks(format!("Region,Sales\n{lines}All,37\n"), &[("footer=1", rows), ("footer=0", &all)]);
+    asks(workbook(&[(&format!("Region,Sales\n{lines}All,=37"), "A1:B1")]), &[("footer=1", rows)]);
+    let long = format!("a,b\n{}All,60000\n{}", "x,2\n".repeat(30_000), ",\n".repeat(999));
+    asks(long, &[("footer=1", &format!("a,b{}", "('x',2)".repeat(30_000)))]);
+
+    let rows = "a,b,c('2024-01-15','x',10)('2024-01-16','y',20)";
+    for last in ["2024-01-31,Total,30", "Closing balance,,108.0"] {
+        asks(format!("a,b,c\n2024-01-15,x,10\n2024-01-16,y,20\n{last}\n"), &[("footer=1", rows)]);
+    }
+    let lines = "15.01.2024;x;10\n16.01.2024;y;20\n";
+    asks_with("null=a:Saldo", format!("a;b;c\n{lines}Saldo;;130\n"), &[("footer=1", rows)]);
+    asks(format!("a;b;c\nAlt;;100\n{lines}Neu;;130\n"), &[("header=2&footer=1", rows)]);
+}
+
+#[test]
+fn a_cell_that_is_merged_over_columns_is_a_title_or_a_question() {
+    let rows = "a,b,c('x',1,2)";
+    assert_eq!(import(&workbook(&[("Sales,,\na,b,c\nx,1,2", "A1:C1")]), "").0, rows);
+    assert_eq!(import(&workbook(&[("a,b,c\nx,1,2\nSource: z,,", "A3:C3")]), "").0, rows);
+    asks(workbook(&[(",2024,\na,b,c\nx,1,2", "B1:C1")]), &[("skip=1", rows)]);
+    asks(
+        workbook(&[("a,b,c\nNorth,,\nx,1,2", "A2:C2")]),
+        &[("empty_rows=no", rows), ("empty_rows=yes", "a,b,c('North',NULL,NULL)('x',1,2)")],
+    );
+}
+
+#[test]
+fn joined_files_with_byte_order_marks_give_their_rows() {
+    for header in ["item,qty", "\"item\",\"qty\""] {
+        let file = format!("\u{feff}{header}\nx,1\n\u{feff}{header}\ny,2\n");
+        check(&[(&file, "", "item,qty('x',1)('y',2)", "repeated header")]);
+    }
 }
 
 #[test]

@@ -137,7 +137,9 @@ fn a_file_that_does_not_fit_stores_nothing_until_an_option_decides() {
             let outcome = place.shell(&[command], "");
             assert!(outcome.status == 1 && outcome.errors.contains(option), "{}", outcome.errors);
         }
-        place.print(&[&format!(".import {option} t.txt t")], "");
+        let has_header = text.starts_with("a,b") || text.starts_with("Name");
+        let header = if has_header { "" } else { "--header 0" };
+        place.print(&[&format!(".import {header} {option} t.txt t")], "");
         assert_eq!(content(&place, "t"), expected, "{text}");
     }
 }
