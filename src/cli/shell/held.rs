@@ -270,11 +270,8 @@ impl Held {
             );
             bail!(session.explain(&text, self.statements.first()));
         }
-        // One request would commit before a program has ended, or the only copy of a row is safe.
-        let is_risky =
-            session.out.is_program() || self.pending().iter().any(|it| session.exports_write(it));
-        self.has_exported |=
-            exports && is_risky && session.out.is_redirected() && session.nodes.is_ferrolite();
+        // One request would commit before the export has succeeded.
+        self.has_exported |= exports && session.out.is_redirected() && session.nodes.is_ferrolite();
         if let Some(obstacle) = &self.obstacle {
             self.check_fallback()?;
             session.counters.in_request().check(&all)?;

@@ -290,8 +290,10 @@ fn only_the_node_limits_the_size_of_a_transaction() {
         .check_scripts(&[], &[(&replace, 0, "", "2,3")]);
     let export = format!("BEGIN;\n.output x.txt\nSELECT n FROM t; {large} DELETE FROM t; COMMIT;");
     let place = Place::with_flags(&BUDGET);
-    place.check_scripts(&["-list"], &[(&replace, 1, "12 MiB", "1"), (&export, 0, "", "")]);
-    assert_eq!(place.read("x.txt"), "1\n");
+    place.check_scripts(
+        &["-list"],
+        &[(&replace, 1, "12 MiB", "1"), (&export, 1, "spare table", "1")],
+    );
 }
 
 #[test]
