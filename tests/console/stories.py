@@ -423,12 +423,11 @@ def a_file_of_a_spreadsheet_keeps_its_letters(page, node):
 
 
 @story
-def a_broken_byte_does_not_spoil_the_other_letters(page, node):
+def a_broken_byte_is_an_error_that_names_its_line(page, node):
     import_file(page, "broken.csv", "id,name\n1,Müller\n2,Caf".encode() + b"\xe9\n")
-    expect(page.get_by_text("some characters are damaged, first in line 3")).to_be_visible()
-    page.get_by_role("button", name="Import", exact=True).click()
-    expect(page.locator("h1")).to_have_text("broken")
-    assert node.client().query("SELECT name FROM broken") == [["Müller"], ["Caf\ufffd"]]
+    expect(page.get_by_role("alert")).to_contain_text("line 3 is not UTF-8")
+    expect(page.get_by_role("button", name="Import", exact=True)).to_be_disabled()
+    assert not node.client().query("SELECT name FROM sqlite_schema WHERE name = 'broken'")
 
 
 @story
