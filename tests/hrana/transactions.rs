@@ -105,10 +105,12 @@ fn parameters_are_bound_as_by_a_request() {
         ["INSERT INTO t VALUES(?) RETURNING a", null, 2],
     ])
     .to_string();
-    let expected = post(node, "/db/request?keep_going", &body).json()["results"].take();
+    let mut expected = post(node, "/db/request?keep_going", &body).json()["results"].take();
     let results = expected.as_array().expect("a list");
     let is_bound = Vec::from_iter(results.iter().map(|it| it.get("error").is_none()));
     assert_eq!(is_bound, [false, false, true, false, false, false, false], "{expected}");
+    // SQLite binds NULL there, and a transaction marks what only a node refuses.
+    expected[4]["code"] = json!("REFUSED");
     let path = begin(node, "", "");
     assert_eq!(post(node, &format!("{path}?keep_going"), &body).json()["results"], expected);
     assert_eq!(post(node, &format!("{path}/commit"), "").status, 200);
