@@ -496,7 +496,7 @@ pub(super) fn decode_statement(input: &mut Input<'_>) -> Result<Statement, Decod
     let sql = input.text()?;
     let count = input.count(PARAMETER_BYTES_MIN)?;
     // A damaged count must not take much memory.
-    let mut parameters = Vec::with_capacity(count.min(64));
+    let mut parameters = Vec::with_capacity(count.min(1024));
     for _ in 0..count {
         parameters.push(decode_parameter(input)?);
     }

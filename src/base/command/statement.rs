@@ -22,8 +22,13 @@ impl Parameter {
     /// The bytes of a string such as `x'48'`, which rqlite takes for a BLOB.
     pub fn as_blob_literal(&self) -> Option<Vec<u8>> {
         match &self.value {
-            // Only white space may precede the x.
-            Value::Text(text) if matches!(text.first(), Some(b'x' | b'X' | ..=b' ' | 0x80..)) => {
+            // Only white space may precede the x, or follow the last quote.
+            Value::Text(text)
+                if matches!(
+                    text[..],
+                    [b'x' | b'X' | ..=b' ' | 0x80.., .., b'\'' | ..=b' ' | 0x80..]
+                ) =>
+            {
                 crate::text::blob_literal(str::from_utf8(text).ok()?)
             }
             _ => None,
