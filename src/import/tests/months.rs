@@ -210,6 +210,19 @@ fn the_last_rows_of_a_large_table_show_its_form_too() {
     assert_eq!(database.column("v").pop().unwrap(), "'2024-01-31'");
 }
 
+#[test]
+fn a_column_that_is_empty_at_both_ends_is_sampled_further() {
+    for (table, gap) in [("", "NULL"), ("", "'NA'"), ("", "''"), ("WITHOUT ROWID", "NULL")] {
+        let mut database = Sqlite::new(&format!(
+            "CREATE TABLE t(item TEXT PRIMARY KEY, v TEXT) {table};
+             WITH RECURSIVE n(i) AS (SELECT 1000 UNION ALL SELECT i + 1 FROM n WHERE i < 3000)
+             INSERT INTO t SELECT 'A' || i, iif(i BETWEEN 1100 AND 1110, '2024-01-05', {gap}) FROM n"
+        ));
+        assert!(database.import("item,v\nTea,31.01.2024\n", &[]).is_empty());
+        assert_eq!(database.column("v").pop().unwrap(), "'2024-01-31'", "{table} {gap}");
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Content {
     Counts,
