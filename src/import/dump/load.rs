@@ -49,13 +49,17 @@ impl Shape {
         }
         let mut insert = Insert::new(&destination.name, &names, keeps_going);
         insert.table = route.table;
-        insert.ignores_foreign_keys = true;
-        match plan.schema.tables[route.table].on_conflict {
+        let table = &plan.schema.tables[route.table];
+        // The PRAGMA makes a write slower, so it is left out where no key can matter.
+        insert.ignores_foreign_keys = !destination.is_new()
+            || !table.foreign_keys.is_empty()
+            || matches!(table.on_conflict, OnConflict::Replace);
+        match table.on_conflict {
             OnConflict::Fail => {}
             OnConflict::Ignore => insert.tail = " ON CONFLICT DO NOTHING",
             OnConflict::Replace => insert.head = insert.head.replacen("INSERT", "REPLACE", 1),
         }
-        let columns = route.columns.iter().map(|at| &plan.schema.tables[route.table].columns[*at]);
+        let columns = route.columns.iter().map(|at| &table.columns[*at]);
         let conversions = (targets.iter().zip(columns))
             .map(|(target, column)| target.map(|it| (it.conversion, it.clock(column), it.form)))
             .collect();
