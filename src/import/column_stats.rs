@@ -372,10 +372,11 @@ impl NumberStats {
                 self.reals += 1;
                 self.has_fraction = self.has_fraction || !is_month(text);
                 self.decimals |= 1 << number.decimals.min(31);
-                // `0,1` may well be a list.
-                self.has_padding_zero |= text.starts_with("0,") && !["0,1", "0,2"].contains(&text)
-                    || text.contains(",0");
-                if let Some((whole, part)) = text.split_once(',') {
+                if let Some(at) = text.bytes().position(|byte| byte == b',') {
+                    let (whole, part) = (&text[..at], &text[at + 1..]);
+                    // `0,1` may well be a list.
+                    self.has_padding_zero |=
+                        whole == "0" && !["1", "2"].contains(&part) || text.contains(",0");
                     let lengths = whole.len()..whole.len() + 2;
                     self.lopsided += u64::from(!lengths.contains(&part.len()));
                     self.has_uneven_parts |= whole.len() != part.len();

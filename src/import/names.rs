@@ -1,5 +1,8 @@
 //! Words that usually name a column, and seldom are values. They show a header above other words.
 
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
 /// In lower case. A plural with `s` counts too.
 const WORDS: &str = "\
     abbreviation account action address age alias amount answer artist attribute author birth \
@@ -28,9 +31,10 @@ const WORDS: &str = "\
     住所 名前 名称 商品 商品名 地址 城市 姓名 氏名 도시 이름 주소";
 
 fn is_word(word: &str) -> bool {
+    static KNOWN: LazyLock<HashSet<&str>> = LazyLock::new(|| WORDS.split(' ').collect());
     let word = word.to_lowercase();
     let singular = word.strip_suffix('s').filter(|it| it.len() > 1);
-    WORDS.split(' ').any(|known| known == word || Some(known) == singular)
+    KNOWN.contains(&*word) || singular.is_some_and(|it| KNOWN.contains(it))
 }
 
 /// Whether a text is like `City`, `First name`, `zipCode` or `warehouse_id`.

@@ -4,7 +4,7 @@
 const BYTES_MAX: usize = 96;
 /// With a plus or with spaces, so many digits look like a telephone number.
 const PHONE_DIGITS: usize = 8;
-const CURRENCIES: &str = "$€£¥₹₽₩";
+const CURRENCIES: [char; 7] = ['$', '€', '£', '¥', '₹', '₽', '₩'];
 
 /// The decimal mark. The other one may stand between thousands.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -177,8 +177,8 @@ fn to_ascii(c: char) -> Option<char> {
 
 /// `1,234,567`, or `12,34,567` as in India.
 fn has_thousands(whole: &str, grouping: char) -> bool {
-    let last = whole.matches(grouping).count();
     let fits = |size: usize| {
+        let last = whole.matches(grouping).count();
         whole.split(grouping).enumerate().all(|(at, group)| {
             group.bytes().all(|byte| byte.is_ascii_digit())
                 && match at {
@@ -187,7 +187,8 @@ fn has_thousands(whole: &str, grouping: char) -> bool {
                 }
         })
     };
-    fits(3) || grouping == ',' && fits(2)
+    // Each decimal gets here with the other mark, and most of them fail this quick test.
+    whole.chars().nth_back(3) == Some(grouping) && (fits(3) || grouping == ',' && fits(2))
 }
 
 /// Whether the REAL, written with as many digits as the text has, is the text again.
@@ -211,14 +212,14 @@ pub fn significant_digits(spelled: &[u8]) -> Vec<u8> {
 
 /// A sign such as `€` and `R$`, or a code such as `EUR`.
 pub fn is_currency(unit: &str) -> bool {
-    unit.ends_with(|c| CURRENCIES.contains(c)) && !unit.starts_with(['k', 'K', 'm', 'M', 'T'])
+    unit.ends_with(CURRENCIES) && !unit.starts_with(['k', 'K', 'm', 'M', 'T'])
         || unit.len() == 3 && unit.bytes().all(|byte| byte.is_ascii_uppercase())
 }
 
 /// Splits `-$3.50`, `12 %` or `4 kg` into what may be a number, and its unit.
 pub fn split_unit(text: &str) -> Option<(String, &str)> {
     const UNIT_BYTES_MAX: usize = 5;
-    let is_symbol = |c: char| CURRENCIES.contains(c) || "%°".contains(c);
+    let is_symbol = |c: char| CURRENCIES.contains(&c) || matches!(c, '%' | '°');
     let is_unit = |c: char| c.is_alphabetic() || is_symbol(c);
     let (before, rest) = text.split_at(text.find(is_unit)?);
     let (unit, after) = rest.split_at(rest.find(|c| !is_unit(c)).unwrap_or(rest.len()));

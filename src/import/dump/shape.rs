@@ -30,15 +30,21 @@ pub fn shape(sql: &str) -> String {
 /// A single word at the start of an item of a list is the name of a column, and does not count.
 pub fn has(shape: &str, pattern: &str) -> bool {
     let (pattern, tail) = pattern.split_at(pattern.find(" ?").unwrap_or(pattern.len()));
-    shape.match_indices(pattern).any(|(at, _)| {
-        let before = &shape[..at];
-        let behind = &shape[at + pattern.len()..];
-        let is_name = (before.ends_with("( ") || before.ends_with(", "))
-            && !pattern.ends_with(['\'', '.', '$', '[', '#']);
-        let mut next = behind.split(' ');
-        let fits = |part| next.next().is_some_and(|it| it == part || part == "?" && is_word(it));
-        before.ends_with(' ') && behind.starts_with(' ') && !is_name && tail.split(' ').all(fits)
-    })
+    // This is many times faster than the search below, and most patterns are absent.
+    shape.contains(pattern)
+        && shape.match_indices(pattern).any(|(at, _)| {
+            let before = &shape[..at];
+            let behind = &shape[at + pattern.len()..];
+            let is_name = (before.ends_with("( ") || before.ends_with(", "))
+                && !pattern.ends_with(['\'', '.', '$', '[', '#']);
+            let mut next = behind.split(' ');
+            let fits =
+                |part| next.next().is_some_and(|it| it == part || part == "?" && is_word(it));
+            before.ends_with(' ')
+                && behind.starts_with(' ')
+                && !is_name
+                && tail.split(' ').all(fits)
+        })
 }
 
 pub fn is_word(token: &str) -> bool {
