@@ -8,15 +8,11 @@ use crate::message::{Message, shown};
 use crate::options::{FOOTER_ROWS_MAX, Options};
 use crate::record::Record;
 use crate::sample::{is_name, is_typed};
-use crate::totals::{amounts, is_plain_total, is_sum};
+use crate::totals::{RARE_SUM_MIN, SUMMANDS_MIN, amounts, is_plain_total, is_sum};
 
 /// So many rows at the start are kept, unless they are longer than this.
 const HEAD_ROWS: u64 = 16;
 const HEAD_ROW_BYTES_MAX: usize = 1 << 16;
-/// A row with a label is a total only of so many amounts or more.
-const SUMMANDS_MIN: u64 = 3;
-/// A smaller sum in one of many columns is mostly chance.
-const RARE_SUM_MIN: f64 = 20.0;
 
 #[derive(Default)]
 pub struct Edges {

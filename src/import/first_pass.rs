@@ -9,6 +9,7 @@ use crate::options::{FOOTER_ROWS_MAX, Format, Options};
 use crate::read::TableReader;
 use crate::record::{Cell, Kind, RECORD_BYTES_MAX, Record, too_large};
 use crate::sample::{is_comment, is_typed};
+use crate::subtotals::Subtotals;
 use crate::totals::{MARKS, is_plain_total, is_sum, may_be_total};
 use std::collections::VecDeque;
 
@@ -35,8 +36,31 @@ pub enum Role {
     Row,
 }
 
+/// Visits each record with its role. Rows have their fields in the order of the first header.
+pub fn read_roles(
+    reader: &mut TableReader,
+    layout: &Layout,
+    options: &Options,
+    mut visit: impl FnMut(&Record, Role) -> Result<bool, Message>,
+) -> Result<Vec<String>, Message> {
+    let mut role_of = roles(layout, options, reader.format());
+    let width = layout.names.as_ref().map_or(0, Vec::len);
+    let mut order = Vec::new();
+    reader.read(&mut |record| {
+        let role = role_of(record);
+        if role == Role::Filler
+            && let Some(repeat) = layout.repeat(record)
+        {
+            order = repeat.order;
+        }
+        let is_moved = role == Role::Row && !order.is_empty();
+        let moved = is_moved.then(|| record.reordered(&order, width));
+        visit(moved.as_ref().unwrap_or(record), role)
+    })
+}
+
 /// A function that gives the role of one record after the other.
-pub fn roles(layout: &Layout, options: &Options, format: Format) -> impl FnMut(&Record) -> Role {
+fn roles(layout: &Layout, options: &Options, format: Format) -> impl FnMut(&Record) -> Role {
     let mut count = 0_usize;
     move |record| {
         count = count.saturating_add(1);
@@ -154,6 +178,11 @@ pub struct FirstPass<'a> {
     pub totals: Vec<u64>,
     /// The sums of the columns at the latest of them, with each decimal mark.
     subtotal_sums: Vec<[f64; 2]>,
+    /// Looks for totals with any label, unless an earlier pass has found them in these lines.
+    sums: Option<Subtotals>,
+    summed: Vec<u64>,
+    /// The lines in the footer that are no rows in any case.
+    held_filler: Vec<u64>,
     /// The latest record that is set off by an empty line and has a single text.
     lone: Option<Record>,
     edges: Edges,
@@ -168,7 +197,28 @@ impl<'a> FirstPass<'a> {
         is_new: bool,
         progress: &mut Progress,
     ) -> Result<FirstPass<'a>, Message> {
+        let pass = FirstPass::without(Vec::new(), reader, layout, options, is_new, progress)?;
+        // Only the whole file shows which sums are chance, and by then the columns have them.
+        match pass.sums.as_ref().map(|sums| sums.lines(pass.last_line)) {
+            Some(lines) if !lines.is_empty() => {
+                FirstPass::without(lines, reader, layout, options, is_new, progress)
+            }
+            _ => Ok(pass),
+        }
+    }
+
+    /// Takes the rows in the lines `summed` for totals.
+    fn without(
+        summed: Vec<u64>,
+        reader: &mut TableReader,
+        layout: &'a Layout,
+        options: &'a Options,
+        is_new: bool,
+        progress: &mut Progress,
+    ) -> Result<FirstPass<'a>, Message> {
         let format = reader.format();
+        let seeks_sums =
+            summed.is_empty() && format != Format::Json && options.totals != Some(true);
         let input = reader.input.clone();
         let mut first_pass = FirstPass {
             layout,
@@ -193,25 +243,27 @@ impl<'a> FirstPass<'a> {
             subtotals: Occurrences::default(),
             totals: Vec::new(),
             subtotal_sums: Vec::new(),
+            sums: seeks_sums.then(Subtotals::default),
+            summed,
+            held_filler: Vec::new(),
             lone: None,
             edges: Edges::default(),
             notes: Vec::new(),
         };
-        let mut role_of = roles(layout, options, format);
         let (mut count, mut blanks) = (0_u64, 0);
         let mut empty = Occurrences::default();
         let mut is_set_off = false;
         let mut filler = Occurrences::default();
         let mut headings = Occurrences::default();
+        let (mut moved, mut renamed) = (Occurrences::default(), Occurrences::default());
         let mut is_remark = true;
         let mut has_text = false;
-        first_pass.keys = reader.read(&mut |record| {
+        first_pass.keys = read_roles(reader, layout, options, |record, role| {
             count += 1;
             if count.is_multiple_of(PROGRESS_RECORDS) {
                 let (done, all) = input.progress();
                 progress(done, all)?;
             }
-            let role = role_of(record);
             has_text = has_text || role == Role::Row || !record.is_blank();
             match role {
                 Role::Row => first_pass.offer(record, (count - 1, blanks), is_set_off)?,
@@ -220,7 +272,12 @@ impl<'a> FirstPass<'a> {
                         headings.add(record.line, record.label());
                         is_remark &= first_pass.may_be_footer(record, is_set_off);
                     } else {
-                        filler.add(record.line, record.label());
+                        let lines = match layout.repeat(record) {
+                            Some(repeat) if !repeat.is_certain => &mut renamed,
+                            Some(repeat) if !repeat.order.is_empty() => &mut moved,
+                            _ => &mut filler,
+                        };
+                        lines.add(record.line, record.label());
                     }
                     // Who counts the lines of a footer counts these too.
                     match options.footer {
@@ -229,6 +286,9 @@ impl<'a> FirstPass<'a> {
                             first_pass.hold(record, FOOTER_ROWS_MAX)?
                         }
                         _ => {}
+                    }
+                    if !first_pass.footer.is_empty() {
+                        first_pass.held_filler.push(record.line);
                     }
                 }
                 Role::Empty => {
@@ -260,6 +320,7 @@ impl<'a> FirstPass<'a> {
             first_pass.notes.extend(first_pass.edges.first_row(&first_pass.columns, layout));
         }
         first_pass.report_headings(&headings, is_remark);
+        first_pass.report_headers(&moved, &renamed);
         first_pass.sum_up(&empty, &filler);
         Ok(first_pass)
     }
@@ -321,7 +382,7 @@ impl<'a> FirstPass<'a> {
         while self.footer.len() > kept
             && let Some(record) = self.footer.pop_front()
         {
-            if drops_filler(self.options, self.format) && self.layout.is_filler(&record) {
+            if self.held_filler.binary_search(&record.line).is_ok() {
                 continue;
             }
             if self.is_total(&record) && (is_plain_total(record.label()) || self.has_sum(&record)) {
@@ -342,6 +403,7 @@ impl<'a> FirstPass<'a> {
     fn leave_out(&mut self, total: &Record) {
         self.subtotals.add(total.line, total.label());
         self.totals.push(total.line);
+        self.sums.iter_mut().for_each(Subtotals::restart);
         self.subtotal_sums = self.columns.iter().map(|it| MARKS.map(|mark| it.sum(mark))).collect();
     }
 
@@ -439,6 +501,9 @@ impl<'a> FirstPass<'a> {
     }
 
     fn take(&mut self, record: &Record) {
+        if self.summed.binary_search(&record.line).is_ok() {
+            return self.leave_out(record);
+        }
         self.rows += 1;
         self.longest_row = self.longest_row.max(record.bytes());
         let found = record.len();
@@ -466,6 +531,9 @@ impl<'a> FirstPass<'a> {
         if self.format != Format::Json {
             self.edges.take(record, self.rows);
         }
+        if let Some(sums) = &mut self.sums {
+            sums.take(record, &self.columns, self.rows);
+        }
         if record.has_stray_quote {
             let stray = record.filled().find(|(_, text)| text.starts_with(['"', '\'']));
             self.stray_quotes.add(line, stray.map_or("", |(_, text)| text));
@@ -475,7 +543,9 @@ impl<'a> FirstPass<'a> {
                 self.too_wide.add(line, extra.text);
                 "ignored"
             }
-            None if found < width && self.format == Format::Csv && self.lacks_field(found) => {
+            None if self.format == Format::Csv
+                && (record.is_short || found < width && self.lacks_field(found)) =>
+            {
                 self.too_short.add(line, record.label());
                 "NULL"
             }
@@ -548,6 +618,28 @@ impl<'a> FirstPass<'a> {
             Message::at(*line, text).question().hint("empty_rows", "no", "leaves out such lines")
         };
         self.notes.push(note.hint("empty_rows", "yes", "imports them"));
+    }
+
+    /// Reports later headers that have the names in another order, or have only most of them.
+    fn report_headers(&mut self, moved: &Occurrences, renamed: &Occurrences) {
+        let as_row = |note: Message| note.hint("empty_rows", "yes", "imports such lines as rows");
+        if moved.any() {
+            let text =
+                "the header is repeated in another order, and the rows below it go by its names";
+            self.notes.push(as_row(Message::at(moved.line, text).changing()));
+        }
+        if renamed.any() {
+            let label = shown(&renamed.sample);
+            let note = if self.options.empty_rows.is_some() {
+                let text = format!("{label} is left out as a header with some other names");
+                Message::at(renamed.line, text).changing()
+            } else {
+                let text = format!("{label} may be in a row, or in a header with some other names");
+                let effect = "leaves it out, and gives new names the remaining columns";
+                Message::at(renamed.line, text).question().hint("empty_rows", "no", effect)
+            };
+            self.notes.push(as_row(note));
+        }
     }
 
     fn sum_up(&mut self, empty: &Occurrences, filler: &Occurrences) {

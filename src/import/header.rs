@@ -9,6 +9,7 @@ use crate::literal::is_missing;
 use crate::names::is_usual_name;
 use crate::number::{is_number, small_integer};
 use crate::record::{Cell, Kind, Record};
+use crate::repeats::Names;
 use crate::sample::{Sample, is_comment, is_name, is_typed};
 
 /// A year is a value if most numbers below it are this close.
@@ -155,9 +156,12 @@ fn has_numbers_as_names(record: &Record, rows: &[&Record]) -> bool {
             && record.filled().any(|(column, text)| is_number(text) && is_bare_below(column))
 }
 
-/// The records below a position, without repetitions of the one there.
+/// The records below a position, without its repetitions, up to one in another order.
 fn rows_below(sample: &Sample, at: usize) -> Vec<&Record> {
-    sample.from(at + 1).filter(|row| !row.repeats(&sample.records[at])).collect()
+    let names = Names::of(&sample.records[at], sample, at + 1);
+    let keeps_order = |row: &&Record| names.repeat(row).is_none_or(|it| it.order.is_empty());
+    let rows = sample.from(at + 1).filter(|row| !row.repeats(&sample.records[at]));
+    rows.take_while(keeps_order).collect()
 }
 
 fn votes<'a>(record: &'a Record, rows: &[&Record]) -> Vec<(Vote, &'a str)> {

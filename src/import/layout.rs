@@ -7,6 +7,7 @@ use crate::names::is_usual_name;
 use crate::options::{Format, Options};
 use crate::read::TableReader;
 use crate::record::{Kind, Record};
+use crate::repeats::{Names, Repeat};
 use crate::sample::{Sample, is_comment};
 
 /// So many lines above the names of the table are a title, however wide they are.
@@ -69,6 +70,7 @@ pub struct Layout {
     /// The fields of a row. `None`: any number.
     pub width: Option<usize>,
     pub has_one_column: bool,
+    known: Names,
 }
 
 /// How the texts of a record compare with the names of a table.
@@ -161,6 +163,9 @@ impl Layout {
                     skip + header_at + 1,
                     "leaves it out, and fills the columns by position",
                 )),
+                false if has_header && !is_settled && is_lone(&sample, top, format) => {
+                    Some(title_or_name(record, skip + top))
+                }
                 false => first_line(record, verdict, table.is_empty()),
             }));
         }
@@ -189,6 +194,9 @@ impl Layout {
             _ => None,
         };
         layout.has_one_column = layout.width.or(widest) == Some(1);
+        if let Some(names) = names {
+            layout.known = Names::of(names, &sample, top + layout.header);
+        }
         layout.names = names.map(|record| record.cells().map(|cell| cell.name().into()).collect());
         Ok(layout)
     }
@@ -208,8 +216,18 @@ impl Layout {
                 && names.len() > 1
                 && record.get(0).kind == Kind::Bare
                 && is_comment(record)
-            || names.iter().enumerate().all(|(at, known)| record.get(at).name() == known)
-                && (self.has_one_column || record.filled().count() > 1)
+            || self.repeat(record).is_some()
+    }
+
+    /// Whether a record is the header of an appended file, and how that has its columns.
+    pub fn repeat(&self, record: &Record) -> Option<Repeat> {
+        let names = self.names.as_ref()?;
+        let is_same = names.iter().enumerate().all(|(at, known)| record.get(at).name() == known)
+            && (self.has_one_column || record.filled().count() > 1);
+        match is_same {
+            true => Some(Repeat { order: Vec::new(), is_certain: true }),
+            false => self.known.repeat(record),
+        }
     }
 }
 
@@ -291,13 +309,34 @@ fn units(record: &Record) -> Message {
 /// Asks about names in a later line, above which all may be a preamble.
 fn second_header(sample: &Sample, top: usize, layout: &Layout) -> Option<Message> {
     let records = &sample.records;
-    let at = (top + 1..records.len()).find(|at| header::is_second_header(sample, top, *at))?;
+    let names = Names::of(&records[top], sample, top + 1);
+    let mut below = (top + 1..records.len()).take_while(|at| {
+        layout.header == 0 || names.repeat(&records[*at]).is_none_or(|it| it.order.is_empty())
+    });
+    let at = below.find(|at| {
+        header::is_second_header(sample, top, *at)
+            && (layout.header == 0 || *at == top + 1 || names.repeat(&records[*at]).is_none())
+    })?;
     let text = format!("{} may be in a header or in a row", shown(records[at].label()));
     let question = Message::at(records[at].line, text)
         .hint("skip", layout.skip + at - top, "takes the names from this line")
         .hint("header", at - top + 1, "takes them from the first, and leaves this one out")
         .hint("header", layout.header, "makes it a row");
     Some(question.question())
+}
+
+/// Whether a record would name only the first of several columns.
+fn is_lone(sample: &Sample, at: usize, format: Format) -> bool {
+    let record = &sample.records[at];
+    record.filled().map(|(column, _)| column).eq([0])
+        && (record.len() > 1 || format == Format::Xlsx)
+        && sample.from(at + 1).next().is_some_and(|row| row.filled().count() > 1)
+}
+
+fn title_or_name(record: &Record, above: usize) -> Message {
+    let text = format!("{} may be a title or the name of a column", shown(record.label()));
+    let question = Message::at(record.line, text).hint("skip", above + 1, "leaves it out");
+    question.question().hint("header", 1, "takes it for the names")
 }
 
 fn first_line(record: &Record, verdict: Verdict, is_new: bool) -> Option<Message> {

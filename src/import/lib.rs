@@ -50,11 +50,13 @@ mod options;
 mod plan;
 mod read;
 mod record;
+mod repeats;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
 mod row_size;
 mod sample;
+mod subtotals;
 mod target;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 use crate::column::{Column, Conversion};
 use crate::column_stats::ColumnStats;
 use crate::dialect;
-use crate::first_pass::{Faults, FirstPass, NAMED_LINES_MAX, Progress, Role, roles};
+use crate::first_pass::{Faults, FirstPass, NAMED_LINES_MAX, Progress, Role, read_roles};
 use crate::infer::{Inference, unanimous};
 use crate::layout::{self, Layout, TableColumn};
 use crate::message::{Message, TEXT_CHANGED, TEXT_EMPTY, changes_first, shown};
@@ -213,13 +213,9 @@ impl Plan {
 
     /// Visits the records that are rows.
     pub(crate) fn read(&self, reader: &mut TableReader, visit: &mut Visit) -> Result<(), Message> {
-        let mut role_of = roles(&self.layout, &self.options, reader.format());
         let mut left = self.rows;
-        reader.read(&mut |record| {
-            if left > 0
-                && role_of(record) == Role::Row
-                && self.totals.binary_search(&record.line).is_err()
-            {
+        read_roles(reader, &self.layout, &self.options, |record, role| {
+            if left > 0 && role == Role::Row && self.totals.binary_search(&record.line).is_err() {
                 left = if visit(record)? { left - 1 } else { 0 };
             }
             Ok(left > 0)
@@ -246,6 +242,7 @@ impl Plan {
 fn distinct(given: &[String]) -> Vec<String> {
     let mut taken = HashSet::new();
     let free = |(at, name): (usize, &String)| {
+        // JSON can spell a NUL in a key, but it would end the text of a statement.
         let name =
             if name.is_empty() { format!("column{}", at + 1) } else { name.replace('\0', "") };
         let numbered = (2..=COLUMNS_MAX).map(|number| format!("{name}_{number}"));

@@ -69,6 +69,8 @@ pub struct Record {
     pub has_span: bool,
     /// The table may end here. Only such rows are worth a copy, to be compared with the others.
     pub may_be_last: bool,
+    /// It was put in order, and had fewer fields than its own header.
+    pub is_short: bool,
     text: String,
     cells: Vec<(Kind, usize, usize)>,
 }
@@ -103,6 +105,16 @@ impl Record {
         self.cells[at] = (kind, self.text.len(), self.text.len() + text.len());
         self.text.push_str(text);
         Ok(())
+    }
+
+    /// A copy with each field in the column that `order` has for it. Surplus ones follow `width`.
+    pub fn reordered(&self, order: &[usize], width: usize) -> Record {
+        let is_short = self.len() < order.len();
+        let end = order.iter().take(self.len()).map(|to| to + 1).max().unwrap_or(0);
+        let mut cells = vec![Default::default(); if is_short { end } else { end.max(width) }];
+        order.iter().zip(&self.cells).for_each(|(to, cell)| cells[*to] = *cell);
+        cells.extend(self.cells.iter().skip(order.len()));
+        Record { cells, is_short, text: self.text.clone(), ..*self }
     }
 
     pub fn len(&self) -> usize {

@@ -4,6 +4,10 @@ use crate::column_stats::ColumnStats;
 use crate::number::{self, DecimalMark};
 
 pub const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
+/// A row with a label is a total only of so many amounts or more.
+pub const SUMMANDS_MIN: u64 = 3;
+/// A smaller sum in one of many columns is mostly chance.
+pub const RARE_SUM_MIN: f64 = 20.0;
 const WORDS: [&str; 24] = [
     "total",
     "totals",

@@ -43,7 +43,7 @@ impl Script {
     /// Takes a line without its `\n`. If there is a `\r` before it, it may be part of a string.
     pub fn line(&mut self, line: &str) -> Vec<Input> {
         let is_open = self.is_open();
-        // Some editors put this character before the first line.
+        // No decoder sees arguments and pasted text, or the byte order marks of joined scripts.
         let line = if is_open { line } else { line.trim_start_matches('\u{feff}') };
         let trimmed = line.trim();
         self.line += 1;

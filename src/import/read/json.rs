@@ -16,7 +16,12 @@ const KEY_BYTES_MAX: usize = 1024;
 /// The keys under which programs put their rows, and those of what they say about them.
 const ROW_KEYS: &str = "data rows records results result items entries value values features hits";
 const SIDE_KEYS: &str = "errors warnings messages notices failures links _links meta metadata \
-                         pagination paging included tags columns fields";
+                         pagination paging included tags columns fields error detail details \
+                         violations problems";
+/// Words in the keys of the values that programs put around their rows.
+const WRAPPER_WORDS: &str = "count total n num size length page pages offset limit start skip next \
+                             previous prev cursor token more status success ok version kind object \
+                             schema generated exported timestamp took";
 
 /// Where the rows are.
 #[derive(Default)]
@@ -39,6 +44,59 @@ struct Array {
     items: usize,
 }
 
+/// What an object has inside.
+#[derive(Default)]
+struct Found {
+    arrays: Vec<Array>,
+    /// It has values of its own, which say nothing about a list of rows.
+    has_fields: bool,
+    has_id: bool,
+}
+
+impl Found {
+    fn take_value(&mut self, path: &[String]) {
+        let is_wrapper = |key: &String| {
+            let mut words = key.split(|c: char| !c.is_alphabetic()).flat_map(camel_words);
+            is_in(SIDE_KEYS, key) || words.any(|word| is_in(WRAPPER_WORDS, word))
+        };
+        if !path.iter().any(is_wrapper) {
+            self.has_fields = true;
+            self.has_id |= path.last().is_some_and(|key| is_in("id _id uuid", key));
+        }
+    }
+
+    /// Whether the only array may be a part of one record, or of an answer without rows.
+    fn is_doubtful(&self) -> bool {
+        let [array] = &self.arrays[..] else { return false };
+        match array.role() {
+            Role::Side => true,
+            Role::Unknown => self.has_fields,
+            Role::Rows => self.has_id,
+        }
+    }
+}
+
+fn is_in(keys: &str, key: &str) -> bool {
+    keys.split(' ').any(|it| it.eq_ignore_ascii_case(key))
+}
+
+/// The first and the last word of `nextPageToken`.
+fn camel_words(key: &str) -> [&str; 2] {
+    let mut starts = key.match_indices(char::is_uppercase).map(|(at, _)| at).filter(|at| *at > 0);
+    let Some(second) = starts.next().filter(|_| key.contains(char::is_lowercase)) else {
+        return [key; 2];
+    };
+    [&key[..second], &key[starts.next_back().unwrap_or(second)..]]
+}
+
+fn array_or_object(array: &Array) -> Message {
+    let key = array.path.join(".");
+    Message::new(format!("the rows may be in {}, or the object is one", shown(&key)))
+        .question()
+        .hint("key", key, "makes rows of that array")
+        .hint("key", WHOLE, "makes one row of the whole object")
+}
+
 /// What its keys say about an array.
 #[derive(PartialEq, PartialOrd)]
 enum Role {
@@ -49,7 +107,6 @@ enum Role {
 
 impl Array {
     fn role(&self) -> Role {
-        let is_in = |keys: &str, key: &str| keys.split(' ').any(|it| it.eq_ignore_ascii_case(key));
         match self.path.last() {
             _ if self.path.iter().any(|key| is_in(SIDE_KEYS, key)) => Role::Side,
             Some(key) if is_in(ROW_KEYS, key) => Role::Rows,
@@ -94,7 +151,7 @@ impl Shape {
             shape.skipped_lines = skip as u64;
             shape.skip_lines(&mut tokens)?;
         }
-        let mut arrays = Vec::new();
+        let mut found = Found::default();
         let mut depth = 0;
         if tokens.take(b'[')? {
             shape.has_keys = tokens.peek()? == Some(b'{');
@@ -104,28 +161,19 @@ impl Shape {
             }
         } else if tokens.peek()?.is_some() {
             shape.has_keys = true;
-            depth = find_arrays(&mut tokens, key, &mut Vec::new(), &mut arrays)?;
+            depth = find_arrays(&mut tokens, key, &mut Vec::new(), &mut found)?;
         }
-        arrays.sort_by_key(|array| array.is_flat);
+        found.arrays.sort_by_key(|array| array.is_flat);
         if key.is_none() {
-            keep_candidates(&mut arrays);
+            keep_candidates(&mut found.arrays);
         }
+        let is_doubtful = key.is_none() && found.is_doubtful();
+        let arrays = found.arrays;
         let has_objects = arrays.iter().any(|array| array.has_keys);
         if key.is_none() && !has_objects && depth > 1 && tokens.peek()?.is_none() {
             let note = Message::new("the file is one object, and becomes one row with JSON in it");
-            notes.push(match arrays.iter().max_by_key(|array| (!array.is_flat, array.items)) {
-                Some(array) => {
-                    let key = array.path.join(".");
-                    Message::new(format!(
-                        "the rows may be in {}, or the object is one",
-                        shown(&key)
-                    ))
-                    .question()
-                    .hint("key", key, "makes rows of that array")
-                    .hint("key", WHOLE, "makes one row of the whole object")
-                }
-                None => note,
-            });
+            let longest = arrays.iter().max_by_key(|array| (!array.is_flat, array.items));
+            notes.push(longest.map_or(note, array_or_object));
         }
         if key == Some(WHOLE) || key.is_none() && (!has_objects || tokens.peek()?.is_some()) {
             return Ok((shape, None));
@@ -134,10 +182,11 @@ impl Shape {
         let best = (0..arrays.len()).rev().max_by_key(|at| arrays[*at].items);
         let choice = Choice::new("key", names.collect(), key, best, |at, _| at < arrays.len())?;
         if let Some(array) = arrays.into_iter().nth(choice.at) {
+            notes.extend(is_doubtful.then(|| array_or_object(&array)));
             shape.path = array.path;
             shape.has_keys = array.has_keys;
         }
-        Ok((shape, Some(choice)))
+        Ok((shape, Some(choice).filter(|_| !is_doubtful)))
     }
 
     fn skip_lines(&self, tokens: &mut Tokens) -> Result<(), Message> {
@@ -184,10 +233,11 @@ fn find_arrays(
     tokens: &mut Tokens,
     wanted: Option<&str>,
     path: &mut Vec<String>,
-    found: &mut Vec<Array>,
+    found: &mut Found,
 ) -> Result<usize, Message> {
     let mut depth = 1;
     if tokens.take(b'[')? {
+        let found = &mut found.arrays;
         let first = tokens.peek()?;
         let items = count_items(tokens)?;
         let is_flat = !matches!(first, Some(b'{' | b'['));
@@ -213,6 +263,9 @@ fn find_arrays(
             path.pop();
         }
     } else {
+        if tokens.peek()? != Some(b'n') {
+            found.take_value(path);
+        }
         tokens.skip_value()?;
         depth = 0;
     }

@@ -48,7 +48,7 @@ impl<'a> Tokens<'a> {
                     self.text.advance(1);
                     self.line += 1;
                 }
-                // The byte order mark of an appended file.
+                // Decoding removes only the first byte order mark, and joined files have more.
                 [0xef, 0xbb, 0xbf, ..] => self.text.advance(3),
                 [b'/', b'/', ..] | [b'`', b'`', ..] => self.skip_line()?,
                 [b'/', b'*', ..] => {

@@ -1,5 +1,6 @@
 //! Which lines are data: ordinary files load, and each choice of a question gives its reading.
 
+use crate::rng::Rng;
 use crate::tests::{check, import};
 use std::io::{Cursor, Write};
 
@@ -206,6 +207,132 @@ fn joined_files_with_byte_order_marks_give_their_rows() {
         let file = format!("\u{feff}{header}\nx,1\n\u{feff}{header}\ny,2\n");
         check(&[(&file, "", "item,qty('x',1)('y',2)", "repeated header")]);
     }
+}
+
+#[test]
+fn rows_below_a_header_in_another_order_go_by_its_names() {
+    let rows = "item,qty('x',1)('y',2)('z',3)";
+    let long = format!("low,high\n{}high,low\n4,3\n", "1,2\n".repeat(500));
+    check(&[
+        ("item,qty\nx,1\nqty,item\n2,y\n3,z\n", "", rows, "3: the header is repeated in another"),
+        ("item,qty\nx,1\n\n\u{feff}Qty,Item\n2,y\nitem,qty\nz,3\n", "", rows, "another order"),
+        ("item,qty\nx,1\nITEM,QTY\ny,2\nz,3\n", "", rows, "repeated header"),
+        ("item,qty\nx,1\nqty,item\n2,y\n3,z\n6,Total\n", "", rows, "the footer"),
+        ("item,qty\nx,1\nqty,item\n2,y\n3,z\n", "into=qty INT&into=item TEXT", rows, "order"),
+        (
+            "name,city\nAnn,Rome\ncity,name\nOslo,Bo\n",
+            "",
+            "name,city('Ann','Rome')('Bo','Oslo')",
+            "order",
+        ),
+        (&long, "", &format!("low,high{}(3,4)", "(1,2)".repeat(500)), "502: the header"),
+        ("item,qty\nx,1\nqty,item\n2\n3,z\n", "", "", "fewer than 2 fields"),
+        ("item,qty\nx,1\nqty,item\n2,y,?\n3,z\n", "", "", "more fields"),
+        ("a,b\nx,y\nb,a\n", "empty_rows=yes", "a,b('x','y')('b','a')", ""),
+        (
+            "name,red,blue\nAnn,,blue\nBo,red,blue\n",
+            "header=1",
+            "name,red,blue('Ann',NULL,'blue')('Bo','red','blue')",
+            "",
+        ),
+    ]);
+    let sheet = workbook(&[("item,qty\nx,1\nqty,item\n2,y\n3,z", "A1:A1")]);
+    assert_eq!(import(&sheet, "").0, rows);
+}
+
+#[test]
+fn a_later_header_with_some_other_names_is_a_question() {
+    let first = "id,item,qty\n1,x,5\n";
+    for (second, row) in [
+        ("id,item,count\n2,y,6\n", "(2,'y',6)"),
+        ("count,id,item\n6,2,y\n", "(2,'y',6)"),
+        ("qty,id\n6,2\n", "(2,NULL,6)"),
+    ] {
+        let rows = format!("id,item,qty(1,'x',5){row}");
+        asks(format!("{first}{second}"), &[("empty_rows=no", &rows)]);
+    }
+}
+
+#[test]
+fn a_single_text_above_rows_without_a_header_may_be_a_title() {
+    let rows = "column1,column2,column3(1,'Ann',NULL)(2,'Bob',5)";
+    asks("Report\t\t\n\t\t\n1\tAnn\t\\N\n2\tBob\t5\n", &[("skip=1", rows)]);
+}
+
+#[test]
+fn a_total_between_the_rows_is_a_question_whatever_its_label() {
+    // The totals have a star.
+    for file in [
+        "a,b\nx,10\ny,20\nz,7\n*Yhteensä,37\nw,5\n",
+        "a,b\nx,120\ny,235\n*Toplam,355\nw,5\n",
+        "a,b\nx,10\ny,20\n*North,30\nz,5\nw,7\n*South,12\n",
+        "a,b\nx,10\ny,20\n*North,30\nz,4\nw,4\n*South,8\nv,9\n*West,9\n*All,47\n",
+        "a,b\nx,1\ny,2\nz,3\n*North,6\nv,4\nw,7\n*South,11\n*Total,17\n",
+        "a;b\nx;1.000,10\ny;0,20\n*Összesen;1.000,30\nw;5,00\n",
+        "a,b,c\nx,3,40\ny,4,50\n*소계,7,90\nw,1,1\n",
+        "a,b,c\nx,p,30\ny,q,-8\n*x,,22\nw,r,1\n",
+        "a,b\n2024-01-15,10\n2024-01-16,20\n*Leden,30\n2024-02-15,5\n",
+        &format!("a,b\n{}*Jumlah,60000\ny,1\n", "x,2\n".repeat(30_000)),
+    ] {
+        let rows = String::from_iter(file.split_inclusive('\n').filter(|it| !it.starts_with('*')));
+        let (rows, file) = (import(rows.as_bytes(), "totals=yes").0, file.replace('*', ""));
+        let all = import(file.as_bytes(), "totals=yes").0;
+        assert!(!rows.is_empty(), "{file}");
+        asks(&file, &[("totals=no", &rows), ("totals=yes", &all)]);
+    }
+}
+
+#[test]
+fn sums_by_chance_ask_nothing() {
+    let asks = |values: &[i64]| {
+        let rows = values.iter().enumerate().map(|(at, value)| format!("item {at},{value}\n"));
+        import(format!("name,qty\n{}", String::from_iter(rows)).as_bytes(), "").0.is_empty()
+    };
+    for values in [
+        &[125, 250, 375, 500][..],
+        &[1, 2, 3, 1, 2, 3, 1, 2, 3],
+        &[1, 1, 2, 4, 8, 16, 32, 64, 1],
+        &[1, 1, 2, 3, 5, 8, 13],
+        &[50, 50, 50, 50, 50, 50],
+        &[100, 50, 150, 70],
+        &[120, -120, 75, -75, 255, 255, -510],
+    ] {
+        assert!(!asks(values), "{values:?}");
+    }
+    check(&[(
+        "id,a,b\n1,x,p\n2,y,q\n3,z,\n4,w,r\n",
+        "",
+        "id,a,b(1,'x','p')(2,'y','q')(3,'z',NULL)(4,'w','r')",
+        "",
+    )]);
+    let asked = [(0, 2), (1, 5), (1, 10), (1, 100), (-50, 100), (1, 10_000)].map(|(low, count)| {
+        let files = (0..500)
+            .map(Rng::new)
+            .map(|mut dice| Vec::from_iter((0..40).map(|_| low + dice.index(count) as i64)));
+        files.filter(|values| asks(values)).count()
+    });
+    println!("of 500 files each, these ask: {asked:?}");
+    assert!(asked.iter().all(|count| *count <= 3), "{asked:?} of 500 files each");
+}
+
+#[test]
+fn the_only_array_of_an_error_or_of_one_record_is_a_question() {
+    for (file, key) in [
+        (r#"{"errors":[{"a":1}]}"#, "errors"),
+        (r#"{"data":null,"error":{"code":4,"causes":[{"a":1}]}}"#, "error.causes"),
+        (r#"{"name":"x","links":[{"a":1}]}"#, "links"),
+        (r#"{"country":"x","cities":[{"a":1}]}"#, "cities"),
+        (r#"{"id":7,"total":3,"items":[{"a":1}]}"#, "items"),
+    ] {
+        let whole = import(file.as_bytes(), "key=.").0;
+        assert!(whole.contains(r#"[{"a":1}]"#), "{whole}");
+        asks(file, &[(&format!("key={key}"), "a(1)"), ("key=.", &whole)]);
+    }
+    check(&[
+        (r#"{"data":[{"a":1}],"count":3}"#, "", "a(1)", "data"),
+        (r#"{"type":"x","features":[{"a":1}],"meta":{"id":1}}"#, "", "a(1)", "features"),
+        (r#"{"users":[{"a":1}],"totalCount":1,"has_more":false,"x":null}"#, "", "a(1)", "users"),
+    ]);
 }
 
 #[test]
