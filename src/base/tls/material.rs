@@ -89,7 +89,8 @@ fn read_file(path: &Path) -> Result<Vec<u8>, SetupError> {
 }
 
 /// Editors of Windows write UTF-16, or a mark before the text, and OpenSSL does not see what stands
-/// behind the mark. Comments may have any encoding.
+/// behind the mark. Decoding removes only the first, and a chain that is joined from such files has
+/// one before each certificate. Comments may have any encoding.
 fn clean(pem: &[u8]) -> Vec<u8> {
     UTF_8.decode(pem).0.replace('\u{feff}', "").into_bytes()
 }
