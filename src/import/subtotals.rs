@@ -20,6 +20,7 @@ struct Group {
     summands: u64,
     first: f64,
     largest: f64,
+    has_both_signs: bool,
 }
 
 impl Group {
@@ -29,6 +30,7 @@ impl Group {
         }
         self.sum += value;
         self.summands += 1;
+        self.has_both_signs |= value * self.first < 0.0;
         self.largest = self.largest.max(value.abs());
         // The entries of a ledger cancel each other.
         if self.sum.abs() < error {
@@ -48,7 +50,8 @@ impl Group {
     fn is_rare(&self) -> bool {
         let cents = format!("{:.0}", self.sum.abs() * 100.0);
         self.sum.abs() >= RARE_SUM_MIN
-            && (self.summands >= SUMMANDS_MIN || cents.trim_end_matches('0').len() > 2)
+            && (self.summands >= SUMMANDS_MIN && !self.has_both_signs
+                || cents.trim_end_matches('0').len() > 2)
     }
 }
 
