@@ -227,12 +227,13 @@ pub fn judge(sample: &Sample, top: usize) -> Verdict {
 }
 
 /// The columns in which the record has a usual name, and the rows mostly have none.
-fn usual_names(record: &Record, rows: &[&Record]) -> usize {
-    let is_rare = |column: usize| {
-        2 * rows.iter().filter(|row| is_usual_name(row.get(column).text.trim())).count()
-            <= rows.len()
+fn usual_names(record: &Record, rows: &[&Record]) -> impl Iterator<Item = usize> {
+    let half = rows.len().div_ceil(2);
+    let is_rare = move |column: &usize| {
+        let others = rows.iter().filter(|row| !is_usual_name(row.get(*column).text.trim()));
+        others.take(half).count() == half
     };
-    record.filled().filter(|(column, text)| is_usual_name(text) && is_rare(*column)).count()
+    record.filled().filter(|(_, text)| is_usual_name(text)).map(|it| it.0).filter(is_rare)
 }
 
 /// Whether the record has a usual name, single letters above words, or counts as `c1,c2` does.
@@ -249,7 +250,7 @@ fn has_usual_name(record: &Record, rows: &[&Record]) -> bool {
         || record.filled().all(|(_, text)| is_letter(text))
             && !rows.is_empty()
             && rows.iter().all(|row| row.label().len() > 1)
-        || usual_names(record, rows) > 0
+        || usual_names(record, rows).next().is_some()
 }
 
 /// Whether a record below the first has names in most columns, or above all numbers and dates.
@@ -275,7 +276,7 @@ pub fn is_second_header(sample: &Sample, top: usize, at: usize) -> bool {
     {
         return false;
     }
-    let usual = usual_names(record, &rows);
+    let usual = usual_names(record, &rows).count();
     if 2 * usual > record.len() || !has_names {
         return 2 * usual > record.len();
     }

@@ -52,7 +52,7 @@ fn is_table(text: &str) -> bool {
                 && separators(row.trim().trim_end_matches(separator), separator) > 0
                 && !begins_with_statement(row)
         };
-        2 * rows.iter().filter(|row| is_row(row)).count() > rows.len()
+        rows.iter().filter(|row| is_row(row)).nth(rows.len() / 2).is_some()
     })
 }
 
@@ -95,6 +95,9 @@ fn begins_with_statement(sql: &str) -> bool {
     // In `Create table,Owner` and `Insert into;Count`, a separator follows the words.
     let words: Vec<&str> = shape.split(' ').skip(2).take(8).collect();
     let count = words.iter().take_while(|word| is_word(word)).count();
+    if count == 0 {
+        return false;
+    }
     let has_end = || sql.lines().take(200).any(|line| line.trim_end().ends_with(';'));
     let is_definition = matches!(words[0], "CREATE" | "DROP" | "ALTER")
         && words[..count.saturating_sub(1)].iter().any(|it| OBJECTS.split('|').any(|o| o == *it))
