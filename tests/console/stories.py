@@ -4,8 +4,10 @@ Each story gets a new page of a browser. It fails if something is not there with
 error.
 """
 import concurrent.futures
+import glob
 import gzip
 import http.server
+import importlib
 import io
 import json
 import math
@@ -25,6 +27,7 @@ from playwright.sync_api import Page, expect, sync_playwright
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "support"))
 import edge_stories  # noqa: E402
+import kit  # noqa: E402
 import write_stories  # noqa: E402
 from pycluster import Cluster, electing  # noqa: E402
 from pynode import Node, free_port, login  # noqa: E402
@@ -935,6 +938,8 @@ def take_pictures(browser, server, work, folder):
 def main(server, browser_path, only, without, pictures):
     expect.set_options(timeout=WAIT_MS)
     failed = 0
+    for file in sorted(glob.glob("*_stories.py", root_dir=HERE)):
+        importlib.import_module(file.removesuffix(".py"))
     with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
         # Chromium has no sandbox for root, who runs the tests in a container.
         flags = ["--host-resolver-rules=MAP *.example 127.0.0.1"] + (["--no-sandbox"] if os.getuid() == 0 else [])
@@ -980,7 +985,8 @@ def main(server, browser_path, only, without, pictures):
                 run(act.__name__, lambda: tell(act))
         if only in "a_page_of_another_site_can_do_nothing":
             run("a_page_of_another_site_can_do_nothing", lambda: a_page_of_another_site_can_do_nothing(browser, node))
-        for act in (a_user_signs_in, a_role_shows_only_its_tables, an_alarm_is_shown_until_it_ends, *edge_stories.STORIES, *write_stories.STORIES):
+        for act in (a_user_signs_in, a_role_shows_only_its_tables, an_alarm_is_shown_until_it_ends, *edge_stories.STORIES, *write_stories.STORIES,
+                    *kit.STORIES):
             if only in act.__name__:
                 run(act.__name__, lambda: act(browser, server, folder))
         browser.close()

@@ -81,6 +81,7 @@ const MODULES: &[(&str, &str)] = modules![
     "values",
     "warning",
     "watch",
+    "write",
 ];
 
 /// The page may run only its own scripts and connect only to the node that served it.

@@ -13,6 +13,9 @@ export class ApiError extends Error {
   }
 }
 
+/** The answer has arrived, but was not read to its end. */
+export class TooLarge extends ApiError {}
+
 const access = {
   /** The header of a user who signed in here. It ends with the tab. */
   header: sessionStorage.getItem("authorization"),
@@ -98,7 +101,8 @@ export async function json(path, options) {
 }
 
 /** A statement is a text, or `{ json }` with its parameters. */
-function post(endpoint, statements, { parameters = {}, hasRows = true, ...options } = {}) {
+export function post(endpoint, statements, options) {
+  const { parameters = {}, hasRows = true } = options;
   const always = { timings: "" };
   if (endpoint !== "query") always.raft_index = "";
   // Only rows need `exact`, and a node may leave the log index out of such an answer.
@@ -120,7 +124,7 @@ export async function resultsOf(response) {
   for await (const part of partsOf(response)) {
     text += part;
     if (text.length > ANSWER_CHARS_MAX)
-      throw new ApiError("The result is too large to show: select fewer rows or columns.");
+      throw new TooLarge("The result is too large to show: select fewer rows or columns.");
   }
   const answer = JSON.parse(text);
   if (answer.error) throw new ApiError(answer.error, response.status);
@@ -159,9 +163,6 @@ export const query = async (statements, options) => resultsOf(await read(stateme
 /** Reads and writes. */
 export const request = async (statements, options) =>
   resultsOf(await post("request", statements, options));
-/** Writes. */
-export const execute = async (statements, options) =>
-  resultsOf(await post("execute", statements, options));
 
 /**
  * Reads any number of rows, all of the same moment. Gives `{ columns, rows }` for each part that
@@ -193,17 +194,6 @@ export async function rowsOf(statement, options) {
   const [result] = await query([statement], options);
   if (result.error) throw new ApiError(result.error);
   return result.values ?? [];
-}
-
-/** Writes all statements or none, and returns their results. */
-export async function transaction(statements, options = {}) {
-  const results = await execute(statements, {
-    ...options,
-    parameters: { transaction: "", ...options.parameters },
-  });
-  const failed = results.find((result) => result.error);
-  if (failed) throw new ApiError(failed.error);
-  return results;
 }
 
 /** Splits a text into statements. The server does it, because it knows the rules of SQLite. */

@@ -1,11 +1,12 @@
 // Shows all values of one row, and lets people change, add and delete rows.
 
 import { tableAddress } from "./address.js";
-import { ApiError, rowsOf, transaction } from "./api.js";
+import { ApiError, rowsOf } from "./api.js";
 import { dialog, failure, h, select } from "./dom.js";
 import { countExactly, referencesTo } from "./schema.js";
 import { holdsNumbers, kindOf, name, quote, rows as rowsText, textOf } from "./values.js";
 import { confirmLoss, sayWritten } from "./warning.js";
+import { transaction } from "./write.js";
 
 const KINDS = [
   ["text", "text"],

@@ -1,11 +1,11 @@
 // The structure of a table: columns, indexes, relations and definition.
 
 import { tableAddress } from "./address.js";
-import { transaction } from "./api.js";
 import { h, say } from "./dom.js";
 import { referencesTo, schemaChanged } from "./schema.js";
 import { name } from "./values.js";
 import { confirmLoss, sayWritten } from "./warning.js";
+import { transaction } from "./write.js";
 
 export async function showStructure(container, about) {
   const yes = (is, text) => (is ? text : "");

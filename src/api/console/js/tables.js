@@ -1,12 +1,12 @@
 // The list of all tables and views at the side, and the first page.
 
 import { queryAddress, tableAddress } from "./address.js";
-import { execute } from "./api.js";
 import { empty, failure, h, say } from "./dom.js";
 import { lastQueries } from "./history.js";
 import { importButton } from "./import.js";
 import { countRows, isRestricted, lastCount, schemaChanged, tables, watchSchema } from "./schema.js";
 import { ago, count, numberFormat } from "./values.js";
+import { transaction } from "./write.js";
 
 const EXAMPLE = [
   "CREATE TABLE planets (id INTEGER PRIMARY KEY, name TEXT NOT NULL, moons INTEGER, radius_km REAL)",
@@ -218,7 +218,7 @@ function recent() {
 
 async function makeExample() {
   try {
-    await execute(EXAMPLE, { parameters: { transaction: "" } });
+    await transaction(EXAMPLE);
     schemaChanged();
     location.hash = tableAddress("planets");
   } catch (error) {

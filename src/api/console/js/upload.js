@@ -1,12 +1,13 @@
 // Sends a file to `/db/import`, which reads it, and shows how far the node is.
 
 import { tableAddress } from "./address.js";
-import { call, partsOf, transaction } from "./api.js";
+import { call, partsOf } from "./api.js";
 import { dialog, failure, h, say } from "./dom.js";
 import { changesFirst } from "./notes.js";
 import { schemaChanged } from "./schema.js";
 import { count, name, rows } from "./values.js";
 import { confirmLoss, sayWritten } from "./warning.js";
+import { transaction } from "./write.js";
 
 /**
  * @typedef {{ option: string, value: string, effect: string }} Hint
