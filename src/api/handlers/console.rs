@@ -61,6 +61,7 @@ const MODULES: &[(&str, &str)] = modules![
     "pages",
     "parameters",
     "plan",
+    "points",
     "preview",
     "profile",
     "query",

@@ -1,35 +1,22 @@
 // Draws charts of rows.
 
 import { h, select, svg } from "./dom.js";
-import { count, kindOf, numberFormat, textOf } from "./values.js";
+import { POINTS_MAX, isDrawn, kindOfColumn, omissionOf, pointsOf, stretchesOf } from "./points.js";
+import { count, numberFormat } from "./values.js";
 
-export const POINTS_MAX = 2000;
 const BARS_MAX = 40;
 const HEIGHT = 320;
-const DATE = /^\d{4}-\d\d(-\d\d)?([T ][\d:.]+(Z|[+-]\d\d:?\d\d)?)?$/;
-
-/** What a column holds: "number", "date", "text", or "none" if there is nothing to draw. */
-export function kindOfColumn(rows, at) {
-  const values = rows
-    .slice(0, 200)
-    .map((row) => row[at])
-    .filter((value) => value !== null);
-  if (values.length === 0) return "none";
-  if (values.every((value) => ["integer", "real"].includes(kindOf(value)))) return "number";
-  if (values.every((value) => kindOf(value) === "text" && DATE.test(textOf(value)))) return "date";
-  return values.some((value) => kindOf(value) === "blob") ? "none" : "text";
-}
 
 export function isChartable(columns, rows) {
   return (
-    rows.length > 1 &&
+    rows.length > 0 &&
     columns.length > 1 &&
     columns.some((_, at) => kindOfColumn(rows, at) === "number")
   );
 }
 
-/** A chart with choices of what to draw. */
-export function chartPanel(columns, rows) {
+/** A chart with choices of what to draw. `cut` says what `rows` lacks. */
+export function chartPanel(columns, rows, cut) {
   const kinds = columns.map((_, at) => kindOfColumn(rows, at));
   const numbers = columns.map((_, at) => at).filter((at) => kinds[at] === "number");
   const firstX = Math.max(
@@ -40,9 +27,8 @@ export function chartPanel(columns, rows) {
   const container = h("div");
   const draw = () => {
     const [across, up] = [Number(x.value), Number(y.value)];
-    container.replaceChildren(
-      chart(rows, across, up, `${columns[up]} by ${columns[across]}`, form.value === "dots"),
-    );
+    const how = { kind: kinds[across], isDots: form.value === "dots", notes: [cut] };
+    container.replaceChildren(chart(rows, across, up, `${columns[up]} by ${columns[across]}`, how));
   };
   const x = select({ onchange: draw }, names, String(firstX));
   const firstY = numbers.find((at) => at !== firstX) ?? numbers[0];
@@ -76,84 +62,70 @@ export function chartPanel(columns, rows) {
 
 /**
  * Draws column `y` against column `x`. Texts give horizontal bars, few numbers vertical ones, and
- * many points a line. Here the values may be rounded.
+ * many points a line. `kind` is that of `x`. `total` counts the points if `rows` has only some, and
+ * `end` says which.
  */
-export function chart(rows, x, y, title, isDots = false) {
-  const kind = kindOfColumn(rows, x);
-  const points = rows
-    .filter((row) => row[x] !== null && row[y] !== null)
-    .slice(0, POINTS_MAX)
-    .map((row) => ({
-      label: textOf(row[x]),
-      position: kind === "date" ? Date.parse(textOf(row[x])) : Number(textOf(row[x])),
-      value: Number(textOf(row[y])),
-    }));
-  if (points.length === 0)
-    return h(
-      "p",
-      { class: "note" },
-      "There is nothing to draw: these columns have no values in the same row.",
-    );
-  if (kind === "text" && !isDots) return horizontalBars(points, title);
-  if (kind === "text") points.forEach((point, at) => (point.position = at));
-  const notes =
-    rows.length > POINTS_MAX
-      ? [h("p", { class: "note" }, `The first ${count(POINTS_MAX)} points.`)]
-      : [];
-  return h("figure", { class: "chart" }, plot(points, title, kind, isDots), notes);
-}
-
-function horizontalBars(points, title) {
-  const shown = points.slice(0, BARS_MAX);
-  const largest = Math.max(...shown.map((point) => Math.abs(point.value))) || 1;
+export function chart(rows, x, y, title, how) {
+  const { kind, isDots, total = rows.length, end = "first" } = how;
+  const isList = kind === "text" && !isDots;
+  const points = pointsOf(rows.slice(0, isList ? BARS_MAX : POINTS_MAX), x, y, kind);
+  const notes = [
+    total > points.length && `The ${end} ${count(points.length)} of ${count(total)}.`,
+    !isList && omissionOf(points, kind),
+    ...how.notes,
+  ];
   return h(
     "figure",
     { class: "chart" },
-    h(
-      "table",
-      { class: "bars" },
-      h("caption", { class: "hidden" }, title),
-      h(
-        "tbody",
-        {},
-        shown.map((point) =>
-          h(
-            "tr",
-            {},
-            h("th", { scope: "row" }, point.label || "empty"),
-            h("td", {}, bar(Math.abs(point.value) / largest)),
-            h("td", { class: "number" }, exact(point.value)),
-          ),
-        ),
-      ),
-    ),
-    points.length > BARS_MAX
-      ? h("p", { class: "note" }, `The first ${BARS_MAX} of ${count(points.length)}.`)
-      : null,
+    isList
+      ? horizontalBars(points, title)
+      : points.some(isDrawn)
+        ? plot(points, title, how)
+        : h("p", {}, "There is nothing to draw."),
+    notes.filter(Boolean).map((note) => h("p", { class: "note" }, note)),
   );
 }
 
-/** `part` is from 0 to 1. */
-function bar(part) {
-  const made = h("div", { class: "fill" });
-  made.style.inlineSize = `${part * 100}%`;
-  return made;
+function horizontalBars(points, title) {
+  const values = points.filter(isDrawn).map((point) => point.value);
+  const [low, high] = [Math.min(0, ...values), Math.max(0, ...values)];
+  const share = (length) => `${(100 * length) / (high - low || 1)}%`;
+  // All bars start at zero, and the negative ones go to the left.
+  const bar = (value) => {
+    const made = h("div", { class: value < 0 ? "fill negative" : "fill" });
+    made.style.inlineSize = share(Math.abs(value));
+    made.style.marginInlineStart = share(Math.min(value, 0) - low);
+    return made;
+  };
+  const lines = points.map((point) =>
+    h(
+      "tr",
+      {},
+      h("th", { scope: "row", title: point.label }, point.label),
+      h("td", {}, isDrawn(point) && bar(point.value)),
+      h("td", { class: "number" }, point.figure),
+    ),
+  );
+  const caption = h("caption", { class: "hidden" }, title);
+  return h("table", { class: "bars" }, caption, h("tbody", {}, lines));
 }
 
 /** A drawing with axes. It follows the width of the page. */
-function plot(points, title, kind, isDots) {
+function plot(all, title, how) {
   const readout = h("figcaption", { "aria-live": "polite" }, title);
   const frame = h("div", { class: "plot" });
-  const isOrdered = points.every((point, at) => at === 0 || point.position >= points[at - 1].position);
-  if (!isOrdered && !isDots) points.sort((a, b) => a.position - b.position);
+  const placed = all.filter((point) => !Number.isNaN(point.position));
+  placed.sort((one, other) => one.position - other.position);
+  const stretches = stretchesOf(placed, how.kind, how.isGrouped);
   const draw = () =>
     frame.clientWidth > 0 &&
-    frame.replaceChildren(drawing(points, title, kind, isDots, frame.clientWidth, readout));
+    frame.replaceChildren(drawing(stretches, title, how, frame.clientWidth, readout));
   new ResizeObserver(draw).observe(frame);
   return [readout, frame];
 }
 
-function drawing(points, title, kind, isDots, width, readout) {
+function drawing(stretches, title, { kind, isDots }, width, readout) {
+  const points = stretches.flat();
   const all = points.map((point) => point.value);
   const isBars = !isDots && kind === "number" && points.length <= BARS_MAX;
   const low = Math.min(...all, isDots ? Infinity : 0);
@@ -164,10 +136,10 @@ function drawing(points, title, kind, isDots, width, readout) {
   const positions = points.map((point) => point.position);
   const [start, end] = [Math.min(...positions), Math.max(...positions)];
   const step = isBars ? (width - left - right) / points.length : 0;
-  const xOf = (point, at) =>
+  const xOf = (point) =>
     isBars
-      ? left + step * (at + 0.5)
-      : left + ((point.position - start) / (end - start || 1)) * (width - left - right);
+      ? left + step * (points.indexOf(point) + 0.5)
+      : left + (end > start ? (point.position - start) / (end - start) : 0.5) * (width - left - right);
   const [first, last] = [Math.min(low, ticks[0]), Math.max(high, ticks.at(-1))];
   const yOf = (value) =>
     top + (1 - (value - first) / (last - first || 1)) * (HEIGHT - top - bottom);
@@ -186,40 +158,50 @@ function drawing(points, title, kind, isDots, width, readout) {
       svg("text", { x: left - 8, y: yOf(tick) + 4, "text-anchor": "end" }, short(tick)),
     ),
   );
-  const marks = points
-    .map((point, at) => [xOf(point, at), yOf(point.value)])
-    .map(([x, y]) =>
-      isBars
-        ? svg("rect", {
-            class: "fill",
-            rx: 2,
-            x: x - step * 0.38,
-            width: step * 0.76,
-            y: Math.min(y, yOf(0)),
-            height: Math.max(1, Math.abs(y - yOf(0))),
-          })
-        : isDots
-          ? svg("circle", { class: "fill", cx: x, cy: y, r: 3 })
-          : `${x.toFixed(1)} ${y.toFixed(1)}`,
-    );
-  const drawn = isBars || isDots ? marks : svg("path", { class: "line", d: `M${marks.join("L")}` });
+  const bar = (point) =>
+    svg("rect", {
+      class: point.value < 0 ? "fill negative" : "fill",
+      rx: 2,
+      x: xOf(point) - step * 0.38,
+      width: step * 0.76,
+      y: Math.min(yOf(point.value), yOf(0)),
+      height: Math.max(1, Math.abs(yOf(point.value) - yOf(0))),
+    });
+  const dot = (point) => svg("circle", { class: "fill", cx: xOf(point), cy: yOf(point.value), r: 3 });
+  const corner = (point) => `${xOf(point).toFixed(1)} ${yOf(point.value).toFixed(1)}`;
+  const line = (stretch) =>
+    stretch[0].position === stretch.at(-1).position
+      ? stretch.map(dot)
+      : svg("path", { class: "line", d: `M${stretch.map(corner).join("L")}` });
+  const drawn = isBars ? points.map(bar) : isDots ? points.map(dot) : stretches.flatMap(line);
 
   const marksBelow =
-    kind === "number" && !isBars
+    kind === "number" && !isBars && end > start
       ? steps(start, end, Math.min(10, width / 70)).map((position) => ({ position, label: short(position) }))
       : points;
   const labels = [];
   let free = -Infinity;
-  marksBelow.forEach((point, at) => {
-    const text = kind === "date" ? dateLabel(point.position, end - start) : point.label;
+  marksBelow.forEach((point) => {
+    const text = kind === "date" ? dateLabel(point.label, end - start) : point.label;
     const half = text.length * 3.5 + 8;
-    const middle = Math.max(left + half - 16, Math.min(width - half, xOf(point, at)));
+    const middle = Math.max(left + half - 16, Math.min(width - half, xOf(point)));
     if (middle - half < free) return;
     free = middle + half + (isBars ? 0 : 20);
     labels.push(svg("text", { x: middle, y: HEIGHT - 6, "text-anchor": "middle" }, text));
   });
 
   const cursor = svg("line", { class: "cursor", y1: top, y2: HEIGHT - bottom, x1: -9, x2: -9 });
+  const read = (event) => {
+    const frame = event.currentTarget.getBoundingClientRect();
+    const [x, y] = [event.clientX - frame.left, event.clientY - frame.top];
+    // On a line, the height only decides between points of one position.
+    const distance = (point) =>
+      Math.hypot(xOf(point) - x, (yOf(point.value) - y) * (isDots ? 1 : 1e-6));
+    const nearest = points.reduce((best, point) => (distance(point) < distance(best) ? point : best));
+    cursor.setAttribute("x1", xOf(nearest));
+    cursor.setAttribute("x2", xOf(nearest));
+    readout.textContent = `${nearest.label}: ${nearest.figure}`;
+  };
   return svg(
     "svg",
     {
@@ -228,17 +210,8 @@ function drawing(points, title, kind, isDots, width, readout) {
       viewBox: `0 0 ${width} ${HEIGHT}`,
       role: "img",
       "aria-label": title,
-      onpointermove: (event) => {
-        const distance = (at) => Math.abs(xOf(points[at], at) - event.offsetX);
-        const nearest = points.reduce(
-          (best, _, at) => (distance(at) < distance(best) ? at : best),
-          0,
-        );
-        const position = xOf(points[nearest], nearest);
-        cursor.setAttribute("x1", position);
-        cursor.setAttribute("x2", position);
-        readout.textContent = `${points[nearest].label}: ${exact(points[nearest].value)}`;
-      },
+      onpointermove: read,
+      onpointerdown: read,
     },
     lines,
     drawn,
@@ -258,14 +231,11 @@ function steps(low, high, wanted) {
   return found;
 }
 
-const short = numberFormat({ notation: "compact", maximumFractionDigits: 2 });
-const exact = numberFormat({ maximumSignificantDigits: 6 });
+const compact = numberFormat({ notation: "compact", maximumSignificantDigits: 12 });
+const short = (tick) => (Math.abs(tick) < 10000 ? String(tick) : compact(tick));
 
-function dateLabel(moment, span) {
-  const text = new Date(moment).toISOString();
-  return span > 86400000 * 800
-    ? text.slice(0, 7)
-    : span > 86400000 * 2
-      ? text.slice(0, 10)
-      : text.slice(5, 16).replace("T", " ");
+/** As much of a stored date as tells it from its neighbours on the axis. */
+function dateLabel(text, span) {
+  const days = span / 86400000;
+  return text.slice(0, days > 800 ? 7 : days > 2 ? 10 : days > 0.01 ? 16 : 19).replace("T", " ");
 }

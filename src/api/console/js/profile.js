@@ -77,7 +77,9 @@ async function profile(column, from, link) {
   const picture = edges.length
     ? histogram(column, from, link, edges)
     : frequent(column, from, link);
-  return [h("dl", {}, items), await picture];
+  const isCut = edges.length === 0 && Number(distinct) > FREQUENT;
+  const note = h("p", { class: "note" }, `The ${FREQUENT} most frequent of ${count(distinct)}.`);
+  return [h("dl", {}, items), await picture, ...(isCut ? [note] : [])];
 }
 
 /**

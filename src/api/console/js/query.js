@@ -21,6 +21,7 @@ import { lastEdge } from "./watch.js";
 
 /** A SELECT without LIMIT shows so many rows. All of them can be exported. */
 const ROWS_MAX = 1000;
+const CUT = `The query has more rows than these ${count(ROWS_MAX)}. Give it a LIMIT to draw more.`;
 const DRAFT = "draft";
 const QUESTION = "Run this SQL? It makes these changes:";
 const LEVELS = [
@@ -250,7 +251,7 @@ function result(statement, answer, isOpen, bind) {
       rows.length > 0
         ? grid({ label: "Result", heads: columns, types, rows })
         : h("p", { class: "note" }, "No rows."),
-    Chart: () => chartPanel(columns, rows),
+    Chart: () => chartPanel(columns, rows, isCut && CUT),
   };
   const tabs = Object.keys(views).map((view) =>
     h("button", { "aria-pressed": "false", onclick: () => show(view) }, view),

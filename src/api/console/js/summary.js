@@ -1,10 +1,11 @@
 // A chart of a whole table, which the server sums up first.
 
 import { queryAddress } from "./address.js";
-import { rowsOf } from "./api.js";
-import { POINTS_MAX, chart, kindOfColumn } from "./chart.js";
+import { ApiError, query, rowsOf } from "./api.js";
+import { chart } from "./chart.js";
 import { empty, failure, h, select } from "./dom.js";
-import { name } from "./values.js";
+import { POINTS_MAX, kindOfColumn } from "./points.js";
+import { count, kindOf, name } from "./values.js";
 
 const MEASURES = [
   ["count", "number of rows"],
@@ -22,19 +23,17 @@ const PERIODS = [
 
 /** A chart of all rows that pass the filters: "average of delay by month". */
 export async function showSummary(container, about, parameters, { filters, conditions, bar }) {
-  const sample = await rowsOf(
-    `SELECT ${about.columns.map((column) => name(column.name)).join(", ")} FROM ${name(about.name)} LIMIT 200`,
-  );
-  if (sample.length === 0)
-    return container.replaceChildren(empty("Nothing to draw", "This table has no rows yet."));
-  const kinds = new Map(about.columns.map((column, at) => [column.name, kindOfColumn(sample, at)]));
   const names = about.columns.map((column) => column.name);
+  const samples = await samplesOf(about.name, names);
+  if (samples.every((sample) => sample.length === 0))
+    return container.replaceChildren(empty("Nothing to draw", "This table has no values yet."));
+  const kinds = new Map(names.map((column, at) => [column, kindOfColumn(samples[at], 0)]));
   // A column with few different values is the best start. Numbers of rows and the like are not.
-  const different = (at) => new Set(sample.map((row) => row[at])).size;
+  const different = (at) => new Set(samples[at].flat()).size;
   const firstBy =
     names.find(
       (column, at) => kinds.get(column) === "text" && different(at) > 1 && different(at) <= 50,
-    ) ?? names.at(-1);
+    ) ?? names.findLast((column) => kinds.get(column) !== "none");
   const numbers = names.filter((column) => kinds.get(column) === "number");
 
   const result = h("div", { class: "result" });
@@ -76,6 +75,7 @@ export async function showSummary(container, about, parameters, { filters, condi
     result,
   );
 
+  let latest = null;
   async function draw() {
     const kind = kinds.get(by.value);
     ofLabel.hidden = measure.value === "count";
@@ -84,15 +84,19 @@ export async function showSummary(container, about, parameters, { filters, condi
       kind === "date" && period.value
         ? `substr(${name(by.value)}, 1, ${period.value})`
         : name(by.value);
-    const value = measure.value === "count" ? "count(*)" : `${measure.value}(${name(of.value)})`;
+    // SQLite would take a text for 0, or for the largest value.
+    const it = name(of.value);
+    const isNumber = `typeof(${it}) IN ('integer', 'real')`;
+    const [value, others] = ofLabel.hidden
+      ? ["count(*)", "0"]
+      : [`${measure.value}(${it}) FILTER (WHERE ${isNumber})`, `count(${it}) - sum(${isNumber})`];
+    const columns = `${group} AS ${name(by.value)}, ${value} AS ${name(ofLabel.hidden ? "rows" : `${measure.value} of ${of.value}`)}`;
+    const where = conditions.length > 0 ? `\nWHERE ${conditions.join(" AND ")}` : "";
+    const from = `FROM ${name(about.name)}${where}\nGROUP BY 1`;
     const order = kind === "text" ? "2 DESC" : "1";
-    const sql = `SELECT ${group} AS ${name(by.value)}, ${value} AS ${name(measure.value === "count" ? "rows" : `${measure.value} of ${of.value}`)}
-FROM ${name(about.name)}
-WHERE ${[`${name(by.value)} IS NOT NULL`, ...conditions].join(" AND ")}
-GROUP BY 1
-ORDER BY ${order}
-LIMIT ${POINTS_MAX}`;
-    sqlLink.href = queryAddress(`${sql};`, true);
+    sqlLink.href = queryAddress(`SELECT ${columns}\n${from}\nORDER BY ${order};`, true);
+    const sql = `SELECT ${columns}, count(*) OVER (), sum(${others}) OVER () ${from}
+      ORDER BY ${kind === "date" ? "1 DESC" : order} LIMIT ${POINTS_MAX}`;
     const chosen = {
       show: measure.value,
       by: by.value,
@@ -105,17 +109,37 @@ LIMIT ${POINTS_MAX}`;
     const shown = measure.selectedOptions[0].textContent;
     const title = `${shown}${ofLabel.hidden ? "" : ` of ${of.value}`} by ${by.value}`;
     result.setAttribute("aria-busy", "true");
-    try {
-      const rows = await rowsOf(sql);
-      result.replaceChildren(
-        rows.length > 0
-          ? chart(rows, 0, 1, title)
-          : empty("Nothing to draw", "No row matches all filters."),
-      );
-    } catch (error) {
-      result.replaceChildren(failure(error));
-    }
+    const [isComputed, column] = [["sum", "avg"].includes(measure.value), of.value];
+    const drawn = (rows) => {
+      if (rows.length === 0) return empty("Nothing to draw", "No row matches all filters.");
+      const [, , total, texts] = rows[0].map(Number);
+      const note = `Values of ${column} that are no numbers are left out: ${count(texts)}.`;
+      const end = { date: "newest", text: "largest" }[kind];
+      const how = { kind, total, end, isGrouped: true, notes: [texts > 0 && note] };
+      return chart(isComputed ? rows.map(withoutNoise) : rows, 0, 1, title, how);
+    };
+    const own = rowsOf(sql).then(drawn).catch(failure);
+    latest = own;
+    const content = await own;
+    if (latest !== own) return;
+    result.replaceChildren(content);
     result.removeAttribute("aria-busy");
   }
   return draw;
+}
+
+/** Some values of each column. Its first rows may all be NULL. */
+async function samplesOf(table, columns) {
+  const results = await query(
+    columns.map(name).map((it) => `SELECT ${it} FROM ${name(table)} WHERE ${it} <> '' LIMIT 200`),
+  );
+  const failed = results.find((result) => result.error);
+  if (failed) throw new ApiError(failed.error);
+  return results.map((result) => result.values ?? []);
+}
+
+/** Beyond 15 digits, a sum of fractions has only the errors of binary arithmetic. */
+function withoutNoise([group, value]) {
+  const isFraction = kindOf(value) === "real" && Math.abs(value) < 1e13;
+  return [group, isFraction ? String(Number(Number(value).toPrecision(15))) : value];
 }
