@@ -27,6 +27,8 @@ USERS = [
     {"username": "writer", "password": PASSWORD, "perms": ["ui", "query", "execute"]},
     {"role": "reading", "tables": {"*": ["read"]}},
     {"username": "reader", "password": PASSWORD, "perms": ["ui"], "roles": ["reading"]},
+    {"role": "updating", "tables": {"*": ["read", "update"]}},
+    {"username": "clerk", "password": PASSWORD, "perms": ["ui"], "roles": ["updating"]},
 ]
 WRITES = re.compile(r"/db/(execute|request)\b")
 

@@ -44,10 +44,11 @@ def visit(browser: Browser, node: Node) -> Iterator[Page]:
 
 
 def story(act: Callable[[Page, Node], None]) -> Story:
-    """Each has a node of its own, which enforces foreign keys."""
+    """Each has a node of its own, which enforces foreign keys and has continuous backups."""
     @functools.wraps(act)
     def tell(browser: Browser, server: str, folder: str) -> None:
-        with Node(server, "serve", os.path.join(folder, act.__name__), ["-fk"]) as node:
+        data = os.path.join(folder, act.__name__)
+        with Node(server, "serve", data, ["-fk", "-busy-poll", "0", "-auto-backup", f"file://{data}-backups"]) as node:
             node.execute(PETS + SHOP)
             with visit(browser, node) as page:
                 act(page, node)
@@ -128,7 +129,7 @@ def an_error_keeps_nothing_of_its_run(page: Page, node: Node) -> None:
         (f"BEGIN; {a}; SAVEPOINT s; {b} RETURNING 6 * 700; ROLLBACK TO s; CREATE TABLE x (y); COMMIT", "a", "4200"),
         (f"PRAGMA foreign_keys = 0; BEGIN; {a}; SELECT 6 * 800; PRAGMA foreign_keys = 1; COMMIT", "a", "4800"),
         ("BEGIN; PRAGMA user_version = 4; SELECT nope; COMMIT", "", "rolled back"),
-        (f"{a}; CREATE INDEX i ON x (y); ALTER TABLE x ADD z", "a", "Done"),
+        (f"{a}; CREATE INDEX i ON x (y); ALTER TABLE x ADD z", "a", "stored"),
     ):
         node.execute(["DELETE FROM pets"])
         run(page, sql)

@@ -42,6 +42,7 @@ export function signIn(name, password) {
 export function signOut() {
   access.header = null;
   sessionStorage.removeItem("authorization");
+  dispatchEvent(new Event("signout"));
 }
 
 function send(path, options) {

@@ -10,7 +10,7 @@ import { FUNCTIONS, KEYWORDS, tokens } from "./sql.js";
 const COLOURED_CHARS_MAX = 50000;
 const SUGGESTIONS_MAX = 8;
 
-/** Returns `{ element, text(), selected(), set(text), focus() }`. `run` is called at Ctrl-Enter. */
+/** Returns `{ element, text(), selected(), set(text), focus() }`. `run` gets each Ctrl-Enter. */
 export function editor(label, first, run, changed) {
   const copy = h("pre", { "aria-hidden": "true" });
   const list = h("ul", {
@@ -32,6 +32,7 @@ export function editor(label, first, run, changed) {
   });
   const element = h("div", { class: "editor" }, h("div", {}, copy, input), list);
   let suggestions = [];
+  /** The suggestion to which the user has moved. Until then, Enter is a line break. */
   let chosen = -1;
 
   const colour = () => {
@@ -58,6 +59,7 @@ export function editor(label, first, run, changed) {
       item.setAttribute("aria-selected", String(other === at)),
     );
     if (at >= 0) input.setAttribute("aria-activedescendant", `suggestion-${at}`);
+    else input.removeAttribute("aria-activedescendant");
   };
 
   const accept = (at) => {
@@ -90,7 +92,7 @@ export function editor(label, first, run, changed) {
         ),
       ),
     );
-    mark(0);
+    mark(-1);
     list.hidden = false;
     const spot = caretBox(copy, found[0].start);
     const frame = element.getBoundingClientRect();
@@ -100,6 +102,7 @@ export function editor(label, first, run, changed) {
 
   input.addEventListener("input", (event) => {
     colour();
+    mark(-1);
     changed(input.value);
     if (event.inputType === "insertText" || event.inputType === "deleteContentBackward") suggest();
     else close();
@@ -110,16 +113,18 @@ export function editor(label, first, run, changed) {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
       event.preventDefault();
       close();
-      return run();
+      return run(event);
     }
     if (event.key === " " && event.ctrlKey) {
       event.preventDefault();
       return suggest();
     }
-    if (list.hidden) return;
+    if (list.hidden || event.isComposing) return;
+    if (event.shiftKey && event.key !== "Shift") return close();
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    if (step) mark((chosen + step + suggestions.length) % suggestions.length);
-    else if (event.key === "Tab" || (event.key === "Enter" && !event.shiftKey)) accept(chosen);
+    if (step) mark((Math.max(chosen + step, -1) + suggestions.length) % suggestions.length);
+    else if (event.key === "Tab") accept(Math.max(chosen, 0));
+    else if (event.key === "Enter" && chosen >= 0) accept(chosen);
     else if (event.key === "Escape") close();
     else if (["ArrowLeft", "ArrowRight", "Home", "End"].includes(event.key)) return close();
     else return;

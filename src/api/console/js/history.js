@@ -1,27 +1,27 @@
 // Remembers in this browser which texts were run, and shows them with a search.
 
 import { dialog, h } from "./dom.js";
+import { keyOf } from "./draft.js";
 import { ago } from "./values.js";
 
-const KEY = "history";
 const ENTRIES_MAX = 200;
 const CHARS_MAX = 20000;
 
 /** `{ sql, at }` of the last texts, the newest first. */
-export function lastQueries() {
+export async function lastQueries() {
   try {
-    return JSON.parse(localStorage.getItem(KEY)) ?? [];
+    return JSON.parse(localStorage.getItem(await keyOf("history"))) ?? [];
   } catch {
     return [];
   }
 }
 
-export function remember(sql) {
+export async function remember(sql) {
   if (sql.length > CHARS_MAX) return;
-  const others = lastQueries().filter((entry) => entry.sql !== sql);
+  const others = (await lastQueries()).filter((entry) => entry.sql !== sql);
   try {
     localStorage.setItem(
-      KEY,
+      await keyOf("history"),
       JSON.stringify([{ sql, at: Date.now() }, ...others].slice(0, ENTRIES_MAX)),
     );
   } catch {
@@ -30,8 +30,9 @@ export function remember(sql) {
 }
 
 /** Opens the list. `choose` gets the text that the reader takes. */
-export function showHistory(choose) {
-  const entries = lastQueries();
+export async function showHistory(choose) {
+  const entries = await lastQueries();
+  const key = await keyOf("history");
   const list = h("ul", { class: "history" });
   const search = h("input", {
     type: "search",
@@ -46,7 +47,7 @@ export function showHistory(choose) {
       h("h2", {}, "History"),
       entries.length > 0
         ? search
-        : h("p", {}, "What you run appears here. It stays in this browser."),
+        : h("p", {}, "What you run appears here. It stays in this browser until you sign out."),
       list,
       h(
         "div",
@@ -55,7 +56,7 @@ export function showHistory(choose) {
         entries.length > 0
           ? h(
               "button",
-              { class: "end", onclick: () => (localStorage.removeItem(KEY), close()) },
+              { class: "end", onclick: () => (localStorage.removeItem(key), close()) },
               "Forget all",
             )
           : null,

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { tokens } from "./sql.js";
-import { textOf } from "./values.js";
+import { quote, textOf } from "./values.js";
 
 /** @param {string} sql */
 function namesIn(sql) {
@@ -12,40 +12,97 @@ function namesIn(sql) {
 }
 
 /**
- * What was typed, as JSON. A number is copied, because JavaScript would round it.
- * @param {string} text
+ * What a typed value means, and that as JSON. A number is copied, because JavaScript would round it.
+ * Without `json`, the value is refused, and `meaning` says what to type.
+ * @param {string} typed
+ * @returns {{ meaning: string, json?: string }}
  */
-function jsonOf(text) {
-  if (/^null$/i.test(text)) return "null";
-  if (/^-?(0|[1-9]\d*)\.\d+$/.test(text)) return text;
-  if (/^(0|-?[1-9]\d*)$/.test(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text))
-    return text;
-  return JSON.stringify(/^'([^']|'')*'$/.test(text) ? textOf(text) : text);
+function readingOf(typed) {
+  const text = typed.trim();
+  const asText = (/** @type {string} */ it) => ({ meaning: "a text", json: JSON.stringify(it) });
+  const refusal = (/** @type {string} */ advice) => ({
+    meaning: `${advice}, or ${quote(typed)} for the text.`,
+  });
+  if (text === "") return refusal("Write one, or NULL");
+  if (/^null$/i.test(text)) return { meaning: "NULL", json: "null" };
+  if (/^'([^']|'')*'$/.test(text)) return asText(textOf(text));
+  if (/^(true|false)$/i.test(text)) return refusal("Write 1 or 0");
+  if (/^x'([\da-f]{2})*'$/i.test(text)) {
+    const bytes = text.slice(2).match(/\w\w/g) ?? [];
+    return { meaning: "a BLOB", json: `[${bytes.map((byte) => Number.parseInt(byte, 16))}]` };
+  }
+  if (/^\d\d?([./-])\d\d?\1\d{4}\b|^\d\d?\/\d\d?\/\d\d$/.test(text))
+    return refusal("Write a date as 2024-01-31");
+  if (/^[-+]?(\p{Sc} ?-?\d[\d.,]*|\d[\d.,]* ?\p{Sc}|\d[\d.]*,[\d.,]*\d)$/u.test(text))
+    return refusal("Write a number as 1234.5");
+  // A leading zero marks a code, such as 007.
+  const number = /^([-+]?)(?=\.?\d)(0|[1-9]\d*|)(\.\d*)?(e[-+]?\d+)?$/i.exec(text);
+  if (!number) return asText(typed);
+  const [, sign, whole, fraction, exponent = ""] = number;
+  if (fraction || exponent) {
+    if (!Number.isFinite(Number(text))) return refusal("Write a smaller number");
+    const digits = `${whole || 0}.${fraction?.slice(1) || 0}${exponent}`;
+    return { meaning: "a number", json: sign.replace("+", "") + digits };
+  }
+  const integer = BigInt(text);
+  const fits = BigInt.asIntN(64, integer) === integer;
+  return fits ? { meaning: "a number", json: String(integer) } : asText(text);
+}
+
+/** An input, and beside it how its value is read. */
+function field() {
+  const note = h("small", { class: "note" });
+  const oninput = () => {
+    const { meaning, json } = readingOf(input.value);
+    note.textContent = json ? meaning : "";
+  };
+  const input = h("input", { size: 14, autocapitalize: "off", oninput });
+  return { input, note };
 }
 
 export function parameterFields() {
   const element = h("div", { class: "bar parameters", hidden: true });
-  const hint = h("small", { class: "note" }, "A number, NULL or a text. '5' is a text.");
-  /** @type {Map<string, HTMLInputElement>} A value outlives the editing of its name. */
-  const inputs = new Map();
+  const hint = h("small", { class: "note" }, "Quotes make a text: '5'");
+  /** @type {Map<string, ReturnType<typeof field>>} A value outlives the editing of its name. */
+  const fields = new Map();
+  const fieldOf = (/** @type {string} */ name) => {
+    const found = fields.get(name) ?? field();
+    fields.set(name, found);
+    return found;
+  };
   return {
     element,
     /** @param {string} sql */
     show(sql) {
-      const labels = namesIn(sql).map((name) => {
-        if (!inputs.has(name)) inputs.set(name, h("input", { size: 14, autocapitalize: "off" }));
-        return h("label", { class: "inline" }, h("code", {}, name), inputs.get(name));
+      const parts = namesIn(sql).flatMap((name) => {
+        const { input, note } = fieldOf(name);
+        return [h("label", { class: "inline" }, h("code", {}, name), input), note];
       });
-      element.replaceChildren(...labels, hint);
-      element.hidden = labels.length === 0;
+      element.replaceChildren(...parts, h("span", { class: "space" }), hint);
+      element.hidden = parts.length === 0;
     },
-    /** Gives a function that adds the present values to a statement, for `api.js`. */
+    /**
+     * Goes to the first value that is missing or not understood, and says what to type there.
+     * @param {string} sql
+     */
+    question(sql) {
+      for (const name of namesIn(sql)) {
+        const { input } = fieldOf(name);
+        const { meaning, json } = readingOf(input.value);
+        if (json) continue;
+        input.focus();
+        return `${name} needs a value. ${meaning}`;
+      }
+      return "";
+    },
+    /** Gives a function that adds the present values to a statement. A plan needs no values. */
     binder() {
-      const values = new Map([...inputs].map(([name, input]) => [name, jsonOf(input.value)]));
+      const values = new Map([...fields].map(([name, { input }]) => [name, input.value]));
       return (/** @type {string} */ sql) => {
-        const pairs = namesIn(sql).map(
-          (name) => `${JSON.stringify(name.slice(1))}:${values.get(name)}`,
-        );
+        const pairs = namesIn(sql).map((name) => {
+          const { json = "null" } = readingOf(values.get(name) ?? "");
+          return `${JSON.stringify(name.slice(1))}:${json}`;
+        });
         return pairs.length > 0 ? { json: `[${JSON.stringify(sql)},{${pairs}}]` } : sql;
       };
     },

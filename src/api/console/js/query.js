@@ -2,27 +2,31 @@
 // page holds the text, so that it can be sent to others.
 
 import { queryAddress } from "./address.js";
-import { ApiError, query, request, split } from "./api.js";
+import { ApiError, query, split } from "./api.js";
 import { chartPanel, isChartable } from "./chart.js";
-import { failure, h, menu, say, select } from "./dom.js";
+import { dialog, failure, h, menu, say, select } from "./dom.js";
+import { openDraft } from "./draft.js";
 import { editor } from "./editor.js";
 import { EXPORTS, saveAll, saveRows } from "./export.js";
+import { SKIPPED, STORED, mayBeStored, runWrites } from "./fate.js";
 import { grid } from "./grid.js";
 import { remember, showHistory } from "./history.js";
 import { parameterFields } from "./parameters.js";
 import { planTree } from "./plan.js";
 import { schemaChanged } from "./schema.js";
-import { isOpenSelect, isRead, lifetimeNote, limited, verbOf } from "./sql.js";
-import { committedOf, countsRows, isChange, targetsOf } from "./statements.js";
-import { UNKNOWN, cancellable, isCancelled, isUnknown, outcomeOf } from "./stop.js";
+import { isOpenSelect, isRead, lifetimeNote, limited } from "./sql.js";
+import { countsRows, targetsOf } from "./statements.js";
+import { cancellable, isCancelled, outcomeOf } from "./stop.js";
 import { count, duration, rows as rowsText } from "./values.js";
 import { confirmLoss, sayWritten, undoHint } from "./warning.js";
 import { lastEdge } from "./watch.js";
+import { UnknownOutcome, once } from "./write.js";
 
 /** A SELECT without LIMIT shows so many rows. All of them can be exported. */
 const ROWS_MAX = 1000;
 const CUT = `The query has more rows than these ${count(ROWS_MAX)}. Give it a LIMIT to draw more.`;
-const DRAFT = "draft";
+const NOTHING = "Nothing was stored.";
+const NO_READ = "attempt to change database via query operation";
 const QUESTION = "Run this SQL? It makes these changes:";
 const LEVELS = [
   ["", "default"],
@@ -40,21 +44,19 @@ addEventListener("beforeunload", (event) => writing && event.preventDefault());
 
 export async function showQuery(container, _, parameters) {
   if (writing && !parameters.has("sql")) return container.replaceChildren(...writing);
+  const draft = await openDraft(parameters.get("sql"));
+  // Does not wait for the run, whose button becomes Stop.
+  const start = once(() => void run());
   const fields = parameterFields();
   const results = h("div", { class: "results", "aria-live": "polite" });
   const level = select({ "aria-label": "Consistency level" }, LEVELS, "");
-  const text = editor(
-    "SQL",
-    parameters.get("sql") ?? localStorage.getItem(DRAFT) ?? "",
-    () => run(),
-    (sql) => {
-      localStorage.setItem(DRAFT, sql);
-      fields.show(sql);
-    },
-  );
+  const text = editor("SQL", draft.text, start, (sql) => {
+    draft.save(sql);
+    fields.show(sql);
+  });
   fields.show(text.text());
-  fields.element.addEventListener("keydown", (event) => event.key === "Enter" && run());
-  /** `{ abort, request, isWrite, isStopped }` */
+  fields.element.addEventListener("keydown", (event) => event.key === "Enter" && start(event));
+  /** `{ abort, stopped, request, isWrite, isStopped }` */
   let running = null;
 
   async function run({ isPlan = false, isOnlyRead = false } = {}) {
@@ -63,29 +65,36 @@ export async function showQuery(container, _, parameters) {
     const sql = text.selected().trim() || text.text().trim();
     if (sql === "") return text.focus();
     fields.show(text.text());
-    const own = { abort: new AbortController(), request: cancellable() };
+    const question = !isPlan && fields.question(sql);
+    if (question) {
+      running = null;
+      return end([remark(question)]);
+    }
+    const [abort, stopped] = [new AbortController(), new AbortController()];
+    const own = { abort, stopped, request: cancellable() };
     running = own;
     button.textContent = "Stop";
     results.setAttribute("aria-busy", "true");
-    try {
-      const parts = await perform(own, sql, isPlan, isOnlyRead);
-      if (parts) results.replaceChildren(...parts);
-    } catch (error) {
+    const parts = await perform(own, sql, isPlan, isOnlyRead).catch((error) => {
       const isAborted = error.name === "AbortError";
-      const isOpen = own.isWrite && isUnknown(error);
-      const outcome = isOpen ? UNKNOWN : own.isStopped ? "Cancelled. Nothing was changed." : "";
-      if (running === own)
-        results.replaceChildren(
-          ...[outcome && remark(outcome), !isAborted && failure(error)].filter(Boolean),
-        );
-      if (own.isWrite && !results.isConnected) say(`${error.message} ${outcome}`, 30);
-    }
+      const isOpen = own.isWrite && (isAborted || error instanceof UnknownOutcome);
+      const stated = own.isStopped ? "Cancelled. Nothing was changed." : own.isWrite && NOTHING;
+      const outcome = isOpen ? new UnknownOutcome().message : stated;
+      const cause = !isAborted && !isOpen && failure(error);
+      if (own.isWrite && !results.isConnected) say(`${cause ? error.message : ""} ${outcome}`, 30);
+      return [outcome && remark(outcome), cause].filter(Boolean);
+    });
     if (own.isWrite) {
       if (writing === page) writing = null;
       schemaChanged();
     }
     if (running !== own) return;
     running = null;
+    end(parts);
+  }
+
+  function end(parts) {
+    if (parts) results.replaceChildren(...parts);
     button.textContent = "Run";
     results.removeAttribute("aria-busy");
   }
@@ -104,46 +113,37 @@ export async function showQuery(container, _, parameters) {
     if (targets.length > 0 && !(await confirmLoss(QUESTION, "Run", targets, signal))) return null;
     signal.throwIfAborted();
     if (results.isConnected)
-      history.replaceState(null, "", queryAddress(text.text(), statements.every(isRead)));
+      history.replaceState(history.state, "", queryAddress(text.text(), statements.every(isRead)));
     remember(text.text());
     if (isPlan) return plans(statements, bind, options);
     const sent = statements.map((one) => (isOpenSelect(one) ? limited(one, ROWS_MAX + 1) : one));
     const show = (answer, at) => result(statements[at], answer, sent[at] !== statements[at], bind);
-    const { headers, end } = own.request;
-    if (!isWrite) return (await query(sent.map(bind), { ...options, headers })).map(show);
+    const { key } = own.request;
+    if (!isWrite) {
+      const answers = await query(sent.map(bind), { ...options, headers: key });
+      // The node knows which PRAGMAs write.
+      if (isOnlyRead || !answers.some(({ error }) => error === NO_READ)) return answers.map(show);
+    }
 
     [own.isWrite, writing] = [true, page];
-    const hasRows = statements.some((one) => isRead(one) || /returning/i.test(one));
-    // VACUUM cannot run in a transaction.
-    const isTransaction = !statements.some((one) => verbOf(one) === "VACUUM");
-    if (isTransaction) options.parameters.transaction = "";
     // The request stays open after Stop, because only its answer says what was committed.
-    const answer = request(sent.map(bind), { ...options, headers, hasRows, signal: null }).finally(
-      end,
-    );
+    const how = { key, until: own.stopped.signal, parameters: options.parameters };
+    const answer = runWrites(sent, bind, how).finally(own.request.end);
     const given = new Promise((_, reject) =>
       signal.addEventListener("abort", () => reject(signal.reason)),
     );
     const answers = await Promise.race([answer, given]);
-    const committed = committedOf(statements, answers, isTransaction);
-    const wasCancelled = answers.some(isCancelled);
-    const outcome = own.isStopped || wasCancelled ? outcomeOf(answers, committed.length) : "";
-    const index = committed.length > 0 ? answers.index : undefined;
-    if (!results.isConnected)
-      sayWritten(outcome || (answers.find((one) => one.error)?.error ?? "Your SQL has run."), {
-        index,
-      });
-    const hasFailed = wasCancelled || (isTransaction && answers.some((one) => one.error));
-    const kept = new Set(committed);
-    const sets = (one) => verbOf(one) === "PRAGMA" && one.includes("=");
-    const isUndone = (at) =>
-      hasFailed && !kept.has(at) && (isChange(statements[at]) || sets(statements[at]));
+    const [error, isStored] = [answers.find((one) => one.error)?.error, answers.some(mayBeStored)];
+    const isStopped = own.isStopped || answers.some(isCancelled);
+    const outcome = isStopped ? outcomeOf(answers, isStored) : error && !isStored ? NOTHING : "";
+    if (!results.isConnected) {
+      const cause = isStopped ? "" : (error ?? "Your SQL has run.");
+      sayWritten(`${cause} ${outcome}`.trim(), answers);
+    }
     return [
       outcome && remark(outcome),
-      ...answers.map((one, at) =>
-        show(isUndone(at) ? { error: one.error, isUndone: true } : one, at),
-      ),
-      index && h("p", { class: "note" }, undoHint(index)),
+      ...answers.map(show),
+      answers.index && h("p", { class: "note" }, undoHint(answers.index)),
     ].filter(Boolean);
   }
 
@@ -157,6 +157,7 @@ export async function showQuery(container, _, parameters) {
       setTimeout(own.request.end, READ_CANCEL_MS);
       return own.abort.abort();
     }
+    own.stopped.abort();
     const state = remark("Stopping…");
     const leave = h("button", { onclick: () => own.abort.abort() }, "Give up waiting");
     results.replaceChildren(state, h("div", { class: "actions" }, leave));
@@ -167,13 +168,12 @@ export async function showQuery(container, _, parameters) {
 
   const button = h(
     "button",
-    { class: "main", title: "Ctrl+Enter", onclick: () => (running ? stop() : run()) },
+    { class: "main", title: "Ctrl+Enter", onclick: (event) => (running ? stop() : start(event)) },
     "Run",
   );
-  const copyLink = async () => {
-    history.replaceState(null, "", queryAddress(text.text(), true));
-    await navigator.clipboard?.writeText(location.href);
-    say("The link to this query is copied.");
+  const copyLink = () => {
+    history.replaceState(history.state, "", queryAddress(text.text(), true));
+    copy(location.href);
   };
   const page = [
     h("h1", { class: "hidden" }, "Query"),
@@ -206,14 +206,30 @@ export async function showQuery(container, _, parameters) {
   container.replaceChildren(...page);
   // A link may come from a stranger, so that only what reads runs by itself. The server makes sure
   // of it.
-  const isRun = parameters.has("run") && fields.element.hidden;
+  const isRun = parameters.has("run") && draft.text === parameters.get("sql");
   return () => (isRun ? run({ isOnlyRead: true }) : text.focus());
+}
+
+/** Browsers give a page their clipboard only on HTTPS and localhost, and may refuse even there. */
+async function copy(link) {
+  try {
+    await navigator.clipboard.writeText(link);
+    say("The link to this query is copied.");
+  } catch {
+    const field = h("input", { readonly: true, value: link });
+    dialog("Link", (close) => [
+      h("label", {}, "The browser does not let this page copy the link. Copy it from here:", field),
+      h("div", { class: "actions" }, h("button", { onclick: close }, "Close")),
+    ]);
+    field.select();
+  }
 }
 
 const remark = (text) => h("p", { class: "remark" }, text);
 
 /** One result with its heading. `isOpen` tells that the statement had no LIMIT of its own. */
 function result(statement, answer, isOpen, bind) {
+  const isRun = answer.fate !== SKIPPED;
   const heading = (note, ...actions) =>
     h(
       "header",
@@ -222,19 +238,18 @@ function result(statement, answer, isOpen, bind) {
       h(
         "span",
         { class: "note" },
-        [note, lifetimeNote(statement), answer.time === undefined ? "" : duration(answer.time)]
+        [note, answer.fate, isRun && lifetimeNote(statement), answer.time && duration(answer.time)]
           .filter(Boolean)
           .join(" · "),
       ),
       actions,
     );
   if (answer.error)
-    return h("section", { class: "result" }, heading(""), failure(new ApiError(answer.error)));
-  if (answer.isUndone) return h("section", { class: "result" }, heading("rolled back"));
+    return h("section", { class: "result" }, heading("failed"), failure(new ApiError(answer.error)));
   if (!answer.columns) {
-    const isCounted = answer.rows_affected && countsRows(statement);
-    const changed = isCounted ? `${rowsText(answer.rows_affected)} changed` : "Done";
-    return h("section", { class: "result" }, heading(changed));
+    const isCounted = answer.fate === STORED && answer.rows_affected && countsRows(statement);
+    const changed = isCounted ? `${rowsText(answer.rows_affected)} changed` : "";
+    return h("section", { class: "result" }, heading(answer.fate ? changed : "Done"));
   }
   const rows = answer.values ?? [];
   const isCut = isOpen && rows.length > ROWS_MAX;

@@ -1,6 +1,6 @@
-// Finds what the statements of a run destroy, and which of them a cancelled run has committed.
+// Finds what the statements of a run destroy.
 
-import { isRead, tokens, verbOf } from "./sql.js";
+import { tokens, verbOf } from "./sql.js";
 
 /** @typedef {import("./impact.js").Target} Target */
 
@@ -72,41 +72,7 @@ export function targetsOf(statements) {
   });
 }
 
-/** Whether a statement neither only reads nor only begins or ends a transaction. */
-export const isChange = (/** @type {string} */ statement) =>
-  !isRead(statement) && !/^(BEGIN|COMMIT|END|SAVEPOINT|RELEASE|ROLLBACK)$/.test(verbOf(statement));
-
 /** Whether its answer is a number of changed rows. */
 export const countsRows = (/** @type {string} */ statement) =>
   /^(INSERT|REPLACE|UPDATE|DELETE)$/.test(verbOf(statement)) &&
   !wordsOf(statement).some(({ word }) => word === "RETURNING");
-
-/**
- * The positions of the writes that were committed.
- * @param {string[]} statements
- * @param {{ error?: string }[]} answers
- * @param {boolean} isTransaction
- */
-export function committedOf(statements, answers, isTransaction) {
-  if (isTransaction && answers.some((answer) => answer.error)) return [];
-  /** @type {number[]} */
-  const written = [];
-  /** @type {{ name: string, start: number }[]} */
-  const open = [];
-  for (const [at, statement] of statements.entries()) {
-    if (!answers[at] || answers[at].error || isRead(statement)) continue;
-    const verb = verbOf(statement);
-    const names = /^(SAVEPOINT|RELEASE|ROLLBACK)$/.test(verb) ? wordsOf(statement) : [];
-    const name = names.at(-1)?.name.toLowerCase() ?? "";
-    const isSought = verb === "RELEASE" || verb === "ROLLBACK";
-    const savepoint = isSought ? open.findLastIndex((other) => other.name === name) : -1;
-    if (verb === "BEGIN" || verb === "SAVEPOINT") open.push({ name, start: written.length });
-    else if (verb === "COMMIT" || verb === "END") open.length = 0;
-    else if (verb === "RELEASE") open.length = Math.max(savepoint, 0);
-    else if (verb === "ROLLBACK") {
-      written.length = open[Math.max(savepoint, 0)]?.start ?? written.length;
-      open.length = savepoint + 1;
-    } else written.push(at);
-  }
-  return written.slice(0, open[0]?.start);
-}

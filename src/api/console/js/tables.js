@@ -190,13 +190,13 @@ export async function showStart(container) {
         importButton("Import a file…", { class: "main" }),
         h("a", { class: "button", href: "#/query" }, "Write SQL"),
       ),
-      recent(),
+      await recent(),
     ),
   );
 }
 
-function recent() {
-  const queries = lastQueries().slice(0, 8);
+async function recent() {
+  const queries = (await lastQueries()).slice(0, 8);
   if (queries.length === 0) return null;
   return h(
     "section",

@@ -4,6 +4,7 @@ import { confirm, h, say } from "./dom.js";
 import { CHANGED, impactOf } from "./impact.js";
 import { tables } from "./schema.js";
 import { rows } from "./values.js";
+import { poll, whenWatched } from "./watch.js";
 
 const EFFECTS = ["deleted", "changed", "left without a parent, which the foreign key refuses"];
 let isCounting = false;
@@ -68,11 +69,28 @@ async function detailsOf(targets, signal) {
   ];
 }
 
-/** @param {string} index */
-export const undoHint = (index) => [
-  `Log index ${index}. To undo it: `,
-  h("code", {}, `ferrolite undo SOURCE ${index}`),
-];
+/** Whether continuous backups work. It never settles for a user who may not see the status. */
+async function hasBackups() {
+  await new Promise((resolve) =>
+    whenWatched((/** @type {unknown} */ store) => {
+      if (store) resolve(store);
+      return false;
+    }),
+  );
+  const backups = await poll("status?key=continuous_backups", { quiet: true }).catch(() => null);
+  return Boolean(backups?.place) && !backups.error;
+}
+
+/**
+ * Names the log index of a write, and the command that undoes it once that is known to work.
+ * @param {string} index
+ */
+export function undoHint(index) {
+  const hint = h("span", {}, `Log index ${index}.`);
+  const command = h("code", {}, `ferrolite undo SOURCE ${index}`);
+  hasBackups().then((has) => has && hint.append(" To undo it: ", command));
+  return hint;
+}
 
 /**
  * Reports a write, for long enough to copy the command.
@@ -80,6 +98,6 @@ export const undoHint = (index) => [
  * @param {{ index?: string }} results
  */
 export function sayWritten(text, { index }) {
-  if (index) say([`${text} `, ...undoHint(index)], 30);
+  if (index) say([`${text} `, undoHint(index)], 30);
   else say(text);
 }
