@@ -180,6 +180,7 @@ def a_row_is_added_changed_and_deleted(page, node):
     node.client().execute(["UPDATE pets SET note = 'other'"])
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Someone else has changed this row")).to_be_visible()
+    page.get_by_role("button", name="Show the row as it is now").click()
     page.get_by_role("button", name="Delete row").click()
     page.get_by_role("button", name="Delete", exact=True).click()
     expect(page.get_by_text("No rows yet")).to_be_visible()

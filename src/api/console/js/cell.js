@@ -1,23 +1,22 @@
 // Edits one value where it stands in the table.
 
-import { failure, h } from "./dom.js";
-import { VALUE_BYTES_MAX } from "./pages.js";
-import { field, readRow, update } from "./row.js";
-import { sayWritten } from "./warning.js";
+import { failure, h, say } from "./dom.js";
+import { field } from "./field.js";
+import { isCut, update, whole } from "./seen.js";
+import { once } from "./write.js";
 
 /**
  * Enter saves, and Escape cancels.
  * @param {HTMLTableCellElement} cell
- * @param {{ columns: { name: string, isGenerated: boolean }[] }} table
- * @param {{ key: string[], values: (string | null)[], sizes: (string | null)[] }} row
+ * @param {import("./seen.js").Table} table
+ * @param {import("./seen.js").Row} row
  * @param {() => void} changed
  */
 export async function editCell(cell, table, row, changed) {
   const at = cell.cellIndex;
   const column = table.columns[at];
   if (column.isGenerated) throw new Error(`${column.name} is computed, and cannot be changed.`);
-  const isCut = Number(row.sizes[at]) > VALUE_BYTES_MAX;
-  const values = isCut ? await readRow(table, row.key) : row.values;
+  const { values } = isCut(row, at) ? await whole(table, row) : row;
   const other = cell.closest("table")?.querySelector("textarea");
   if (other) return other.focus();
   const entry = field(column, values[at], false, false);
@@ -37,21 +36,22 @@ export async function editCell(cell, table, row, changed) {
     // After a conflict, the table shows what the other writer has left.
     if (hasFailed) changed();
   };
-  const save = async () => {
+  const save = once(async () => {
     if (isBusy) return;
     if (!entry.isChanged()) return leave();
     isBusy = true;
     try {
-      sayWritten("Row saved.", await update(table, row.key, values, [entry]));
+      await update(table, row, [entry]);
       hasFailed = false;
       leave();
       changed();
     } catch (error) {
-      problem.replaceChildren(failure(error));
+      if (form.isConnected) problem.replaceChildren(failure(error));
+      else say(Object(error).message, 30);
       isBusy = false;
       hasFailed = true;
     }
-  };
+  });
   const onkeydown = (/** @type {KeyboardEvent} */ event) => {
     if (event.isComposing) return;
     if (event.key === "Escape") leave();

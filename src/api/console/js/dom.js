@@ -79,8 +79,18 @@ export function say(text, seconds = 5) {
 export function dialog(label, make, className = "") {
   const box = h("dialog", { "aria-label": label, class: className, onclose: () => box.remove() });
   box.append(...[make(() => box.close())].flat());
+  // A click beside it closes it, but never at the cost of what was typed or of work under way.
+  let [isPressedBeside, hasInput] = [false, false];
+  const isBeside = ({ target, clientX: x, clientY: y }) => {
+    const { left, right, top, bottom } = box.getBoundingClientRect();
+    return target === box && (x < left || x > right || y < top || y > bottom);
+  };
+  box.addEventListener("input", () => (hasInput = true));
+  box.addEventListener("mousedown", (event) => (isPressedBeside = isBeside(event)));
   box.addEventListener("click", (event) => {
-    if (event.target === box) box.close();
+    const isInUse = hasInput || box.matches("[aria-busy], :has(progress)");
+    if (!isPressedBeside || !isBeside(event) || event.detail > 1 || isInUse) return;
+    if (box.dispatchEvent(new Event("cancel", { cancelable: true }))) box.close();
   });
   document.body.append(box);
   box.showModal();
@@ -100,7 +110,8 @@ export function confirm(question, yes, act, details = []) {
       h(
         "div",
         { class: "actions" },
-        h("button", { class: "danger", onclick: () => (close(), act()) }, yes),
+        // The question may appear under the second half of a double click.
+        h("button", { class: "danger", onclick: (e) => e.detail < 2 && (close(), act()) }, yes),
         h("button", { onclick: close, autofocus: true }, "Cancel"),
       ),
     ],

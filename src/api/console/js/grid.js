@@ -15,7 +15,7 @@ export const COLUMNS_MAX = 200;
 /**
  * `heads` are texts or elements, one for each column. `rows` are lists of SQL literals. If some of
  * them are cut, `sizes` has the bytes of all. `open` is called with the number of a row that the
- * reader chooses. `decorate` may add something to a cell: it gets the cell, the value and the
+ * reader chooses. `decorate` may add something to a cell: it gets the cell, its row and its
  * column. `edit` is called with a cell that the reader wants to change.
  */
 export function grid({
@@ -59,7 +59,7 @@ export function grid({
           const made = cell(value, sizes?.[drawn + at][column]);
           if (isNumber[column]) made.classList.add("number");
           if (edit) made.tabIndex = -1;
-          decorate?.(made, value, column);
+          decorate?.(made, drawn + at, column);
           return made;
         });
         return h("tr", { tabindex: open ? (drawn + at === 0 ? 0 : -1) : null }, cells);

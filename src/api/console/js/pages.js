@@ -2,11 +2,10 @@
 
 import { ApiError, query } from "./api.js";
 import { COLUMNS_MAX } from "./grid.js";
+import { stampOf, VALUE_BYTES_MAX } from "./seen.js";
 import { name } from "./values.js";
 
 const PAGE_ROWS = 100;
-/** Longer values are cut in the list, and read in full when the row is opened. */
-export const VALUE_BYTES_MAX = 2000;
 
 /** Whether rows are read from the largest value to the smallest. */
 const isDownwards = (state, isBackwards) => Boolean(state.sort && state.isDown) !== isBackwards;
@@ -39,7 +38,7 @@ export function pager(about, state, where) {
       .filter(Boolean)
       .map((condition) => `(${condition})`);
     const [result] = await query([
-      `SELECT ${[...keys, ...short, ...sizes].join(", ")} FROM ${name(about.name)}
+      `SELECT ${[...keys, ...short, ...sizes, stampOf(about)].join(", ")} FROM ${name(about.name)}
       ${all.length > 0 ? `WHERE ${all.join(" AND ")}` : ""} ${orderBy(about, state, isBackwards)}
       LIMIT ${limit}${offset > 0 ? ` OFFSET ${offset}` : ""}`,
     ]);
@@ -48,7 +47,8 @@ export function pager(about, state, where) {
       cursor: values.slice(0, keys.length),
       key: values.slice(keys.length - about.key.length, keys.length),
       values: values.slice(keys.length, keys.length + columns.length),
-      sizes: values.slice(keys.length + columns.length),
+      sizes: values.slice(keys.length + columns.length, -1),
+      stamp: values.at(-1),
     }));
   }
 
@@ -104,12 +104,17 @@ export function pager(about, state, where) {
         total === null ? next : Math.max(0, Math.ceil(total / PAGE_ROWS) - 1) * PAGE_ROWS;
       const previous = Math.max(0, offset - PAGE_ROWS);
       page = await pageAt({ first: 0, previous, again: offset, next, last }[to]);
-    } else if (to === "next") {
+    } else if (rows.length === 0 && to !== "last") page = await pageAfter(null, 0);
+    else if (to === "next") {
       page = await pageAfter(rows.at(-1).cursor, offset === null ? null : offset + rows.length);
     } else if (to === "previous") page = await pageBefore(rows[0].cursor, offset);
     else if (to === "last") page = await pageBefore(null, total);
     else if (to === "again") page = await pageAfter(from, offset);
     else page = await pageAfter(null, 0);
+    // The rows of this page have been deleted, so the nearest page takes its place.
+    if (page.rows.length === 0 && about.key.length === 0 && page.offset > 0) page = await pageAt(0);
+    else if (page.rows.length === 0 && !page.isFirst) page = await pageBefore(null, page.offset);
+    else if (page.rows.length === 0 && !page.isLast) page = await pageAfter(null, 0);
     return page;
   };
 }

@@ -1,77 +1,24 @@
 // The rows of a table, with sorting and filters. All of that is in the address of the page, so that
 // a link shows the same rows.
 
-import { currentAddress, queryAddress, tableAddress } from "./address.js";
+import { queryAddress, tableAddress } from "./address.js";
 import { editCell } from "./cell.js";
-import { empty, failure, h, menu, say, select } from "./dom.js";
+import { empty, failure, h, menu, say } from "./dom.js";
 import { EXPORTS, saveAll } from "./export.js";
 import { COLUMNS_MAX, grid } from "./grid.js";
+import { parentLinks } from "./links.js";
 import { orderBy, pager } from "./pages.js";
 import { newRow, openRow } from "./row.js";
 import { countExactly, schemaChanged } from "./schema.js";
+import { Conflict } from "./seen.js";
 import { rowSelection } from "./selection.js";
-import { count, name, quote, rows as rowsText, textOf } from "./values.js";
-
-/** What a filter can say, and the same in SQL. */
-const COMPARISONS = {
-  contains: "LIKE",
-  "=": "=",
-  "≠": "IS NOT",
-  "<": "<",
-  "≤": "<=",
-  ">": ">",
-  "≥": ">=",
-  is: "IS",
-  "is NULL": "IS NULL",
-  "is not NULL": "IS NOT NULL",
-};
-/** With `is`, the value may be an SQL literal, which tells `5` from `'5'`. */
-const LITERAL =
-  /^(-?\d+(\.\d+)?(e[+-]?\d+)?|x'([\da-f]{2})*'|cast\(x'([\da-f]{2})*' as text\)|'([^']|'')*')$/i;
-const needsValue = (comparison) => !comparison.endsWith("NULL");
-
-function conditionOf(about, [column, comparison, value]) {
-  const start = `${name(column)} ${COMPARISONS[comparison]}`;
-  if (!needsValue(comparison)) return start;
-  if (comparison === "is" && LITERAL.test(value)) return `${start} ${value}`;
-  if (comparison === "contains") {
-    return `${start} ${quote(`%${value.replace(/[\\%_]/g, "\\$&")}%`)} ESCAPE '\\'`;
-  }
-  // SQLite converts a text to the type of the column. Without a type, a number must look like one.
-  const type = about.columns.find((known) => known.name === column)?.type ?? "";
-  const isNumber = /^-?\d+(\.\d+)?(e[+-]\d+)?$/.test(value) && /^$|^ANY$|BLOB/i.test(type);
-  return `${start} ${isNumber ? value : quote(value)}`;
-}
-
-function stateOf(parameters) {
-  const filters = parameters.getAll("filter").flatMap((text) => {
-    try {
-      const [column, comparison, value = ""] = JSON.parse(text);
-      return comparison in COMPARISONS ? [[String(column), comparison, String(value)]] : [];
-    } catch {
-      return [];
-    }
-  });
-  return { sort: parameters.get("sort"), isDown: parameters.has("down"), filters };
-}
-
-/** The filters of the address for another part of a table: as lists, as SQL, and as a form. */
-export function filteringOf(about, parameters) {
-  const { filters } = stateOf(parameters);
-  const go = (change) => {
-    const now = currentAddress().parameters;
-    now.delete("filter");
-    for (const filter of change.filters) now.append("filter", JSON.stringify(filter));
-    location.hash = `${location.hash.split("?")[0]}?${now}`;
-  };
-  const conditions = filters.map((filter) => conditionOf(about, filter));
-  return { filters, conditions, bar: filterBar(about, { filters }, go) };
-}
+import { natureOf } from "./typed.js";
+import { count, name, rows as rowsText } from "./values.js";
+import { UnknownOutcome } from "./write.js";
 
 /** `total` is the container for the number of rows. */
-export async function showRows(container, about, parameters, total) {
-  const state = stateOf(parameters);
-  const conditions = state.filters.map((filter) => conditionOf(about, filter));
+export async function showRows(container, about, parameters, { filters, conditions, bar }, total) {
+  const state = { sort: parameters.get("sort"), isDown: parameters.has("down"), filters };
   const where = conditions.length > 0 ? `WHERE ${conditions.join(" AND ")}` : "";
   const go = (change) => (location.hash = tableAddress(about.name, "", { ...state, ...change }));
   const results = h("div", { class: "rows" });
@@ -135,7 +82,10 @@ export async function showRows(container, about, parameters, total) {
       );
       return;
     }
-    const links = new Map(about.references.map((reference) => [reference.from, reference]));
+    for (const [at, column] of about.columns.entries()) {
+      const sample = page.rows.map((row) => row.values[at] ?? null);
+      column.nature = natureOf(column.type, sample);
+    }
     results.replaceChildren(
       grid({
         label: `Rows of ${about.name}`,
@@ -147,31 +97,10 @@ export async function showRows(container, about, parameters, total) {
         sizes: page.rows.map((row) => row.sizes),
         open: (at, column) => open(page.rows[at], column),
         edit: hasKey ? (cell) => edit(cell, page.rows[cell.parentNode.sectionRowIndex]) : null,
-        decorate: (cell, value, at) => {
-          const reference = links.get(about.columns[at].name);
-          if (!reference || value === null) return;
-          const filter = [reference.to || "rowid", "=", textOf(value)];
-          const to = tableAddress(reference.table, "", { filters: [filter] });
-          cell.append(
-            h(
-              "a",
-              {
-                class: "follow",
-                href: to,
-                "aria-label": `Open in ${reference.table}`,
-                title: `Open in ${reference.table}`,
-              },
-              "→",
-            ),
-          );
-        },
+        decorate: (cell, at, column) => cell.append(...parentLinks(about, page.rows[at], column)),
       }),
     );
-    if (hasKey)
-      selection.reset(
-        page.rows.map((row) => row.key),
-        results,
-      );
+    if (hasKey) selection.reset(page.rows, results);
   }
 
   const showTotal = async () => {
@@ -190,16 +119,21 @@ export async function showRows(container, about, parameters, total) {
     if (cell) results.querySelector("tbody")?.rows[row]?.cells[column].focus();
   }
   const hasKey = about.key.length > 0;
-  const selection = rowSelection(about, changed);
-  const report = (error) => say(error.message);
-  const open = (row, column) => openRow(about, row.key, changed, column).catch(report);
+  const report = (error) => {
+    say(error.message, 30);
+    if (error instanceof Conflict || error instanceof UnknownOutcome) changed();
+  };
+  const selection = rowSelection(about, changed, report);
+  const open = (row, column) => openRow(about, row, changed, column).catch(report);
   const edit = (cell, row) => editCell(cell, about, row, changed).catch(report);
-  const statement = `SELECT * FROM ${name(about.name)} ${where} ${orderBy(about, state)}`;
+  const statement = [`SELECT * FROM ${name(about.name)}`, where, orderBy(about, state)]
+    .filter(Boolean)
+    .join(" ");
   container.replaceChildren(
     h(
       "div",
       { class: "bar" },
-      filterBar(about, state, go),
+      bar,
       h("span", { class: "space" }),
       about.key.length > 0
         ? h("button", { onclick: () => newRow(about, changed) }, "New row")
@@ -208,11 +142,7 @@ export async function showRows(container, about, parameters, total) {
         "Export",
         EXPORTS.map((format) => [format, () => saveAll(about.name, format, statement, known)]),
       ),
-      h(
-        "a",
-        { class: "button", href: queryAddress(`${statement.trim().replace(/ +/g, " ")};`, true) },
-        "Edit as SQL",
-      ),
+      h("a", { class: "button", href: queryAddress(`${statement};`, true) }, "Edit as SQL"),
     ),
     results,
     h(
@@ -236,43 +166,4 @@ function sortHead(column, state, go) {
   );
   if (isSorted) head.dataset.sort = state.isDown ? "descending" : "ascending";
   return head;
-}
-
-function filterBar(about, state, go) {
-  const chips = state.filters.map((filter, at) =>
-    h(
-      "span",
-      { class: "chip" },
-      `${filter[0]} ${filter[1]} ${needsValue(filter[1]) ? filter[2] : ""}`,
-      h(
-        "button",
-        {
-          type: "button",
-          "aria-label": `Remove the filter ${filter.join(" ")}`,
-          onclick: () => go({ filters: state.filters.filter((_, other) => other !== at) }),
-        },
-        "×",
-      ),
-    ),
-  );
-  const column = select(
-    { "aria-label": "Column" },
-    about.columns.map((entry) => entry.name),
-  );
-  const operator = select(
-    { "aria-label": "Comparison", onchange: () => (value.hidden = !needsValue(operator.value)) },
-    Object.keys(COMPARISONS),
-  );
-  const value = h("input", { "aria-label": "Value", placeholder: "value", size: 14 });
-  const add = (event) => {
-    event.preventDefault();
-    if (value.value === "" && operator.value === "contains") return value.focus();
-    go({ filters: [...state.filters, [column.value, operator.value, value.value]] });
-  };
-  return h(
-    "form",
-    { class: "filter", onsubmit: add, "aria-label": "Filters" },
-    chips,
-    h("span", { class: "joined" }, column, operator, value, h("button", {}, "Filter")),
-  );
 }

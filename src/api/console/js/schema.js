@@ -7,6 +7,8 @@ import { name, quote, textOf } from "./values.js";
 
 /** Tables with more rows are not counted for the list: a count reads the whole table. */
 const COUNTED_MAX = 10000;
+/** A foreign key `f` that names no columns refers to the primary key. */
+const PARENT_COLUMN = `ifnull(f."to", (SELECT name FROM pragma_table_info(f."table") WHERE pk = f.seq + 1))`;
 
 let list = null;
 let all = null;
@@ -135,7 +137,8 @@ export async function describe(table) {
     `SELECT l.name, l."unique", l.origin, l.partial,
        (SELECT group_concat(ifnull(name, '(expression)'), ', ') FROM pragma_index_info(l.name)), m.sql
      FROM pragma_index_list(${text}) l LEFT JOIN sqlite_schema m ON m.name = l.name`,
-    `SELECT id, "table", "from", "to", on_delete, on_update FROM pragma_foreign_key_list(${text}) ORDER BY id, seq`,
+    `SELECT id, ifnull((SELECT name FROM sqlite_schema WHERE type = 'table' AND name = f."table" COLLATE NOCASE), "table"),
+       "from", ${PARENT_COLUMN}, on_delete FROM pragma_foreign_key_list(${text}) f ORDER BY id, seq`,
     `SELECT sql FROM sqlite_schema WHERE name = ${text} AND type IN ('table', 'view')`,
     `SELECT name, sql FROM sqlite_schema WHERE type = 'trigger' AND tbl_name = ${text}`,
     probe(table),
@@ -205,7 +208,7 @@ function keyOf({ kind, hasRowid, columns }) {
  */
 export async function foreignKeys(parent = "") {
   const rows = await rowsOf(`SELECT l.name, f."table", f.seq, f."from",
-      ifnull(f."to", (SELECT name FROM pragma_table_info(f."table") WHERE pk = f.seq + 1)), f.on_delete, f.on_update
+      ${PARENT_COLUMN}, f.on_delete, f.on_update
     FROM pragma_table_list l, pragma_foreign_key_list(l.name) f WHERE l.schema = 'main' AND l.type = 'table'
     ${parent && `AND f."table" = ${quote(parent)} COLLATE NOCASE`} ORDER BY l.name, f.id, f.seq`);
   const keys = [];

@@ -1,22 +1,27 @@
 // Selects rows of a table with check boxes, and deletes them.
 
-import { h, say } from "./dom.js";
-import { deleteRows } from "./row.js";
+import { h } from "./dom.js";
+import { deleteRows } from "./seen.js";
 import { rows as rowsText } from "./values.js";
+import { once } from "./write.js";
+
+/** @typedef {import("./seen.js").Row} Row */
 
 /**
- * @param {object} table
+ * @param {import("./seen.js").Table} table
  * @param {() => void} changed
+ * @param {(error: Error) => void} report
  */
-export function rowSelection(table, changed) {
-  /** @type {{ box: HTMLInputElement, key: string[] }[]} */
+export function rowSelection(table, changed, report) {
+  /** @type {{ box: HTMLInputElement, row: Row }[]} */
   let rows = [];
   let last = 0;
-  const chosen = () => rows.filter(({ box }) => box.checked).map(({ key }) => key);
-  const remove = () =>
+  const chosen = () => rows.filter(({ box }) => box.checked).map(({ row }) => row);
+  const remove = once(() =>
     deleteRows(table, chosen())
       .then((isDone) => isDone && changed())
-      .catch((error) => say(error.message));
+      .catch(report),
+  );
   const button = h("button", { class: "danger", hidden: true, onclick: remove });
   const all = h("input", {
     type: "checkbox",
@@ -39,12 +44,12 @@ export function rowSelection(table, changed) {
     button,
     /**
      * Puts new boxes into the first column of a grid.
-     * @param {string[][]} keys
+     * @param {Row[]} shown
      * @param {HTMLElement} [grid]
      */
-    reset(keys, grid) {
+    reset(shown, grid) {
       const cells = grid?.querySelectorAll("td:first-child") ?? [];
-      rows = keys.map((key, at) => {
+      rows = shown.map((row, at) => {
         const onclick = (/** @type {MouseEvent} */ event) => {
           set(event.shiftKey ? last : at, at, box.checked);
           last = at;
@@ -58,7 +63,7 @@ export function rowSelection(table, changed) {
           onclick,
         });
         cells[at].prepend(box);
-        return { box, key };
+        return { box, row };
       });
       grid?.querySelector("th")?.prepend(all);
       last = 0;

@@ -5,7 +5,7 @@ import { h, say } from "./dom.js";
 import { referencesTo, schemaChanged } from "./schema.js";
 import { name } from "./values.js";
 import { confirmLoss, sayWritten } from "./warning.js";
-import { transaction } from "./write.js";
+import { once, transaction } from "./write.js";
 
 export async function showStructure(container, about) {
   const yes = (is, text) => (is ? text : "");
@@ -59,7 +59,7 @@ export async function showStructure(container, about) {
       "",
     ]),
   ];
-  const drop = async () => {
+  const drop = once(async () => {
     const kind = about.kind === "view" ? "view" : "table";
     const targets = [{ table: about.name, verb: "DROP", kind, isEmptied: true }];
     if (!(await confirmLoss(`Delete ${about.name} and everything in it?`, "Delete", targets)))
@@ -78,9 +78,9 @@ export async function showStructure(container, about) {
       location.hash = "#/";
       sayWritten(`${about.name} deleted.`, results);
     } catch (error) {
-      say(error.message);
+      say(error.message, 30);
     }
-  };
+  });
   container.replaceChildren(
     h(
       "div",

@@ -1,9 +1,10 @@
 // One table: its rows, its structure, a profile and a chart of it.
 
 import { tableAddress } from "./address.js";
-import { h } from "./dom.js";
+import { failure, h } from "./dom.js";
+import { filteringOf } from "./filterbar.js";
 import { showProfile } from "./profile.js";
-import { filteringOf, showRows } from "./rows.js";
+import { showRows } from "./rows.js";
 import { describe } from "./schema.js";
 import { showStructure } from "./structure.js";
 import { showSummary } from "./summary.js";
@@ -11,7 +12,7 @@ import { showSummary } from "./summary.js";
 /** Shows a table. `part` is empty for its rows, or `structure`, `profile` or `chart`. */
 export async function showTable(container, [table, part = ""], parameters) {
   const about = await describe(table);
-  const filtering = filteringOf(about, parameters);
+  const filtering = await filteringOf(about, parameters);
   const address = (to) => tableAddress(table, to, { filters: filtering.filters });
   const tab = (to, text) =>
     h("a", { href: address(to), "aria-current": part === to ? "page" : null }, text);
@@ -35,7 +36,9 @@ export async function showTable(container, [table, part = ""], parameters) {
     content,
   );
   if (part === "structure") return showStructure(content, about);
+  if (filtering.refusal)
+    return content.append(h("div", { class: "bar" }, filtering.bar), failure(filtering.refusal));
   if (part === "profile") return showProfile(content, about, filtering);
   if (part === "chart") return showSummary(content, about, parameters, filtering);
-  return showRows(content, about, parameters, total);
+  return showRows(content, about, parameters, filtering, total);
 }

@@ -36,9 +36,11 @@ export function name(text) {
   return `"${text.replaceAll('"', '""')}"`;
 }
 
-/** Whether SQLite makes numbers of texts in a column of this type. */
-export function holdsNumbers(type) {
-  return /INT|REAL|FLOA|DOUB|NUM|DEC|BOOL/i.test(type);
+/** Whether a text is a literal of these kinds, and nothing more. */
+export function isLiteral(text) {
+  return /^(-?\d+(\.\d+)?(e[+-]?\d+)?|x'([\da-f]{2})*'|cast\(x'([\da-f]{2})*' as text\)|'([^']|'')*')$/i.test(
+    text,
+  );
 }
 
 /**
