@@ -109,10 +109,11 @@ pub fn check(obstacle: Option<&Message>, notes: &[Message]) -> Result<(), Messag
     obstacle.cloned().map_or(Ok(()), Err)?;
     match notes.iter().filter(|note| note.is_question).count() {
         0 => Ok(()),
-        1 => Err(Message::new("1 question is open: add the option that answers it")),
+        1 => Err(Message::new("1 question is open: add the option that answers it").question()),
         open => Err(Message::new(format!(
             "{open} questions are open: add the options that answer them"
-        ))),
+        ))
+        .question()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! All decisions about a file, made before anything is written.
 
+use crate::affinity::Affinity;
 use crate::column::{Column, Conversion};
 use crate::column_stats::ColumnStats;
 use crate::dialect;
@@ -227,11 +228,13 @@ impl Plan {
         self.columns.iter().map(|column| column.value(record.get(column.at), &self.options))
     }
 
-    /// The first rows.
+    /// The first rows, as the table will hold them.
     pub fn preview(&self, reader: &mut TableReader) -> Result<Vec<Vec<Value>>, Message> {
         let mut rows = Vec::new();
         self.read(reader, &mut |record| {
-            rows.push(self.values(record).collect());
+            let affinities = self.columns.iter().map(|column| Affinity::of(&column.type_name));
+            let values = affinities.zip(self.values(record));
+            rows.push(values.map(|(affinity, value)| affinity.stored(value)).collect());
             Ok(rows.len() < PREVIEW_ROWS && record.bytes() < 1 << 20)
         })?;
         Ok(rows)

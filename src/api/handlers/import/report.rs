@@ -91,4 +91,7 @@ pub fn add_error(report: &mut Value, error: &Message) {
     let line = error.line.map(|line| format!("line {line}: ")).unwrap_or_default();
     report["error"] = (line + &error.spelled(Spelling::Parameter)).into();
     report["cause"] = message(error);
+    if error.is_question {
+        report["needs_answers"] = true.into();
+    }
 }
