@@ -61,6 +61,8 @@ packages() {
     command -v tinyproxy >/dev/null || missing+=(tinyproxy-bin)
     command -v npm >/dev/null || missing+=(nodejs npm)
     command -v chromium >/dev/null || missing+=(chromium)
+    command -v Xvfb >/dev/null || missing+=(xvfb)
+    command -v xdotool >/dev/null || missing+=(xdotool)
     command -v certutil >/dev/null || missing+=(libnss3-tools)
     command -v pgrep >/dev/null || missing+=(procps)
     [ ${#missing[@]} -eq 0 ] || from_debian "${missing[@]}"

@@ -137,6 +137,7 @@ impl Front {
             version: build_info::VERSION.to_owned(),
             allow_origin: api.config.http.allow_origin.clone(),
             authenticates: api.access.is_on(),
+            challenges: true,
         });
         Front { api: Arc::new(api), common, services: None }
     }
@@ -151,6 +152,13 @@ impl Front {
     ) -> Front {
         let services = Services { streams, source, outbox, is_strict };
         Front { services: Some(Arc::new(services)), ..self }
+    }
+
+    fn common_for(&self, request: &Headers) -> Arc<CommonHeaders> {
+        if self.common.authenticates && headers::declines_challenge(request) {
+            return Arc::new(CommonHeaders { challenges: false, ..(*self.common).clone() });
+        }
+        self.common.clone()
     }
 
     fn is_strict(&self, headers: &Headers) -> bool {
@@ -366,11 +374,7 @@ impl Refused {
 
     /// The response to a client that has guessed too many passwords.
     fn until(route: &'static Route, wait: Duration) -> Refused {
-        let seconds = wait.as_secs_f64().ceil();
-        let text = format!("too many passwords to check, try again in {seconds} s");
-        let response = reply::text_error(429, text);
-        let response = reply::with(response, headers::RETRY_AFTER, seconds.to_string());
-        Refused { route: Some(route), response }
+        Refused { route: Some(route), response: reply::too_many_guesses(wait) }
     }
 }
 
@@ -422,7 +426,7 @@ impl Handler for Front {
                 streams_rows(route, params),
             ));
         }
-        let mut reply = ApiReply::new(responder, self.common.clone(), endpoint, started);
+        let mut reply = ApiReply::new(responder, self.common_for(headers), endpoint, started);
         match admitted {
             Err(refused) => reply.send(self.refuse(refused)),
             Ok(Admitted { route, mut params, caller }) => {
@@ -472,7 +476,7 @@ impl Handler for Front {
         }
         let mut response = self.refuse(self.admit(head).err()?);
         Notes::default().add_to(&mut response);
-        self.common.add_to(&mut response);
+        self.common_for(head.headers).add_to(&mut response);
         Some(response)
     }
 }

@@ -28,6 +28,8 @@ pub(crate) const LENIENT: &str = "X-Ferrolite-Lenient";
 pub(crate) const ROLE: &str = "X-Ferrolite-Role";
 /// The feature level in force, in the response that begins a transaction. The shell reads it.
 pub(crate) const FEATURE_LEVEL: &str = "X-Ferrolite-Feature-Level";
+/// A request with this header and a password gets 403 in place of 401. The console sends it.
+const NO_CHALLENGE: &str = "X-Ferrolite-No-Challenge";
 const VERSION: &str = "X-Rqlite-Version";
 const ALLOW_ORIGIN: &str = "Access-Control-Allow-Origin";
 const ALLOW_METHODS: &str = "Access-Control-Allow-Methods";
@@ -48,6 +50,14 @@ pub struct CommonHeaders {
     pub allow_origin: Option<String>,
     /// Access control is on.
     pub authenticates: bool,
+    /// A refusal has status 401 and asks for a password. Otherwise it has status 403.
+    pub challenges: bool,
+}
+
+/// A browser forgets a password that gets status 401, and answers a challenge with its dialog.
+/// A request without one needs the challenge, because only then does a browser send what it has.
+pub(crate) fn declines_challenge(request: &Headers) -> bool {
+    request.get(NO_CHALLENGE).is_some() && request.get("Authorization").is_some()
 }
 
 impl CommonHeaders {
@@ -60,7 +70,11 @@ impl CommonHeaders {
         }
         if self.authenticates {
             response.headers.push((ALLOW_CREDENTIALS, "true".to_owned()));
-            response.headers.push((AUTHENTICATE, "Basic realm=\"rqlite\"".to_owned()));
+            if self.challenges {
+                response.headers.push((AUTHENTICATE, "Basic realm=\"rqlite\"".to_owned()));
+            } else if response.status == 401 {
+                response.status = 403;
+            }
         }
         if let Some(origin) = &self.allow_origin {
             response.headers.push((ALLOW_ORIGIN, origin.clone()));

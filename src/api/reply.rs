@@ -8,7 +8,7 @@ use crate::headers::{self, CommonHeaders};
 use ferrolite_base::telemetry::metrics::Endpoint;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Sends the response to one request, with the headers that all responses have.
 pub struct ApiReply {
@@ -102,6 +102,13 @@ pub fn body(status: u16, content_type: &str, bytes: impl Into<Vec<u8>>) -> Respo
 /// A response with status 200 and a JSON body.
 pub fn json(bytes: impl Into<Vec<u8>>) -> Response {
     body(200, headers::JSON, bytes)
+}
+
+/// The response to a client whose password is not checked until `wait` has passed.
+pub(crate) fn too_many_guesses(wait: Duration) -> Response {
+    let seconds = wait.as_secs_f64().ceil();
+    let text = format!("too many passwords to check, try again in {seconds} s");
+    with(text_error(429, text), headers::RETRY_AFTER, seconds.to_string())
 }
 
 /// A response with an error as one line of text.

@@ -3,8 +3,8 @@
 
     run.py --server target/release/ferrolite [--work DIR] [--only WORD] [--without WORD] [--pictures docs]
 
-Needs Debian's `chromium`. The packages come from PyPI into --work (default target/console) and is reused by the next
-run. Exit status 0 if all stories ended well. With --pictures, it takes the pictures of the documentation instead.
+Needs Debian's `chromium`, `xvfb` and `xdotool`. The packages come from PyPI into --work (default target/console), which the next
+run reuses. Exit status 0 if all stories ended well. With --pictures, it takes the pictures of the documentation instead.
 """
 import os
 import shutil

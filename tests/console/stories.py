@@ -417,8 +417,7 @@ def a_file_of_a_spreadsheet_keeps_its_letters(page, node):
     for encoding, mark in (("cp1252", b""), ("utf-16-le", b"\xff\xfe"), ("utf-16-be", b"\xfe\xff"), ("utf-8", b"\xef\xbb\xbf")):
         import_file(page, encoding + ".csv", mark + text.encode(encoding))
         if encoding == "cp1252":
-            expect(page.get_by_role("alert")).to_contain_text("line 2 is not UTF-8")
-            page.get_by_role("button", name="encoding=windows-1252").click()
+            page.get_by_role("button", name="€ Müller windows-1252").click()
         page.get_by_role("button", name="Import", exact=True).click()
         made = encoding.replace("-", "_")
         expect(page.locator("h1")).to_have_text(made)

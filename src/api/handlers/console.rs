@@ -5,6 +5,7 @@ use crate::engine::{Headers, Response};
 use crate::front::ApiCall;
 use crate::headers::{self, HTML};
 use crate::reply::{self, ApiReply};
+use ferrolite_base::auth::{AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::text::percent;
 use flate2::write::GzEncoder;
 use flate2::{Compression, Crc};
@@ -20,6 +21,14 @@ const PROXY_HEADERS: [&str; 7] = [
     "X-Forwarded-Prefix",
     "X-Forwarded-Proto",
     "X-Real-IP",
+];
+const USED_PERMISSIONS: [Permission; 6] = [
+    Permission::Query,
+    Permission::Execute,
+    Permission::Status,
+    Permission::Activity,
+    Permission::Backup,
+    Permission::Load,
 ];
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -37,6 +46,7 @@ macro_rules! modules {
 }
 
 const MODULES: &[(&str, &str)] = modules![
+    "access",
     "activity",
     "address",
     "alarms",
@@ -52,6 +62,7 @@ const MODULES: &[(&str, &str)] = modules![
     "dump",
     "edges",
     "editor",
+    "encodings",
     "export",
     "fate",
     "field",
@@ -63,7 +74,6 @@ const MODULES: &[(&str, &str)] = modules![
     "import",
     "json",
     "links",
-    "notes",
     "pages",
     "parameters",
     "plan",
@@ -71,6 +81,8 @@ const MODULES: &[(&str, &str)] = modules![
     "preview",
     "profile",
     "query",
+    "questions",
+    "restore",
     "row",
     "rows",
     "schema",
@@ -208,14 +220,31 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     }
     let file = path.and_then(|path| FILES.iter().find(|file| file.path == path));
     reply.send(match file {
-        // A script cannot see the name that the browser's own dialog has asked for.
         Some(file) if file.path.is_empty() && call.api.access.is_on() => {
-            let name = percent::encode(call.caller.username(), "");
-            reply::with(file.response_to(&call.request.headers), "X-Ferrolite-User", &name)
+            with_user(&call, file.response_to(&call.request.headers))
         }
         Some(file) => file.response_to(&call.request.headers),
         None => reply::text_error(404, "404 page not found"),
     });
+}
+
+/// Tells the page who its user is, and what they may do. A script cannot see the name that the
+/// browser's own dialog has asked for. The name is empty unless the password is right.
+fn with_user(call: &ApiCall, response: Response) -> Response {
+    let (access, origin) = (&call.api.access, Origin::new(call.request.peer.ip()));
+    // Everybody may have the permission `ui`, and then nothing has checked the password yet.
+    if let AccessDecision::Later(wait) = access.count_guess(&call.caller, origin) {
+        return reply::too_many_guesses(wait);
+    }
+    let anonymous = Credentials::anonymous();
+    let user = if access.knows(&call.caller, origin) { &call.caller } else { &anonymous };
+    let held = USED_PERMISSIONS
+        .into_iter()
+        .filter(|it| access.authorize(user, Some(origin), &[*it]) == AccessDecision::Permitted)
+        .filter(|it| *it != Permission::Execute || !access.may_only_read(user));
+    let held = Vec::from_iter(held.map(Permission::name)).join(" ");
+    let response = reply::with(response, "X-Ferrolite-User", percent::encode(user.username(), ""));
+    reply::with(response, "X-Ferrolite-Permissions", held)
 }
 
 /// Only a relative target stays within the sub-path of a proxy. But rqlite's is absolute, so a

@@ -108,6 +108,33 @@ fn a_page_under_a_strange_name_gets_nothing_without_a_right_password() {
     assert_eq!(node.call_with("GET", "/readyz", &monitor, b"").status, 200);
 }
 
+#[test]
+fn only_a_request_with_a_password_can_decline_the_challenge() {
+    let node = node(r#"{"q": ["query"]}"#);
+    let login = basic("q");
+    let headers = [("X-Ferrolite-No-Challenge", "1"), ("Authorization", &login)];
+    for (sent, is_challenged) in
+        [(&headers[..], false), (&headers[..1], true), (&headers[1..], true)]
+    {
+        let answer = node.call_with("GET", "/status", sent, b"");
+        assert_eq!(
+            (answer.status, answer.header("Www-Authenticate").is_some()),
+            (if is_challenged { 401 } else { 403 }, is_challenged)
+        );
+    }
+}
+
+#[test]
+fn the_console_learns_a_name_and_its_permissions_only_with_the_right_password() {
+    let node = node(r#"{"*": ["ui", "status"], "q": ["query", "backup"]}"#);
+    let wrong = format!("Basic {}", STANDARD.encode("q:wrong"));
+    for (login, name, held) in [(basic("q"), "q", "query status backup"), (wrong, "", "status")] {
+        let answer = node.call_with("GET", "/console/", &[("Authorization", &login)], b"");
+        assert_eq!(answer.header("X-Ferrolite-User"), Some(name));
+        assert_eq!(answer.header("X-Ferrolite-Permissions"), Some(held));
+    }
+}
+
 fn node_status(node: &Node) -> String {
     node.call("GET", "/status?key=http.auth", "").body
 }

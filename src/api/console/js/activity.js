@@ -4,6 +4,7 @@ import { ApiError, call } from "./api.js";
 import { confirm, failure, h, say } from "./dom.js";
 import { duration } from "./values.js";
 import { PERIOD_MS, poll } from "./watch.js";
+import { UnknownOutcome, write } from "./write.js";
 
 /**
  * @typedef {{ id: string, node: string, user: string, state: string, seconds: number, sql: string }} Row
@@ -25,13 +26,13 @@ const VERDICTS = {
 export async function watchActivity(box) {
   if (!box.isConnected) return;
   try {
-    const list = await poll("db/activity", { quiet: true });
+    const list = await poll("db/activity", "activity");
     const focused = box.querySelector("button:focus")?.getAttribute("data-id");
     box.replaceChildren(...activityOf(list));
     [...box.querySelectorAll("button")].find((button) => button.dataset.id === focused)?.focus();
   } catch (error) {
     if (error instanceof ApiError && error.status === 401)
-      return box.replaceChildren(h("p", { class: "note" }, "This needs the permission activity."));
+      return box.replaceChildren(h("p", { class: "note" }, error.message));
     box.replaceChildren(failure(error));
   }
   setTimeout(watchActivity, PERIOD_MS, box);
@@ -54,12 +55,18 @@ function activityOf({ activity, missing = [], omitted }) {
   return [h("div", { class: "grid" }, table), ...notes];
 }
 
+/** @param {ApiError} error */
+function verdictOf(error) {
+  if (error instanceof UnknownOutcome) return "The outcome is unknown: see whether it still runs.";
+  return `${VERDICTS[error.status] ?? "The outcome is unknown"}: ${error.message}`;
+}
+
 /** @param {Row} row */
 function rowOf({ id, node, user, state, seconds, sql }) {
   const cancel = () =>
-    call(`db/activity/${id}`, { method: "DELETE" }).then(
+    write(() => call(`db/activity/${id}`, { method: "DELETE" }), { hasKey: false }).then(
       () => say("It was cancelled. Only what it had committed before stays.", 15),
-      (error) => say(`${VERDICTS[error.status] ?? "The outcome is unknown"}: ${error.message}`, 15),
+      (error) => say(verdictOf(error), 15),
     );
   const ask = () => confirm(`Stop this? ${sql.slice(0, 200)}`, "Stop it", cancel);
   return h(

@@ -1,5 +1,6 @@
 // Requests to the node that served this page. Only its public HTTP API is used.
 
+import { isRefusal, may, needs, send } from "./access.js";
 import { jsonReader } from "./json.js";
 
 /** A longer answer would make the browser slow. */
@@ -16,57 +17,9 @@ export class ApiError extends Error {
 /** The answer has arrived, but was not read to its end. */
 export class TooLarge extends ApiError {}
 
-const access = {
-  /** The header of a user who signed in here. It ends with the tab. */
-  header: sessionStorage.getItem("authorization"),
-  /**
-   * The browser has a password or a certificate of its own for this node. `null`: not known yet.
-   */
-  isBrowsers: null,
-  /** Asks for a name and a password. Set by `signin.js`. */
-  ask: null,
-};
-
-export const isSignedIn = () => access.header !== null;
-/** Nobody has given a name yet, neither here nor to the browser. */
-export const isAnonymous = () => !isSignedIn() && !access.isBrowsers;
-export const onSignIn = (ask) => (access.ask = ask);
-
-export function signIn(name, password) {
-  const bytes = new TextEncoder().encode(`${name}:${password}`);
-  access.header = `Basic ${btoa(String.fromCharCode(...bytes))}`;
-  sessionStorage.setItem("authorization", access.header);
-  dispatchEvent(new Event("signin"));
-}
-
-export function signOut() {
-  access.header = null;
-  sessionStorage.removeItem("authorization");
-  dispatchEvent(new Event("signout"));
-}
-
-function send(path, options) {
-  const headers = { ...options.headers };
-  if (access.header) headers.Authorization = access.header;
-  return fetch(`../${path}`, {
-    ...options,
-    headers,
-    credentials: access.isBrowsers ? "same-origin" : "omit",
-  });
-}
-
-/** The name under which requests are sent. It is empty if there is none. */
-export async function userName() {
-  if (isAnonymous()) return "";
-  const page = await send("console/", { method: "HEAD", cache: "no-store" }).catch(() => null);
-  return decodeURIComponent(page?.headers.get("X-Ferrolite-User") ?? "");
-}
-
-/** Finds out whether the browser had to identify itself to get this page. */
-async function askForPage() {
-  const page = await fetch("./", { method: "HEAD", credentials: "omit" }).catch(() => null);
-  access.isBrowsers = page === null || page.status === 401;
-  return access.isBrowsers;
+/** Throws unless the user has the permission, so that the node is not asked in vain. */
+export async function need(permission) {
+  if (!(await may(permission))) throw new ApiError(needs(permission), 401);
 }
 
 /**
@@ -79,15 +32,15 @@ export async function call(path, options = {}) {
     response = await send(path, options);
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    if (access.isBrowsers === null && (await askForPage())) return call(path, options);
     throw new ApiError("The node does not answer.");
   }
-  if (response.status === 401) {
-    if (access.isBrowsers === null && (await askForPage())) return call(path, options);
-    if (!options.quiet && !access.isBrowsers && (await access.ask())) return call(path, options);
-    throw new ApiError("You may not do this: sign in as a user with the permission.", 401);
+  if (isRefusal(response)) {
+    const reason = response.headers.get("X-Ferrolite-Reason") || "the password was refused";
+    // A role that only reads is refused in rqlite's words.
+    const isWrite = /^remote (Execute|Request) not authorized/.test(reason);
+    const permission = isWrite ? "execute" : /the permission ([a-z -]+)$/.exec(reason)?.[1];
+    throw new ApiError(permission ? needs(permission) : `You may not do this: ${reason}.`, 401);
   }
-  access.isBrowsers ??= false;
   if (!response.ok) {
     let text = (await response.text()).trim();
     // A load that fails has its error in the results.

@@ -133,5 +133,8 @@ prepareSignIn(byId("user"), byId("signout"), byId("signin"));
 prepareImport();
 byId("keys").addEventListener("click", showKeys);
 addEventListener("hashchange", showPage);
+// The editor would lose its results.
+for (const type of ["signin", "written"])
+  addEventListener(type, () => currentAddress().page !== "query" && showPage());
 whenWatched(showState);
 countAlarms(byId("alarms"));

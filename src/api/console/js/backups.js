@@ -1,12 +1,24 @@
 // Backups: the state of the automatic ones, and single ones by hand.
 
-import { call, json } from "./api.js";
+import { may, needs } from "./access.js";
+import { call } from "./api.js";
 import { failure, h, menu, say } from "./dom.js";
 import { importButton } from "./import.js";
 import { ago, bytes } from "./values.js";
+import { PERIOD_MS, poll } from "./watch.js";
 
 export async function showBackups(container) {
   const state = h("div", { class: "cards" });
+  const [mayBackUp, mayRestore] = await Promise.all([may("backup"), may("load")]);
+  const offer = h(
+    "div",
+    { class: "actions" },
+    h("button", { class: "main", onclick: () => download("", "sqlite") }, "Download a backup"),
+    menu("Other forms", [
+      ["SQLite file, compressed", () => download("?compress", "sqlite.gz")],
+      ["SQL text", () => download("?fmt=sql", "sql")],
+    ]),
+  );
   container.replaceChildren(
     h("header", { class: "title" }, h("h1", {}, "Backups")),
     h(
@@ -22,36 +34,35 @@ export async function showBackups(container) {
           {},
           "A backup is a SQLite file that every SQLite program opens. It is taken while the node is running.",
         ),
-        h(
-          "div",
-          { class: "actions" },
-          h(
-            "button",
-            { class: "main", onclick: () => download("", "sqlite") },
-            "Download a backup",
-          ),
-          menu("Other forms", [
-            ["SQLite file, compressed", () => download("?compress", "sqlite.gz")],
-            ["SQL text", () => download("?fmt=sql", "sql")],
-          ]),
-        ),
+        mayBackUp ? offer : note(needs("backup")),
       ),
       h(
         "section",
         {},
         h("h2", {}, "Restore"),
         h("p", {}, "Choose a backup. It replaces everything in this database, on all nodes."),
-        importButton("Choose a file…"),
+        mayRestore ? importButton("Choose a file…") : note(needs("load")),
       ),
     ),
   );
-  try {
-    const status = await json("status");
-    state.replaceChildren(...cards(status));
-  } catch (error) {
-    state.replaceChildren(failure(error));
-  }
+  const draw = async () => {
+    const found = await poll("status").then(cards, (error) => [
+      error.status === 401 ? note(`Automatic backups are not shown. ${error.message}`) : failure(error),
+    ]);
+    // What has not changed stays, so that it can be selected and is read out once.
+    if (found.map((card) => card.textContent).join("") !== state.textContent)
+      state.replaceChildren(...found);
+  };
+  const watch = async () => {
+    if (!state.isConnected) return;
+    if (!document.hidden) await draw();
+    setTimeout(watch, PERIOD_MS);
+  };
+  await draw();
+  return () => setTimeout(watch, PERIOD_MS);
 }
+
+const note = (text) => h("p", { class: "note" }, text);
 
 function cards(status) {
   const found = [];

@@ -1,13 +1,14 @@
 // The cluster as a picture that lives: its nodes, how they reach each other, and what this node has
 // done in the last minutes.
 
+import { may, needs } from "./access.js";
 import { watchActivity } from "./activity.js";
 import { listAlarms } from "./alarms.js";
 import { json } from "./api.js";
 import { buildFacts } from "./builds.js";
 import { definitions, failure, h, svg } from "./dom.js";
 import { edgePicture, watchFleet } from "./edges.js";
-import { bytes, count, duration } from "./values.js";
+import { bytes, count, counted, duration } from "./values.js";
 import { PERIOD_MS, SAMPLES_MAX, lastEdge, lastStatus, poll, samples, whenWatched } from "./watch.js";
 
 const MEASURES = [
@@ -24,6 +25,13 @@ export async function showCluster(container) {
   const picture = h("div", { class: "picture" });
   const fleet = h("section", { class: "fleet", hidden: true });
   const activity = h("div");
+  const title = h("header", { class: "title" }, h("h1", {}, "Cluster"));
+  const running = [h("h2", { class: "over" }, "Running now"), activity];
+  if (!(await may("status"))) {
+    const note = h("p", { class: "note" }, `The nodes are not shown. ${needs("status")}`);
+    container.replaceChildren(title, h("div", { class: "content" }, note, running));
+    return () => watchActivity(activity);
+  }
   const cards = MEASURES.map((measure) =>
     h("section", { class: "card" }, h("h2", {}, measure.label)),
   );
@@ -43,15 +51,14 @@ export async function showCluster(container) {
     );
   });
   container.replaceChildren(
-    h("header", { class: "title" }, h("h1", {}, "Cluster")),
+    title,
     h(
       "div",
       { class: "content" },
       alarms,
       picture,
       fleet,
-      h("h2", { class: "over" }, "Running now"),
-      activity,
+      running,
       h("h2", { class: "over" }, "This node, in the last minutes"),
       h("div", { class: "cards" }, cards),
       facts,
@@ -62,9 +69,8 @@ export async function showCluster(container) {
 
   const drawMeasures = (store, error) => {
     if (!facts.isConnected) return false;
-    if (error) return facts.replaceChildren(failure(error));
-    cards.forEach((card, at) => card.replaceChildren(...measureCard(MEASURES[at])));
-    facts.replaceChildren(...factsOf(store));
+    cards.forEach((card, at) => card.replaceChildren(...measureCard(MEASURES[at], !error)));
+    facts.replaceChildren(...(error ? [failure(error)] : factsOf(store)));
   };
   const drawMembers = async () => {
     const { nodes } = await poll("nodes?ver=2&nonvoters&raft_index&timeout=2s");
@@ -95,29 +101,34 @@ export async function showCluster(container) {
 
 /** The leader on top, and every other node under it with the link between them. */
 function nodePicture(nodes, own, links) {
-  const leader = nodes.find((node) => node.leader);
+  const leader = nodes.find((node) => node.leader && node.reachable);
   const others = nodes.filter((node) => node !== leader);
   const working = nodes.filter((node) => node.voter && node.reachable).length;
   const voters = nodes.filter((node) => node.voter).length;
   const spare = working - Math.floor(voters / 2) - 1;
   const summary = !leader
-    ? "There is no leader, so nothing can be written."
-    : spare > 0
-      ? `The cluster has a quorum: ${spare === 1 ? "one node" : `${spare} nodes`} may fail.`
-      : voters === 1
-        ? "A single node. With three, one may fail."
-        : "It works, but no further node may fail.";
+    ? nodes.some((node) => node.leader)
+      ? "The leader does not answer."
+      : "There is no leader, so nothing can be written."
+    : spare < 0
+      ? "Too few nodes answer for a quorum."
+      : spare > 0
+        ? `The cluster has a quorum: ${spare === 1 ? "one node" : `${spare} nodes`} may fail.`
+        : voters === 1
+          ? "A single node. With three, one may fail."
+          : "It works, but no further node may fail.";
   // A node knows only its own links: the leader all of them, a follower the one to the leader.
   const figuresOf = (node) =>
     leader?.id === own ? links[node.id] : node.id === own ? links[leader?.id] : undefined;
-  const newest = leader?.raft_index ?? 0;
+  // Only a leader knows where the log ends.
+  const lagOf = (node) => (leader ? Math.max(0, leader.raft_index - node.raft_index) : NaN);
   return h(
     "div",
     {},
     h(
       "p",
       {
-        class: `summary ${!leader ? "bad" : spare > 0 || voters === 1 ? "good" : "worse"}`,
+        class: `summary ${!leader || spare < 0 ? "bad" : spare > 0 || voters === 1 ? "good" : "worse"}`,
         role: "status",
       },
       summary,
@@ -135,7 +146,7 @@ function nodePicture(nodes, own, links) {
                 "div",
                 { class: "follower" },
                 link(node, Boolean(leader), figuresOf(node)),
-                nodeCard(node, own, Math.max(0, newest - (node.raft_index ?? 0)), figuresOf(node)),
+                nodeCard(node, own, lagOf(node), figuresOf(node)),
               ),
             ),
           )
@@ -160,26 +171,22 @@ function link(node, hasLeader, figures) {
 }
 
 function nodeCard(node, own, lag, figures) {
-  const role = node.leader
-    ? "Leader"
-    : !node.reachable
-      ? "Not reachable"
+  const role = !node.reachable
+    ? "Not reachable"
+    : node.leader
+      ? "Leader"
       : node.voter
         ? "Follower"
         : "Read replica";
-  const state = node.leader ? "leader" : node.reachable ? "up" : "down";
+  const isKnown = !Number.isNaN(lag);
+  const state = !node.reachable ? "down" : node.leader ? "leader" : isKnown ? "up" : "unknown";
+  const behind = lag === 0 ? "up to date" : `${counted(lag, "entry", "entries")} behind`;
   return h(
     "article",
     { class: `node ${state}` },
     h("h2", {}, node.id, node.id === own ? h("small", {}, " this node") : null),
     h("p", { class: "role" }, role),
-    node.reachable && !node.leader
-      ? h(
-          "p",
-          {},
-          lag === 0 ? "up to date" : `${count(lag)} ${lag === 1 ? "entry" : "entries"} behind`,
-        )
-      : null,
+    node.reachable && !node.leader ? h("p", {}, isKnown ? behind : "lag unknown") : null,
     figures?.lag_seconds >= 1 ? h("p", {}, `lag ${duration(figures.lag_seconds)}`) : null,
     figures?.stalled ? h("p", { class: "problem" }, "does not advance") : null,
     figures
@@ -196,12 +203,12 @@ function nodeCard(node, own, lag, figures) {
   );
 }
 
-function measureCard({ key, label, show }) {
+function measureCard({ key, label, show }, isCurrent) {
   const values = samples.map((sample) => sample[key]);
   const now = values.at(-1);
   return [
     h("h2", {}, label),
-    h("p", { class: "value" }, now === undefined ? "…" : show(now)),
+    h("p", { class: "value" }, !isCurrent ? "unknown" : now === undefined ? "…" : show(now)),
     sparkline(values, show),
   ];
 }
@@ -239,7 +246,7 @@ function factsOf(store) {
     : [
         ["Role", store.raft.state],
         ["Term", count(store.raft.term)],
-        ["Log", `${count(store.raft.last_log_index)} entries, ${bytes(store.raft.log_size)}`],
+        ["Log", `${counted(store.raft.last_log_index, "entry", "entries")}, ${bytes(store.raft.log_size)}`],
         ["To apply", count(store.raft.commit_index - store.raft.applied_index)],
       ];
   return definitions([

@@ -1,31 +1,21 @@
 // Keeps in this browser what a user has typed, until that user signs out.
 
-import { call } from "./api.js";
+import { user } from "./access.js";
 import { say } from "./dom.js";
 
 /** Names the time from one sign-out to the next, in this tab. */
 const VISIT = "draft visit";
 const random = () => crypto.getRandomValues(new Uint32Array(2)).join("-");
 
-/** @type {Promise<string> | null} */
-let user = null;
-
 /**
  * The key in `localStorage` under which this user has a draft or a history.
  * @param {"draft" | "history"} what
  */
 export async function keyOf(what) {
-  user ??= call("console/", { method: "HEAD", cache: "no-store", quiet: true }).then(
-    (page) => page.headers.get("X-Ferrolite-User") ?? "",
-  );
-  const name = await user.catch(() => {
-    user = null;
-    return "?";
-  });
+  const { name } = await user().catch(() => ({ name: "?" }));
   return name ? `${what} of ${name}` : what;
 }
 
-addEventListener("signin", () => (user = null));
 addEventListener("signout", () => {
   for (const storage of [localStorage, sessionStorage])
     for (const key of Object.keys(storage))

@@ -2,8 +2,11 @@
 
 import { call } from "./api.js";
 import { dialog, failure, h } from "./dom.js";
-import { remarks, runImport, sentence, upload } from "./upload.js";
+import { encodingQuestion } from "./encodings.js";
+import { answers, messages, waiting } from "./questions.js";
+import { runImport, upload } from "./upload.js";
 import { rows } from "./values.js";
+import { once } from "./write.js";
 
 /** @type {Record<string, string>} */
 const ENGINES = { postgresql: "PostgreSQL", mysql: "MySQL" };
@@ -25,56 +28,63 @@ export async function engineOf(start) {
  */
 export async function previewDump(file, engine) {
   const options = new URLSearchParams();
-  const asking = new AbortController();
+  let asking = new AbortController();
   const bar = h("progress", { "aria-label": "Read" });
   const result = h("div", { class: "decisions" });
   let shownNotes = 0;
   const begin = () => {
     box.close();
-    runImport(file, null, `${options}`, shownNotes);
+    return runImport(file, null, `${options}`, shownNotes);
   };
-  const start = h("button", { class: "main", onclick: begin }, "Import");
+  const start = h("button", { class: "main", onclick: once(begin) }, "Import");
   const cancel = h("button", { onclick: () => box.close() }, "Cancel");
+  const open = h("span", { class: "note", role: "status" });
   const content = [
     h("h2", {}, `Import ${file.name}`),
     h("p", {}, `This is a dump of ${engine}. Its rows go into these tables:`),
     result,
     bar,
-    h("div", { class: "actions" }, start, cancel),
+    h("div", { class: "actions" }, start, cancel, open),
   ];
   const box = dialog("Import", () => content, "wide");
   box.addEventListener("close", () => asking.abort());
 
-  /** @param {import("./upload.js").Hint} hint */
-  const offer = ({ option, value, effect }) => {
-    const onclick = () => {
-      options.append(option, value);
-      ask();
-    };
-    return [" ", h("button", { onclick }, `${option}=${value}`), ` ${effect}.`];
+  /** @type {import("./questions.js").Choose} */
+  const choose = (option, value) => {
+    options.append(option, value);
+    ask();
+  };
+  /** @type {import("./questions.js").Choose} */
+  const takeBack = (option, value) => {
+    options.delete(option, value);
+    ask();
   };
 
   async function ask() {
+    asking.abort();
+    asking = new AbortController();
+    const { signal } = asking;
     [start.disabled, bar.hidden] = [true, false];
-    result.replaceChildren();
+    result.replaceChildren(...answers([...options], takeBack));
     try {
-      const report = await upload(file, `dry_run&${options}`, asking.signal, ({ done, total }) => {
+      const report = await upload(file, `dry_run&${options}`, signal, ({ done, total }) => {
         Object.assign(bar, { max: total, value: done });
       });
-      const { tables = [], notes = [], questions = [], cause } = report;
+      const { tables = [], notes = [], cause } = report;
       const items = tables.map((table) => {
         const state = table.new ? "a new table" : "a table that exists";
         return h("li", {}, `${table.name}: ${rows(table.rows_in_file)} into ${state}`);
       });
-      const alert = { class: "failure", role: "alert" };
-      if (cause) result.append(h("p", alert, sentence(cause), cause.hints.flatMap(offer)));
-      for (const open of questions)
-        result.append(h("p", { class: "remark" }, sentence(open), open.hints.flatMap(offer)));
-      result.append(h("ul", {}, items), ...remarks(notes));
+      const encoding = await encodingQuestion(file, report, choose);
+      signal.throwIfAborted();
+      const said = encoding ? [encoding] : messages(report, choose);
+      result.append(h("ul", {}, items), ...said);
+      open.textContent = waiting(report);
       [shownNotes, start.disabled] = [notes.length, Boolean(cause)];
       start.focus();
     } catch (error) {
-      if (!asking.signal.aborted) result.append(failure(error));
+      if (signal.aborted) return;
+      result.append(failure(error));
     }
     bar.hidden = true;
   }

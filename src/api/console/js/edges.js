@@ -2,7 +2,7 @@
 
 import { ApiError } from "./api.js";
 import { definitions, failure, h } from "./dom.js";
-import { bytes, count, secondsAgo } from "./values.js";
+import { bytes, count, counted, secondsAgo } from "./values.js";
 import { poll } from "./watch.js";
 
 /**
@@ -30,7 +30,7 @@ const STATES = {
 };
 
 /** @param {number} many */
-const entries = (many) => `${count(many)} ${many === 1 ? "entry" : "entries"}`;
+const entries = (many) => counted(many, "entry", "entries");
 /** @param {string} text */
 const note = (text) => h("p", { class: "note" }, text);
 
@@ -85,7 +85,7 @@ export function watchFleet(section) {
   const ask = async () => {
     if (!section.isConnected) return;
     try {
-      if (!document.hidden) fleet = await poll("edges", { quiet: true });
+      if (!document.hidden) fleet = await poll("edges");
       draw();
     } catch (error) {
       if (error instanceof ApiError && error.status === 401) return;

@@ -1,19 +1,15 @@
 // Imports a file that somebody drops on the page: rows into a table, the dump of another database,
 // a script, or a whole SQLite database.
 
-import { call, resultsOf, split } from "./api.js";
-import { dialog, h, say } from "./dom.js";
+import { currentAddress } from "./address.js";
+import { need } from "./api.js";
+import { h, say } from "./dom.js";
 import { engineOf, previewDump } from "./dump.js";
 import { previewImport } from "./preview.js";
-import { schemaChanged, tables } from "./schema.js";
-import { targetsOf } from "./statements.js";
+import { isSqlBackup, loadWhole } from "./restore.js";
 import { openFile } from "./unpack.js";
-import { bytes } from "./values.js";
-import { confirmLoss, sayWritten } from "./warning.js";
 
 const TABLE_ENDINGS = /\.(csv|tsv|json|jsonl|ndjson|xml)$/i;
-/** A larger script is not searched for statements that destroy data. */
-const EXAMINED_BYTES_MAX = 8 << 20;
 
 /** Lets people drop files anywhere on the page. */
 export function prepareImport() {
@@ -52,60 +48,21 @@ export function importButton(text, attributes = {}) {
 }
 
 /** Detects what a file is, and asks how to import it. */
-export async function importFile(file) {
+async function importFile(file) {
+  const { page, names } = currentAddress();
   try {
     // If it cannot be unpacked here, the node can do it, or says why not.
     const opened = await openFile(file).catch(() => null);
-    const mayBeDump = opened && !opened.isDatabase && !TABLE_ENDINGS.test(opened.name);
+    // Elsewhere, a backup in SQL adds its tables to those that exist.
+    if (opened && (opened.isDatabase || (page === "backups" && isSqlBackup(opened))))
+      return await loadWhole(opened, true);
+    const mayBeDump = opened && !TABLE_ENDINGS.test(opened.name);
     const engine = mayBeDump && (await engineOf(opened.start).catch(() => null));
-    if (engine) await previewDump(file, engine);
-    else if (opened && (opened.isDatabase || /\.sql$/i.test(opened.name))) await loadWhole(opened);
-    else await previewImport(file);
+    if (engine) return await previewDump(file, engine);
+    if (opened && /\.sql$/i.test(opened.name)) return await loadWhole(opened, false);
+    await need("execute");
+    await previewImport(file, page === "table" ? names[0] : undefined);
   } catch (error) {
-    say(error.message);
-  }
-}
-
-/** What a database file replaces, or what a script destroys. `null` if that is not known. */
-async function targetsOfFile(file, content) {
-  if (file.isDatabase)
-    return (await tables())
-      .filter(({ kind }) => kind !== "view")
-      .map(({ name }) => ({ table: name, verb: "LOAD", isEnforced: false }));
-  if (content.size > EXAMINED_BYTES_MAX) return null;
-  const text = await content.text();
-  return /\b(drop|delete|update)\b/i.test(text) ? targetsOf(await split(text), false) : [];
-}
-
-async function loadWhole(file) {
-  const body = await file.whole();
-  const targets = await targetsOfFile(file, body).catch(() => null);
-  const question = file.isDatabase
-    ? `${file.name} is a whole SQLite database. It will replace everything in this one.`
-    : `Run all statements in ${file.name}?`;
-  const doubt = targets ? "" : " The rows that it deletes or changes could not be counted.";
-  const yes = file.isDatabase ? "Replace everything" : "Run";
-  if (!(await confirmLoss(question + doubt, yes, targets ?? []))) return;
-  const wait = dialog(
-    "Import",
-    () => [
-      h("h2", {}, file.name),
-      h("progress", { "aria-label": "Sending" }),
-      h("p", {}, `Sending ${bytes(file.size)}…`),
-    ],
-    "small",
-  );
-  try {
-    const headers = { "Content-Type": "application/octet-stream" };
-    const results = await resultsOf(
-      await call("db/load?raft_index", { method: "POST", body, headers }),
-    );
-    const error = results.find((result) => result.error)?.error;
-    if (error || file.isDatabase) say(error ?? "Done.");
-    else sayWritten("Done.", results);
-    schemaChanged();
-    location.hash = "#/";
-  } finally {
-    wait.close();
+    say(error.message, 15);
   }
 }

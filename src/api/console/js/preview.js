@@ -1,22 +1,21 @@
 // Shows how the node would read a file. Each decision can be changed, which asks the node again.
 
+import { rowsOf } from "./api.js";
 import { dialog, failure, h, select } from "./dom.js";
+import { ENCODINGS, encodingQuestion } from "./encodings.js";
 import { COLUMNS_MAX, grid } from "./grid.js";
-import { changesFirst } from "./notes.js";
+import { answers, messages, waiting } from "./questions.js";
 import { tables } from "./schema.js";
-import { runImport, sentence, upload } from "./upload.js";
-import { rows } from "./values.js";
+import { runImport, upload } from "./upload.js";
+import { name, rows } from "./values.js";
+import { once } from "./write.js";
 
 /**
  * @typedef {import("./upload.js").Report} Report
- * @typedef {import("./upload.js").Message} Message
  * @typedef {(option: string, value: string | null) => void} Change
  */
 
 const TYPES = ["INTEGER", "REAL", "TEXT", "skip"];
-const ENCODINGS = `UTF-8 UTF-16LE UTF-16BE windows-1250 windows-1251 windows-1252 windows-1253
-  windows-1254 windows-1255 windows-1256 windows-1257 windows-874 ISO-8859-2 ISO-8859-15 KOI8-R
-  macintosh Shift_JIS EUC-JP EUC-KR GBK Big5`.split(/\s+/);
 /** These options can be given more than once. */
 const LISTS = ["type", "null"];
 /** So can these, if they name a column. */
@@ -69,8 +68,18 @@ function freeName(path, taken) {
   return free;
 }
 
-/** @param {File} file */
-export async function previewImport(file) {
+/** @param {string} table */
+const isEmpty = (table) =>
+  rowsOf(`SELECT 1 FROM ${name(table)} LIMIT 1`).then(
+    (found) => found.length === 0,
+    () => false,
+  );
+
+/**
+ * @param {File} file
+ * @param {string} [shown] The table on the screen. If it is empty, the file is for it.
+ */
+export async function previewImport(file, shown = "") {
   /** @type {{ name: string, kind: string }[]} */
   const all = await tables();
   const taken = all.map((table) => table.name);
@@ -79,7 +88,10 @@ export async function previewImport(file) {
   let asking = new AbortController();
 
   const targets = [["", "a new table"], ...existing];
-  const into = select({ "aria-label": "Into", onchange: () => ask() }, targets, "");
+  const target = existing.includes(shown) && (await isEmpty(shown)) ? shown : "";
+  // What was chosen for the columns of one table does not answer the questions about another.
+  const onchange = () => change("type", null);
+  const into = select({ "aria-label": "Into", onchange }, targets, target);
   const title = h("input", { required: true, "aria-label": "Name of the new table" });
   title.defaultValue = freeName(file.name, taken);
   title.addEventListener("input", () => {
@@ -92,6 +104,7 @@ export async function previewImport(file) {
   // It outlives the previews, so that it stays open while somebody changes options.
   const folded = h("details", {});
   const start = h("button", { class: "main" }, "Import");
+  const open = h("span", { class: "note", role: "status" });
   /** @param {string} table */
   const queryFor = (table) => `table=${encodeURIComponent(table)}&${options}`;
 
@@ -110,6 +123,12 @@ export async function previewImport(file) {
     ask();
   };
 
+  /** @type {import("./questions.js").Choose} */
+  const takeBack = (option, value) => {
+    options.delete(option, value);
+    ask();
+  };
+
   async function ask() {
     asking.abort();
     asking = new AbortController();
@@ -124,16 +143,26 @@ export async function previewImport(file) {
       const report = await upload(file, query, signal, (progress) => {
         Object.assign(bar, { max: progress.total, value: progress.done });
       });
+      const encoding = await encodingQuestion(file, report, change);
+      signal.throwIfAborted();
       // A name that somebody has typed, or is about to replace, stays.
       if (document.activeElement !== title)
         title.defaultValue = freeName(report.decisions?.member ?? file.name, taken);
       total.textContent = report.rows_in_file === undefined ? "" : rows(report.rows_in_file);
       const isFirst = !result.firstChild && document.activeElement === into;
       const focused = document.activeElement?.getAttribute("aria-label");
-      result.replaceChildren(...decisions(report, options, change, folded));
+      const wasInside = result.contains(document.activeElement);
+      result.replaceChildren(
+        ...settings(report, options, change, folded),
+        ...answers([...options].filter(hasNoControl), takeBack),
+        ...(encoding ? [encoding] : messages(report, change)),
+        ...firstRows(report, into.value === "", change),
+      );
+      open.textContent = encoding ? "Choose the encoding first." : waiting(report);
       start.disabled = Boolean(report.cause);
-      if (isFirst) start.focus();
-      else if (focused) result.querySelector(`[aria-label="${CSS.escape(focused)}"]`)?.focus();
+      const same = focused && result.querySelector(`[aria-label="${CSS.escape(focused)}"]`);
+      if (same) same.focus();
+      else if (isFirst || wasInside) (result.querySelector(".question") ?? start).focus();
     } catch (error) {
       if (signal.aborted) return;
       result.prepend(failure(error));
@@ -141,13 +170,11 @@ export async function previewImport(file) {
     bar.hidden = true;
   }
 
-  /** @param {Event} event */
-  const begin = (event) => {
-    event.preventDefault();
+  const begin = once(() => {
     box.close();
     const table = into.value || title.value;
-    runImport(file, table, queryFor(table));
-  };
+    return runImport(file, table, queryFor(table));
+  });
   const cancel = h("button", { type: "button", onclick: () => box.close() }, "Cancel");
   const form = h(
     "form",
@@ -156,7 +183,7 @@ export async function previewImport(file) {
     h("div", { class: "bar" }, h("label", { class: "inline" }, "Into", into), title, total),
     result,
     bar,
-    h("div", { class: "actions" }, start, cancel),
+    h("div", { class: "actions" }, start, cancel, open),
   );
   const box = dialog("Import", () => form, "wide");
   box.addEventListener("close", () => asking.abort());
@@ -169,8 +196,8 @@ export async function previewImport(file) {
  * @param {Change} change
  * @param {HTMLDetailsElement} folded
  */
-function decisions(report, options, change, folded) {
-  const { cause, notes = [], questions = [], preview } = report;
+function settings(report, options, change, folded) {
+  const { cause, needs_answers, notes = [] } = report;
   /** @param {boolean} isPart */
   const fields = (isPart) => {
     const wanted = CONTROLS.filter(([option]) => PARTS.includes(option) === isPart);
@@ -178,26 +205,14 @@ function decisions(report, options, change, folded) {
     return shown.length > 0 ? [h("div", { class: "controls" }, shown)] : [];
   };
   folded.replaceChildren(h("summary", {}, "Options"), ...fields(false));
-  if (cause || notes.length > 0) folded.open = true;
-  /** @param {string} option */
-  const isListed = (option) =>
-    options.getAll(option).some((value) => LISTS.includes(option) || namesColumn(option, value));
-  const resets = [...LISTS, ...BY_COLUMN].filter(isListed).map((option) => {
-    const onclick = () => change(option, null);
-    const reset = h("button", { type: "button", "aria-label": `Reset ${option}`, onclick }, "×");
-    return h("span", { class: "chip" }, reset, `${option} ${options.getAll(option).join(", ")}`);
-  });
-  return [
-    ...fields(true),
-    folded,
-    resets.length > 0 && h("div", { class: "bar" }, resets),
-    cause && h("p", { class: "failure", role: "alert" }, withHints(cause, change)),
-    ...[...questions, ...changesFirst(notes)].map((note) =>
-      h("p", { class: "remark" }, withHints(note, change)),
-    ),
-    preview && firstRows(report, change),
-  ].filter(Boolean);
+  const isAsked = needs_answers || cause?.hints.some(({ option }) => option === "encoding");
+  if (!isAsked && (cause || notes.length > 0)) folded.open = true;
+  return [...fields(true), folded];
 }
+
+/** @param {[string, string]} given */
+const hasNoControl = ([option, value]) =>
+  namesColumn(option, value) || !CONTROLS.some(([known]) => known === option);
 
 /**
  * @param {typeof CONTROLS} wanted
@@ -223,29 +238,20 @@ function controls(wanted, { decisions: decided = {}, choices = {} }, options, ch
 }
 
 /**
- * A message, with a button for each option that it names.
- * @param {Message} message
- * @param {Change} change
- */
-function withHints(message, change) {
-  const hints = message.hints.flatMap(({ option, value, effect }) => {
-    const onclick = () => change(option, value);
-    return [" ", h("button", { type: "button", onclick }, `${option}=${value}`), ` ${effect}.`];
-  });
-  return [sentence(message), ...hints];
-}
-
-/**
  * @param {Report} report
+ * @param {boolean} isNew An existing table keeps the types of its columns.
  * @param {Change} change
  */
-function firstRows({ columns = [], preview = [] }, change) {
+function firstRows({ columns = [], preview, cause }, isNew, change) {
+  if (!preview) return [];
   const heads = columns.slice(0, COLUMNS_MAX).map(({ name, type }) => {
-    const types = select({ "aria-label": `Type of ${name}` }, [...new Set([...TYPES, type])], type);
+    const offered = isNew ? [...new Set([...TYPES, type])] : [type, "skip"];
+    const types = select({ "aria-label": `Type of ${name}` }, offered, type);
     types.addEventListener("change", () => change("type", `${name}:${types.value}`));
     return h("span", {}, name, types);
   });
   const table = grid({ label: "The first rows", heads, rows: preview });
   table.classList.add("preview");
-  return table;
+  const text = cause ? "The first rows. Your choices may change them." : "The first rows, as they will be stored:";
+  return [h("p", { class: "note" }, text), table];
 }

@@ -1,12 +1,13 @@
 // The list of all tables and views at the side, and the first page.
 
+import { may } from "./access.js";
 import { queryAddress, tableAddress } from "./address.js";
 import { empty, failure, h, say } from "./dom.js";
 import { lastQueries } from "./history.js";
 import { importButton } from "./import.js";
 import { countRows, isRestricted, lastCount, schemaChanged, tables, watchSchema } from "./schema.js";
-import { ago, count, numberFormat } from "./values.js";
-import { transaction } from "./write.js";
+import { ago, count, counted, numberFormat } from "./values.js";
+import { once, transaction } from "./write.js";
 
 const EXAMPLE = [
   "CREATE TABLE planets (id INTEGER PRIMARY KEY, name TEXT NOT NULL, moons INTEGER, radius_km REAL)",
@@ -131,6 +132,7 @@ const short = numberFormat({ notation: "compact" });
 /** The first page. An empty database says how to begin. */
 export async function showStart(container) {
   const [all, hasOnlyGrants] = await Promise.all([tables(), isRestricted()]);
+  const mayWrite = await may("execute");
   if (all.length === 0 && hasOnlyGrants) {
     container.replaceChildren(
       empty(
@@ -139,6 +141,10 @@ export async function showStart(container) {
         h("a", { class: "button", href: "#/query" }, "Write SQL"),
       ),
     );
+    return;
+  }
+  if (all.length === 0 && !mayWrite) {
+    container.replaceChildren(empty("This database is empty", "You may read it, but not write."));
     return;
   }
   if (all.length === 0) {
@@ -157,7 +163,7 @@ export async function showStart(container) {
           },
           "Write SQL",
         ),
-        h("button", { onclick: makeExample }, "Create an example"),
+        h("button", { onclick: once(makeExample) }, "Create an example"),
       ),
     );
     return;
@@ -171,7 +177,7 @@ export async function showStart(container) {
       h(
         "span",
         { class: "note" },
-        `${count(all.length - views)} tables${views ? `, ${count(views)} views` : ""}`,
+        counted(all.length - views, "table") + (views ? `, ${counted(views, "view")}` : ""),
       ),
     ),
     h(
@@ -180,14 +186,14 @@ export async function showStart(container) {
       h(
         "p",
         {},
-        hasOnlyGrants
+        hasOnlyGrants || !mayWrite
           ? "Choose a table from the list. It has those that you may read."
           : "Choose a table from the list. Or drop a CSV, JSON or xlsx file anywhere on this page, and it becomes a table.",
       ),
       h(
         "div",
         { class: "actions" },
-        importButton("Import a file…", { class: "main" }),
+        mayWrite && importButton("Import a file…", { class: "main" }),
         h("a", { class: "button", href: "#/query" }, "Write SQL"),
       ),
       await recent(),

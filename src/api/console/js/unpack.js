@@ -7,8 +7,8 @@ const LOCAL_BYTES = 30;
 const DEFLATED = 8;
 
 /**
- * `{ name, size, isDatabase, start, whole() }`. `start` has the first bytes, and `whole` is for the
- * node. Of a zip file, the largest file in it is taken.
+ * `{ name, size, isDatabase, start, parts(), whole() }`. `start` has the first bytes, and `whole` is
+ * for the node. Of a zip file, the largest file in it is taken.
  */
 export async function openFile(file) {
   let [name, content, format] = [file.name, file, null];
@@ -24,13 +24,14 @@ export async function openFile(file) {
     size: content.size,
     isDatabase: false,
     start: new Uint8Array(),
+    parts: () => partsOf(unpacked(content, format)),
     // The node unpacks a compressed database itself.
     whole: () =>
       format === null || (format === "gzip" && opened.isDatabase)
         ? content
         : new Response(unpacked(content, format)).blob(),
   };
-  for await (const part of partsOf(unpacked(content, format))) {
+  for await (const part of opened.parts()) {
     opened.isDatabase = new TextDecoder().decode(part.subarray(0, 15)) === "SQLite format 3";
     opened.start = part.subarray(0, 65536);
     break;

@@ -3,11 +3,11 @@
 import { tableAddress } from "./address.js";
 import { call, partsOf } from "./api.js";
 import { dialog, failure, h, say } from "./dom.js";
-import { changesFirst } from "./notes.js";
+import { sentence } from "./questions.js";
 import { schemaChanged } from "./schema.js";
 import { count, name, rows } from "./values.js";
 import { confirmLoss, sayWritten } from "./warning.js";
-import { transaction } from "./write.js";
+import { once, transaction, UnknownOutcome, write } from "./write.js";
 
 /**
  * @typedef {{ option: string, value: string, effect: string }} Hint
@@ -21,6 +21,7 @@ import { transaction } from "./write.js";
  * @property {boolean} [created]
  * @property {string} [state]
  * @property {Message} [cause]
+ * @property {boolean} [needs_answers] Only open questions stop the import.
  * @property {Message[]} [notes]
  * @property {Message[]} [questions]
  * @property {Message[]} [refusals]
@@ -56,12 +57,15 @@ export async function upload(file, query, signal, show) {
   return report;
 }
 
-/** @param {Message} message */
-export const sentence = ({ line, text }) => `${line === null ? "" : `Line ${line}: `}${text}.`;
-
-/** @param {Message[]} notes */
-export const remarks = (notes) =>
-  changesFirst(notes).map((note) => h("p", { class: "remark" }, sentence(note)));
+/**
+ * Draws the list of tables and the page again.
+ * @param {string} address The page that shows what was written.
+ */
+export function showWritten(address = location.hash) {
+  schemaChanged();
+  if (address === location.hash) dispatchEvent(new Event("written"));
+  else location.hash = address;
+}
 
 /**
  * Imports the file. Unless every row is stored, the dialog stays and says what is.
@@ -90,16 +94,21 @@ export async function runImport(file, table, query, shownNotes = Infinity) {
     return end;
   };
   let written = 0;
+  /** @param {Progress} progress */
+  const show = ({ phase, done, total }) => {
+    Object.assign(bar, { max: total, value: done });
+    written = phase === "writing" ? done : 0;
+    note.textContent = phase === "writing" ? `${count(done)} of ${rows(total)}` : "Reading…";
+  };
   try {
-    const report = await upload(file, query, stop.signal, ({ phase, done, total }) => {
-      Object.assign(bar, { max: total, value: done });
-      written = phase === "writing" ? done : 0;
-      note.textContent = phase === "writing" ? `${count(done)} of ${rows(total)}` : "Reading…";
-    });
+    // An import is many writes, which the node itself applies once each.
+    const options = { hasKey: false, until: stop.signal };
+    const report = await write(() => upload(file, query, stop.signal, show), options);
     const seconds = ((performance.now() - began) / 1000).toFixed(1);
     const success = `${rows(report.rows)} imported in ${seconds} s.`;
     const { cause, refused, ignored, refusals = [], state = "Nothing was imported" } = report;
-    const news = remarks((report.notes ?? []).slice(shownNotes));
+    const unseen = (report.notes ?? []).slice(shownNotes);
+    const news = unseen.map((message) => h("p", { class: "remark" }, sentence(message)));
     if (cause || refused || ignored || news.length > 0) {
       const causes = cause ? [...refusals, ...(report.questions ?? []), cause] : refusals;
       const texts = [
@@ -113,14 +122,18 @@ export async function runImport(file, table, query, shownNotes = Infinity) {
     } else {
       box.close();
       say(success);
-      location.hash = table ? tableAddress(table) : "#/";
+      return showWritten(table ? tableAddress(table) : "#/");
     }
   } catch (error) {
-    const where = table ?? "the tables";
-    const text = `The node had confirmed ${rows(written)}, which stay. The outcome of the batch that it was writing is unknown: see ${where}.`;
-    stay(failure(stop.signal.aborted ? new Error("Stopped.") : error), h("p", {}, text));
+    const isStopped = stop.signal.aborted;
+    if (isStopped || error instanceof UnknownOutcome) {
+      const cause = isStopped ? "Stopped." : "The response of the node was lost.";
+      const known = written > 0 ? ` The node had confirmed ${rows(written)}, and more may be stored.` : "";
+      const text = `The outcome is unknown.${known} Look at ${table ?? "the tables"} before you import the file again.`;
+      stay(failure(new Error(cause)), h("p", {}, text));
+    } else stay(failure(error), h("p", {}, "Nothing was imported."));
   }
-  schemaChanged();
+  showWritten();
 }
 
 /**
@@ -135,8 +148,8 @@ function undoButton(table, close) {
       (results) => sayWritten(`${table} deleted.`, results),
       (error) => say(error.message),
     );
-    schemaChanged();
+    showWritten();
     close();
   };
-  return h("button", { class: "danger end", onclick: undo }, `Delete ${table} again`);
+  return h("button", { class: "danger end", onclick: once(undo) }, `Delete ${table} again`);
 }

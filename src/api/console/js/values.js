@@ -57,9 +57,14 @@ export function count(value) {
   return String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
+/** `1 table` or `5 tables`. */
+export function counted(value, one, many = `${one}s`) {
+  return `${count(value)} ${value === 1 ? one : many}`;
+}
+
 /** `1 row` or `5 rows`. */
 export function rows(value) {
-  return `${count(value)} ${value === 1 ? "row" : "rows"}`;
+  return counted(value, "row");
 }
 
 /** Bytes as `1.2 MB`. */

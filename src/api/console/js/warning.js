@@ -77,7 +77,7 @@ async function hasBackups() {
       return false;
     }),
   );
-  const backups = await poll("status?key=continuous_backups", { quiet: true }).catch(() => null);
+  const backups = await poll("status?key=continuous_backups").catch(() => null);
   return Boolean(backups?.place) && !backups.error;
 }
 

@@ -1,7 +1,7 @@
 // Watches this node from the start of the page on, so that there is something to see when somebody
 // views the cluster.
 
-import { json } from "./api.js";
+import { json, need } from "./api.js";
 
 export const PERIOD_MS = 2000;
 const ANSWER_MS_MAX = 5000;
@@ -20,9 +20,13 @@ let isAllowed = true;
 
 addEventListener("signin", () => (isAllowed = true));
 
-/** Asks for something that changes. A node that hangs must look like one that is down. */
-export function poll(path, options) {
-  return json(path, { ...options, signal: AbortSignal.timeout(ANSWER_MS_MAX) });
+/**
+ * Asks for something that changes, if the user may see it. A node that hangs must look like one
+ * that is down.
+ */
+export async function poll(path, permission = "status") {
+  await need(permission);
+  return json(path, { quiet: true, signal: AbortSignal.timeout(ANSWER_MS_MAX) });
 }
 
 /** Asks the node for its counters, again and again while the page is visible. */
@@ -30,10 +34,10 @@ export async function watchNode() {
   if (isAllowed && !document.hidden) {
     try {
       const [vars, store, raised, following] = await Promise.all([
-        poll("debug/vars", { quiet: true }),
-        poll("status?key=store", { quiet: true }),
-        poll("status?key=alarms", { quiet: true }),
-        poll("status?key=edge", { quiet: true }),
+        poll("debug/vars"),
+        poll("status?key=store"),
+        poll("status?key=alarms"),
+        poll("status?key=edge"),
       ]);
       alarms = raised;
       edge = following?.state ? following : null;
