@@ -114,9 +114,6 @@ async function read(statements, options = {}) {
 
 /** Reads. */
 export const query = async (statements, options) => resultsOf(await read(statements, options));
-/** Reads and writes. */
-export const request = async (statements, options) =>
-  resultsOf(await post("request", statements, options));
 
 /**
  * Reads any number of rows, all of the same moment. Gives `{ columns, rows }` for each part that

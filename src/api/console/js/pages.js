@@ -31,16 +31,24 @@ export function pager(about, state, where) {
   );
   const sizes = columns.map((column) => `octet_length(${column})`);
   const keys = [...(state.sort ? [name(state.sort)] : []), ...about.key];
+  const hasKey = about.key.length > 0;
+  // A row that cannot be changed needs its stamp only to be read in full.
+  const isCut = sizes.map((size) => `${size} > ${VALUE_BYTES_MAX}`).join(" OR ");
+  const isStamped = hasKey || about.columns.length > COLUMNS_MAX;
+  const stamp = isStamped ? stampOf(about) : `iif(${isCut}, ${stampOf(about)}, NULL)`;
   let page = null;
 
   async function read(isBackwards, conditions, limit, offset = 0) {
     const all = [where.replace(/^WHERE /, ""), ...conditions]
       .filter(Boolean)
       .map((condition) => `(${condition})`);
+    const [from, order] = [`FROM ${name(about.name)}`, orderBy(about, state, isBackwards)];
+    const chosen = `${from} ${all.length > 0 ? `WHERE ${all.join(" AND ")}` : ""} ${order}
+      LIMIT ${limit}${offset > 0 ? ` OFFSET ${offset}` : ""}`;
+    // The keys are chosen first, so that a sort computes no stamps of rows that it drops later.
+    const byKey = `${from} WHERE (${about.key}) IN (SELECT ${about.key} ${chosen}) ${order}`;
     const [result] = await query([
-      `SELECT ${[...keys, ...short, ...sizes, stampOf(about)].join(", ")} FROM ${name(about.name)}
-      ${all.length > 0 ? `WHERE ${all.join(" AND ")}` : ""} ${orderBy(about, state, isBackwards)}
-      LIMIT ${limit}${offset > 0 ? ` OFFSET ${offset}` : ""}`,
+      `SELECT ${[...keys, ...short, ...sizes, stamp].join(", ")} ${hasKey ? byKey : chosen}`,
     ]);
     if (result.error) throw new ApiError(result.error);
     return (result.values ?? []).map((values) => ({
@@ -98,7 +106,7 @@ export function pager(about, state, where) {
 
   return async (to, total) => {
     const { rows, from, offset } = page ?? { rows: [], from: null, offset: 0 };
-    if (about.key.length === 0) {
+    if (!hasKey) {
       const next = offset + PAGE_ROWS;
       const last =
         total === null ? next : Math.max(0, Math.ceil(total / PAGE_ROWS) - 1) * PAGE_ROWS;
@@ -112,7 +120,7 @@ export function pager(about, state, where) {
     else if (to === "again") page = await pageAfter(from, offset);
     else page = await pageAfter(null, 0);
     // The rows of this page have been deleted, so the nearest page takes its place.
-    if (page.rows.length === 0 && about.key.length === 0 && page.offset > 0) page = await pageAt(0);
+    if (page.rows.length === 0 && !hasKey && page.offset > 0) page = await pageAt(0);
     else if (page.rows.length === 0 && !page.isFirst) page = await pageBefore(null, page.offset);
     else if (page.rows.length === 0 && !page.isLast) page = await pageAfter(null, 0);
     return page;

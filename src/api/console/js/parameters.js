@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { tokens } from "./sql.js";
+import { isTooLong, numberOf } from "./typed.js";
 import { quote, textOf } from "./values.js";
 
 /** @param {string} sql */
@@ -36,17 +37,11 @@ function readingOf(typed) {
   if (/^[-+]?(\p{Sc} ?-?\d[\d.,]*|\d[\d.,]* ?\p{Sc}|\d[\d.]*,[\d.,]*\d)$/u.test(text))
     return refusal("Write a number as 1234.5");
   // A leading zero marks a code, such as 007.
-  const number = /^([-+]?)(?=\.?\d)(0|[1-9]\d*|)(\.\d*)?(e[-+]?\d+)?$/i.exec(text);
+  const number = /^[-+]?0\d/.test(text) ? null : numberOf(text);
   if (!number) return asText(typed);
-  const [, sign, whole, fraction, exponent = ""] = number;
-  if (fraction || exponent) {
-    if (!Number.isFinite(Number(text))) return refusal("Write a smaller number");
-    const digits = `${whole || 0}.${fraction?.slice(1) || 0}${exponent}`;
-    return { meaning: "a number", json: sign.replace("+", "") + digits };
-  }
-  const integer = BigInt(text);
-  const fits = BigInt.asIntN(64, integer) === integer;
-  return fits ? { meaning: "a number", json: String(integer) } : asText(text);
+  if (isTooLong(number)) return asText(text);
+  if (!Number.isFinite(Number(number))) return refusal("Write a smaller number");
+  return { meaning: "a number", json: number };
 }
 
 /** An input, and beside it how its value is read. */

@@ -9,7 +9,7 @@ const PAUSE_MS = 400;
 const KEY_MS = 180000;
 const DOUBLE_CLICK_MS = 500;
 
-export const DOUBT = /outcome unknown|leadership lost/;
+const DOUBT = /outcome unknown|leadership lost/;
 const NOT_NOW = /^(not leader|store not (open|ready)|timed out enqueuing)/;
 const REFUSALS = [200, 400, 401, 403, 404, 405, 409, 413, 415, 422, 429, 503, 507];
 
