@@ -426,9 +426,10 @@ def a_file_of_a_spreadsheet_keeps_its_letters(page, node):
 
 
 @story
-def a_broken_byte_is_an_error_that_names_its_line(page, node):
+def a_broken_byte_stores_nothing_until_the_encoding_is_chosen(page, node):
     import_file(page, "broken.csv", "id,name\n1,Müller\n2,Caf".encode() + b"\xe9\n")
-    expect(page.get_by_role("alert")).to_contain_text("line 3 is not UTF-8")
+    expect(page.get_by_text("the file may mix two encodings")).to_be_visible()
+    expect(page.get_by_role("button", name="MÃ¼ller Café windows-1252")).to_be_visible()
     expect(page.get_by_role("button", name="Import", exact=True)).to_be_disabled()
     assert not node.client().query("SELECT name FROM sqlite_schema WHERE name = 'broken'")
 

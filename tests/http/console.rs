@@ -23,7 +23,12 @@ fn each_module_is_served_unchanged_and_named_by_the_page() {
         let preload = format!("<link rel=\"modulepreload\" href=\"{path}\" />");
         assert!(html.contains(&preload), "add {path} to MODULES");
         let module = client.get(&format!("/console/{path}")).unwrap();
-        assert_eq!(module.text(), std::fs::read_to_string(source.path()).unwrap(), "{path}");
+        let (sent, written) = (module.text(), std::fs::read_to_string(source.path()).unwrap());
+        assert_eq!(sent.lines().count(), written.lines().count(), "{path}");
+        for (sent, written) in sent.lines().zip(written.lines()) {
+            let is_comment = ["//", "/**", "*"].iter().any(|it| written.trim().starts_with(it));
+            assert!(sent == written || sent.is_empty() && is_comment, "{path}: {written}");
+        }
         assert_eq!(module.header("content-type"), Some("text/javascript; charset=utf-8"));
         assert_eq!(module.header("cache-control"), Some("private, max-age=31536000, immutable"));
         for name in ["content-security-policy", "x-content-type-options"] {

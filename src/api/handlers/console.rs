@@ -140,7 +140,7 @@ static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
         File::new("static/js/app.js", SCRIPT, &format!("import \"./{version}/app.js\";\n")),
     ];
     for (name, text) in MODULES {
-        let module = File::new(&format!("{directory}/{name}.js"), SCRIPT, text);
+        let module = File::new(&format!("{directory}/{name}.js"), SCRIPT, &without_comments(text));
         files.push(File { caching: IMMUTABLE, ..module });
     }
     files
@@ -154,6 +154,23 @@ fn page(directory: &str) -> String {
         scripts += &format!("    <link rel=\"modulepreload\" href=\"{directory}/{name}.js\" />\n");
     }
     [before, &scripts, after].concat()
+}
+
+/// Empties the lines that hold only a comment, which a browser need not load. Line numbers stay.
+fn without_comments(script: &str) -> String {
+    let mut is_in_block = false;
+    let mut code = String::new();
+    for line in script.lines() {
+        let text = line.trim();
+        let has_code_behind = text.split_once("*/").is_some_and(|(_, rest)| !rest.is_empty());
+        let is_block = is_in_block || text.starts_with("/**") && !has_code_behind;
+        is_in_block = is_block && !text.ends_with("*/");
+        if !is_block && !text.starts_with("//") {
+            code += line;
+        }
+        code.push('\n');
+    }
+    code
 }
 
 /// The checksum and the length of the texts.

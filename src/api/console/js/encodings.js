@@ -1,7 +1,7 @@
 // The question of a file's encoding. Each choice shows words of the file as it would read them.
 
 import { h } from "./dom.js";
-import { choice, question } from "./questions.js";
+import { choice, question, sentence } from "./questions.js";
 import { openFile } from "./unpack.js";
 
 /** The likeliest come first. */
@@ -51,7 +51,7 @@ async function foreignWords(parts) {
 export async function encodingQuestion(file, { cause }, choose) {
   const hint = cause?.hints.find(({ option }) => option === "encoding");
   const opened = hint && (await openFile(file).catch(() => null));
-  if (!opened) return null;
+  if (!cause || !opened) return null;
   const isWide = (/** @type {string} */ name) => /^utf-16/i.test(name);
   const sample = isWide(hint.value) ? opened.start : await foreignWords(opened.parts());
   const choices = ENCODINGS.filter((name) => isWide(name) === isWide(hint.value)).flatMap((name) => {
@@ -62,5 +62,7 @@ export async function encodingQuestion(file, { cause }, choose) {
   });
   if (choices.length === 0) return null;
   const text = "The encoding of this file is not known. Which of these texts has the right letters?";
-  return question(text, choices);
+  const asked = question(text, choices);
+  asked.append(h("p", { class: "note" }, sentence({ ...cause, line: null })));
+  return asked;
 }
