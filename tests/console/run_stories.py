@@ -83,6 +83,11 @@ def a_run_happens_once(page: Page, site: Site) -> None:
         run(page, ADD)
         assert (notes(page), total(site)) == ([STORED], 400)
     assert len(keys) == 2 and keys[0] == keys[1], keys
+    # The cluster keeps no answer of this size for a retry.
+    with losing(page):
+        run(page, f"{ADD} RETURNING hex(randomblob(100000))")
+        expect(page.locator(".results")).to_contain_text("The outcome is unknown")
+    assert total(site) == 500
 
 
 @story(sql=USERS, address="#/query")

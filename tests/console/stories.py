@@ -591,7 +591,7 @@ def a_profile_leads_to_rows_and_a_chart_keeps_the_filter(page, node):
     page.reload()
     expect(page.locator(".bars th")).to_have_text(["Oslo"])
     page.get_by_role("button", name=re.compile("^Remove the filter")).click()
-    expect(page.locator(".bars th")).to_have_text(["Rome", "Oslo"])
+    expect(page.locator(".bars th")).to_have_text(["Rome", "Oslo", "NULL"])
 
 
 @story

@@ -10,6 +10,8 @@ const KEY_MS = 180000;
 const DOUBLE_CLICK_MS = 500;
 
 const DOUBT = /outcome unknown|leadership lost/;
+/** The browser may have repeated a request by itself, so this is no refusal. */
+const NOT_KEPT = /^the request was applied before/;
 const NOT_NOW = /^(not leader|store not (open|ready)|timed out enqueuing)/;
 const REFUSALS = [200, 400, 401, 403, 404, 405, 409, 413, 415, 422, 429, 503, 507];
 
@@ -138,7 +140,7 @@ async function repeat(attempt, isInDoubt, hasKey, until) {
     } catch (caught) {
       const error = /** @type {Error & { status?: number }} */ (caught);
       if (error.name === "AbortError") throw error;
-      if (error instanceof TooLarge) throw new UnknownOutcome();
+      if (error instanceof TooLarge || NOT_KEPT.test(error.message)) throw new UnknownOutcome();
       const isLost = DOUBT.test(error.message) || !REFUSALS.includes(error.status ?? 0);
       const isEarly = error.status === 503 || NOT_NOW.test(error.message);
       isInDoubt ||= isLost;
