@@ -543,6 +543,7 @@ def each_decision_about_a_file_can_be_changed(page, node):
     assert found.violations_count == 0, found.generate_report()
     page.get_by_role("button", name="decimal=stock:comma").click()
     expect(page.get_by_role("cell", name="1200")).to_be_visible()
+    page.get_by_text("Options", exact=True).click()
     page.get_by_label("Dates").select_option("mdy")
     expect(page.get_by_role("cell", name="2024-01-02")).to_be_visible()
     page.get_by_label("Type of code").select_option("TEXT")

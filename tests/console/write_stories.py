@@ -367,6 +367,6 @@ def an_import_shows_first_what_it_changes(page: Page, node: Node) -> None:
     for name, content, first in (("a.csv", "name,age\n ada ,1\nbo,NA\ncy,3\n", "NA means no value"), ("a.sql", dump, "loses digits")):
         page.goto(f"{node.url}/console/#/")
         page.locator("input[type=file]").first.set_input_files({"name": name, "mimeType": "", "buffer": content.encode()})
-        expect(page.locator("dialog .remark").nth(1)).to_be_visible()
-        expect(page.locator("dialog .remark").first).to_contain_text(first)
+        expect(page.locator("dialog .question, dialog .remark").nth(1)).to_be_visible()
+        expect(page.locator("dialog .question, dialog .remark").first).to_contain_text(first)
         press(page, "Cancel")
