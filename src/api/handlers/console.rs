@@ -45,6 +45,7 @@ macro_rules! modules {
     };
 }
 
+/// Those that every visitor loads.
 const MODULES: &[(&str, &str)] = modules![
     "access",
     "activity",
@@ -59,10 +60,8 @@ const MODULES: &[(&str, &str)] = modules![
     "cluster",
     "dom",
     "draft",
-    "dump",
     "edges",
     "editor",
-    "encodings",
     "export",
     "fate",
     "field",
@@ -78,11 +77,8 @@ const MODULES: &[(&str, &str)] = modules![
     "parameters",
     "plan",
     "points",
-    "preview",
     "profile",
     "query",
-    "questions",
-    "restore",
     "row",
     "rows",
     "schema",
@@ -97,13 +93,15 @@ const MODULES: &[(&str, &str)] = modules![
     "table",
     "tables",
     "typed",
-    "unpack",
-    "upload",
     "values",
     "warning",
     "watch",
     "write",
 ];
+
+/// Those that are loaded when a file is chosen or dropped.
+const IMPORT_MODULES: &[(&str, &str)] =
+    modules!["dump", "encodings", "opening", "preview", "questions", "restore", "unpack", "upload"];
 
 /// The page may run only its own scripts and connect only to the node that served it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -130,7 +128,8 @@ struct File {
 static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
     // Modules import each other by relative paths. So in a directory that is named after their
     // content, those of two builds cannot meet, even if a node is upgraded while a page loads.
-    let version = fingerprint(MODULES.iter().map(|(_, text)| *text));
+    let modules = [MODULES, IMPORT_MODULES].concat();
+    let version = fingerprint(modules.iter().map(|(_, text)| *text));
     let directory = format!("static/js/{version}");
     let mut files = vec![
         File::new("", HTML, &page(&directory)),
@@ -139,14 +138,14 @@ static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
         // The pages of releases up to 0.3.0 ask for this.
         File::new("static/js/app.js", SCRIPT, &format!("import \"./{version}/app.js\";\n")),
     ];
-    for (name, text) in MODULES {
-        let module = File::new(&format!("{directory}/{name}.js"), SCRIPT, &without_comments(text));
+    for (name, text) in modules {
+        let module = File::new(&format!("{directory}/{name}.js"), SCRIPT, text);
         files.push(File { caching: IMMUTABLE, ..module });
     }
     files
 });
 
-/// The page names all modules, so that a browser need not read one to learn of the next.
+/// The page names its modules, so that a browser need not read one to learn of the next.
 fn page(directory: &str) -> String {
     let (before, after) = PAGE.split_once(SCRIPTS_MARK).expect("the page has the mark");
     let mut scripts = format!("    <script type=\"module\" src=\"{directory}/app.js\"></script>\n");
@@ -154,23 +153,6 @@ fn page(directory: &str) -> String {
         scripts += &format!("    <link rel=\"modulepreload\" href=\"{directory}/{name}.js\" />\n");
     }
     [before, &scripts, after].concat()
-}
-
-/// Empties the lines that hold only a comment, which a browser need not load. Line numbers stay.
-fn without_comments(script: &str) -> String {
-    let mut is_in_block = false;
-    let mut code = String::new();
-    for line in script.lines() {
-        let text = line.trim();
-        let has_code_behind = text.split_once("*/").is_some_and(|(_, rest)| !rest.is_empty());
-        let is_block = is_in_block || text.starts_with("/**") && !has_code_behind;
-        is_in_block = is_block && !text.ends_with("*/");
-        if !is_block && !text.starts_with("//") {
-            code += line;
-        }
-        code.push('\n');
-    }
-    code
 }
 
 /// The checksum and the length of the texts.

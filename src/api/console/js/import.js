@@ -1,15 +1,9 @@
-// Imports a file that somebody drops on the page: rows into a table, the dump of another database,
-// a script, or a whole SQLite database.
+// Takes a file that somebody drops on the page or chooses. What imports it is loaded only then.
 
 import { currentAddress } from "./address.js";
-import { need } from "./api.js";
 import { h, say } from "./dom.js";
-import { engineOf, previewDump } from "./dump.js";
-import { previewImport } from "./preview.js";
-import { isSqlBackup, loadWhole } from "./restore.js";
-import { openFile } from "./unpack.js";
 
-const TABLE_ENDINGS = /\.(csv|tsv|json|jsonl|ndjson|xml)$/i;
+const NOT_LOADED = "The node does not answer, or has been upgraded. Reload the page to import.";
 
 /** Lets people drop files anywhere on the page. */
 export function prepareImport() {
@@ -47,22 +41,9 @@ export function importButton(text, attributes = {}) {
   return h("span", {}, h("button", { ...attributes, onclick: () => input.click() }, text), input);
 }
 
-/** Detects what a file is, and asks how to import it. */
 async function importFile(file) {
-  const { page, names } = currentAddress();
-  try {
-    // If it cannot be unpacked here, the node can do it, or says why not.
-    const opened = await openFile(file).catch(() => null);
-    // Elsewhere, a backup in SQL adds its tables to those that exist.
-    if (opened && (opened.isDatabase || (page === "backups" && isSqlBackup(opened))))
-      return await loadWhole(opened, true);
-    const mayBeDump = opened && !TABLE_ENDINGS.test(opened.name);
-    const engine = mayBeDump && (await engineOf(opened.start).catch(() => null));
-    if (engine) return await previewDump(file, engine);
-    if (opened && /\.sql$/i.test(opened.name)) return await loadWhole(opened, false);
-    await need("execute");
-    await previewImport(file, page === "table" ? names[0] : undefined);
-  } catch (error) {
-    say(error.message, 15);
-  }
+  const address = currentAddress();
+  const opening = await import("./opening.js").catch(() => null);
+  if (!opening) return say(NOT_LOADED, 15);
+  await opening.offerImport(file, address).catch((error) => say(error.message, 15));
 }
