@@ -7,6 +7,8 @@ from pathlib import Path
 
 from kit import STORIES, Site, losing, press, story
 from playwright.sync_api import expect
+from pynode import ERRORS
+from pyscript import wait
 
 SHOP = ["CREATE TABLE parent (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT)", "CREATE TABLE child (parent REFERENCES parent ON DELETE CASCADE)",
         "CREATE VIEW names AS SELECT name FROM parent", "CREATE VIRTUAL TABLE words USING fts5(text)", "CREATE INDEX by_parent ON child (parent)",
@@ -56,6 +58,24 @@ def a_damaged_backup_replaces_nothing(page, site):
 
 
 @story("admin", SHOP)
+def a_restore_leaves_no_table_that_was_made_meanwhile(page, site):
+    def write_first(route):
+        site.node.execute(["ALTER TABLE child RENAME TO renamed", "DROP INDEX by_parent"])
+        contents.append(content_of(site))
+        route.fallback()
+
+    backup, contents = site.node.call("GET", "/db/backup?fmt=sql")[1], [content_of(site)]
+    page.route(LOADS, write_first, times=1)
+    restore(page, "b.sql", backup)
+    expect(page.locator("dialog").get_by_role("alert")).to_contain_text("a table was made meanwhile, so nothing was restored")
+    assert content_of(site) == contents[1]
+    press(page, "Close")
+    restore(page, "b.sql", backup)
+    expect(page.get_by_text("The backup is restored.")).to_be_visible()
+    assert content_of(site) == contents[0]
+
+
+@story("admin", SHOP)
 def a_restore_whose_response_is_lost_runs_once(page, site):
     def lose_and_write(route):
         route.fetch()
@@ -80,8 +100,15 @@ def a_restore_whose_response_is_lost_runs_once(page, site):
 def a_lag_is_unknown_without_a_leader(page, site):
     page.get_by_role("link", name="Cluster").click()
     expect(page.get_by_text("up to date")).to_have_count(2)
+    lagging = site.node
+    lagging.kill()
+    other = site.nodes[1]
+    wait("the others store a write", lambda: other.execute(["CREATE TABLE IF NOT EXISTS missed (a)"]), despite=ERRORS)
     for node in site.nodes[1:]:
         node.kill()
+    lagging.launch()
+    wait("the node serves again", lambda: lagging.query("SELECT count(*) FROM sqlite_schema WHERE name = 'missed'", level="none") == [[0]], despite=ERRORS)
+    page.reload()
     expect(page.get_by_text("There is no leader")).to_be_visible()
     expect(page.locator(".node", has_text="this node")).to_contain_text("lag unknown")
     expect(page.locator(".node.up")).to_have_count(0)

@@ -19,6 +19,13 @@ const EXAMINED_BYTES_MAX = 8 << 20;
 /** How a backup in SQL begins, and a dump of `sqlite3`. */
 const BACKUP_START = /^PRAGMA foreign_keys=OFF;\r?\nBEGIN TRANSACTION;/;
 
+/** Fails the load if a table has outlived the drops, because it was made after they were listed. */
+const IS_EMPTY = [
+  'CREATE TEMP TABLE remaining (n CONSTRAINT "a table was made meanwhile, so nothing was',
+  'restored" CHECK (n = 0)); INSERT INTO temp.remaining SELECT count(*) FROM main.sqlite_schema',
+  "WHERE substr(name, 1, 7) <> 'sqlite_'; DROP TABLE temp.remaining;",
+].join(" ");
+
 /** @param {Opened} file */
 export const isSqlBackup = ({ start }) =>
   BACKUP_START.test(new TextDecoder("utf-8", { ignoreBOM: true }).decode(start));
@@ -53,7 +60,7 @@ async function emptying() {
   );
   // On one line, so that an error names the right line of the file.
   const resets = "PRAGMA user_version=0; PRAGMA application_id=0;";
-  return `PRAGMA foreign_keys=OFF; ${drops.join(" ")} ${resets} `;
+  return `PRAGMA foreign_keys=OFF; ${drops.join(" ")} ${IS_EMPTY} ${resets} `;
 }
 
 /** @param {Blob} body */
