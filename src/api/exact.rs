@@ -44,7 +44,7 @@ pub fn read(
 }
 
 /// The response to a request that was written into the log.
-pub fn written(call: &ApiCall, written: &Written) -> Response {
+pub fn written(call: &ApiCall, written: &Written, fates: &[&str]) -> Response {
     let mut bytes = Vec::new();
     let mut writer = Writer::new(&mut bytes, call.params.has(Flag::Timings));
     for result in &written.results {
@@ -53,6 +53,7 @@ pub fn written(call: &ApiCall, written: &Written) -> Response {
     if call.params.has(Flag::RaftIndex) {
         writer.raft_index = written.raft_index.0;
     }
+    writer.fates = fates;
     writer.finish(None).expect("a vector takes everything");
     let served_by = written.served_by.as_deref().unwrap_or(&call.api.config.http.adv_addr);
     reply::with(reply::json(bytes), headers::SERVED_BY, served_by)
@@ -73,6 +74,7 @@ struct Writer<'a> {
     failure: Option<io::Error>,
     /// Ends the response, unless it is 0.
     raft_index: u64,
+    fates: &'a [&'a str],
     /// Tells which errors get the code of a refusal.
     is_refusal: fn(&str) -> bool,
 }
@@ -95,6 +97,7 @@ impl<'a> Writer<'a> {
             rows,
             failure,
             raft_index: 0,
+            fates: &[],
             is_refusal: refusal::is_own,
         }
     }
@@ -109,6 +112,7 @@ impl<'a> Writer<'a> {
             self.buffer.extend_from_slice(b",\"error\":");
             json::write_string(&mut self.buffer, error.as_bytes());
         }
+        json::write_fates(&mut self.buffer, self.fates);
         if self.raft_index > 0 {
             write!(self.buffer, ",\"raft_index\":{}", self.raft_index)?;
         }

@@ -82,6 +82,10 @@ fn own_parameters(route: &Route, method: &str, params: &Params) -> Option<&'stat
 /// Whether a route for statements or loads would ignore this parameter.
 fn is_misplaced(route: &Route, method: &str, name: &str) -> bool {
     let is_foreign = OF_OTHER_ROUTES.contains(&name) || name == "q" && method == "POST";
+    if ["stop_at_error", "fates"].contains(&name) {
+        return route.path.starts_with("/db/") && route.path != "/db/request"
+            || route.path == "/" && method == "POST";
+    }
     match route.path {
         "/db/execute" | "/db/query" | "/db/request" => is_foreign,
         "/" => is_foreign && method == "POST",

@@ -52,6 +52,7 @@ pub mod engine;
 mod errors;
 mod exact;
 mod explain;
+mod fates;
 pub mod front;
 mod handlers;
 pub mod headers;

@@ -48,9 +48,11 @@ pub enum Flag {
     Exact,
     Atomic,
     KeepGoing,
+    StopAtError,
+    Fates,
 }
 
-const FLAGS: [(&str, Flag); 25] = [
+const FLAGS: [(&str, Flag); 27] = [
     ("pretty", Flag::Pretty),
     ("timings", Flag::Timings),
     ("transaction", Flag::Transaction),
@@ -76,6 +78,8 @@ const FLAGS: [(&str, Flag); 25] = [
     ("exact", Flag::Exact),
     ("atomic", Flag::Atomic),
     ("keep_going", Flag::KeepGoing),
+    ("stop_at_error", Flag::StopAtError),
+    ("fates", Flag::Fates),
 ];
 
 /// How some of rqlite's clients spell a switch.

@@ -5,6 +5,7 @@
 use crate::engine::Response;
 use crate::errors;
 use crate::exact;
+use crate::fates::Outline;
 use crate::front::ApiCall;
 use crate::headers;
 use crate::params::Flag;
@@ -56,7 +57,9 @@ pub(crate) fn when_written(
 ) -> WriteDone {
     let has_added_transaction = strict::has_added_transaction(request);
     let is_limited = request.response_limit.is_some();
+    let outline = call.params.has(Flag::Fates).then(|| Outline::of(request));
     Box::new(move |mut outcome| {
+        let fates = outline.zip(outcome.as_ref().ok()).map(|(it, ran)| it.fates(&ran.results));
         let is_undone = has_added_transaction && is_undone(&call, &outcome);
         if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome) {
             let bytes = results.iter().map(StatementResult::row_bytes).sum();
@@ -75,7 +78,7 @@ pub(crate) fn when_written(
                 strict::fail_all(results, call.statements);
             }
             // The logged limit has decided by an estimate, and the write is stored.
-            respond(&call, outcome, if is_limited { 2 } else { 1 })
+            respond(&call, outcome, if is_limited { 2 } else { 1 }, &fates.unwrap_or_default())
         });
     })
 }
@@ -100,20 +103,25 @@ fn advise_on_vacuum(results: &mut [StatementResult]) {
 
 /// The response to a request that was written into the log.
 pub fn written(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
-    respond(call, outcome, 1)
+    respond(call, outcome, 1, &[])
 }
 
 /// The response may be `slack` times as large as `-db-max-result-size`.
-fn respond(call: &ApiCall, outcome: Result<Written, Error>, slack: u64) -> Response {
+fn respond(
+    call: &ApiCall,
+    outcome: Result<Written, Error>,
+    slack: u64,
+    fates: &[&str],
+) -> Response {
     match outcome {
-        Ok(written) if call.params.has(Flag::Exact) => exact::written(call, &written),
+        Ok(written) if call.params.has(Flag::Exact) => exact::written(call, &written, fates),
         Ok(written) => {
             let mut encoder = encoder(call, slack);
             encoder.after_write();
             for result in &written.results {
                 encoder.push(result);
             }
-            success(call, encoder, written.raft_index.0, written.served_by.as_deref())
+            success(call, encoder, written.raft_index.0, written.served_by.as_deref(), fates)
         }
         Err(error) => errors::data_endpoint(call, &error),
     }
@@ -134,7 +142,7 @@ pub fn read(
     match read {
         Ok(permit) => {
             let raft_index = permit.raft_index.map_or(0, |index| index.0);
-            success(call, encoder, raft_index, permit.served_by.as_deref())
+            success(call, encoder, raft_index, permit.served_by.as_deref(), &[])
         }
         Err(error) => errors::data_endpoint(call, &error),
     }
@@ -179,9 +187,10 @@ fn success(
     mut encoder: ResultEncoder,
     raft_index: u64,
     served_by: Option<&str>,
+    fates: &[&str],
 ) -> Response {
     let raft_index = if call.params.has(Flag::RaftIndex) { raft_index } else { 0 };
-    let tail = ResponseTail { time: call.time(), raft_index, ..ResponseTail::default() };
+    let tail = ResponseTail { time: call.time(), raft_index, fates, ..ResponseTail::default() };
     let served_by = served_by.unwrap_or(&call.api.config.http.adv_addr);
     let limit = encoder.take_limit();
     let mut response = reply::json(encoder.finish(&tail));

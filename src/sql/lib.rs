@@ -125,6 +125,7 @@ pub use apply::item::Item;
 pub use apply::limits::large::{NoSpace, TEXT_NO_SPACE};
 pub use apply::limits::supervision::Supervised;
 pub use apply::loads::load_parts::has_abandoned_load;
+pub use apply::request::transactions::TEXT_UNFINISHED;
 pub use apply::retries::client_keys::KeyRetention;
 pub use apply::retries::key_limit::TEXT_NO_KEYS;
 pub use apply::retries::request_ids::has_expired_ids;

@@ -3,6 +3,7 @@
 mod api;
 mod console;
 mod dry_run;
+mod fates;
 mod forwarding;
 mod hazards;
 mod https;

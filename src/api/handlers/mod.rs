@@ -39,7 +39,7 @@ use crate::reply::{self, ApiReply};
 use crate::router;
 use crate::statements::{self, BodyError};
 use crate::{errors, results, streams};
-use ferrolite_base::command::{Request, Statement, request_id};
+use ferrolite_base::command::{Request, Statement, request_id, strict};
 use ferrolite_base::sys::{admission, budget};
 use ferrolite_base::text::script;
 use ferrolite_import::dump_refusal;
@@ -240,7 +240,12 @@ fn write(
         Ok(admitted) => admitted,
         Err(response) => return reply.send(response),
     };
-    if call.params.is_atomic() {
+    if let Some(text) = crate::fates::refusal(&call, &request.statements) {
+        return reply.send(reply::text_error(400, text));
+    }
+    if call.params.has(Flag::StopAtError) {
+        strict::mark_as_stopping(&mut request);
+    } else if call.params.is_atomic() || call.params.has(Flag::Fates) {
         make_strict(&mut request);
     }
     let backend = call.api.backend.clone();

@@ -127,4 +127,6 @@ features! {
     guards_returning: NINTH,
     /// A request or COMMIT fails if it would discard a temporary trigger or temporary rows.
     protects_temporary: NINTH,
+    /// A request that is no transaction can stop at its first error.
+    stops_at_errors: NINTH,
 }

@@ -4,21 +4,35 @@
 //!
 //! Every release skips an empty string, so a mark may enter the log at any feature level. At
 //! level 8, it makes a placeholder without a value an error. Its value says whether the node has
-//! set `transaction`, so that a retry is recognised on a node with another setting.
+//! set `transaction`, so that a retry is recognised on a node with another setting. From level 9
+//! on, it can say instead that the request stops at its first error.
 
 use super::{Parameter, Request, Statement, StatementResult, Value};
 
 const NAME: &str = "strict";
+const STOPPING: i64 = 2;
 const NOT_STORED: &str = "not stored, because another statement failed: ";
 /// A request may have 250,000 statements, and each quotes the cause.
 const CAUSE_CHARS_MAX: usize = 160;
 
 /// Makes the request strict, and with `as_transaction` one transaction.
 pub fn mark(request: &mut Request, as_transaction: bool) {
-    let value = Value::Integer((as_transaction && !request.transaction).into());
-    let parameters = vec![Parameter { name: Some(NAME.to_owned()), value }];
-    request.statements.insert(0, Statement { sql: String::new(), parameters });
+    insert_mark(request, (as_transaction && !request.transaction).into());
     request.transaction |= as_transaction;
+}
+
+/// Each statement is stored by itself. The first that fails keeps nothing, and has the last result.
+pub fn mark_as_stopping(request: &mut Request) {
+    insert_mark(request, STOPPING);
+}
+
+pub fn is_stopping(request: &Request) -> bool {
+    value_of_mark(&request.statements) == Some(STOPPING)
+}
+
+fn insert_mark(request: &mut Request, value: i64) {
+    let parameters = vec![Parameter { name: Some(NAME.to_owned()), value: Value::Integer(value) }];
+    request.statements.insert(0, Statement { sql: String::new(), parameters });
 }
 
 pub fn is_marked(statements: &[Statement]) -> bool {

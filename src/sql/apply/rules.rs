@@ -115,6 +115,8 @@ pub(crate) struct Rules {
     pub switches_keys_in_added_transactions: bool,
     /// No temporary trigger, and no row of a temporary table, ends with its entry in silence.
     pub protects_temporary: bool,
+    /// A request that is no transaction can stop at its first error (`strict::is_stopping`).
+    pub stops_at_errors: bool,
 }
 
 impl Rules {
@@ -174,6 +176,7 @@ impl Rules {
             loads_whole: ninth,
             switches_keys_in_added_transactions: ninth,
             protects_temporary: ninth,
+            stops_at_errors: ninth,
         }
     }
 }

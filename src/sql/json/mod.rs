@@ -35,6 +35,8 @@ pub use change::{Values, write_change, write_event};
 pub use indent::indent;
 pub use literal::write_literal;
 pub use number::{write_f64, write_i64, write_u64};
-pub use result::{DEFAULT_RESULT_BYTES_MAX, EncodeOptions, ResponseTail, ResultEncoder};
+pub use result::{
+    DEFAULT_RESULT_BYTES_MAX, EncodeOptions, ResponseTail, ResultEncoder, write_fates,
+};
 pub use text::{InvalidText, write_string, write_text};
 pub use value::{ObjectWriter, to_json, write_array};

@@ -533,3 +533,31 @@ fn a_failed_statement_on_a_virtual_table_commits_nothing() {
     assert_eq!(errors(&shown).iter().filter(|e| !e.is_empty()).count(), 3, "{shown:?}");
     assert_eq!(node.restart().integer("SELECT count(*) FROM f WHERE f MATCH 'kept'"), 2);
 }
+
+#[test]
+fn a_request_that_stops_at_its_error_does_so_after_a_crash_too() {
+    let (add, id) = ("INSERT INTO t VALUES(random())", LogId { term: Term(1), index: Index(2) });
+    for failing in ["INSERT OR FAIL INTO t VALUES(1), (1)", "VACUUM nowhere"] {
+        for crash_after in 0..=3 {
+            let mut node = Node::new();
+            node.execute(&["CREATE TABLE t(x UNIQUE)"]);
+            let mut request = request_of(&[add, add, failing, add]);
+            ferrolite_base::command::strict::mark_as_stopping(&mut request);
+            let action = Action::Request(request);
+            let command = Command { unix_time_us: 2, seed: 14, action, request: None };
+            let entries = [(id, Item::Command(command))];
+            let outcomes = match node.crash_after(crash_after, &entries) {
+                Ok(outcomes) => outcomes,
+                Err(_) => {
+                    node = node.restart();
+                    node.writer.apply_batch(&entries).unwrap()
+                }
+            };
+            let failed = Vec::from_iter(
+                outcomes[0].results.iter().map(ferrolite_base::command::StatementResult::is_error),
+            );
+            assert_eq!(failed, [false, false, true], "{failing} after {crash_after}");
+            assert_eq!(node.integer("SELECT count(*) FROM t"), 2, "{failing} after {crash_after}");
+        }
+    }
+}

@@ -40,7 +40,8 @@ impl RequestRun<'_> {
         let before = self.db.save_counters();
         let mut ran =
             Core { ends_temporary: self.ends_temporary(), ..self.core() }.run(compiled)?;
-        if self.fails_early(compiled.statement.sql(), &ran) {
+        let is_last_error = self.stops_at_error() && matches!(ran, StatementEnd::Failed { .. });
+        if is_last_error || self.fails_early(compiled.statement.sql(), &ran) {
             return self.db.roll_back().map(|()| ran);
         }
         if self.db.connection.is_autocommit() {
@@ -183,7 +184,7 @@ impl RequestRun<'_> {
                 let error = StatementResult::Error { text, is_read };
                 self.db.observers.partial_results.string_ended(Some(&error));
                 results.push(error);
-                done += 1;
+                done = if self.stops_at_error() { self.request.statements.len() } else { done + 1 };
             }
             within => self.within = within,
         }

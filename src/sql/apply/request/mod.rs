@@ -114,7 +114,7 @@ impl<'a> RequestRun<'a> {
 
     /// Runs the request inside the transaction of its group. `None`: it must be applied alone.
     pub fn run_in_group(&mut self) -> Result<Option<Applied>, Fatal> {
-        if self.is_whole_load() {
+        if self.is_whole_load() || self.stops_at_error() {
             return Ok(None);
         }
         // Most strict requests are one statement behind the mark, and SQLite undoes that by itself.
@@ -210,6 +210,11 @@ impl<'a> RequestRun<'a> {
     /// The result of a statement that neither reads nor writes.
     fn no_columns(&self) -> Option<Rows> {
         self.scope.policy.returns_read_rows.then(|| Rows { columns: Vec::new(), rows: Vec::new() })
+    }
+
+    /// Its statements share no commit, so that the one that fails can be rolled back by itself.
+    fn stops_at_error(&self) -> bool {
+        self.db.rules.stops_at_errors && strict::is_stopping(self.request)
     }
 
     fn is_staged(&self) -> bool {

@@ -27,7 +27,8 @@ impl RequestRun<'_> {
             && number.is_multiple_of(INTERVAL)
             && number > self.stretch_end
             && !compiled.meta.needs_own_transaction()
-            && !self.client.defers_foreign_keys;
+            && !self.client.defers_foreign_keys
+            && !self.stops_at_error();
         if may_begin {
             self.stretch_end = self.try_stretch()?;
         }

@@ -30,7 +30,7 @@ pub enum StringsEnd {
 
 impl RequestRun<'_> {
     /// Runs the request's strings in order: all of them, or up to the first error if they are one
-    /// transaction.
+    /// transaction or the request asks for that.
     pub fn run_strings(&mut self) -> Result<StringsEnd, Fatal> {
         let request = self.request;
         let (done, mut outcome) = self.skip_done()?;
@@ -56,6 +56,10 @@ impl RequestRun<'_> {
                     outcome.results.push(error);
                     if request.transaction {
                         return Ok(StringsEnd::Ran { outcome, has_failed: true });
+                    }
+                    if self.stops_at_error() {
+                        self.correct_results(&mut outcome);
+                        break;
                     }
                 }
                 End::NeedsAlone => {

@@ -67,6 +67,8 @@ pub struct ResponseTail<'a> {
     pub sequence_number: Option<i64>,
     /// Not written if it is 0.
     pub raft_index: u64,
+    /// What became of each statement; only with `fates`.
+    pub fates: &'a [&'a str],
 }
 
 /// Writes one response. It gets the results through [`ResultSink`]; [`ResultEncoder::finish`]
@@ -516,11 +518,19 @@ fn write_tail(out: &mut Vec<u8>, tail: &ResponseTail<'_>) {
         out.extend_from_slice(b",\"sequence_number\":");
         number::write_i64(out, sequence_number);
     }
+    write_fates(out, tail.fates);
     if tail.raft_index != 0 {
         out.extend_from_slice(b",\"raft_index\":");
         number::write_u64(out, tail.raft_index);
     }
     out.push(b'}');
+}
+
+/// Adds the member `fates`, unless there are none. They are plain words.
+pub fn write_fates(out: &mut Vec<u8>, fates: &[&str]) {
+    if !fates.is_empty() {
+        out.extend_from_slice(format!(",\"fates\":[\"{}\"]", fates.join("\",\"")).as_bytes());
+    }
 }
 
 #[cfg(test)]
