@@ -2,7 +2,7 @@
 import re
 from urllib.parse import quote
 
-from kit import Site, press, story
+from kit import EVERYBODY, Site, press, story
 from playwright.sync_api import Page, expect
 
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT %d)"
@@ -20,7 +20,7 @@ def point_at(page: Page, share: float, how: str = "hover") -> None:
     getattr(drawing, how)(position={"x": 2 + (drawing.bounding_box()["width"] - 4) * share, "y": 100})
 
 
-@story(user="reader", has_touch=True, viewport={"width": 380, "height": 720}, timezone_id="America/New_York", sql=[
+@story(user=EVERYBODY, has_touch=True, viewport={"width": 380, "height": 720}, timezone_id="America/New_York", sql=[
     SALES, "INSERT INTO sales VALUES ('2024-01-05 23:30:00', 'a', 1501766.29), ('2024-01-06 01:00:00', 'a', 0.2), ('2024-05-01 08:00:00', 'b', -300)",
     "CREATE TABLE big (name TEXT, n INTEGER)", "INSERT INTO big VALUES ('x', 9007199254740993)"])
 def a_chart_shows_exact_figures_at_a_tap(page: Page, site: Site) -> None:

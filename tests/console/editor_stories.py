@@ -3,14 +3,14 @@ import json
 import os
 from urllib.parse import quote
 
-from kit import PASSWORD, STORIES, USERS, Site, press, story
+from kit import EVERYBODY, PASSWORD, STORIES, USERS, Site, press, story
 from playwright.sync_api import Browser, Page, expect
 from pynode import Node, users
 
 ORDERS = ["CREATE TABLE orders (id)", "CREATE TABLE orders_archive (id)"]
 
 
-@story(user="writer", sql=ORDERS, address="#/query")
+@story(user=EVERYBODY, sql=ORDERS, address="#/query")
 def the_editor_takes_enter_for_a_line_break(page: Page, site: Site) -> None:
     text = page.get_by_role("textbox", name="SQL")
     for typed, keys, result in (("DELETE FROM orders", ["Enter"], "DELETE FROM orders\n"), ("a NOT NULL", ["Enter"], "a NOT NULL\n"),

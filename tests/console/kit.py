@@ -30,6 +30,7 @@ USERS = [
     {"role": "updating", "tables": {"*": ["read", "update"]}},
     {"username": "clerk", "password": PASSWORD, "perms": ["ui"], "roles": ["updating"]},
 ]
+EVERYBODY = ("admin", "writer", "reader")
 WRITES = re.compile(r"/db/(execute|request)\b")
 
 
@@ -69,16 +70,20 @@ class Site(Cluster):
         assert problems == [], problems
 
 
-def story(user: str = "admin", sql: Sequence[str] = (), address: str = "", nodes: int = 1, flags: Sequence[str] = (), **options: object):
-    """Registers `act(page, site)`. It gets a site of its own, on which `sql` has run, and the page of `user` at `address`."""
+def story(user: str | tuple[str, ...] = "admin", sql: Sequence[str] = (), address: str = "", nodes: int = 1, flags: Sequence[str] = (), **options: object):
+    """Registers `act(page, site)`. It gets a site of its own, on which `sql` has run, and the page of `user` at `address`.
+
+    Several users act one after another on the same site.
+    """
     def register(act: Callable[[Page, Site], None]):
         @functools.wraps(act)
         def tell(browser: Browser, server: str, folder: str) -> None:
             with Site(browser, server, os.path.join(folder, act.__name__), nodes, flags) as site:
                 if sql:
                     site.node.execute(sql)
-                with site.visit(user, address, **options) as page:
-                    act(page, site)
+                for name in (user,) if isinstance(user, str) else user:
+                    with site.visit(name, address, **options) as page:
+                        act(page, site)
 
         STORIES.append(tell)
         return tell

@@ -1,6 +1,8 @@
 """A run is all or nothing, and each statement says what became of it."""
 from kit import Site, double_click, losing, press, story
 from playwright.sync_api import Page, expect
+from pyscript import wait
+from write_stories import ENDLESS
 
 USERS = ["CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT, n INTEGER)", "INSERT INTO users VALUES (1, 'a', 0), (2, NULL, 0)",
          "CREATE TABLE posts (author REFERENCES users ON DELETE CASCADE)", "INSERT INTO posts VALUES (1)"]
@@ -43,7 +45,43 @@ def a_run_says_what_became_of_each_statement(page: Page, site: Site) -> None:
         expect(page.get_by_text("Nothing was stored.")).to_have_count(int("failed" in shown))
     assert site.node.query("PRAGMA user_version") == [[5]]
     run(page, f"PRAGMA defer_foreign_keys = 1; {ADD}; INSERT INTO posts VALUES (9)")
-    expect(page.locator(".results > *")).to_have_text(["Nothing was stored.", "FOREIGN KEY constraint failed"])
+    expect(page.locator(".results > *")).to_contain_text(["Nothing was stored.", "FOREIGN KEY constraint failed"])
+    assert notes(page) == [UNDONE] * 3, notes(page)
+
+
+@story(user="writer", sql=USERS, address="#/query")
+def a_run_can_stop_at_its_first_error_and_that_choice_lasts(page: Page, site: Site) -> None:
+    whole = page.get_by_label("All or nothing")
+    expect(whole).to_be_checked()
+    whole.uncheck()
+    page.get_by_role("link", name="Data").click()
+    expect(page.locator("h1")).to_have_text("Tables")
+    page.go_back()
+    expect(whole).not_to_be_checked()
+    page.reload()
+    expect(whole).not_to_be_checked()
+    for sql, shown, added in (
+        (f"{ADD}; SELECT 1; {BAD}; {ADD}; SELECT 1", [STORED, "1 row", "failed", SKIPPED, SKIPPED], 100),
+        (f"{ADD}; BEGIN; {ADD}; {BAD}; COMMIT; {ADD}", [STORED, UNDONE, UNDONE, "failed", SKIPPED, SKIPPED], 100),
+        (f"{ADD}; INSERT OR FAIL INTO users VALUES (3, 'c', 5), (1, 'a', 5)", [STORED, "failed"], 100),
+        (f"BEGIN; {ADD}; ROLLBACK; {ADD}; VACUUM", ["Done", UNDONE, "Done", STORED, "stored"], 100),
+    ):
+        before = total(site)
+        run(page, sql)
+        assert (notes(page), total(site) - before) == (shown, added), (sql, notes(page), total(site) - before)
+        expect(page.get_by_text("What was stored before stays.")).to_have_count(int("failed" in shown))
+    with losing(page):
+        run(page, f"{ADD}; {BAD}; {ADD}")
+        assert (notes(page), total(site)) == ([STORED, "failed", SKIPPED], 500), notes(page)
+    run(page, f"{ADD}; DELETE FROM posts WHERE {ENDLESS}; {ADD}")
+    wait("the first statement is stored", lambda: page.wait_for_timeout(1) or site.node.query("SELECT sum(n) FROM users", level="none") == [[600]])
+    press(page, "Stop")
+    expect(page.locator(".results .remark")).to_have_text("Cancelled. What was stored before stays.")
+    assert (notes(page), total(site)) == ([STORED, "failed", SKIPPED], 600), notes(page)
+    whole.check()
+    page.reload()
+    run(page, f"{ADD}; {BAD}")
+    assert (notes(page), total(site)) == ([UNDONE, "failed"], 600), notes(page)
 
 
 @story(user="writer", sql=USERS, address="#/query")
@@ -58,9 +96,9 @@ def a_run_that_rebuilds_a_table_loses_no_row(page: Page, site: Site) -> None:
 
 
 @story(user="clerk", sql=USERS, address="#/query")
-def a_run_of_a_role_may_have_a_rollback(page: Page, site: Site) -> None:
+def a_run_of_a_role_says_what_was_rolled_back(page: Page, site: Site) -> None:
     run(page, f"BEGIN; {ADD}; ROLLBACK; {ADD}")
-    assert notes(page)[1].startswith("may have been rolled back") and notes(page)[3] == STORED, notes(page)
+    assert notes(page) == ["Done", UNDONE, "Done", STORED], notes(page)
     assert total(site) == 100
 
 
@@ -70,7 +108,7 @@ def a_run_of_a_reader_stores_nothing(page: Page, site: Site) -> None:
     assert notes(page) == ["3 rows", "1 row"], notes(page)
     run(page, ADD)
     expect(page.get_by_text("Nothing was stored.")).to_be_visible()
-    assert total(site) == 0
+    assert (notes(page), total(site)) == (["failed"], 0), notes(page)
 
 
 @story(sql=USERS, address="#/query")

@@ -2,7 +2,7 @@
 import json
 from urllib.parse import quote
 
-from kit import press, story
+from kit import EVERYBODY, press, story
 from playwright.sync_api import expect
 
 ORDERS = ["CREATE TABLE orders (id TEXT, amount REAL, placed DATETIME, day TEXT, epoch TIMESTAMP, paid BOOLEAN, code TEXT, loose)",
@@ -49,7 +49,7 @@ def a_filter_is_understood_or_refused(page, site):
         expect(page.locator("td")).to_have_count(0)
 
 
-@story("reader", ORDERS, "#/table/orders")
+@story(EVERYBODY, ORDERS, "#/table/orders")
 def the_sql_of_a_filter_finds_the_same_rows(page, site):
     add_filter(page, "id", "=", "d  d")
     expect(page.locator(".title .note")).to_have_text("1 row")

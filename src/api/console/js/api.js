@@ -71,7 +71,7 @@ export function post(endpoint, statements, options) {
 
 /**
  * The results of statements: `{ columns, types, values, time }`, `{ rows_affected, last_insert_id }`
- * or `{ error }`. Values are SQL literals. The list has the log `index` of a write.
+ * or `{ error }`. Values are SQL literals. The list has the log `index` of a write, and its `fates`.
  */
 export async function resultsOf(response) {
   let text = "";
@@ -83,7 +83,8 @@ export async function resultsOf(response) {
   const answer = JSON.parse(text);
   if (answer.error) throw new ApiError(answer.error, response.status);
   // An index may need all 64 bits.
-  return Object.assign(answer.results, { index: /"raft_index":(\d+)/.exec(text)?.[1] });
+  const index = /"raft_index":(\d+)/.exec(text)?.[1];
+  return Object.assign(answer.results, { index, fates: answer.fates });
 }
 
 /** The texts of an answer as they arrive. Who stops reading ends the query, too. */

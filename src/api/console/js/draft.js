@@ -8,8 +8,8 @@ const VISIT = "draft visit";
 const random = () => crypto.getRandomValues(new Uint32Array(2)).join("-");
 
 /**
- * The key in `localStorage` under which this user has a draft or a history.
- * @param {"draft" | "history"} what
+ * The key in `localStorage` under which this user has a draft, a history or a choice.
+ * @param {"draft" | "history" | "stepwise"} what
  */
 export async function keyOf(what) {
   const { name } = await user().catch(() => ({ name: "?" }));

@@ -5,10 +5,10 @@ import { queryAddress } from "./address.js";
 import { ApiError, query, split } from "./api.js";
 import { chartPanel, isChartable } from "./chart.js";
 import { dialog, failure, h, menu, say, select } from "./dom.js";
-import { openDraft } from "./draft.js";
+import { keyOf, openDraft } from "./draft.js";
 import { editor } from "./editor.js";
 import { EXPORTS, saveAll, saveRows } from "./export.js";
-import { SKIPPED, STORED, mayBeStored, runWrites } from "./fate.js";
+import { SKIPPED, STORED, isStored, runWrites } from "./fate.js";
 import { grid } from "./grid.js";
 import { remember, showHistory } from "./history.js";
 import { parameterFields } from "./parameters.js";
@@ -26,8 +26,10 @@ import { UnknownOutcome, once } from "./write.js";
 const ROWS_MAX = 1000;
 const CUT = `The query has more rows than these ${count(ROWS_MAX)}. Give it a LIMIT to draw more.`;
 const NOTHING = "Nothing was stored.";
+const PART = "The run has stopped at an error. What was stored before stays.";
 const NO_READ = "attempt to change database via query operation";
 const QUESTION = "Run this SQL? It makes these changes:";
+const WHOLE = "An error rolls back the whole run. Without this, what came before it is stored.";
 const LEVELS = [
   ["", "default"],
   ["linearizable", "linearizable"],
@@ -50,6 +52,7 @@ export async function showQuery(container, _, parameters) {
   const fields = parameterFields();
   const results = h("div", { class: "results", "aria-live": "polite" });
   const level = select({ "aria-label": "Consistency level" }, LEVELS, "");
+  const whole = await lastingChoice();
   const text = editor("SQL", draft.text, start, (sql) => {
     draft.save(sql);
     fields.show(sql);
@@ -78,7 +81,7 @@ export async function showQuery(container, _, parameters) {
     const parts = await perform(own, sql, isPlan, isOnlyRead).catch((error) => {
       const isAborted = error.name === "AbortError";
       const isOpen = own.isWrite && (isAborted || error instanceof UnknownOutcome);
-      const stated = own.isStopped ? "Cancelled. Nothing was changed." : own.isWrite && NOTHING;
+      const stated = own.isStopped && !own.isWrite ? "Cancelled. Nothing was changed." : "";
       const outcome = isOpen ? new UnknownOutcome().message : stated;
       const cause = !isAborted && !isOpen && failure(error);
       if (own.isWrite && !results.isConnected) say(`${cause ? error.message : ""} ${outcome}`, 30);
@@ -102,7 +105,7 @@ export async function showQuery(container, _, parameters) {
   /** Returns what to show, or `null` if the reader has thought better of it. */
   async function perform(own, sql, isPlan, isOnlyRead) {
     const { signal } = own.abort;
-    const bind = fields.binder();
+    const [bind, isWhole] = [fields.binder(), whole.checked];
     const statements = await split(sql);
     if (statements.length === 0) return [h("p", { class: "note" }, "There is no statement.")];
     // The default of an edge replica is not that of a member.
@@ -128,20 +131,22 @@ export async function showQuery(container, _, parameters) {
     [own.isWrite, writing] = [true, page];
     // The request stays open after Stop, because only its answer says what was committed.
     const how = { key, until: own.stopped.signal, parameters: options.parameters };
-    const answer = runWrites(sent, bind, how).finally(own.request.end);
+    const answer = runWrites(sent, bind, isWhole, how).finally(own.request.end);
     const given = new Promise((_, reject) =>
       signal.addEventListener("abort", () => reject(signal.reason)),
     );
     const answers = await Promise.race([answer, given]);
-    const [error, isStored] = [answers.find((one) => one.error)?.error, answers.some(mayBeStored)];
-    const isStopped = own.isStopped || answers.some(isCancelled);
-    const outcome = isStopped ? outcomeOf(answers, isStored) : error && !isStored ? NOTHING : "";
+    const error = answers.error ?? answers.find((one) => one.error && !one.fate)?.error;
+    const [hasStored, isStopped] = [answers.some(isStored), own.isStopped || isCancelled(error)];
+    const afterError = hasStored ? !isWhole && PART : NOTHING;
+    const outcome = isStopped ? outcomeOf(error, hasStored) : (error && afterError) || "";
     if (!results.isConnected) {
       const cause = isStopped ? "" : (error ?? "Your SQL has run.");
       sayWritten(`${cause} ${outcome}`.trim(), answers);
     }
     return [
       outcome && remark(outcome),
+      answers.error && failure(new ApiError(answers.error)),
       ...answers.map(show),
       answers.index && h("p", { class: "note" }, undoHint(answers.index)),
     ].filter(Boolean);
@@ -198,6 +203,7 @@ export async function showQuery(container, _, parameters) {
         ),
         h("button", { onclick: copyLink }, "Link"),
         h("span", { class: "space" }),
+        h("label", { class: "inline", title: WHOLE }, whole, "All or nothing"),
         h("label", { class: "inline" }, "Consistency level", level),
       ),
     ),
@@ -208,6 +214,17 @@ export async function showQuery(container, _, parameters) {
   // of it.
   const isRun = parameters.has("run") && draft.text === parameters.get("sql");
   return () => (isRun ? run({ isOnlyRead: true }) : text.focus());
+}
+
+/** The box "All or nothing". It is ticked until this user unticks it. */
+async function lastingChoice() {
+  const key = await keyOf("stepwise");
+  const box = h("input", { type: "checkbox" });
+  box.checked = localStorage.getItem(key) === null;
+  box.addEventListener("change", () =>
+    box.checked ? localStorage.removeItem(key) : localStorage.setItem(key, ""),
+  );
+  return box;
 }
 
 /** Browsers give a page their clipboard only on HTTPS and localhost, and may refuse even there. */
@@ -244,8 +261,11 @@ function result(statement, answer, isOpen, bind) {
       ),
       actions,
     );
-  if (answer.error)
-    return h("section", { class: "result" }, heading("failed"), failure(new ApiError(answer.error)));
+  if (answer.error) {
+    // A write may be stored although its rows cannot be shown.
+    const note = answer.fate ? "" : "failed";
+    return h("section", { class: "result" }, heading(note), failure(new ApiError(answer.error)));
+  }
   if (!answer.columns) {
     const isCounted = answer.fate === STORED && answer.rows_affected && countsRows(statement);
     const changed = isCounted ? `${rowsText(answer.rows_affected)} changed` : "";

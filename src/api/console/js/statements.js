@@ -60,7 +60,7 @@ export function targetsOf(statements) {
   let isOpen = false;
   return statements.flatMap((statement) => {
     const verb = verbOf(statement);
-    // A run is one transaction, which only PRAGMAs can precede.
+    // A run may be one transaction, which only PRAGMAs can precede.
     isOpen ||= verb !== "PRAGMA";
     const text = verb === "PRAGMA" ? wordsOf(statement).map(({ name }) => name) : [];
     const value = /\bforeign_keys [=(] (\w+)/i.exec(text.join(" "))?.[1];

@@ -32,18 +32,19 @@ export function cancellable() {
   };
 }
 
-/** @param {{ error?: string }} answer */
-export const isCancelled = ({ error = "" }) =>
+/** @param {string} error */
+export const isCancelled = (error = "") =>
   /^(the (statement|query)|not executed: .*) was cancelled/.test(error);
 
 /**
  * What became of a run that somebody has stopped.
- * @param {{ error?: string }[]} answers
- * @param {boolean} isStored
+ * @param {string | undefined} error The one that has ended it.
+ * @param {boolean} hasStored
  */
-export function outcomeOf(answers, isStored) {
-  if (isStored) return "Too late to stop: it had already been committed.";
-  return answers.some(isCancelled)
-    ? "Cancelled. Nothing was changed."
+export function outcomeOf(error, hasStored) {
+  if (isCancelled(error))
+    return `Cancelled. ${hasStored ? "What was stored before stays." : "Nothing was changed."}`;
+  return hasStored
+    ? "Too late to stop: it had already been committed."
     : "It ended before it could be stopped, and committed nothing.";
 }

@@ -18,6 +18,12 @@ const REFUSALS = [200, 400, 401, 403, 404, 405, 409, 413, 415, 422, 429, 503, 50
 export const UNKNOWN =
   "The outcome is unknown: it may have been committed, or may still be. Check the data before you run it again.";
 
+/**
+ * Whether the cluster could not take the write yet, so that nothing has run.
+ * @param {Error & { status?: number }} error
+ */
+export const isEarly = (error) => error.status === 503 || NOT_NOW.test(error.message);
+
 /** A write may or may not have been applied. */
 export class UnknownOutcome extends ApiError {
   constructor() {
@@ -142,10 +148,9 @@ async function repeat(attempt, isInDoubt, hasKey, until) {
       if (error.name === "AbortError") throw error;
       if (error instanceof TooLarge || NOT_KEPT.test(error.message)) throw new UnknownOutcome();
       const isLost = DOUBT.test(error.message) || !REFUSALS.includes(error.status ?? 0);
-      const isEarly = error.status === 503 || NOT_NOW.test(error.message);
       isInDoubt ||= isLost;
       end ||= Date.now() + REPEAT_FOR_MS;
-      const mayRepeat = (isLost ? hasKey : isEarly) && Date.now() < end;
+      const mayRepeat = (isLost ? hasKey : isEarly(error)) && Date.now() < end;
       if (mayRepeat) await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
       // The refusal of a later attempt says nothing about the first.
       if (!mayRepeat || until?.aborted) throw isInDoubt ? new UnknownOutcome() : error;
