@@ -24,7 +24,7 @@ function readingOf(typed) {
   const refusal = (/** @type {string} */ advice) => ({
     meaning: `${advice}, or ${quote(typed)} for the text.`,
   });
-  if (text === "") return refusal("Write one, or NULL");
+  if (text === "") return { meaning: "Write one, or NULL, or '' for an empty text." };
   if (/^null$/i.test(text)) return { meaning: "NULL", json: "null" };
   if (/^'([^']|'')*'$/.test(text)) return asText(textOf(text));
   if (/^(true|false)$/i.test(text)) return refusal("Write 1 or 0");
