@@ -2,12 +2,11 @@
 import contextlib
 import json
 import os
-import shutil
 import subprocess
 import time
 from pathlib import Path
 
-from kit import PASSWORD, STORIES, Site, press, story
+from kit import PASSWORD, STORIES, Site, launch, press, story
 from playwright.sync_api import expect
 from pynode import login
 from pyscript import wait
@@ -94,9 +93,8 @@ def the_password_dialog_of_the_browser_comes_once(browser, server, folder):
     """Only a browser with a window has that dialog. While it is open, the request that has caused it gets no response."""
     with Site(browser, server, os.path.join(folder, "window")) as site, screen() as variables:
         site.node.execute(NOTES)
-        flags = ["--window-position=0,0", "--window-size=1280,800", "--ignore-certificate-errors"]
-        with browser.browser_type.launch(executable_path=shutil.which("chromium"), headless=False, env=variables, args=flags) as window:
-            page = window.new_page(no_viewport=True)
+        with launch(browser.browser_type, variables) as window:
+            page = window.new_page(no_viewport=True, ignore_https_errors=True)
             page.evaluate("address => { setTimeout(() => { location.href = address; }); }", site.node.url + "/console/")
             # Nothing tells when the dialog is open, and keys that come too early are lost.
             end = time.monotonic() + 60

@@ -10,12 +10,13 @@ import functools
 import json
 import os
 import re
+import shutil
 import ssl
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from playwright.sync_api import Browser, Locator, Page, Route
+from playwright.sync_api import Browser, BrowserType, Locator, Page, Route
 from pycluster import Cluster
 from pynode import Node, login
 from pyscript import output
@@ -32,6 +33,17 @@ USERS = [
 ]
 EVERYBODY = ("admin", "writer", "reader")
 WRITES = re.compile(r"/db/(execute|request)\b")
+
+
+def launch(kind: BrowserType, screen: dict[str, str] | None = None) -> Browser:
+    """Starts Debian's build of a browser. With the environment of a `screen`, it has a window there."""
+    options = {"headless": screen is None, "env": screen}
+    if kind.name == "firefox":
+        # This channel speaks WebDriver BiDi, so it needs no patched build.
+        settings = {"network.dns.forceResolve": "127.0.0.1"}
+        return kind.launch(channel="moz-firefox", executable_path=shutil.which("firefox-esr"), firefox_user_prefs=settings, **options)
+    flags = ["--window-position=0,0", "--window-size=1280,800", "--ignore-certificate-errors"] if screen else []
+    return kind.launch(executable_path=shutil.which("chromium"), args=["--host-resolver-rules=MAP *.example 127.0.0.1", *flags], **options)
 
 
 class Site(Cluster):

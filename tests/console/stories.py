@@ -937,15 +937,13 @@ def take_pictures(browser, server, work, folder):
         context.close()
 
 
-def main(server, browser_path, only, without, pictures):
+def main(server, browser_name, only, without, pictures):
     expect.set_options(timeout=WAIT_MS)
     failed = 0
     for file in sorted(glob.glob("*_stories.py", root_dir=HERE)):
         importlib.import_module(file.removesuffix(".py"))
     with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
-        # Chromium has no sandbox for root, who runs the tests in a container.
-        flags = ["--host-resolver-rules=MAP *.example 127.0.0.1"] + (["--no-sandbox"] if os.getuid() == 0 else [])
-        browser = playwright.chromium.launch(executable_path=browser_path, args=flags)
+        browser = kit.launch(playwright.firefox if browser_name == "firefox-esr" else playwright.chromium)
         if pictures:
             take_pictures(browser, server, folder, pictures)
             return 0
