@@ -107,6 +107,19 @@ def an_import_whose_response_is_lost_is_not_repeated(page, site):
     assert len(sent) == 1 and site.node.query("SELECT count(*) FROM t") == [[2]]
 
 
+@story("writer", ["CREATE TABLE t (a INTEGER)"], "#/table/t")
+def an_import_that_the_browser_repeats_is_stored_once(page, site):
+    def send_twice(route):
+        route.fetch()
+        route.fallback()
+
+    page.route(IMPORTS, send_twice)
+    drop(page, "t.csv", b"a\n41\n42\n")
+    start(page).click()
+    expect(page.get_by_text("The outcome is unknown. Look at t before")).to_be_visible()
+    assert site.node.query("SELECT count(*) FROM t") == [[2]]
+
+
 @story("reader", ["CREATE TABLE t (a INTEGER)"], "#/table/t")
 def a_reader_is_offered_no_import(page, site):
     drop(page, "t.csv", b"a\n1\n")

@@ -7,7 +7,7 @@ import { sentence } from "./questions.js";
 import { schemaChanged } from "./schema.js";
 import { count, name, rows } from "./values.js";
 import { confirmLoss, sayWritten } from "./warning.js";
-import { once, transaction, UnknownOutcome, write } from "./write.js";
+import { once, newName, transaction, UnknownOutcome, write } from "./write.js";
 
 /**
  * @typedef {{ option: string, value: string, effect: string }} Hint
@@ -41,7 +41,8 @@ import { once, transaction, UnknownOutcome, write } from "./write.js";
  */
 export async function upload(file, query, signal, show) {
   const path = `db/import?progress&name=${encodeURIComponent(file.name)}&${query}`;
-  const headers = { "Content-Type": "application/octet-stream" };
+  // By this name, the node knows a request that the browser has repeated by itself.
+  const headers = { "Content-Type": "application/octet-stream", "X-Ferrolite-Upload": newName() };
   const response = await call(path, { method: "POST", body: file, headers, signal });
   let rest = "";
   let report = null;

@@ -11,7 +11,7 @@ const DOUBLE_CLICK_MS = 500;
 
 const DOUBT = /outcome unknown|leadership lost/;
 /** The browser may have repeated a request by itself, so this is no refusal. */
-const NOT_KEPT = /^the request was applied before/;
+const NOT_KEPT = /^(the request was applied|this upload has arrived) before/;
 const NOT_NOW = /^(not leader|store not (open|ready)|timed out enqueuing)/;
 const REFUSALS = [200, 400, 401, 403, 404, 405, 409, 413, 415, 422, 429, 503, 507];
 
@@ -31,12 +31,14 @@ export class UnknownOutcome extends ApiError {
   }
 }
 
+export const newName = () => `console-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+
 /**
  * The headers that name one write.
  * @returns {Record<string, string>}
  */
 export const newKey = () => ({
-  "Idempotency-Key": `console-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`,
+  "Idempotency-Key": newName(),
   "Idempotency-Key-Lifetime": "short",
 });
 

@@ -2,6 +2,7 @@
 //! reads it, and `target` writes the rows like any client, so the leader need not know the
 //! endpoint. An import occupies its HTTP worker until it ends. `report` builds the response.
 
+mod repeats;
 mod report;
 mod target;
 
@@ -70,6 +71,9 @@ fn import_params(call: &ApiCall) -> Result<ImportParams, Response> {
                 Err(why) => return Err(bad(&format!("{name} {why}"))),
             },
         }
+    }
+    if !params.is_dry {
+        repeats::refuse(call)?;
     }
     Ok(params)
 }
