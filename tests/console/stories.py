@@ -921,7 +921,7 @@ def take_pictures(browser, server, work, folder):
                        sin(i / 4 / 24.0 * 6.283) - (i % 4) * (i % 4) * 0.9 + (i * 7919 % 100) / 30.0, 1), 55 + i * 31 % 40,
                        iif(i % 97 = 3, 'sensor cleaned', NULL) FROM n"""])
     for name, (address, width, scheme) in PICTURES.items():
-        context = browser.new_context(viewport={"width": width, "height": {"cluster": 560, "question": 420}.get(name, 720)}, color_scheme=scheme)
+        context = browser.new_context(viewport={"width": width, "height": {"question": 420}.get(name, 720)}, color_scheme=scheme)
         page = context.new_page()
         page.goto("http://127.0.0.1:%d/console/%s" % (nodes[0].port, address))
         if name == "question":
@@ -933,6 +933,7 @@ def take_pictures(browser, server, work, folder):
                 client.execute(["UPDATE stations SET height = height"])
                 client.query("SELECT 1")
             page.wait_for_timeout(900)
+        expect(page.locator("[aria-busy]")).to_have_count(int(name == "question"))
         page.screenshot(path=os.path.join(folder, "console-%s.png" % name))
         context.close()
 
