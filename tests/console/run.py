@@ -6,7 +6,7 @@
 Needs Debian's `chromium`, `xvfb` and `xdotool`. The packages come from PyPI into --work (default target/console), which the next
 run reuses. Exit status 0 if all stories ended well. With --pictures, it takes the pictures of the documentation instead.
 
---firefox uses Debian's `firefox-esr`. There, Playwright cannot tap and closes the password dialog, so the stories of both fail.
+--firefox uses Debian's `firefox-esr`. There, Playwright cannot tap, report a download or repeat a request, so such stories fail.
 """
 import os
 import shutil
