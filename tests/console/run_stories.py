@@ -46,7 +46,7 @@ def a_run_says_what_became_of_each_statement(page: Page, site: Site) -> None:
     assert site.node.query("PRAGMA user_version") == [[5]]
     run(page, f"PRAGMA defer_foreign_keys = 1; {ADD}; INSERT INTO posts VALUES (9)")
     expect(page.locator(".results > *")).to_contain_text(["Nothing was stored.", "FOREIGN KEY constraint failed"])
-    assert notes(page) == [UNDONE] * 3, notes(page)
+    assert notes(page) == [f"{UNDONE} · holds only for the writes of this run", UNDONE, UNDONE], notes(page)
 
 
 @story(user="writer", sql=USERS, address="#/query")
