@@ -1,22 +1,7 @@
-//! The requests that leave an audit line. It is written with the status of the response, or without
-//! one if the client has gone before.
+//! The audit line of a request. It is written with the status of the response, or without one
+//! if the client has gone before.
 
-use crate::router::{self, Route};
-use ferrolite_base::auth::Permission;
 use ferrolite_base::telemetry::audit::Line;
-
-/// The event of a request, if it is audited.
-pub(crate) fn event(route: &Route, method: &str) -> Option<&'static str> {
-    match (route.permissions, method) {
-        ([Permission::Backup], _) => Some("backup"),
-        ([Permission::Load], _) => Some("load"),
-        ([Permission::Remove], _) => Some("remove"),
-        ([Permission::LeaderOps], "POST") => Some("stepdown"),
-        ([Permission::Activity], "DELETE") => Some("cancel"),
-        ([_, _], _) if route.path == router::IMPORT => Some("import"),
-        _ => None,
-    }
-}
 
 /// The line of a request that has no response yet, if it is audited. Few are, and a reply is moved
 /// often, so the line is boxed.

@@ -5,12 +5,13 @@ use crate::front::ApiCall;
 use crate::router::{self, Route};
 use crate::statements::{BodyError, parse_statements};
 use crate::{handlers, params, reply, streams};
-use ferrolite_services::edge::outbox::batch::WRITES_PATH;
+use ferrolite_services::edge::{LOG_PATH, SNAPSHOT_PATH};
 use ferrolite_sql::language::split;
 use ferrolite_sql::session::kind::{Control, Kind};
 
 /// Routes that change nothing, whatever their method, and the one that has a dry run.
-const HARMLESS: [&str; 4] = ["/db/query", "/db/sql", "/verify", router::IMPORT];
+const HARMLESS: [&str; 6] =
+    ["/db/query", "/db/sql", "/verify", router::IMPORT, LOG_PATH, SNAPSHOT_PATH];
 
 const TEXT: &str = "this route has no dry run, so nothing was done. To try statements, send them to \
                     /db/transactions without dry_run, and end with ROLLBACK";
@@ -22,7 +23,6 @@ pub(crate) fn refusal(route: &Route, call: &mut ApiCall) -> Option<Response> {
     }
     let is_harmless = ["GET", "HEAD"].contains(&&*call.request.method)
         || route.methods.is_empty()
-        || route.is_for_edges() && route.path != WRITES_PATH
         || HARMLESS.contains(&route.path);
     let writes = match route.has_sessions() || route.path == "/db/request" {
         true if call.request.path.ends_with("/commit") => true,

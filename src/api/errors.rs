@@ -105,7 +105,7 @@ fn text(call: &ApiCall, status: u16, error: &Error) -> Response {
         return response;
     }
     vars::http::LEADER_NOT_FOUND.add(1);
-    match call.api.backend.why_no_leader() {
+    match call.api.coordinator.why_no_leader() {
         // The text may contain names of nodes, and these may contain any characters.
         Some(why) => reply::with(response, headers::REASON, headers::printable(&why)),
         None => response,

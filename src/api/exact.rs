@@ -32,7 +32,7 @@ pub fn read(
     let mut response = reply::with(reply::json([]), headers::SERVED_BY, &served_by);
     response.body = ResponseBody::Stream(Box::new(move |out| {
         let mut writer = Writer::new(out, call.params.has(Flag::Timings));
-        let read = call.api.backend.read(&permit, &request, &options, &mut writer);
+        let read = call.api.coordinator.read(&permit, &request, &options, &mut writer);
         let error = read.err().map(|error| error.to_string());
         if let Some(text) = error.as_ref().filter(|_| writer.rows.is_none()) {
             writer.is_refusal = refusal::is_own_at_end;

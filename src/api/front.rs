@@ -14,8 +14,6 @@ use crate::engine::config::SCRATCH_BYTES_MAX;
 use crate::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
 use crate::errors;
 use crate::explain::{self, Notes};
-use crate::handlers::edge;
-use crate::handlers::{activity, load, metrics, outbox, readyz};
 use crate::headers::{self, CommonHeaders};
 use crate::https::Https;
 use crate::ignored;
@@ -23,7 +21,7 @@ use crate::params::{self, Flag, Params};
 use crate::program::{self, Program};
 use crate::reply::{self, ApiReply};
 use crate::revocation::{Admission, Needs, streams_rows};
-use crate::router::{self, OnEdge, Route};
+use crate::router::{self, Clients, OnEdge, Route};
 use crate::sites;
 use crate::streams::{self, Streams};
 use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Origin, Permission};
@@ -34,8 +32,8 @@ use ferrolite_base::sys::reload::Reloader;
 use ferrolite_base::telemetry::vars;
 use ferrolite_base::text::file::to_utf8;
 use ferrolite_replica::cluster::disco::Discovery;
-use ferrolite_replica::coordinator::queue::QueueWrites;
-use ferrolite_replica::coordinator::{Backend, Consistency, file_bytes_max};
+use ferrolite_replica::coordinator::queue::QueueHandle;
+use ferrolite_replica::coordinator::{Consistency, Coordinator, file_bytes_max};
 use ferrolite_replica::node::upgrade::LACKS_USERS;
 use ferrolite_services::changes::Hub;
 use ferrolite_services::edge::outbox::Outbox;
@@ -53,8 +51,8 @@ const HOLD_POLL: Duration = Duration::from_millis(20);
 
 /// What all handlers share.
 pub struct Api {
-    pub backend: Arc<dyn Backend>,
-    pub queue: Arc<dyn QueueWrites>,
+    pub coordinator: Arc<Coordinator>,
+    pub queue: QueueHandle,
     pub config: Arc<Config>,
     pub launch: Launch,
     pub access: Arc<AccessControl>,
@@ -65,11 +63,19 @@ pub struct Api {
     pub reloader: Reloader,
     /// `None`: the API speaks plain HTTP.
     pub https: Option<Arc<Https>>,
+    pub streams: Arc<Streams>,
+    /// What edge replicas follow.
+    pub edges: Arc<Source>,
+    /// Only an edge replica may have one.
+    pub outbox: Option<Arc<Outbox>>,
+    /// `-strict-requests`.
+    pub is_strict: bool,
 }
 
 /// A request that passed all checks, for its handler.
 pub struct ApiCall {
     pub api: Arc<Api>,
+    pub(crate) route: &'static Route,
     pub request: HttpRequest,
     pub params: Params,
     /// The client. This node has checked its permissions; the leader checks them again.
@@ -104,16 +110,6 @@ impl ApiCall {
 pub struct Front {
     api: Arc<Api>,
     common: Arc<CommonHeaders>,
-    /// The parts that need a real coordinator. `None` until `with_streams` is called.
-    services: Option<Arc<Services>>,
-}
-
-struct Services {
-    streams: Arc<Streams>,
-    source: Arc<Source>,
-    outbox: Option<Arc<Outbox>>,
-    /// `-strict-requests`.
-    is_strict: bool,
 }
 
 /// The result of the checks for a request that passed them.
@@ -139,19 +135,7 @@ impl Front {
             authenticates: api.access.is_on(),
             challenges: true,
         });
-        Front { api: Arc::new(api), common, services: None }
-    }
-
-    /// The same front with transactions, Hrana and edge replicas.
-    pub fn with_streams(
-        self,
-        streams: Arc<Streams>,
-        source: Arc<Source>,
-        outbox: Option<Arc<Outbox>>,
-        is_strict: bool,
-    ) -> Front {
-        let services = Services { streams, source, outbox, is_strict };
-        Front { services: Some(Arc::new(services)), ..self }
+        Front { api: Arc::new(api), common }
     }
 
     fn common_for(&self, request: &Headers) -> Arc<CommonHeaders> {
@@ -162,8 +146,8 @@ impl Front {
     }
 
     fn is_strict(&self, headers: &Headers) -> bool {
-        let has_flag = self.services.as_ref().is_some_and(|services| services.is_strict);
-        has_flag && headers.get(headers::LENIENT).is_none_or(|it| params::is_off(it.as_bytes()))
+        self.api.is_strict
+            && headers.get(headers::LENIENT).is_none_or(|it| params::is_off(it.as_bytes()))
     }
 
     /// Runs the checks, and words a refusal for the route's clients. It may run twice for one
@@ -238,8 +222,7 @@ impl Front {
         }
         // The `Host` check stops DNS rebinding. It spares `/readyz`, where a page can do no harm,
         // because many monitors call themselves browsers.
-        let is_for_monitors = route.permissions == [Permission::Ready];
-        if !is_for_monitors
+        if route.clients != Clients::Probes
             && let Some(reason) = sites::host_refusal(http, head.headers)
             && !access.knows(&caller, origin)
         {
@@ -294,12 +277,11 @@ impl Front {
 }
 
 /// Calls the route's handler. While the node restarts or awaits a leader, a timer retries instead.
-fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
-    let streams = &services.streams;
-    let coordinator = &services.streams.coordinator;
+fn dispatch(mut call: ApiCall, reply: ApiReply) {
+    let (route, coordinator) = (call.route, &call.api.coordinator);
     // A supervisor's probe of life passes, because a restart would not help.
-    let is_probe_of_life = || route.path == router::READYZ && call.params.has(Flag::NoLeader);
-    if call.api.backend.lacks_users() && !is_probe_of_life() {
+    let is_probe_of_life = || route.clients == Clients::Probes && call.params.has(Flag::NoLeader);
+    if coordinator.lacks_users() && !is_probe_of_life() {
         return reply.send(streams::readable(route, reply::text_error(503, LACKS_USERS)));
     }
     call.feature_level = coordinator.replica.level();
@@ -308,7 +290,7 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
     // It never gets a leader, so it holds no request for one.
     let may_get_leader = refusal.is_none();
     if let Some(refusal) = refusal {
-        match route.on_edge() {
+        match route.on_edge {
             OnEdge::Served => {}
             OnEdge::RefusedAsWrite => return reply.send(errors::data_endpoint(&call, &refusal)),
             OnEdge::RefusedAsAdmin => {
@@ -324,35 +306,15 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
     let needs_leader = may_get_leader && call.params.level != Consistency::None;
     let waited = call.started.elapsed();
     // Requests of streams count as those of database drivers, which do not retry.
-    let is_driver = Streams::takes(route, &call);
+    let is_driver = route.has_sessions() || streams::opens_socket(&call);
     if coordinator.should_hold(needs_leader, is_driver, waited)
-        && !route.is_for_monitoring()
+        && !matches!(route.clients, Clients::Monitors | Clients::Probes)
         && waited < call.params.timeout
     {
-        let services = Arc::clone(services);
-        coordinator.timer().after(HOLD_POLL, move || {
-            reply.resume(move |reply| dispatch(&services, route, call, reply));
-        });
-    } else if is_driver {
-        streams.handle(route, call, reply);
-    } else if route.path == WRITES_PATH {
-        outbox::member::handle(coordinator, Arc::clone(&services.source), call, reply);
-    } else if route.is_for_edges() {
-        edge::serve(&services.source, route.path, call, reply);
-    } else if route.is_activity() {
-        activity::handle(coordinator, call, reply);
-    } else if let Some(outbox) = services.outbox.as_ref().filter(|_| route.is_outbox()) {
-        outbox::device::serve(outbox, route.path, call, reply);
+        let timer = coordinator.timer().clone();
+        timer.after(HOLD_POLL, move || reply.resume(move |reply| dispatch(call, reply)));
     } else {
-        // These routes need more of the coordinator than `Backend` offers.
-        match route.path {
-            router::READYZ => readyz::check(call, reply, Some(coordinator)),
-            router::METRICS => metrics::report(call, reply, coordinator.restart.is_draining()),
-            router::EDGES => edge::list(coordinator, &call, reply),
-            router::EDGES_RETRY => edge::retry(coordinator, &call, reply),
-            router::LOAD_PATH => load::serve(call, reply, Some(coordinator)),
-            _ => (route.handle)(call, reply),
-        }
+        (route.handle)(call, reply);
     }
 }
 
@@ -388,9 +350,7 @@ impl Handler for Front {
             Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
             // An outbox cannot split a write that it has accepted.
             Some(path) if path == WRITES_PATH => BATCH_BYTES_MAX as u64,
-            Some(path) if path == SNAPSHOT_PATH => {
-                self.services.as_ref().map_or(0, |it| it.source.hashes_bytes_max())
-            }
+            Some(path) if path == SNAPSHOT_PATH => self.api.edges.hashes_bytes_max(),
             _ => 0,
         })
     }
@@ -432,19 +392,20 @@ impl Handler for Front {
             Ok(Admitted { route, mut params, caller }) => {
                 self.count(route, true);
                 params.is_strict = self.is_strict(headers);
-                match route.checks_spelling().then(|| params::unknown(query)).flatten() {
+                match route.checks_spelling.then(|| params::unknown(query)).flatten() {
                     Some(text) if params.is_strict => {
                         return reply.send(streams::readable(route, reply::text_error(400, text)));
                     }
                     unknown => reply.notes.warning = unknown,
                 }
-                if let Some(event) = audit::event(route, method) {
+                if let Some(event) = route.audit_event(method) {
                     let origin = Origin::new(request.peer.ip());
                     reply.audit = audit::Pending::of(access.audit(event, &caller, origin));
                 }
                 let api = self.api.clone();
                 let mut call = ApiCall {
                     api,
+                    route,
                     request,
                     params,
                     caller,
@@ -459,10 +420,7 @@ impl Handler for Front {
                 if let Some(refusal) = ignored::refusal(route, &call, &mut reply.notes) {
                     return reply.send(refusal);
                 }
-                match &self.services {
-                    Some(services) => dispatch(services, route, call, reply),
-                    None => (route.handle)(call, reply),
-                }
+                dispatch(call, reply);
             }
         }
     }

@@ -14,7 +14,6 @@
 //! - `handlers` has one file for each endpoint. They read the body with `statements` and `scan`
 //!   (JSON), and `rewrite` is for `/db/sql`.
 //! - `streams` has the sessions that span requests: interactive transactions and Hrana.
-//! - `coordinator::Backend` lists what the handlers need from the node.
 //! - `results`, `exact`, `errors`, `explain`, `reply` and `headers` make the response.
 //!
 //! `https` encrypts the connections of the engine. `revocation` ends the requests of removed users,

@@ -136,7 +136,7 @@ pub fn read(
 ) -> Response {
     let mut encoder = encoder(call, 1);
     let read = permit.and_then(|permit| {
-        call.api.backend.read(&permit, request, options, &mut encoder)?;
+        call.api.coordinator.read(&permit, request, options, &mut encoder)?;
         Ok(permit)
     });
     match read {

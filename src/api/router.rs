@@ -1,13 +1,13 @@
 //! The table of the API's routes, in which `front` looks up each request.
 //!
-//! `front` itself dispatches the routes whose handler is `unavailable`: that is only the fallback
-//! of a node without the service. Hrana is libSQL's protocol, an *activity* is a running statement
-//! or transaction, and an *edge replica* is a node outside Raft, with an *outbox* for writes.
+//! A row names the route's handler, and states how `front` treats its requests. Hrana is libSQL's
+//! protocol, an *activity* is a running statement or transaction, and an *edge replica* is a node
+//! outside Raft, with an *outbox* for writes.
 
 use crate::engine::HeadView;
 use crate::front::ApiCall;
 use crate::handlers::edge;
-use crate::handlers::outbox::device;
+use crate::handlers::outbox::{device, member};
 use crate::handlers::{
     activity, admin, backup, backups, boot, changes, console, debug, execute, import, leader,
     licenses, load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
@@ -30,10 +30,25 @@ pub enum Match {
 }
 
 /// What an edge replica does with a route. A refusal has the form of the route's other errors.
+#[derive(Clone, Copy)]
 pub(crate) enum OnEdge {
     Served,
     RefusedAsWrite,
     RefusedAsAdmin,
+}
+
+/// Who calls a route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Clients {
+    General,
+    /// They ask about the node, so their requests are never held for a restart or an election.
+    Monitors,
+    /// Monitors that ask whether the node is ready. They may use any `Host`.
+    Probes,
+    /// Clients of `/db/transactions`, which have sessions.
+    Transactions,
+    /// libSQL's drivers, which have sessions, and get refusals in their own format.
+    Hrana,
 }
 
 /// One line of the table.
@@ -51,6 +66,14 @@ pub(crate) struct Route {
     pub hits: Option<&'static Counter>,
     /// Measures the responses.
     pub endpoint: &'static Endpoint,
+    pub clients: Clients,
+    /// An edge replica refuses the routes that always need the leader.
+    pub on_edge: OnEdge,
+    /// Whether a misspelt URL parameter could change what the route does with data. Monitors and
+    /// drivers add parameters of their own elsewhere, and an import checks its own.
+    pub checks_spelling: bool,
+    /// The method that leaves a line in the audit log, and the event of that line.
+    audited: Option<(&'static str, &'static str)>,
     pub handle: fn(ApiCall, ApiReply),
 }
 
@@ -77,53 +100,16 @@ impl Route {
     /// Whether `streams` serves this route. The client needs the permission to read or to write,
     /// and its SQL session checks each statement.
     pub(crate) fn has_sessions(&self) -> bool {
-        SESSION_ENDPOINTS.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
+        matches!(self.clients, Transactions | Hrana)
     }
 
-    /// Whether a misspelt URL parameter could change what the route does with data. Monitors and
-    /// drivers add parameters of their own elsewhere, and an import checks its own.
-    pub(crate) fn checks_spelling(&self) -> bool {
-        let endpoints = [&EXECUTE, &QUERY, &REQUEST, &TRANSACTION, &BACKUP];
-        endpoints.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
-            || ["/", LOAD_PATH, CHANGES, OUTBOX].contains(&self.path) && !self.methods.is_empty()
-    }
-
-    /// Whether its clients are libSQL's drivers.
     pub(crate) fn is_hrana(&self) -> bool {
-        std::ptr::eq(&HRANA, self.endpoint)
+        self.clients == Hrana
     }
 
-    /// Whether this route lists or cancels activities, which needs the permission `activity`.
-    pub(crate) fn is_activity(&self) -> bool {
-        self.permissions == [Activity]
-    }
-
-    /// Whether edge replicas call this route, which needs the permission `replicate`.
-    pub(crate) fn is_for_edges(&self) -> bool {
-        self.permissions == [Replicate]
-    }
-
-    pub(crate) fn is_outbox(&self) -> bool {
-        self.path.starts_with(OUTBOX)
-    }
-
-    /// An edge replica refuses the routes that always need the leader.
-    pub(crate) fn on_edge(&self) -> OnEdge {
-        let needs_leader = |it: &Permission| matches!(it, Load | Remove | Snapshot | LeaderOps);
-        if self.permissions == [Execute] && !self.is_outbox() {
-            OnEdge::RefusedAsWrite
-        } else if [IMPORT, BACKUPS].contains(&self.path)
-            || self.permissions.iter().any(needs_leader)
-        {
-            OnEdge::RefusedAsAdmin
-        } else {
-            OnEdge::Served
-        }
-    }
-
-    /// Whether this route only reports on the node.
-    pub(crate) fn is_for_monitoring(&self) -> bool {
-        matches!(self.permissions, [Ready | Status])
+    /// The event of a request, if it is audited.
+    pub(crate) fn audit_event(&self, method: &str) -> Option<&'static str> {
+        self.audited.filter(|(audited, _)| *audited == method).map(|(_, event)| event)
     }
 
     /// Whether a request can only cancel another one of the same client.
@@ -158,14 +144,10 @@ pub fn takes_database(path: &str) -> bool {
 
 /// The body of an import is a file that is never in memory as a whole.
 pub(crate) const IMPORT: &str = "/db/import";
-pub(crate) const LOAD_PATH: &str = "/db/load";
-const CHANGES: &str = "/db/changes";
+const LOAD_PATH: &str = "/db/load";
 const BOOT_PATH: &str = "/boot";
-const BACKUPS: &str = "/backups";
 pub(crate) const READYZ: &str = "/readyz";
-pub(crate) const EDGES: &str = "/edges";
 pub(crate) const EDGES_RETRY: &str = "/edges/retry";
-pub(crate) const METRICS: &str = "/metrics";
 
 pub(crate) const TRANSACTIONS: &str = "/db/transactions";
 
@@ -184,7 +166,7 @@ const DELETE: &[&str] = &["DELETE"];
 const GET_DELETE: &[&str] = &["GET", "DELETE"];
 const ANY: &[&str] = &[];
 
-/// A route without a content type and a counter.
+/// A route that every node serves, without any of the traits that the methods below add.
 const fn route(
     path: &'static str,
     kind: Match,
@@ -200,6 +182,10 @@ const fn route(
         content_type: None,
         hits: None,
         endpoint: &OTHER,
+        clients: Clients::General,
+        on_edge: OnEdge::Served,
+        checks_spelling: false,
+        audited: None,
         handle,
     }
 }
@@ -216,42 +202,73 @@ impl Route {
     const fn counted(self, hits: &'static Counter) -> Route {
         Route { hits: Some(hits), ..self }
     }
+
+    const fn called_by(self, clients: Clients) -> Route {
+        Route { clients, ..self }
+    }
+
+    const fn on_edge(self, on_edge: OnEdge) -> Route {
+        Route { on_edge, ..self }
+    }
+
+    const fn spell_checked(self) -> Route {
+        Route { checks_spelling: true, ..self }
+    }
+
+    const fn audited(self, method: &'static str, event: &'static str) -> Route {
+        Route { audited: Some((method, event)), ..self }
+    }
 }
 
+use Clients::{Hrana, Monitors, Probes, Transactions};
 use Match::{Exact, Prefix};
+use OnEdge::{RefusedAsAdmin, RefusedAsWrite};
 use Permission::{
     Activity, Backup, Changes, Execute, LeaderOps, Load, Query, Ready, Remove, Replicate, Snapshot,
     Status, Ui,
 };
 
-static STATEMENTS: Route = route("/", Exact, POST, &[], streams::unavailable).measured(&HRANA);
+static STATEMENTS: Route =
+    route("/", Exact, POST, &[], streams::handle).measured(&HRANA).called_by(Hrana).spell_checked();
 
 /// The first match is used, so that the order matters.
 #[rustfmt::skip]
 pub(crate) static ROUTES: &[Route] = &[
     route("", Exact, ANY, &[], console::root),
-    route("/", Exact, ANY, &[], console::root),
+    route("/", Exact, ANY, &[], streams::root),
     route("/console", Exact, ANY, &[], console::without_slash),
     route("/console", Prefix, GET_HEAD, &[Ui], console::handle).counted(&vars::http::UI),
-    route("/db/execute", Prefix, POST, &[Execute], execute::handle).typed(JSON).counted(&vars::http::EXECUTIONS).measured(&EXECUTE),
-    route("/db/query", Prefix, GET_POST, &[Query], query::handle).typed(JSON).counted(&vars::http::QUERIES).measured(&QUERY),
-    route("/db/request", Prefix, POST, &[Query, Execute], request::handle).typed(JSON).counted(&vars::http::REQUESTS).measured(&REQUEST),
-    route("/db/backup", Prefix, GET, &[Backup], backup::handle).counted(&vars::http::BACKUPS).measured(&BACKUP),
-    route(CHANGES, Exact, GET, &[Changes], changes::handle).typed(JSON),
-    route(LOAD_PATH, Prefix, POST, &[Load], load::handle).counted(&vars::http::LOADS).measured(&LOAD),
-    route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
-    route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),
-    route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),
-    route(ACTIVITY, Exact, GET_DELETE, &[Activity], activity::unavailable).typed(JSON),
-    route(ACTIVITY_ID, Prefix, DELETE, &[Activity], activity::unavailable).typed(JSON),
-    route(LOG_PATH, Exact, GET_POST, &[Replicate], edge::unavailable),
-    route(WRITES_PATH, Exact, POST, &[Replicate], edge::unavailable),
-    route(SNAPSHOT_PATH, Exact, GET_POST, &[Replicate], edge::unavailable),
-    route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
-    route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
-    route("/v3/cursor", Exact, POST, &[], streams::unavailable).measured(&HRANA),
-    route("/v1/execute", Exact, POST, &[], streams::unavailable).measured(&HRANA),
-    route("/v1/batch", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/db/execute", Prefix, POST, &[Execute], execute::handle)
+        .typed(JSON).counted(&vars::http::EXECUTIONS).measured(&EXECUTE).spell_checked()
+        .on_edge(RefusedAsWrite),
+    route("/db/query", Prefix, GET_POST, &[Query], query::handle)
+        .typed(JSON).counted(&vars::http::QUERIES).measured(&QUERY).spell_checked(),
+    route("/db/request", Prefix, POST, &[Query, Execute], request::handle)
+        .typed(JSON).counted(&vars::http::REQUESTS).measured(&REQUEST).spell_checked(),
+    route("/db/backup", Prefix, GET, &[Backup], backup::handle)
+        .counted(&vars::http::BACKUPS).measured(&BACKUP).spell_checked().audited("GET", "backup"),
+    route("/db/changes", Exact, GET, &[Changes], changes::handle).typed(JSON).spell_checked(),
+    route(LOAD_PATH, Prefix, POST, &[Load], load::handle)
+        .counted(&vars::http::LOADS).measured(&LOAD).spell_checked().on_edge(RefusedAsAdmin)
+        .audited("POST", "load"),
+    route(IMPORT, Exact, POST, &[Query, Execute], import::handle)
+        .typed(JSON).measured(&LOAD).on_edge(RefusedAsAdmin).audited("POST", "import"),
+    route("/db/sql", Prefix, GET_POST, &[Query], sql::handle)
+        .typed(JSON).counted(&vars::http::SQL_ANALYZE),
+    route(TRANSACTIONS, Prefix, POST, &[], streams::handle)
+        .typed(JSON).measured(&TRANSACTION).called_by(Transactions).spell_checked(),
+    route(ACTIVITY, Exact, GET_DELETE, &[Activity], activity::handle)
+        .typed(JSON).audited("DELETE", "cancel"),
+    route(ACTIVITY_ID, Prefix, DELETE, &[Activity], activity::handle)
+        .typed(JSON).audited("DELETE", "cancel"),
+    route(LOG_PATH, Exact, GET_POST, &[Replicate], edge::serve),
+    route(WRITES_PATH, Exact, POST, &[Replicate], member::handle),
+    route(SNAPSHOT_PATH, Exact, GET_POST, &[Replicate], edge::serve),
+    route("/v2/pipeline", Exact, POST, &[], streams::handle).measured(&HRANA).called_by(Hrana),
+    route("/v3/pipeline", Exact, POST, &[], streams::handle).measured(&HRANA).called_by(Hrana),
+    route("/v3/cursor", Exact, POST, &[], streams::handle).measured(&HRANA).called_by(Hrana),
+    route("/v1/execute", Exact, POST, &[], streams::handle).measured(&HRANA).called_by(Hrana),
+    route("/v1/batch", Exact, POST, &[], streams::handle).measured(&HRANA).called_by(Hrana),
     route("/v1", Exact, GET, &[], streams::version),
     route("/v2", Exact, GET, &[], streams::version),
     route("/v3", Exact, GET, &[], streams::version),
@@ -259,26 +276,34 @@ pub(crate) static ROUTES: &[Route] = &[
     route("/info", Exact, GET, &[], streams::replica_info),
     route("/export/", Prefix, GET, &[], streams::refuse_replica),
     route("/sync/", Prefix, GET_POST, &[], streams::refuse_replica),
-    route(OUTBOX, Exact, GET_POST, &[Execute], device::unavailable).typed(JSON),
-    route(OUTBOX_RETRY, Exact, POST, &[Execute], device::unavailable).typed(JSON),
-    route(OUTBOX_ID, Prefix, DELETE, &[Execute], device::unavailable).typed(JSON),
-    route(BOOT_PATH, Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
-    route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),
-    route("/reap", Exact, POST, &[Snapshot], admin::reap).counted(&vars::http::USER_REAPS),
-    route("/verify", Exact, POST, &[Snapshot], verify::handle).typed(JSON),
-    route(BACKUPS, Exact, POST, &[Backup], backups::handle).typed(JSON),
-    route("/remove", Prefix, DELETE, &[Remove], remove::handle),
-    route("/status", Prefix, GET, &[Status], status::handle).typed(JSON).counted(&vars::http::NUM_STATUS),
-    route("/nodes", Prefix, GET, &[Status], nodes::handle).typed(JSON),
-    route(EDGES, Exact, GET, &[Status], edge::unavailable).typed(JSON),
-    route(EDGES_RETRY, Exact, POST, &[Permission::All], edge::unavailable).typed(JSON),
-    route("/leader", Exact, GET_POST, &[LeaderOps], leader::handle).typed(JSON),
-    route(READYZ, Prefix, GET_HEAD, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ).measured(&PROBE),
-    route("/licenses", Exact, GET, &[Status], licenses::handle).typed(TEXT),
-    route("/openapi.json", Exact, GET, &[Status], openapi::handle).typed(JSON),
-    route(METRICS, Exact, GET, &[Status], metrics::handle),
-    route("/debug/vars", Exact, ANY, &[Status], debug::vars).typed(JSON),
-    route("/debug/pprof", Prefix, ANY, &[Status], debug::pprof),
+    route(OUTBOX, Exact, GET_POST, &[Execute], device::serve).typed(JSON).spell_checked(),
+    route(OUTBOX_RETRY, Exact, POST, &[Execute], device::serve).typed(JSON),
+    route(OUTBOX_ID, Prefix, DELETE, &[Execute], device::serve).typed(JSON),
+    route(BOOT_PATH, Exact, POST, &[Load], boot::handle)
+        .counted(&vars::http::BOOT).on_edge(RefusedAsAdmin).audited("POST", "load"),
+    route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot)
+        .counted(&vars::http::USER_SNAPSHOTS).on_edge(RefusedAsAdmin),
+    route("/reap", Exact, POST, &[Snapshot], admin::reap)
+        .counted(&vars::http::USER_REAPS).on_edge(RefusedAsAdmin),
+    route("/verify", Exact, POST, &[Snapshot], verify::handle).typed(JSON).on_edge(RefusedAsAdmin),
+    route("/backups", Exact, POST, &[Backup], backups::handle)
+        .typed(JSON).on_edge(RefusedAsAdmin).audited("POST", "backup"),
+    route("/remove", Prefix, DELETE, &[Remove], remove::handle)
+        .on_edge(RefusedAsAdmin).audited("DELETE", "remove"),
+    route("/status", Prefix, GET, &[Status], status::handle)
+        .typed(JSON).counted(&vars::http::NUM_STATUS).called_by(Monitors),
+    route("/nodes", Prefix, GET, &[Status], nodes::handle).typed(JSON).called_by(Monitors),
+    route("/edges", Exact, GET, &[Status], edge::list).typed(JSON).called_by(Monitors),
+    route(EDGES_RETRY, Exact, POST, &[Permission::All], edge::retry).typed(JSON),
+    route("/leader", Exact, GET_POST, &[LeaderOps], leader::handle)
+        .typed(JSON).on_edge(RefusedAsAdmin).audited("POST", "stepdown"),
+    route(READYZ, Prefix, GET_HEAD, &[Ready], readyz::handle)
+        .counted(&vars::http::NUM_READYZ).measured(&PROBE).called_by(Probes),
+    route("/licenses", Exact, GET, &[Status], licenses::handle).typed(TEXT).called_by(Monitors),
+    route("/openapi.json", Exact, GET, &[Status], openapi::handle).typed(JSON).called_by(Monitors),
+    route("/metrics", Exact, GET, &[Status], metrics::handle).called_by(Monitors),
+    route("/debug/vars", Exact, ANY, &[Status], debug::vars).typed(JSON).called_by(Monitors),
+    route("/debug/pprof", Prefix, ANY, &[Status], debug::pprof).called_by(Monitors),
 ];
 
 #[cfg(test)]

@@ -82,8 +82,8 @@ impl HttpApi {
                 .context("failed to start the write queue")?;
         let streams = Streams::new(Arc::clone(coordinator), Arc::clone(&access), config);
         let api = Api {
-            backend: Arc::clone(coordinator) as _,
-            queue: Arc::new(queue.clone()),
+            coordinator: Arc::clone(coordinator),
+            queue: queue.clone(),
             config: Arc::new(config.base.clone()),
             launch: launch.clone(),
             access: Arc::clone(&access),
@@ -91,13 +91,12 @@ impl HttpApi {
             source: discovery,
             reloader: reloader.clone(),
             https: https.clone(),
-        };
-        let front = Front::new(api, &build_info::PROGRAM).with_streams(
-            Arc::clone(&streams),
-            source,
+            streams: Arc::clone(&streams),
+            edges: source,
             outbox,
-            config.has_strict_requests,
-        );
+            is_strict: config.has_strict_requests,
+        };
+        let front = Front::new(api, &build_info::PROGRAM);
         let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
             .context("failed to start HTTP server")?;
         engine.prioritize(is_urgent);

@@ -29,13 +29,16 @@ pub enum Completion {
 pub(super) enum Target {
     Connection(Arc<EngineShared>, ConnToken),
     /// A function. The token identifies the request.
+    #[cfg(feature = "tiny-http")]
     Queue(ConnToken, Box<dyn FnOnce(Completion) + Send>),
 }
 
 impl Target {
     fn token(&self) -> ConnToken {
         match self {
-            Target::Connection(_, token) | Target::Queue(token, _) => *token,
+            Target::Connection(_, token) => *token,
+            #[cfg(feature = "tiny-http")]
+            Target::Queue(token, _) => *token,
         }
     }
 
@@ -44,13 +47,11 @@ impl Target {
             Target::Connection(shared, token) => {
                 shared.post(WorkerJob::Completion(token, completion))
             }
+            #[cfg(feature = "tiny-http")]
             Target::Queue(_, take) => take(completion),
         }
     }
 }
-
-/// No request has this token.
-const NO_REQUEST: ConnToken = ConnToken(u64::MAX);
 
 /// The request whose handler runs on this thread.
 struct Current {
@@ -113,16 +114,6 @@ impl Responder {
         Responder::to(Some(Target::Queue(token, Box::new(take))))
     }
 
-    /// A responder that calls a function with the response. For tests of handlers.
-    pub fn to_function(take: impl FnOnce(Response) + Send + 'static) -> Responder {
-        let take = move |completion| match completion {
-            Completion::Ready(response) => take(response),
-            Completion::Make(make) => take(make()),
-            Completion::Resume(_) | Completion::Upgrade(..) => take(plain(501)),
-        };
-        Responder::to(Some(Target::Queue(NO_REQUEST, Box::new(take))))
-    }
-
     /// Responds. Any thread may call it, and it never waits for the client. If the handler itself
     /// calls it, the response is written when the handler returns.
     pub fn send(mut self, response: Response) {
@@ -180,10 +171,10 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        let Some(target) = self.target.take() else { return };
-        if let Target::Connection(shared, _) = &target {
+        if let Some(Target::Connection(shared, _)) = &self.target {
             count(&shared.counters.unanswered);
         }
+        let Some(target) = self.target.take() else { return };
         Responder::to(Some(target)).send(plain(500));
     }
 }

@@ -11,7 +11,6 @@ use crate::reply::{self, ApiReply};
 use crate::router::ACTIVITY_ID;
 use crate::{errors, params};
 use ferrolite_base::auth::{Callers, Origin};
-use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::coordinator::activity::{CancelOutcome, CancelTarget, RESPONSE_TIME};
 use serde_json::Value;
 use std::time::Duration;
@@ -22,9 +21,9 @@ const TEXT_WAITING: &str = "this write cannot be cancelled yet: it waits for the
                             earlier writes, and will be applied. Cancel those, or cancel it once \
                             it is being applied";
 
-pub(crate) fn handle(coordinator: &Coordinator, call: ApiCall, mut reply: ApiReply) {
+pub(crate) fn handle(call: ApiCall, mut reply: ApiReply) {
     if call.request.method == "GET" {
-        return list(coordinator, call, reply);
+        return list(call, reply);
     }
     let path = params::decode_path(&call.request.path).unwrap_or_default();
     let wanted = match (path.strip_prefix(ACTIVITY_ID), idempotency_key(&call)) {
@@ -44,13 +43,16 @@ pub(crate) fn handle(coordinator: &Coordinator, call: ApiCall, mut reply: ApiRep
         CancelTarget::Id(_) => vouched(&call),
         _ => call.caller.clone().into(),
     };
-    coordinator.cancel_activity(wanted, callers, move |verdict| reply.send(response(verdict)));
+    call.api
+        .coordinator
+        .cancel_activity(wanted, callers, move |verdict| reply.send(response(verdict)));
 }
 
-fn list(coordinator: &Coordinator, call: ApiCall, reply: ApiReply) {
+fn list(call: ApiCall, reply: ApiReply) {
     let has_timeout = call.request.query.split('&').any(|pair| pair.starts_with("timeout="));
     let timeout = if has_timeout { call.params.timeout.min(TIMEOUT_MAX) } else { RESPONSE_TIME };
     let callers = vouched(&call);
+    let coordinator = call.api.coordinator.clone();
     let done = Box::new(move |document: Result<Value, _>| {
         reply.send_with(move || match document {
             Ok(document) => reply::json(finish(&call, document.to_string().into_bytes())),
@@ -83,9 +85,4 @@ fn response(verdict: CancelOutcome) -> Response {
         CancelOutcome::Impossible(why) => reply::text_error(409, why),
         CancelOutcome::Unavailable(why) => reply::text_error(503, why),
     }
-}
-
-/// The handler of the routes if the front has no coordinator.
-pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
-    reply.send(reply::text_error(501, "this server does not list its activity"));
 }

@@ -8,7 +8,7 @@ use crate::reply::{self, ApiReply};
 /// Writes all applied entries into the database file and shortens the log. The status is 204 if
 /// there is nothing to do.
 pub fn snapshot(call: ApiCall, reply: ApiReply) {
-    let response = match call.api.backend.snapshot(call.params.trailing_logs) {
+    let response = match call.api.coordinator.snapshot(call.params.trailing_logs) {
         Ok(true) => reply::empty(200),
         Ok(false) => reply::empty(204),
         Err(error) => errors::admin_endpoint(&call, &error, ""),
@@ -18,7 +18,7 @@ pub fn snapshot(call: ApiCall, reply: ApiReply) {
 
 /// Always reports 0 removed snapshots: the database file is the only snapshot.
 pub fn reap(call: ApiCall, reply: ApiReply) {
-    let response = match call.api.backend.store_status() {
+    let response = match call.api.coordinator.store_status() {
         Some(_) => reply::json("{\"snapshots_reaped\":0,\"wals_checkpointed\":0}\n"),
         None => reply::text_error(500, ferrolite_replica::coordinator::Error::StoreNotOpen),
     };

@@ -29,17 +29,17 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
         timeout: call.params.leader_timeout(),
         caller: call.caller.clone(),
     };
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let done = Box::new(move |start: Result<BackupStart, _>| {
         // This runs on a worker, because making a snapshot or a vacuumed file takes some time.
         reply.send_with(move || match start.and_then(|start| start()) {
             Ok(stream) => {
-                let backend = call.api.backend.clone();
+                let coordinator = call.api.coordinator.clone();
                 let mut response =
                     reply::with(reply::empty(200), headers::CONTENT_TYPE, content_type);
                 response.body = ResponseBody::Stream(Box::new(move |out| {
                     send(stream, out)?;
-                    backend.backup_sent();
+                    coordinator.backup_sent();
                     Ok(())
                 }));
                 response
@@ -52,7 +52,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
             }
         });
     });
-    backend.backup(request, done);
+    coordinator.backup(request, done);
 }
 
 fn send(stream: BackupStream, out: &mut dyn Write) -> io::Result<()> {

@@ -5,7 +5,7 @@ use crate::front::ApiCall;
 use crate::reply::{self, ApiReply};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let caller = call.caller.clone();
     let timeout = call.params.timeout;
     let done = Box::new(move |index: Result<u64, _>| {
@@ -14,5 +14,5 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
             Err(error) => errors::admin_endpoint(&call, &error, "no backup: "),
         });
     });
-    backend.back_up_now(caller, timeout, done);
+    coordinator.back_up_now(caller, timeout, done);
 }

@@ -32,7 +32,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Err(error) => return reply.send(cannot_read_body(&error)),
     }
     let source = source(&mut call);
-    let boot = call.api.backend.boot(source, call.caller.clone().into());
+    let boot = call.api.coordinator.boot(source, call.caller.clone().into());
     // This runs on a worker, because it reads the whole file and writes each part of it into the
     // log.
     reply.send_with(move || match boot() {

@@ -101,13 +101,13 @@ fn after_catching_up(
     reply: ApiReply,
     next: impl FnOnce(ApiCall, ApiReply) + Send + 'static,
 ) {
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let timeout = call.params.leader_timeout().min(CATCH_UP_TIME_MAX);
     let go_on = move |_| reply.resume(move |reply| next(call, reply));
-    backend.clone().leader_commit(
+    coordinator.clone().leader_commit(
         timeout,
         Box::new(move |index| match index {
-            Ok(index) => backend.wait_synced(index, timeout, Box::new(go_on)),
+            Ok(index) => coordinator.wait_synced(index, timeout, Box::new(go_on)),
             Err(error) => go_on(Err(error)),
         }),
     );
@@ -171,7 +171,7 @@ fn follow(
             _ => response,
         });
     };
-    api.backend.leader_report(timeout, Box::new(judge));
+    api.coordinator.leader_report(timeout, Box::new(judge));
 }
 
 fn stream(feed: impl Source, rights: Rights) -> Response {
@@ -268,13 +268,13 @@ struct Guarded<S> {
 impl<S: Source> Feed for Guarded<S> {
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep {
         let step = match self.rights.check() {
-            _ if self.rights.api.backend.lacks_users() => end(out, LACKS_USERS),
+            _ if self.rights.api.coordinator.lacks_users() => end(out, LACKS_USERS),
             AccessDecision::Permitted => self.feed.next(out, bell, self.rights.grants.as_deref()),
             AccessDecision::Refused => end(out, TEXT_REFUSED),
             AccessDecision::Later(wait) => FeedStep::Wait(wait),
         };
         let FeedStep::Wait(wait) = step else { return step };
-        if !self.rights.api.backend.has_lost_cluster() {
+        if !self.rights.api.coordinator.has_lost_cluster() {
             return FeedStep::Wait(wait.min(HEARTBEAT));
         }
         // Clients give up after the event `end`, but reconnect after a plain end.
@@ -433,7 +433,7 @@ impl LiveQuery {
     /// Runs the query on this node's replica.
     fn run_query(&self) -> Response {
         let (done, permit_rx) = oneshot::channel();
-        self.call.api.backend.permit_read(&self.options, done);
+        self.call.api.coordinator.permit_read(&self.options, done);
         match permit_rx.try_recv() {
             Ok(permit) => results::read(&self.call, permit, &self.request, &self.options),
             Err(_) => reply::text_error(503, "this node cannot answer now"),

@@ -7,21 +7,15 @@ use crate::params::{self, Flag};
 use crate::reply::{self, ApiReply};
 use ferrolite_base::sys::random;
 use ferrolite_base::telemetry::metrics::text::Text;
-use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_services::changes::Wake;
 use ferrolite_services::edge::{
-    Frames, LOG_PATH, Report, ScanPermit, Source, Step, Unavailable, outbox_names,
+    Frames, LOG_PATH, Report, ScanPermit, Step, Unavailable, outbox_names,
 };
 use ferrolite_sql::json as encoding;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::{BufReader, Seek};
 use std::sync::Arc;
-
-/// The handler of the routes if the front has no [`Source`].
-pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
-    reply.send(reply::text_error(501, "this server has no edge replicas"));
-}
 
 /// What an edge replica asks for.
 enum EdgeRequest {
@@ -32,10 +26,10 @@ enum EdgeRequest {
     Differences(u128),
 }
 
-fn asked(path: &str, call: &ApiCall) -> Result<EdgeRequest, &'static str> {
+fn asked(call: &ApiCall) -> Result<EdgeRequest, &'static str> {
     let query: HashMap<String, String> = params::pairs(&call.request.query).collect();
     let report = Report::parse(&query, call.caller.username(), call.request.peer.ip());
-    if path == LOG_PATH {
+    if call.route.path == LOG_PATH {
         let mut report = report.ok_or("cluster and after must name an entry of the log")?;
         if let Body::Memory(followers) = &call.request.body {
             report.read_followers(followers);
@@ -53,17 +47,17 @@ fn asked(path: &str, call: &ApiCall) -> Result<EdgeRequest, &'static str> {
     key.map(EdgeRequest::Differences).ok_or("key must be the hexadecimal key of the hashes")
 }
 
-pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiReply) {
-    match asked(path, &call) {
+pub(crate) fn serve(call: ApiCall, reply: ApiReply) {
+    let source = Arc::clone(&call.api.edges);
+    match asked(&call) {
         Err(invalid) => reply.send(reply::text_error(400, invalid)),
         Ok(EdgeRequest::Log(report)) => reply.send(frames_response(source.log(report))),
         Ok(EdgeRequest::Pages(from, report)) => {
             reply.send(frames_response(source.pages(from, report)))
         }
         Ok(EdgeRequest::Differences(key)) => {
-            let own = Arc::clone(source);
             let body_bytes = call.request.body.len();
-            let scan = move |permit| frames_response(differences(&own, permit, key, &call));
+            let scan = move |permit| frames_response(differences(permit, key, &call));
             let start = move |permit| reply.resume(move |reply| reply.send(scan(permit)));
             source.scans.enter(body_bytes, Box::new(start));
         }
@@ -85,11 +79,11 @@ fn frames_response(frames: Result<Box<dyn Frames>, Unavailable>) -> Response {
 }
 
 fn differences(
-    source: &Arc<Source>,
     permit: Option<ScanPermit>,
     key: u128,
     call: &ApiCall,
 ) -> Result<Box<dyn Frames>, Unavailable> {
+    let source = &call.api.edges;
     match &call.request.body {
         Body::Memory(hashes) => source.differences(permit, key, &mut &hashes[..]),
         Body::File { file, .. } => {
@@ -116,9 +110,9 @@ impl Feed for Sent {
     }
 }
 
-pub(crate) fn list(coordinator: &Coordinator, call: &ApiCall, reply: ApiReply) {
+pub(crate) fn list(call: ApiCall, reply: ApiReply) {
     let is_pretty = call.params.has(Flag::Pretty);
-    coordinator.gather_fleet(
+    call.api.coordinator.gather_fleet(
         None,
         Box::new(move |fleet| {
             reply.send_with(move || {
@@ -130,7 +124,7 @@ pub(crate) fn list(coordinator: &Coordinator, call: &ApiCall, reply: ApiReply) {
 }
 
 /// Orders the connected devices, or those of one name, to retry their rejected writes.
-pub(crate) fn retry(coordinator: &Coordinator, call: &ApiCall, reply: ApiReply) {
+pub(crate) fn retry(call: ApiCall, reply: ApiReply) {
     // A misspelt `name` must not reach the whole fleet.
     if let Some((key, _)) = params::pairs(&call.request.query).find(|(key, _)| key != "name") {
         let text = format!("unknown URL parameter {key:?}: the only one is name");
@@ -158,7 +152,8 @@ pub(crate) fn retry(coordinator: &Coordinator, call: &ApiCall, reply: ApiReply) 
             ),
         }
     };
-    coordinator
+    call.api
+        .coordinator
         .gather_fleet(Some(&order), Box::new(move |it| reply.send_with(move || respond(it))));
 }
 

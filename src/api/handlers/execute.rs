@@ -1,4 +1,4 @@
-//! `POST /db/execute`: passes writes to the backend, which commits them through the Raft log and
+//! `POST /db/execute`: passes writes to the coordinator, which commits them through the log and
 //! calls back with the results. With the parameter `queue`, they are buffered and batched instead.
 
 use super::{json_or_plain_statements, json_statements, to_request};
@@ -11,7 +11,7 @@ use crate::{errors, explain, results, statements};
 use ferrolite_base::command::{Statement, StatementResult, strict};
 use ferrolite_base::telemetry::vars;
 use ferrolite_replica::coordinator::queue::Receipt;
-use ferrolite_replica::coordinator::{Backend, Error, ReadPurpose};
+use ferrolite_replica::coordinator::{Coordinator, Error, ReadPurpose};
 use ferrolite_sql::json::ResponseTail;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
@@ -28,7 +28,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     if call.api.access.may_only_read(&call.caller) {
         return super::query::read(call, reply, request, ReadPurpose::Request);
     }
-    super::write(call, reply, request, &["returning"], <dyn Backend>::execute);
+    super::write(call, reply, request, &["returning"], Coordinator::execute);
 }
 
 /// Adds a write to the queue. It is acknowledged when it is in the queue, which is only in memory.
@@ -44,9 +44,11 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
         return reply
             .send(reply::text_error(401, "permission denied: the user's roles allow no write"));
     }
-    let queue = call.api.queue.clone();
-    let backend = &call.api.backend;
-    if !call.params.has(Flag::NoLeader) && backend.leader().is_none() && !backend.expects_transfer()
+    let api = call.api.clone();
+    let coordinator = &call.api.coordinator;
+    if !call.params.has(Flag::NoLeader)
+        && coordinator.leader().is_none()
+        && !coordinator.expects_transfer()
     {
         vars::http::QUEUED_EXECUTIONS_NO_LEADER.add(1);
         return reply.send(errors::data_endpoint(&call, &Error::LeaderNotFound));
@@ -70,7 +72,7 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
     let timeout = call.params.timeout;
     let caller = call.caller.clone();
     let done = Box::new(move |outcome| reply.send_with(move || queued(&call, outcome)));
-    queue.enqueue(caller, request.statements, wait, timeout, done);
+    api.queue.enqueue(caller, request.statements, wait, timeout, done);
 }
 
 /// Reads the statements of a queued write. An empty list is valid only with `wait`: the client then

@@ -17,7 +17,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
 }
 
 fn show(call: ApiCall, reply: ApiReply) {
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let timeout = call.params.leader_timeout();
     let done = Box::new(move |report: Result<NodeReport, Error>| {
         reply.send_with(move || match report {
@@ -29,7 +29,7 @@ fn show(call: ApiCall, reply: ApiReply) {
             Err(error) => errors::admin_endpoint(&call, &error, ""),
         });
     });
-    backend.leader_report(timeout, done);
+    coordinator.leader_report(timeout, done);
 }
 
 fn step_down(mut call: ApiCall, reply: ApiReply) {
@@ -37,11 +37,11 @@ fn step_down(mut call: ApiCall, reply: ApiReply) {
         Ok(target) => target,
         Err(response) => return reply.send(response),
     };
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let wait = call.params.has(Flag::Wait);
     let options = admin_options(&call);
     let done = Box::new(move |outcome| reply.send_with(move || stepped_down(&call, outcome)));
-    backend.step_down(target.as_deref(), wait, &options, done);
+    coordinator.step_down(target.as_deref(), wait, &options, done);
 }
 
 fn stepped_down(call: &ApiCall, outcome: Result<Option<String>, Error>) -> Response {

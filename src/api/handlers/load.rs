@@ -12,26 +12,21 @@ use crate::results;
 use ferrolite_base::command::{Request, Statement, StatementResult};
 use ferrolite_base::text::script;
 use ferrolite_replica::coordinator::{
-    ADVICE_JOINED, Coordinator, Error, LoadRequest, LoadSource, LoadStart, Written, is_database,
-    is_joined_text, is_packed,
+    ADVICE_JOINED, Error, LoadRequest, LoadSource, LoadStart, Written, is_database, is_joined_text,
+    is_packed,
 };
 use ferrolite_sql::language::tokens::has_statement;
 
 /// Longer SQL goes through the log in parts. Shorter SQL is one entry, and waits for no other load.
 const ENTRY_SQL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-pub fn handle(call: ApiCall, reply: ApiReply) {
-    serve(call, reply, None);
-}
-
-/// Without a `coordinator`, SQL must fit into one log entry.
-pub(crate) fn serve(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
+pub fn handle(mut call: ApiCall, reply: ApiReply) {
     match start(&call.request.body).map(|start| is_database(&start)) {
         Ok(true) => {
             let source = source(&mut call);
             load_file(call, source, reply);
         }
-        Ok(false) => load_sql(call, reply, coordinator),
+        Ok(false) => load_sql(call, reply),
         Err(error) => reply.send(cannot_read_body(&error)),
     }
 }
@@ -49,7 +44,7 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
         idempotency_key: options.idempotency_key,
         is_first: false,
     };
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let done = Box::new(move |start: Result<LoadStart, _>| {
         // This runs on a worker, because it reads the whole file and writes each part into the log.
         reply.send_with(move || match start.and_then(|start| start()) {
@@ -60,10 +55,10 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
             Err(error) => errors::admin_endpoint(&call, &error, ""),
         });
     });
-    backend.load_file(request, done);
+    coordinator.load_file(request, done);
 }
 
-fn load_sql(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
+fn load_sql(mut call: ApiCall, reply: ApiReply) {
     if let Some(refusal) = foreign_dump(&call.request.body) {
         return reply.send(refusal);
     }
@@ -79,9 +74,10 @@ fn load_sql(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator
     }
     let entry_bytes_max = ENTRY_SQL_BYTES_MAX.min(call.api.config.http.body_bytes_max);
     let is_long = call.request.body.len() > entry_bytes_max;
-    let Some(coordinator) = coordinator.filter(|it| is_long && it.stages_scripts()) else {
+    if !is_long || !call.api.coordinator.stages_scripts() {
         return load_text(call, reply);
-    };
+    }
+    let coordinator = call.api.coordinator.clone();
     let options = match write_options(&call) {
         Ok(options) => options,
         Err(response) => return reply.send(response),
@@ -123,9 +119,9 @@ fn load_text(mut call: ApiCall, reply: ApiReply) {
     let sql = ferrolite_sql::policy::pragma::replace_in_load(sql);
     let statements = vec![Statement { sql, parameters: Vec::new() }];
     let request = Request { statements, ..Request::default() };
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let done = Box::new(move |outcome| reply.send_with(move || loaded(&call, outcome)));
-    backend.load_text(request, &options, done);
+    coordinator.load_text(request, &options, done);
 }
 
 /// A failure has the body that `/db/execute` would give, and an error status.

@@ -23,21 +23,16 @@ use std::time::UNIX_EPOCH;
 const DAY_SECONDS: i64 = 24 * 3600;
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    report(call, reply, false);
-}
-
-/// `is_draining`: the node is about to stop.
-pub(crate) fn report(call: ApiCall, reply: ApiReply, is_draining: bool) {
     let mut text = Text::default();
     process(&mut text, &call.api);
     budgets(&mut text);
     requests(&mut text);
     writes(&mut text);
     transactions(&mut text);
-    services(&mut text, &call.api, is_draining);
+    services(&mut text, &call.api);
     links(&mut text, &call.api);
     let mut conflicting = Value::Null;
-    for (name, status) in call.api.backend.services() {
+    for (name, status) in call.api.coordinator.services() {
         match name {
             "conflicts" => conflicting = status,
             "alarms" => alarms_by_name(&mut text, &status),
@@ -50,7 +45,7 @@ pub(crate) fn report(call: ApiCall, reply: ApiReply, is_draining: bool) {
         }
     }
     conflicts(&mut text, &conflicting);
-    if let Some(status) = call.api.backend.store_status() {
+    if let Some(status) = call.api.coordinator.store_status() {
         raft(&mut text, &status);
         peers(&mut text, &status);
         sizes(&mut text, &status);
@@ -191,16 +186,16 @@ fn conflicts(text: &mut Text, statements: &Value) {
     }
 }
 
-fn services(text: &mut Text, api: &Api, is_draining: bool) {
+fn services(text: &mut Text, api: &Api) {
     text.gauge(
         "ferrolite_ready",
         "1 if the node can serve: it knows a leader, has applied its log, and is not known to lag.",
-        u8::from(api.backend.is_ready() && !is_draining),
+        u8::from(api.coordinator.is_ready() && !api.coordinator.restart.is_draining()),
     );
     text.gauge(
         "ferrolite_alarms",
         "Problems that an operator must look at. /readyz?alarms names them.",
-        api.backend.alarms().len(),
+        api.coordinator.alarms().len(),
     );
     text.counter(
         "ferrolite_database_damage_total",
@@ -228,7 +223,7 @@ fn services(text: &mut Text, api: &Api, is_draining: bool) {
     );
     let days = [
         ("http", api.https.as_ref().map(|https| https.days_left())),
-        ("node", api.backend.node_tls().and_then(|tls| tls.days_left())),
+        ("node", api.coordinator.node_tls().and_then(|tls| tls.days_left())),
     ];
     let name = "ferrolite_certificate_remaining_seconds";
     text.family(name, "gauge", "Time until a TLS certificate expires, by port: http or node.");
@@ -359,7 +354,7 @@ fn alarms_by_name(text: &mut Text, raised: &Value) {
 }
 
 fn links(text: &mut Text, api: &Api) {
-    let services = api.backend.services();
+    let services = api.coordinator.services();
     let links = services.iter().find(|(name, _)| *name == "links");
     let links = links.and_then(|(_, links)| links.as_object()).filter(|links| !links.is_empty());
     let Some(links) = links else { return };

@@ -45,7 +45,7 @@ use ferrolite_base::text::script;
 use ferrolite_import::dump_refusal;
 use ferrolite_replica::coordinator::write::strict::make_strict;
 use ferrolite_replica::coordinator::{
-    AdminOptions, Backend, Error, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions,
+    AdminOptions, Coordinator, Error, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions,
     WriteDone, unpacked_start,
 };
 use std::io::{self, Seek};
@@ -231,7 +231,7 @@ fn write(
     reply: ApiReply,
     mut request: Request,
     keywords: &[&str],
-    send: fn(&dyn Backend, Request, &RequestOptions, WriteDone),
+    send: fn(&Coordinator, Request, &RequestOptions, WriteDone),
 ) {
     let admitted = check_strings(&call, &request.statements).and_then(|()| {
         Ok((write_options(&call)?, results::admit_write(&call, &mut request, keywords)?))
@@ -248,9 +248,9 @@ fn write(
     } else if call.params.is_atomic() || call.params.has(Flag::Fates) {
         make_strict(&mut request);
     }
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let done = results::when_written(call, reply, &request, slot);
-    send(&*backend, request, &options, done);
+    send(&coordinator, request, &options, done);
 }
 
 fn check_strings(call: &ApiCall, statements: &[Statement]) -> Result<(), Response> {

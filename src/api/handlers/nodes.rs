@@ -12,11 +12,11 @@ use ferrolite_replica::coordinator::routing::peers::NodeReport;
 use ferrolite_sql::json::{self, ObjectWriter};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let nonvoters = call.params.has(Flag::NonVoters);
     let timeout = call.params.timeout;
     let done = Box::new(move |reports| reply.send_with(move || nodes(&call, reports)));
-    backend.nodes(nonvoters, timeout, done);
+    coordinator.nodes(nonvoters, timeout, done);
 }
 
 fn nodes(call: &ApiCall, reports: Result<Vec<NodeReport>, Error>) -> Response {

@@ -1,5 +1,5 @@
 //! `GET` and `POST /db/query`: reads at the chosen consistency level, on a read-only connection.
-//! The backend grants a *permit* once this replica is current enough for that level.
+//! The coordinator grants a *permit* once this replica is current enough for that level.
 
 use super::{json_or_plain_statements, read_options, to_request};
 use crate::front::ApiCall;
@@ -37,7 +37,7 @@ pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: Re
     let mut options = read_options(&call, purpose);
     // The client can cancel the read by this key. An invalid key is ignored.
     options.idempotency_key = super::idempotency_key(&call).unwrap_or_default();
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let read = Box::new(Waiting { call, request, options: options.clone() });
     let done = Box::new(move |permit| {
         reply.send_with(move || match read.call.params.has(Flag::Exact) {
@@ -45,5 +45,5 @@ pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: Re
             false => results::read(&read.call, permit, &read.request, &read.options),
         })
     });
-    backend.permit_read(&options, done);
+    coordinator.permit_read(&options, done);
 }

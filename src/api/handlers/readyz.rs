@@ -15,7 +15,7 @@ use ferrolite_base::command::{
 };
 use ferrolite_base::telemetry::alarms::{ActiveAlarm, Alarm};
 use ferrolite_replica::coordinator::read::readiness::READ_WAIT_DEFAULT;
-use ferrolite_replica::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
+use ferrolite_replica::coordinator::{Consistency, Error, ReadPermit, RequestOptions};
 use raft::Index;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -36,40 +36,36 @@ struct ReadyCheck {
 }
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    check(call, reply, None);
-}
-
-pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
     let mut check = ReadyCheck { call, reply, lines: Vec::new() };
     check.pass("node ok");
     if check.call.params.has(Flag::NoLeader) {
         return check.reply.send(probe_response(200, check.lines));
     }
     if check.call.params.has(Flag::Alarms) {
-        return check.alarms(coordinator);
+        return check.alarms();
     }
-    if coordinator.is_some_and(|it| it.restart.is_draining()) {
+    let coordinator = check.call.api.coordinator.clone();
+    if coordinator.restart.is_draining() {
         return check.fail("node is stopping".to_owned());
     }
-    let backend = check.call.api.backend.clone();
     let timeout = check.call.params.timeout;
-    if check.call.params.has(Flag::Sync)
-        && coordinator.is_some_and(|it| it.replica.is_stale_edge(timeout))
-    {
+    if check.call.params.has(Flag::Sync) && coordinator.replica.is_stale_edge(timeout) {
         return check
             .fail("sync this edge replica has not been up to date within the timeout".into());
     }
     // With `level=none`, a node that has caught up needs no leader, unless it was left behind.
     let serves_alone = coordinator
+        .replica
+        .opened()
         .filter(|_| check.call.params.level == Consistency::None)
-        .and_then(|it| Some(it.replica.opened()?.shared()))
+        .map(|node| node.shared())
         .filter(|node| LEFT_BEHIND.iter().all(|it| node.alarms.subjects(*it).is_empty()))
         .is_some_and(|node| node.applier.caught_up.load(Ordering::Acquire));
     let on_response = move |commit| match commit {
         Err(_) if serves_alone => check.read(),
         commit => check.on_leader_response(commit),
     };
-    backend.leader_commit(timeout, Box::new(on_response));
+    coordinator.leader_commit(timeout, Box::new(on_response));
 }
 
 impl ReadyCheck {
@@ -82,15 +78,12 @@ impl ReadyCheck {
     ///
     /// Details name users, files and hosts. So they need the permission that shows them in
     /// `/status`, while `ready` is often given to everybody.
-    fn alarms(mut self, coordinator: Option<&Coordinator>) {
+    fn alarms(mut self) {
         let ApiCall { api, caller, request, .. } = &self.call;
         let origin = Some(Origin::new(request.peer.ip()));
-        let may_see = || api.access.authorize(caller, origin, &[Permission::Status]);
-        let alarms = match coordinator.filter(|_| may_see() != AccessDecision::Permitted) {
-            Some(coordinator) => {
-                coordinator.raised().iter().map(ActiveAlarm::line_without_detail).collect()
-            }
-            None => api.backend.alarms(),
+        let alarms = match api.access.authorize(caller, origin, &[Permission::Status]) {
+            AccessDecision::Permitted => api.coordinator.alarms(),
+            _ => api.coordinator.raised().iter().map(ActiveAlarm::line_without_detail).collect(),
         };
         if alarms.is_empty() {
             self.pass("no alarms");
@@ -112,8 +105,8 @@ impl ReadyCheck {
             Err(error) => return self.fail(format!("leader not contactable: {error}")),
         };
         self.pass("leader ok");
-        let backend = self.call.api.backend.clone();
-        if !backend.is_ready() {
+        let coordinator = self.call.api.coordinator.clone();
+        if !coordinator.is_ready() {
             return self.fail("store not ready".to_owned());
         }
         let timeout = self.call.params.timeout;
@@ -121,12 +114,12 @@ impl ReadyCheck {
             return self.wait_like_a_read(commit, timeout.min(READ_WAIT_DEFAULT), BUSY_TIME);
         }
         self.pass("store ok");
-        backend.wait_synced(commit, timeout, Box::new(move |synced| self.synced(synced)));
+        coordinator.wait_synced(commit, timeout, Box::new(move |synced| self.synced(synced)));
     }
 
     /// Waits for `first`, and then for the rest of `time_left`.
     fn wait_like_a_read(mut self, index: Index, time_left: Duration, first: Duration) {
-        let backend = self.call.api.backend.clone();
+        let coordinator = self.call.api.coordinator.clone();
         let wait = first.min(time_left);
         let waited = move |applied| match applied {
             Ok(()) => {
@@ -138,7 +131,7 @@ impl ReadyCheck {
             }
             Err(error) => self.fail(format!("store not ready: {error}")),
         };
-        backend.wait_synced(index, wait, Box::new(waited));
+        coordinator.wait_synced(index, wait, Box::new(waited));
     }
 
     fn synced(mut self, synced: Result<(), Error>) {
@@ -157,10 +150,10 @@ impl ReadyCheck {
     fn read(self) {
         let ReadyCheck { call, reply, lines } = self;
         let options = RequestOptions { level: Consistency::None, ..RequestOptions::default() };
-        let backend = call.api.backend.clone();
+        let coordinator = call.api.coordinator.clone();
         let done =
             Box::new(move |permit| reply.send_with(move || check_database(&call, permit, lines)));
-        backend.permit_read(&options, done);
+        coordinator.permit_read(&options, done);
     }
 }
 
@@ -177,26 +170,33 @@ fn check_database(
         ..RequestOptions::default()
     };
     let mut result = ProbeResult(None);
-    let read =
-        permit.and_then(|permit| call.api.backend.read(&permit, &request, &options, &mut result));
-    let problem = match (read, result.0) {
-        (Ok(()), Some(Ok(()))) => return ready(call, lines),
+    let read = permit
+        .and_then(|permit| call.api.coordinator.read(&permit, &request, &options, &mut result));
+    match problem(read, result, || call.api.coordinator.is_ready()) {
+        None => ready(call, lines),
+        Some(problem) => {
+            lines.push(format!("[+]db not ok: ({problem}, [])"));
+            probe_response(503, lines)
+        }
+    }
+}
+
+/// What is wrong with the database. A read that was only slow is no problem of a ready node.
+fn problem(
+    read: Result<(), Error>,
+    result: ProbeResult,
+    is_ready: impl Fn() -> bool,
+) -> Option<String> {
+    match (read, result.0) {
+        (Ok(()), Some(Ok(()))) => None,
         // Other reads have all connections, or a load holds them for a moment.
-        (Err(Error::DeadlineExceeded), _) if call.api.backend.is_ready() => {
-            return ready(call, lines);
-        }
+        (Err(Error::DeadlineExceeded), _) if is_ready() => None,
         // The same deadline has passed after the probe got its connection.
-        (Ok(()), Some(Err(error)))
-            if error.code == Code::INTERRUPT && call.api.backend.is_ready() =>
-        {
-            return ready(call, lines);
-        }
-        (Ok(()), Some(Err(error))) => error.message,
-        (Ok(()), None) => "no rows".to_owned(),
-        (Err(error), _) => error.to_string(),
-    };
-    lines.push(format!("[+]db not ok: ({problem}, [])"));
-    probe_response(503, lines)
+        (Ok(()), Some(Err(error))) if error.code == Code::INTERRUPT && is_ready() => None,
+        (Ok(()), Some(Err(error))) => Some(error.message),
+        (Ok(()), None) => Some("no rows".to_owned()),
+        (Err(error), _) => Some(error.to_string()),
+    }
 }
 
 /// How the read has ended. Unlike a `StatementResult`, it keeps the code of an error.
@@ -227,11 +227,29 @@ impl ResultSink for ProbeResult {
 fn ready(call: &ApiCall, mut lines: Vec<String>) -> Response {
     lines.push("[+]db ok".to_owned());
     // Still 200: the node serves reads, and the deletes that free space.
-    let shortage = call.api.backend.shortage();
+    let shortage = call.api.coordinator.shortage();
     lines.extend(shortage.map(|why| format!("[-]disk: {}", why.replace('\n', " "))));
     probe_response(200, lines)
 }
 
 fn probe_response(status: u16, lines: Vec<String>) -> Response {
     reply::body(status, headers::TEXT, lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readyz_fails_for_a_broken_read_but_not_for_a_slow_one() {
+        for (code, is_ready, expected) in [
+            (Code::INTERRUPT, true, None),
+            (Code::INTERRUPT, false, Some("it has failed")),
+            (Code::ERROR, true, Some("it has failed")),
+        ] {
+            let mut result = ProbeResult(None);
+            result.failed_read(code, "it has failed");
+            assert_eq!(problem(Ok(()), result, || is_ready).as_deref(), expected, "{code:?}");
+        }
+    }
 }

@@ -14,14 +14,14 @@ pub fn handle(mut call: ApiCall, mut reply: ApiReply) {
         return reply.send(reply::empty(400));
     };
     reply.audit.add("node", &id);
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let options = admin_options(&call);
     let is_forced = params::is_on(&call.request.query, "force");
     let named = id.clone();
     let done = Box::new(move |outcome| reply.send_with(move || removed(&call, &named, outcome)));
     match is_forced {
-        true => backend.force_removal(&id, &options, done),
-        false => backend.remove_node(&id, &options, done),
+        true => coordinator.force_removal(&id, &options, done),
+        false => coordinator.remove_node(&id, &options, done),
     }
 }
 

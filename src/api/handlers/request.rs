@@ -6,7 +6,7 @@ use crate::errors;
 use crate::front::ApiCall;
 use crate::reply::ApiReply;
 use ferrolite_base::telemetry::vars;
-use ferrolite_replica::coordinator::{Backend, Consistency, ReadPurpose};
+use ferrolite_replica::coordinator::{Consistency, Coordinator, ReadPurpose};
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = match json_statements(&mut call) {
@@ -20,11 +20,11 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         return query::read(call, reply, request, ReadPurpose::Request);
     }
     if call.params.level != Consistency::Strong {
-        match call.api.backend.only_reads(&request) {
+        match call.api.coordinator.only_reads(&request) {
             Ok(true) => return query::read(call, reply, request, ReadPurpose::Request),
             Ok(false) => {}
             Err(error) => return reply.send(errors::data_endpoint(&call, &error)),
         }
     }
-    super::write(call, reply, request, &["returning", "select"], <dyn Backend>::request);
+    super::write(call, reply, request, &["returning", "select"], Coordinator::request);
 }

@@ -73,16 +73,16 @@ fn document(api: &Api) -> Value {
         "runtime": runtime(),
     });
     let members = document.as_object_mut().expect("the document is an object");
-    if let Some(time) = api.backend.last_backup() {
+    if let Some(time) = api.coordinator.last_backup() {
         members.insert("last_backup_time".to_owned(), json!(rfc3339_local(time, Digits::Nanos)));
     }
     if let Some(disco) = api.source.status() {
         members.insert("disco".to_owned(), disco);
     }
-    for (name, status) in api.backend.services() {
+    for (name, status) in api.coordinator.services() {
         members.insert(name.to_owned(), status);
     }
-    match api.backend.store_status() {
+    match api.coordinator.store_status() {
         None => {
             members.insert("store".to_owned(), json!({"open": false}));
         }
@@ -218,7 +218,7 @@ fn extensions(api: &Api, status: &ExtensionsStatus) -> Value {
 }
 
 fn mux(api: &Api) -> Value {
-    let tls = api.backend.node_tls();
+    let tls = api.coordinator.node_tls();
     json!({
         "addr": api.config.raft.addr,
         "handlers": MUX_HANDLERS,

@@ -7,7 +7,7 @@ use crate::front::ApiCall;
 use crate::reply::{self, ApiReply};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let caller = call.caller.clone();
     let timeout = call.params.timeout;
     let done = Box::new(move |report: Result<String, _>| {
@@ -16,5 +16,5 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
             Err(error) => errors::admin_endpoint(&call, &error, "verify: "),
         });
     });
-    backend.verify(caller, timeout, done);
+    coordinator.verify(caller, timeout, done);
 }

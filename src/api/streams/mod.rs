@@ -1,6 +1,6 @@
 //! A *stream* is a series of requests that share a [`Session`], which runs their SQL and checks
 //! permissions. It belongs to libSQL's protocol (`hrana`) or to `/db/transactions`
-//! (`transactions`). The way in is `Streams::handle`, which `front` calls.
+//! (`transactions`). The way in is [`handle`], or [`root`] for a WebSocket.
 //!
 //! Between requests the client has a `ticket` (in Hrana, a *baton*), and the session waits in the
 //! `registry` of one node, its *holder*. Other nodes forward requests there (`relay`), and fetch
@@ -34,9 +34,7 @@ use ferrolite_base::sys::admission::Permit;
 use ferrolite_base::sys::budget;
 use ferrolite_base::sys::byte_budget::ByteBudget;
 use ferrolite_replica::coordinator::routing::relay::{NodeTag, node_tag};
-use ferrolite_replica::coordinator::{
-    Answer, Coordinator, Progress, RequestOptions, ServeWrites, Session,
-};
+use ferrolite_replica::coordinator::{Answer, Coordinator, Progress, RequestOptions, Session};
 use ferrolite_transport::net::AnswerSender;
 use parking_lot::Mutex;
 use registry::Registry;
@@ -45,7 +43,7 @@ use std::sync::{Arc, OnceLock};
 
 /// What all streams of a node share.
 pub struct Streams {
-    pub(crate) coordinator: Arc<Coordinator>,
+    coordinator: Arc<Coordinator>,
     access: Arc<AccessControl>,
     own: NodeTag,
     result_bytes_max: usize,
@@ -119,41 +117,6 @@ impl Streams {
         self.registry.held()
     }
 
-    /// Whether a request that has passed the checks of `front` is for [`Streams::handle`].
-    pub(crate) fn takes(route: &Route, call: &ApiCall) -> bool {
-        route.has_sessions()
-            || route.path == "/"
-                && call.request.method == "GET"
-                && is_upgrade(&call.request.headers)
-    }
-
-    pub(crate) fn handle(self: &Arc<Self>, route: &Route, mut call: ApiCall, reply: ApiReply) {
-        if !route.has_sessions() {
-            return hrana::socket::open(self, call, reply);
-        }
-        let path = params::decode_path(&call.request.path).unwrap_or_default().into_owned();
-        let content_type = call.request.headers.get("content-type").unwrap_or_default();
-        let is_script =
-            route.path == router::TRANSACTIONS && content_type.starts_with("text/plain");
-        let read = handlers::idempotency_key(&call).and_then(|key| {
-            let body = handlers::body(&mut call)?;
-            Ok((key, if is_script { transactions::of_script(body)? } else { body }))
-        });
-        let (key, body) = match read {
-            Ok(read) => read,
-            Err(response) => return reply.send(readable(route, response)),
-        };
-        // The request may be forwarded to an older node, which cannot read a key's lifetime.
-        let has_lifetimes = || self.coordinator.replica.level().has_short_lived_keys();
-        let key =
-            key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
-        let ApiCall { request, params, caller, turn: permit, .. } = call;
-        let query =
-            if params.is_strict { request.query } else { request.query + "&" + relay::LENIENT };
-        let asked = StreamRequest { path, query, params, caller, key, body };
-        self.serve(asked, ReplyTo::Client(reply, permit));
-    }
-
     fn serve(self: &Arc<Self>, asked: StreamRequest, reply_to: ReplyTo) {
         match asked.path.starts_with(router::TRANSACTIONS) {
             true => transactions::serve(self, asked, reply_to),
@@ -163,13 +126,47 @@ impl Streams {
 
     fn session(&self, state: SessionState) -> Session {
         let session = self.coordinator.open_session(&self.access, state);
-        session.expect("a coordinator has sessions").with_response_limit(self.result_bytes_max)
+        session.with_response_limit(self.result_bytes_max)
     }
 
     /// Whether a request must go to `holder`. It is forwarded only once.
     fn is_elsewhere(&self, holder: NodeTag, reply_to: &ReplyTo) -> bool {
         holder != self.own && matches!(reply_to, ReplyTo::Client(..))
     }
+}
+
+/// The handler of the routes with sessions.
+pub(crate) fn handle(mut call: ApiCall, reply: ApiReply) {
+    let path = params::decode_path(&call.request.path).unwrap_or_default().into_owned();
+    let content_type = call.request.headers.get("content-type").unwrap_or_default();
+    let is_script = !call.route.is_hrana() && content_type.starts_with("text/plain");
+    let read = handlers::idempotency_key(&call).and_then(|key| {
+        let body = handlers::body(&mut call)?;
+        Ok((key, if is_script { transactions::of_script(body)? } else { body }))
+    });
+    let (key, body) = match read {
+        Ok(read) => read,
+        Err(response) => return reply.send(readable(call.route, response)),
+    };
+    // The request may be forwarded to an older node, which cannot read a key's lifetime.
+    let has_lifetimes = || call.api.coordinator.replica.level().has_short_lived_keys();
+    let key = key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
+    let ApiCall { api, request, params, caller, turn: permit, .. } = call;
+    let query = if params.is_strict { request.query } else { request.query + "&" + relay::LENIENT };
+    let asked = StreamRequest { path, query, params, caller, key, body };
+    api.streams.serve(asked, ReplyTo::Client(reply, permit));
+}
+
+/// The path `/`, where drivers open a WebSocket, and browsers are sent to the console.
+pub(crate) fn root(call: ApiCall, reply: ApiReply) {
+    match opens_socket(&call) {
+        true => hrana::socket::open(&Arc::clone(&call.api.streams), call, reply),
+        false => handlers::console::root(call, reply),
+    }
+}
+
+pub(crate) fn opens_socket(call: &ApiCall) -> bool {
+    call.route.path == "/" && call.request.method == "GET" && is_upgrade(&call.request.headers)
 }
 
 /// Whether a request has the ticket of a stream that may hold the write lock. `start` is the start
@@ -224,11 +221,6 @@ pub(crate) fn readable(route: &Route, refusal: Response) -> Response {
 /// client's part is dropped, because another request may have used it.
 fn without_own_part(key: &[u8]) -> Box<[u8]> {
     split_at_lifetime(key)[1].into()
-}
-
-/// The handler of the routes if the front has no [`Streams`].
-pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
-    reply.send(reply::text_error(501, "transactions are not available on this server"));
 }
 
 /// `GET /v1`, `/v2` and `/v3`, by which drivers find out which versions of Hrana are supported.

@@ -1,6 +1,6 @@
 //! The service layer between the front ends (HTTP, queued writes, calls of other nodes) and the
-//! node, which holds the store: the Raft log and the database. The way in is [`Coordinator`], which
-//! the HTTP API sees as a [`Backend`]. Front ends never call the node directly.
+//! node, which holds the store: the Raft log and the database. The way in is [`Coordinator`].
+//! Front ends never call the node directly.
 //!
 //! | module, in reading order | what it does |
 //! |---|---|
@@ -44,12 +44,10 @@ pub mod stop;
 pub mod timer;
 pub mod write;
 
-pub use admin::verify::{ServeChecks, VerifyDone};
-pub use admin::{AdminDone, AdminOptions, ServeAdmin};
-pub use backup::load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
-pub use backup::{
-    BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
-};
+pub use admin::verify::VerifyDone;
+pub use admin::{AdminDone, AdminOptions};
+pub use backup::load::{BootStart, LoadDone, LoadRequest, LoadStart};
+pub use backup::{BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup};
 pub use error::Error;
 pub use ferrolite_sql::language::split::statements as split_statements;
 pub use ferrolite_sql::language::syntax::SyntaxChecker;
@@ -59,14 +57,13 @@ pub use ferrolite_sql::load::{
     is_database, is_joined_database, is_joined_text, is_packed, is_sql, unpacked_start,
 };
 pub use ferrolite_transport::net::call::ReadPurpose;
-pub use read::{PermitDone, ReadPermit, ServeReads};
+pub use read::{PermitDone, ReadPermit};
 pub use replica::EdgeView;
 pub(crate) use replica::Obstacles;
 pub use request_options::{Consistency, NO_TIMEOUT, RequestOptions};
-pub use routing::peers::ReportNodes;
 pub use session::{Answer, Progress, Ready, Session, Waiting, script_steps};
-pub use status::{ReportStatus, Service, StoreStatus};
-pub use write::{ServeWrites, WriteDone, Written};
+pub use status::{Service, StoreStatus};
+pub use write::{WriteDone, Written};
 
 use crate::node::NodeHandle;
 use crate::node::repair::verify::VerifierHandle;
@@ -86,38 +83,6 @@ use timer::TimerHandle;
 
 /// A continuation: the callback for a result. Called exactly once, on any thread.
 pub type Done<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
-
-/// Everything that the HTTP API asks of a node. The tests of the API replace the coordinator with a
-/// fake.
-pub trait Backend:
-    ServeWrites
-    + ServeReads
-    + ServeLoads
-    + ServeBackups
-    + ServeChecks
-    + ServeAdmin
-    + ReportNodes
-    + ReportStatus
-    + Send
-    + Sync
-    + 'static
-{
-}
-
-impl<T> Backend for T where
-    T: ServeWrites
-        + ServeReads
-        + ServeLoads
-        + ServeBackups
-        + ServeChecks
-        + ServeAdmin
-        + ReportNodes
-        + ReportStatus
-        + Send
-        + Sync
-        + 'static
-{
-}
 
 /// The service that responds to questions about the members of the cluster.
 pub trait Membership: Send + Sync + 'static {

@@ -5,8 +5,7 @@ use super::process::Process;
 use super::secs;
 use super::world::{Pid, World};
 use crate::coordinator::{
-    Answer, Consistency, Error, Progress, ReadPermit, RequestOptions, ServeReads, ServeWrites,
-    Written,
+    Answer, Consistency, Error, Progress, ReadPermit, RequestOptions, Written,
 };
 use crate::node::NodeHandle;
 use ferrolite_base::command::{Request, SessionState, Statement, Step, StepResult, Value};
@@ -142,7 +141,7 @@ impl World {
         self.request(at, move |process, respond| {
             let open =
                 || process.coordinator.open_session(&process.access, SessionState::default());
-            let session = process.sessions.remove(&stream.id).or_else(open).expect("it has them");
+            let session = process.sessions.remove(&stream.id).unwrap_or_else(open);
             process.advance(at, stream.id, session.run(steps, options), respond);
         })
     }
@@ -201,7 +200,7 @@ fn rows(node: &NodeHandle, statement: &Statement) -> Result<Rows, Error> {
 }
 
 impl Process {
-    /// Does what `ServeReads::read` does, which would block. The leader responds without delay.
+    /// Does what `Coordinator::read` does, which would block. The leader responds without delay.
     fn read(
         &self,
         at: usize,

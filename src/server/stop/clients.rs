@@ -7,7 +7,6 @@ use super::Stop;
 use super::schedule::MARGIN;
 use crate::server::api::HttpApi;
 use ferrolite_replica::activity::{Kind, Open, Target};
-use ferrolite_replica::coordinator::ReportStatus;
 use ferrolite_replica::coordinator::stop::{Peers, Phase, Survey};
 use ferrolite_replica::node::repair::crash_note::blame_machine;
 use ferrolite_services::changes::Following;

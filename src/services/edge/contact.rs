@@ -4,7 +4,7 @@
 //! index. One response serves all followers.
 
 use ferrolite_base::sys::clock;
-use ferrolite_replica::coordinator::{Coordinator, ReportNodes};
+use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::NodeHandle;
 use parking_lot::Mutex;
 use raft::Index;

@@ -1,25 +1,55 @@
-//! Authentication: the format of a refusal, when it is sent, and which credentials the node
+//! Authentication: the format of a refusal, when it is sent, and which credentials the leader
 //! receives.
 
-use super::TEXT;
-use super::fake::{Answer, Node};
-use super::loopback::{Client, start};
+use super::loopback::Client;
+use super::nodes::{Answer, Calls, Single, lose_leader};
+use super::{JSON, TEXT, assert_text};
+use crate::support::group::{Group, LIMIT};
+use crate::support::{Node, TempDir, poll};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ferrolite_base::auth::{AccessControl, Credentials};
+use serde_json::{Value, json};
+use std::path::Path;
 
-const JSON: Option<&str> = Some("application/json; charset=utf-8");
+/// Writes a file of users, and returns its flag. The password of each user is the user name.
+fn auth_flag(file: &Path, users: &str) -> String {
+    let users: Value = serde_json::from_str(users).expect("JSON");
+    let user = |(name, perms)| json!({"username": name, "password": name, "perms": perms});
+    let users =
+        Value::from_iter(users.as_object().expect("names and permissions").iter().map(user));
+    std::fs::write(file, users.to_string()).expect("writable");
+    format!("-auth={}", file.display())
+}
 
-/// The password of each user is the user name.
-fn node(users: &str) -> Node {
-    let users: serde_json::Value = serde_json::from_str(users).expect("JSON");
-    let user = |(name, perms): (&String, &serde_json::Value)| serde_json::json!({"username": name, "password": name, "perms": perms});
-    let users: Vec<_> =
-        users.as_object().expect("names and permissions").iter().map(user).collect();
-    let file = ferrolite_base::auth::CredentialFile::parse(
-        serde_json::json!(users).to_string().as_bytes(),
-    );
-    Node::start_for(AccessControl::of(&file.expect("valid")).expect("random"), &[])
+/// Waits for a node that may not show its readiness to everybody.
+fn await_ready(node: &Node) {
+    poll("readiness", LIMIT, || {
+        let reply = node.client().call("GET", "/readyz", &[("Authorization", &basic("r"))], b"");
+        reply.ok().filter(|it| it.status == 200)
+    });
+}
+
+/// `users` must let `r` ask for readiness.
+fn node(users: &str) -> Single {
+    let node = Single::spawn(|dir| auth_flag(&dir.join("users.json"), users));
+    await_ready(&node);
+    node
+}
+
+/// A leader and a read replica, each with users of its own. `r` must be able to join too.
+fn pair(dir: &TempDir, users: [&str; 2]) -> Group {
+    let mut group = Group::plan("api");
+    for (at, users) in users.into_iter().enumerate() {
+        let mut launch = group.launch(at, &[&auth_flag(&dir.path().join(at.to_string()), users)]);
+        if at > 0 {
+            let join = format!("-join={}", group.raft_address(0));
+            launch = launch.flag(&join).flag("-join-as=r").flag("-raft-non-voter");
+        }
+        group.nodes.push(Some(launch.spawn()));
+        group.launches.push(launch);
+        await_ready(group.node(at));
+    }
+    group
 }
 
 fn basic(user: &str) -> String {
@@ -30,24 +60,22 @@ fn call_as(node: &Node, user: &str, method: &str, target: &str, body: &str) -> A
     node.call_with(method, target, &[("Authorization", &basic(user))], body.as_bytes())
 }
 
-fn credentials(user: &str) -> Credentials {
-    Credentials::new(user.to_owned(), user.to_owned()).expect("short")
-}
-
 #[test]
 fn options_is_never_unauthorized_and_shows_readiness_only_with_the_permission() {
-    let node = node(r#"{"q": ["query"], "r": ["ready"]}"#);
-    node.backend.lose_leader();
+    let dir = TempDir::new("api-users");
+    let users = r#"{"*": ["leader-ops"], "q": ["query"], "r": ["ready", "join-read-only"]}"#;
+    let mut group = pair(&dir, [users; 2]);
+    let node = lose_leader(&mut group);
     assert_eq!(node.call("OPTIONS", "/readyz", "").status, 200);
     for (user, statuses) in [("q", [401, 200]), ("nobody", [401, 200]), ("r", [503, 503])] {
-        let status = |method| call_as(&node, user, method, "/readyz", "").status;
+        let status = |method| call_as(node, user, method, "/readyz", "").status;
         assert_eq!(["HEAD", "OPTIONS"].map(status), statuses, "{user}");
     }
 }
 
 #[test]
 fn every_response_asks_for_credentials_even_if_none_are_needed() {
-    let node = node(r#"{"q": ["query"]}"#);
+    let node = node(r#"{"q": ["query"], "r": ["ready"]}"#);
     for (user, method, target, status, content_type) in [
         ("", "OPTIONS", "/db/execute?timeout=bad", 200, None),
         ("", "GET", "/nothing", 404, TEXT),
@@ -85,32 +113,41 @@ fn every_response_asks_for_credentials_even_if_none_are_needed() {
             answer.body
         );
     }
-    assert!(node.backend.calls().is_empty(), "a refused request must not reach the node");
-    let status = node_status(&super::auth::node(r#"{"*": ["status"]}"#));
+    assert_eq!(call_as(&node, "q", "POST", "/db/request", r#"["CREATE TABLE t(x)"]"#).status, 401);
+    let read = call_as(&node, "q", "GET", "/db/query?q=SELECT+*+FROM+t", "").body;
+    assert!(read.contains("no such table"), "a refused request must not run: {read}");
+    let status = node_status(&super::auth::node(r#"{"*": ["status", "ready"]}"#));
     assert_eq!(status, "\"enabled\"");
 }
 
 #[test]
 fn a_page_under_a_strange_name_gets_nothing_without_a_right_password() {
     let node = node(r#"{"*": ["execute", "ready"], "q": ["query"]}"#);
+    node.execute(r#"["CREATE TABLE t(x)"]"#);
+    let status = |request: &str| Client::connect(&node).call(request).0[9..12].parse().unwrap_or(0);
     let write = |host: &str, user: &str| {
+        let login = if user.is_empty() {
+            String::new()
+        } else {
+            format!("Authorization: {}\r\n", basic(user))
+        };
         // The page counts as the node's own, so that it may also send passwords that it made up.
-        let headers =
-            [("Host", host), ("Sec-Fetch-Site", "same-origin"), ("Authorization", &basic(user))];
-        let headers = if user.is_empty() { &headers[..2] } else { &headers };
-        node.call_with("POST", "/db/execute", headers, br#"["DROP TABLE t"]"#).status
+        status(&format!(
+            "POST /db/execute HTTP/1.1\r\nHost: {host}\r\nSec-Fetch-Site: same-origin\r\n{login}\
+             Content-Length: 16\r\n\r\n[\"DROP TABLE t\"]"
+        ))
     };
     assert_eq!((write("rebound.example", ""), write("rebound.example", "made-up")), (401, 401));
-    assert!(node.backend.calls().is_empty());
+    node.execute(r#"["INSERT INTO t VALUES('the table is still there')"]"#);
     assert_eq!((write("rebound.example", "q"), write("127.0.0.1:4001", "")), (200, 200));
     // Many monitors call themselves browsers. They may ask whether the node is ready.
-    let monitor = [("Host", "db.example"), ("User-Agent", "Mozilla/5.0 (compatible; Monitor)")];
-    assert_eq!(node.call_with("GET", "/readyz", &monitor, b"").status, 200);
+    let monitor = "Host: db.example\r\nUser-Agent: Mozilla/5.0 (compatible; Monitor)";
+    assert_eq!(status(&format!("GET /readyz HTTP/1.1\r\n{monitor}\r\n\r\n")), 200);
 }
 
 #[test]
 fn only_a_request_with_a_password_can_decline_the_challenge() {
-    let node = node(r#"{"q": ["query"]}"#);
+    let node = node(r#"{"q": ["query"], "r": ["ready"]}"#);
     let login = basic("q");
     let headers = [("X-Ferrolite-No-Challenge", "1"), ("Authorization", &login)];
     for (sent, is_challenged) in
@@ -126,7 +163,7 @@ fn only_a_request_with_a_password_can_decline_the_challenge() {
 
 #[test]
 fn the_console_learns_a_name_and_its_permissions_only_with_the_right_password() {
-    let node = node(r#"{"*": ["ui", "status"], "q": ["query", "backup"]}"#);
+    let node = node(r#"{"*": ["ui", "status"], "q": ["query", "backup"], "r": ["ready"]}"#);
     let wrong = format!("Basic {}", STANDARD.encode("q:wrong"));
     for (login, name, held) in [(basic("q"), "q", "query status backup"), (wrong, "", "status")] {
         let answer = node.call_with("GET", "/console/", &[("Authorization", &login)], b"");
@@ -140,74 +177,45 @@ fn node_status(node: &Node) -> String {
 }
 
 #[test]
-fn the_node_receives_the_credentials_of_the_caller() {
-    let node = node(r#"{"bob": ["all"]}"#);
-    let (insert, select) = (r#"["INSERT INTO t VALUES(1)"]"#, r#"["SELECT 1"]"#);
-    for (path, body, asked) in [
-        ("/db/execute", insert, "execute"),
-        ("/db/query", select, "read"),
-        ("/db/request", insert, "request"),
-        ("/db/request", select, "read"),
+fn the_leader_checks_the_callers_credentials_and_refuses_with_one_line_of_text() {
+    let dir = TempDir::new("api-users");
+    // The credentials are passed on although the read replica needs none.
+    let of_leader = r#"{"bob": ["all"], "q": ["query"], "r": ["ready", "join-read-only"]}"#;
+    let of_replica = r#"{"*": ["all"], "r": ["ready"]}"#;
+    let group = pair(&dir, [of_leader, of_replica]);
+    let node = group.node(1);
+    let (write, select) = (r#"["CREATE TABLE IF NOT EXISTS t(x)"]"#, r#"["SELECT 1"]"#);
+    for (method, path, body, operation, status) in [
+        ("POST", "/db/execute?pretty", write, "Execute", 200),
+        ("POST", "/db/query", select, "query", 200),
+        ("POST", "/db/request", write, "Request", 200),
+        ("POST", "/db/request", select, "Request", 200),
+        ("GET", "/db/backup", "", "backup", 200),
+        ("POST", "/verify", "", "verify", 200),
+        ("POST", "/leader?wait", "", "stepdown", 500),
+        ("DELETE", "/remove", r#"{"id":"x"}"#, "remove node", 404),
     ] {
-        assert_eq!(call_as(&node, "bob", "POST", path, body).status, 200, "{path}");
-        assert_eq!(node.backend.calls().last(), Some(&asked), "{path}");
-        assert_eq!(node.backend.last_options().callers.as_slice(), [credentials("bob")], "{path}");
+        let refusal = format!("remote {operation} not authorized");
+        assert_text(&node.call(method, path, body), 401, &refusal);
+        assert_text(&call_as(node, "r", method, path, body), 401, &refusal);
+        let answer = call_as(node, "bob", method, path, body);
+        assert_eq!(answer.status, status, "{path}: {}", answer.body);
     }
-    for (method, path, body, asked) in [
-        ("POST", "/db/execute?queue", insert, "enqueue"),
-        ("GET", "/db/backup", "", "backup"),
-        ("POST", "/verify", "", "verify"),
-        ("POST", "/leader", "", "step_down"),
-        ("DELETE", "/remove", r#"{"id":"x"}"#, "remove_node"),
-    ] {
-        assert_eq!(call_as(&node, "bob", method, path, body).status, 200, "{path}");
-        assert!(node.backend.calls().contains(&asked), "{path}");
-        assert!(node.backend.last_caller() == credentials("bob"), "{path}");
-    }
-    // The credentials are also passed on if this node needs none, because the leader may need them.
-    let open = Node::start(&[]);
-    assert_eq!(call_as(&open, "bob", "POST", "/db/execute", insert).status, 200);
-    assert_eq!(open.backend.last_options().callers.as_slice(), [credentials("bob")]);
-    assert_eq!(open.call("POST", "/db/execute", insert).status, 200);
-    assert!(open.backend.last_options().callers.as_slice().is_empty());
-}
+    // A read carries the permission that it needs.
+    assert_eq!(call_as(node, "q", "POST", "/db/query", select).status, 200);
+    let unified = call_as(node, "q", "POST", "/db/request", select);
+    assert_text(&unified, 401, "remote Request not authorized");
 
-#[test]
-fn a_read_carries_the_permission_it_needs() {
-    use ferrolite_replica::coordinator::ReadPurpose;
-    let node = Node::start(&[]);
-    for (method, target, body, purpose) in [
-        ("GET", "/db/query?q=x", "", ReadPurpose::Query),
-        ("POST", "/db/request", r#"["SELECT 1"]"#, ReadPurpose::Request),
-    ] {
-        assert_eq!(node.call(method, target, body).status, 200);
-        assert_eq!(node.backend.last_options().purpose, purpose, "{target}");
-    }
-}
-
-#[test]
-fn a_refusal_by_the_leader_is_one_line_of_text() {
-    let node = Node::start(&[]);
-    for (method, path, body, line) in [
-        (
-            "POST",
-            "/db/execute?pretty",
-            r#"["error unauthorized"]"#,
-            "remote Execute not authorized",
-        ),
-        ("DELETE", "/remove", r#"{"id":"refusing"}"#, "remote remove node not authorized"),
-    ] {
-        super::assert_text(&node.call(method, path, body), 401, line);
-    }
-    let headers = [("Content-Type", "application/json"), ("Content-Length", "17")];
-    let answer = node.call_with("POST", "/leader", &headers, br#"{"id":"refusing"}"#);
-    super::assert_text(&answer, 401, "remote stepdown not authorized");
+    let queued =
+        call_as(node, "bob", "POST", "/db/execute?queue&wait", r#"["INSERT INTO t VALUES(7)"]"#);
+    assert_eq!(queued.status, 200, "{}", queued.body);
+    let read = call_as(node, "bob", "POST", "/db/query", r#"["SELECT x FROM t"]"#).reply.json();
+    assert_eq!(read["results"][0]["values"], json!([[7]]));
 }
 
 #[test]
 fn a_body_is_not_read_from_a_client_without_permissions() {
-    let node = node(r#"{"bob": ["load"], "ann": ["query"]}"#);
-    let (engine, backend) = start(node);
+    let node = node(r#"{"bob": ["load"], "ann": ["query"], "r": ["ready", "status"]}"#);
     let post = |user: &str, length: &str| {
         format!(
             "POST /db/execute HTTP/1.1\r\nHost: h\r\nAuthorization: {}\r\n{length}\r\n\r\n",
@@ -220,7 +228,7 @@ fn a_body_is_not_read_from_a_client_without_permissions() {
         "Transfer-Encoding: chunked",
     ] {
         // The client sends nothing of the body and still gets an answer.
-        let (head, _) = Client::connect(&engine).call(&post("bob", length));
+        let (head, _) = Client::connect(&node).call(&post("bob", length));
         assert!(
             head.starts_with("http/1.1 401 ") && head.contains("\r\nconnection: close\r\n"),
             "{length}: {head}"
@@ -231,10 +239,11 @@ fn a_body_is_not_read_from_a_client_without_permissions() {
         );
     }
     // The server discards a small body, and the client keeps the connection.
-    let mut client = Client::connect(&engine);
+    let mut client = Client::connect(&node);
     for _ in 0..2 {
         let (head, _) = client.call(&format!("{}[]", post("bob", "Content-Length: 2")));
         assert!(head.starts_with("http/1.1 401 ") && !head.contains("connection: close"), "{head}");
     }
-    assert!(backend.calls().is_empty());
+    let vars = call_as(&node, "r", "GET", "/debug/vars?key=http", "").reply.json();
+    assert_eq!(vars["http"]["execute_stmts_rx"], 0);
 }

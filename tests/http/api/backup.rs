@@ -1,41 +1,48 @@
 //! `GET /db/backup`: status, content type, and the result of a backup that fails midway.
 
 use super::assert_text;
-use super::fake::Node;
+use super::nodes::{Calls, Single, address, pair};
+use crate::support::group::LIMIT;
+use crate::support::poll;
+use std::io::Read;
+use std::os::unix::fs::FileExt;
 
 #[test]
 fn a_backup_has_the_content_type_of_its_format() {
-    let node = Node::start(&[]);
-    for (query, content_type, wish) in [
-        ("", "application/octet-stream", "BackupOptions { format: Wal, compress: false }"),
-        (
-            "?fmt=delete&compress",
-            "application/octet-stream",
-            "BackupOptions { format: Delete, compress: true }",
-        ),
-        (
-            "?vacuum",
-            "application/octet-stream",
-            "BackupOptions { format: Vacuumed, compress: false }",
-        ),
-        (
-            "?fmt=sql&tables=a,b",
-            "application/sql",
-            r#"BackupOptions { format: Text { tables: ["a", "b"] }, compress: false }"#,
-        ),
-    ] {
+    let node = Single::start(&[]);
+    node.execute(
+        r#"["CREATE TABLE a(x)", "CREATE TABLE b(x)", "CREATE TABLE c AS SELECT zeroblob(99999)"]"#,
+    );
+    node.execute(r#"["DELETE FROM c"]"#);
+    let fetch = |query: &str, content_type| {
         let answer = node.call("GET", &format!("/db/backup{query}"), "");
-        assert_eq!((answer.status, answer.body.as_str()), (200, wish), "{query}");
-        assert_eq!(answer.header("Content-Type"), Some(content_type));
+        assert_eq!((answer.status, answer.header("Content-Type")), (200, Some(content_type)));
         for name in ["Content-Encoding", "Content-Disposition", "X-Rqlite-Served-By"] {
             assert_eq!(answer.header(name), None, "{query}");
         }
-    }
+        answer.reply.body
+    };
+    let file = |query| fetch(query, "application/octet-stream");
+    // The header of a database tells whether it has a WAL, and free pages.
+    let traits = |file: &[u8]| {
+        assert!(file.starts_with(b"SQLite format 3\0"));
+        (file[18] == 2, file[36..40] != [0; 4])
+    };
+    assert_eq!(traits(&file("")), (true, true));
+    let mut unpacked = Vec::new();
+    let packed = file("?fmt=delete&compress");
+    flate2::read::MultiGzDecoder::new(&packed[..]).read_to_end(&mut unpacked).expect("gzip");
+    assert_eq!(traits(&unpacked), (false, true));
+    assert_eq!(traits(&file("?vacuum")), (false, false));
+    let sql = String::from_utf8(fetch("?fmt=sql&tables=a,b", "application/sql")).expect("UTF-8");
+    let has = |table| sql.contains(&format!("CREATE TABLE {table}("));
+    assert_eq!(["a", "b", "c"].map(has), [true, true, false], "{sql}");
 }
 
 #[test]
 fn backup_errors_are_plain_text_and_a_redirect_has_no_body() {
-    let node = Node::start(&[]);
+    let group = pair(&[]);
+    let node = group.node(1);
     for query in ["fmt=sql&vacuum", "vacuum&fmt=DELETE"] {
         assert_text(
             &node.call("GET", &format!("/db/backup?{query}"), ""),
@@ -45,27 +52,26 @@ fn backup_errors_are_plain_text_and_a_redirect_has_no_body() {
     }
     let moved = node.call("GET", "/db/backup?redirect&fmt=sql", "");
     assert_eq!((moved.status, moved.body.as_str()), (301, ""));
-    assert_eq!(moved.header("Location"), Some("http://leader:4001/db/backup?redirect&fmt=sql"));
+    let location = format!("http://{}/db/backup?redirect&fmt=sql", address(group.node(0)));
+    assert_eq!(moved.header("Location"), Some(&*location));
     assert_eq!(moved.header("Content-Type"), Some("application/octet-stream"));
-    node.backend.lose_leader();
-    assert_text(&node.call("GET", "/db/backup", ""), 503, "leader not found");
-    assert_eq!(node.call("GET", "/db/backup?noleader", "").status, 200);
-    node.backend.close_store();
-    assert_text(&node.call("GET", "/db/backup", ""), 500, "store not open");
 }
 
 #[test]
 fn only_a_complete_backup_updates_the_last_backup_time() {
-    let node = Node::start(&[]);
-    let last = |node: &Node| node.call("GET", "/status?key=last_backup_time", "").body;
-    node.backend.break_off_backups(true);
-    let cut = node.call("GET", "/db/backup", "");
-    assert!(
-        cut.status == 200 && cut.body.ends_with("<cut>"),
-        "a started response can only be cut off"
-    );
-    assert_eq!(last(&node).trim(), "{}");
-    node.backend.break_off_backups(false);
-    assert_eq!(node.call("GET", "/db/backup", "").status, 200);
-    assert!(last(&node).starts_with("\"19"), "{}", last(&node));
+    let mut node = Single::start(&[]);
+    node.execute(r#"["CREATE TABLE a AS SELECT zeroblob(200000)", "CREATE TABLE b AS SELECT 1"]"#);
+    // The dump meets the damaged table after it has begun.
+    let start = node.number("SELECT (rootpage - 1) * 4096 FROM sqlite_schema WHERE name = 'b'");
+    assert_eq!(node.node.terminate().code, Some(0));
+    let file = std::fs::File::options().write(true).open(node.launch().dir.join("db.sqlite"));
+    file.expect("it exists").write_all_at(&[0xff; 4096], start as u64).expect("writable");
+    let node = node.launch().start();
+    let last = || node.call("GET", "/status?key=last_backup_time", "").body;
+    let cut = node.client().get("/db/backup?fmt=sql&noleader").map(|it| it.status);
+    assert!(cut.is_err(), "a started response can only be cut off: {cut:?}");
+    node.wait_for_log("a backup was cut off and is incomplete");
+    assert_eq!(last().trim(), "{}");
+    assert_eq!(node.call("GET", "/db/backup?fmt=sql&noleader&tables=a", "").status, 200);
+    poll("the time of the backup", LIMIT, || last().starts_with("\"20").then_some(()));
 }

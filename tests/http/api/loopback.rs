@@ -1,22 +1,23 @@
-//! The HTTP API with the real engine and a socket, for behaviour that only real connections show.
+//! The HTTP API byte by byte, for behaviour that depends on the connection.
 
-use super::fake::Node;
-use ferrolite_api::engine::{Engine, EngineConfig};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use super::nodes::{Single, address};
+use crate::support::group::LIMIT;
+use crate::support::{Node, poll};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::TcpStream;
 
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const INSERT: &str = "POST /db/execute HTTP/1.1\r\nHost: x\r\nContent-Length: 28\r\n\r\n\
+                      [\"REPLACE INTO t VALUES(7)\"]";
+const INSERTED: &str = r#"{"results":[{"last_insert_id":7,"rows_affected":1}]}"#;
 
 pub struct Client {
     reader: BufReader<TcpStream>,
 }
 
 impl Client {
-    pub fn connect(engine: &Engine) -> Client {
-        let stream = TcpStream::connect(engine.addresses()[0]).expect("it listens");
-        stream.set_read_timeout(Some(WAIT_MAX)).expect("a valid timeout");
+    pub fn connect(node: &Node) -> Client {
+        let stream = TcpStream::connect(address(node)).expect("it listens");
+        stream.set_read_timeout(Some(LIMIT)).expect("a valid timeout");
         Client { reader: BufReader::new(stream) }
     }
 
@@ -49,30 +50,18 @@ impl Client {
     }
 }
 
-pub fn start(node: Node) -> (Engine, Arc<super::fake::Fake>) {
-    let backend = node.backend.clone();
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let engine = Engine::start(vec![listener], EngineConfig::default(), Arc::new(node.front))
-        .expect("threads");
-    (engine, backend)
-}
-
 #[test]
 fn one_connection_serves_many_requests() {
-    let (engine, _) = start(Node::start(&[]));
-    let mut client = Client::connect(&engine);
-    let result = r#"{"results":[{"last_insert_id":7,"rows_affected":1}]}"#;
-
-    let (head, body) = client
-        .call("POST /db/execute HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n[\"INSERT\"]");
-    assert!(
-        head.starts_with("http/1.1 200 ")
-            && head.contains("x-rqlite-served-by: localhost:4001\r\n"),
-        "{head}"
-    );
-    assert_eq!(body, result);
-    let chunked = "POST /db/execute HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n[\"IN\r\n6\r\nSERT\"]\r\n0\r\n\r\n";
-    assert_eq!(client.call(chunked).1, result);
+    let mut node = Single::start(&[]);
+    node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY)"]"#);
+    let mut client = Client::connect(&node);
+    let (head, body) = client.call(INSERT);
+    let served_by = format!("x-rqlite-served-by: {}\r\n", address(&node));
+    assert!(head.starts_with("http/1.1 200 ") && head.contains(&served_by), "{head}");
+    assert_eq!(body, INSERTED);
+    let chunked = "POST /db/execute HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n\
+                   4\r\n[\"RE\r\n18\r\nPLACE INTO t VALUES(7)\"]\r\n0\r\n\r\n";
+    assert_eq!(client.call(chunked).1, INSERTED);
     let (head, body) = client.call("HEAD / HTTP/1.1\r\nHost: x\r\n\r\n");
     assert!(
         head.starts_with("http/1.1 302 ") && head.contains("location: /console/\r\n"),
@@ -91,36 +80,46 @@ fn one_connection_serves_many_requests() {
     assert!(head.starts_with("http/1.1 204 ") && !head.contains("\ncontent-length:"), "{head}");
     let (_, body) = client.call("GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(body, "[+]node ok\n[+]leader ok\n[+]store ok\n[+]db ok");
-    assert_eq!(engine.stop(WAIT_MAX), 0);
+    assert_eq!(node.node.terminate().code, Some(0));
+}
+
+#[test]
+fn a_handler_may_answer_from_another_thread() {
+    let node = Single::holdable();
+    let mut clients = hold_inserts(&node, 1);
+    let stream = clients[0].reader.get_ref();
+    stream.set_nonblocking(true).expect("a socket");
+    let early = stream.peek(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(early, Err(ErrorKind::WouldBlock), "the response must wait for the write");
+    stream.set_nonblocking(false).expect("a socket");
+    std::fs::remove_file(node.hold()).expect("it is there");
+    assert_eq!(clients[0].answer(true).1, INSERTED);
+}
+
+/// Sends so many writes, which hang until the file [`Single::hold`] is removed.
+fn hold_inserts(node: &Single, count: u64) -> Vec<Client> {
+    node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY)"]"#);
+    std::fs::write(node.hold(), "").expect("writable");
+    let mut clients = Vec::from_iter((0..count).map(|_| Client::connect(node)));
+    clients.iter_mut().for_each(|client| client.send(INSERT));
+    poll("all writes to reach their handler", LIMIT, || {
+        (node.counter("http", "execute_stmts_rx") > count).then_some(())
+    });
+    clients
 }
 
 #[test]
 fn writes_that_wait_for_the_log_occupy_no_worker() {
-    let (engine, backend) = start(Node::start(&[]));
-    backend.hold_writes();
-    let waiting = 300;
-    let mut clients: Vec<Client> = (0..waiting).map(|_| Client::connect(&engine)).collect();
-    for client in &mut clients {
-        client
-            .send("POST /db/execute HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n[\"INSERT\"]");
-    }
-    let until = Instant::now() + WAIT_MAX;
-    while backend.held_len() < waiting {
-        assert!(Instant::now() < until, "{} of {waiting} requests arrived", backend.held_len());
-        std::thread::yield_now();
-    }
-    let (_, body) =
-        Client::connect(&engine).call("GET /readyz?noleader HTTP/1.1\r\nHost: x\r\n\r\n");
+    let mut node = Single::holdable();
+    let mut clients = hold_inserts(&node, 300);
+    let (_, body) = Client::connect(&node).call("GET /readyz?noleader HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(body, "[+]node ok", "other requests are served meanwhile");
-    assert!(engine.workers() < 100, "{} workers", engine.workers());
-    for _ in 0..waiting {
-        backend.take_held()();
-    }
+    // The other engine has a thread for each connection.
+    let threads = node.usage().threads - if cfg!(feature = "tiny-http") { 300 } else { 0 };
+    assert!(threads < 100, "{threads} threads");
+    std::fs::remove_file(node.hold()).expect("it is there");
     for client in &mut clients {
-        assert_eq!(
-            client.answer(true).1,
-            r#"{"results":[{"last_insert_id":7,"rows_affected":1}]}"#
-        );
+        assert_eq!(client.answer(true).1, INSERTED);
     }
-    assert_eq!(engine.stop(WAIT_MAX), 0);
+    assert_eq!(node.node.terminate().code, Some(0));
 }

@@ -92,11 +92,11 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         let text = "the parameter table is missing: /db/import?table=NAME";
         return reply.send(reply::text_error(400, text));
     }
-    let backend = call.api.backend.clone();
+    let coordinator = call.api.coordinator.clone();
     let options = read_options(&call, ReadPurpose::Query);
     // Once begun, an import follows the leader, and each batch is applied once.
     let cluster = Cluster::new(
-        backend.clone(),
+        coordinator.clone(),
         RequestOptions { once: true, redirect: false, ..options.clone() },
     );
     let done = Box::new(move |permit: Result<_, _>| {
@@ -109,7 +109,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
             }
         });
     });
-    backend.permit_read(&options, done);
+    coordinator.permit_read(&options, done);
 }
 
 fn import_response(call: &ApiCall, import: Import) -> Response {

@@ -6,7 +6,7 @@ use ferrolite_base::sys::{budget, oneshot};
 use ferrolite_import::{
     Database, LONG_WRITE_TIMEOUT, Message, Sql, TableColumn, Target, WriteError, WriteResult,
 };
-use ferrolite_replica::coordinator::{Backend, Error, ReadPermit, RequestOptions};
+use ferrolite_replica::coordinator::{Coordinator, Error, ReadPermit, RequestOptions};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ const LEADER_POLL: Duration = Duration::from_millis(50);
 const BATCH_MEMORY_BYTES: usize = 12 << 20;
 
 pub struct Cluster {
-    backend: Arc<dyn Backend>,
+    coordinator: Arc<Coordinator>,
     options: RequestOptions,
     /// The HTTP status, if the cluster has failed and not the file.
     pub failure_status: Option<u16>,
@@ -25,8 +25,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(backend: Arc<dyn Backend>, options: RequestOptions) -> Cluster {
-        Cluster { backend, options, failure_status: None, last_index: 0, memory: None }
+    pub fn new(coordinator: Arc<Coordinator>, options: RequestOptions) -> Cluster {
+        Cluster { coordinator, options, failure_status: None, last_index: 0, memory: None }
     }
 
     /// The columns of a table; none if it does not exist.
@@ -40,7 +40,7 @@ impl Cluster {
     /// The texts of each row.
     fn read(&self, permit: &ReadPermit, sql: Sql) -> Result<Vec<Vec<String>>, Error> {
         let mut results: Vec<StatementResult> = Vec::new();
-        self.backend.read(permit, &Self::encode(vec![sql]), &self.options, &mut results)?;
+        self.coordinator.read(permit, &Self::encode(vec![sql]), &self.options, &mut results)?;
         let text =
             |value| if let Value::Text(text) = value { String::from_utf8(text).ok() } else { None };
         match results.pop() {
@@ -55,7 +55,7 @@ impl Cluster {
     /// A write that is under way outlasts an election, but a new one fails at once.
     fn wait_for_leader(&self) {
         let began = Instant::now();
-        while self.backend.leader().is_none() && began.elapsed() < self.options.timeout {
+        while self.coordinator.leader().is_none() && began.elapsed() < self.options.timeout {
             std::thread::sleep(LEADER_POLL);
         }
     }
@@ -63,7 +63,11 @@ impl Cluster {
     fn execute(&mut self, request: Request, timeout: Duration) -> WriteResult {
         self.wait_for_leader();
         let (done, done_rx) = oneshot::channel();
-        self.backend.execute(request, &RequestOptions { timeout, ..self.options.clone() }, done);
+        self.coordinator.execute(
+            request,
+            &RequestOptions { timeout, ..self.options.clone() },
+            done,
+        );
         let written = done_rx.recv().unwrap_or_else(|_| Err(Error::stopping()));
         let count = |result| match result {
             StatementResult::Write { rows_affected, .. } => Ok(i64::unsigned_abs(rows_affected)),
@@ -95,7 +99,7 @@ impl Database for Cluster {
     fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
         self.wait_for_leader();
         let (done, permit_rx) = oneshot::channel();
-        self.backend.permit_read(&self.options, done);
+        self.coordinator.permit_read(&self.options, done);
         let permit = permit_rx.recv().unwrap_or_else(|_| Err(Error::stopping()));
         let sql = Sql { text: sql.to_owned(), values: &[] };
         let rows = permit.and_then(|permit| self.read(&permit, sql));
@@ -103,7 +107,8 @@ impl Database for Cluster {
     }
 
     fn write_limits(&mut self) -> Option<serde_json::Value> {
-        let (_, limits) = self.backend.services().into_iter().find(|it| it.0 == "write_limits")?;
+        let (_, limits) =
+            self.coordinator.services().into_iter().find(|it| it.0 == "write_limits")?;
         self.options.db_timeout.is_zero().then_some(limits)
     }
 }

@@ -16,18 +16,16 @@ use ferrolite_services::edge::outbox::{IdempotencyKey, Outbox, OutboxError, Stor
 use ferrolite_sql::json as encoding;
 use serde_json::{Value, json};
 
-/// The handler of the routes on a node without an outbox.
-pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
-    reply.send(refusal(OutboxError::Off));
-}
-
-pub(crate) fn serve(outbox: &Outbox, path: &str, mut call: ApiCall, reply: ApiReply) {
+pub(crate) fn serve(mut call: ApiCall, reply: ApiReply) {
+    let Some(outbox) = &call.api.outbox.clone() else {
+        return reply.send(refusal(OutboxError::Off));
+    };
     // The cluster runs the writes as the device's user, so it would not enforce a local role.
     if call.api.access.grants(&call.caller.clone().into(), Operation::Execute) != Ok(None) {
         let text = "permission denied: the outbox needs the permission \"execute\"";
         return reply.send(reply::text_error(401, text));
     }
-    let response = match path {
+    let response = match call.route.path {
         OUTBOX if call.request.method == "GET" => list(outbox, &call),
         OUTBOX => accept(outbox, &mut call),
         OUTBOX_RETRY => retry(outbox, &call),

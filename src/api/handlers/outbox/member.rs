@@ -30,17 +30,12 @@ const IN_FLIGHT_MAX: usize = 256;
 
 static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 
-pub(crate) fn handle(
-    coordinator: &Arc<Coordinator>,
-    source: Arc<Source>,
-    mut call: ApiCall,
-    reply: ApiReply,
-) {
-    let batch = match read_batch(coordinator, &source, &mut call) {
+pub(crate) fn handle(mut call: ApiCall, reply: ApiReply) {
+    let (coordinator, source) = (Arc::clone(&call.api.coordinator), Arc::clone(&call.api.edges));
+    let batch = match read_batch(&coordinator, &source, &mut call) {
         Ok(batch) => batch,
         Err(response) => return reply.send(response),
     };
-    let coordinator = Arc::clone(coordinator);
     Delivery { coordinator, source, call, batch, receipt: Receipt::default() }
         .begin_round(1, reply);
 }

@@ -19,7 +19,7 @@ use ferrolite_base::command::{Code, Grants};
 use ferrolite_base::sys::budget::is_common_scarce;
 use ferrolite_base::sys::byte_budget::Charge;
 use ferrolite_replica::coordinator::{Answer, Consistency, Progress};
-use ferrolite_replica::coordinator::{ReportStatus, RequestOptions, Session};
+use ferrolite_replica::coordinator::{RequestOptions, Session};
 use ferrolite_sql::json::write_i64;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};

@@ -1,4 +1,4 @@
-//! Operators' requests, which the HTTP API makes through [`ServeAdmin`]. A snapshot is made on this
+//! Operators' requests, which come from the HTTP API. A snapshot is made on this
 //! node. A leadership transfer or the removal of a node goes to the leader, and so does `verify`,
 //! which compares the replicas.
 
@@ -7,7 +7,7 @@ pub mod verify;
 use super::access::error_of;
 use super::messages::PeerRequest;
 use super::routing::leader::Route;
-use super::{Coordinator, Done, Error, ReportStatus};
+use super::{Coordinator, Done, Error};
 use crate::node::NodeHandle;
 use crossbeam_channel::RecvTimeoutError;
 use ferrolite_base::auth::{Credentials, Operation};
@@ -41,29 +41,11 @@ pub struct AdminOptions {
 /// asked.
 pub type AdminDone = Done<Option<String>>;
 
-/// What the HTTP API asks for operators.
-pub trait ServeAdmin {
+impl Coordinator {
     /// `POST /snapshot`: makes everything applied durable in the database file and drops the log
     /// before it, except for `trailing_logs` entries (0 = the configured number). `Ok(false)`:
     /// there was nothing new. Blocks the calling worker, for two minutes at most.
-    fn snapshot(&self, trailing_logs: u64) -> Result<bool, Error>;
-
-    /// Hands leadership to `target`, or to any voter. Without `wait`, `done` runs as soon as the
-    /// hand-over has begun.
-    fn step_down(&self, target: Option<&str>, wait: bool, options: &AdminOptions, done: AdminDone);
-
-    /// Removes a node from the cluster, unless that would end the quorum.
-    /// The error is [`Error::NodeNotFound`] if the cluster does not know the node.
-    fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone);
-
-    /// Removes a node even if that ends the quorum.
-    fn force_removal(&self, id: &str, options: &AdminOptions, done: AdminDone) {
-        self.remove_node(id, options, done);
-    }
-}
-
-impl ServeAdmin for Coordinator {
-    fn snapshot(&self, trailing_logs: u64) -> Result<bool, Error> {
+    pub fn snapshot(&self, trailing_logs: u64) -> Result<bool, Error> {
         let outcome = self.replica.node().and_then(|node| make_snapshot(node, trailing_logs));
         match &outcome {
             Ok(_) => vars::store::NUM_USER_SNAPSHOTS.add(1),
@@ -72,16 +54,27 @@ impl ServeAdmin for Coordinator {
         outcome
     }
 
-    fn step_down(&self, target: Option<&str>, wait: bool, options: &AdminOptions, done: AdminDone) {
+    /// Hands leadership to `target`, or to any voter. Without `wait`, `done` runs as soon as the
+    /// hand-over has begun.
+    pub fn step_down(
+        &self,
+        target: Option<&str>,
+        wait: bool,
+        options: &AdminOptions,
+        done: AdminDone,
+    ) {
         let call = Call::StepDown { target: target.map(str::to_owned), wait };
         MembershipChange::new(self, call, Operation::StepDown, options).attempt(done);
     }
 
-    fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone) {
+    /// Removes a node from the cluster, unless that would end the quorum.
+    /// The error is [`Error::NodeNotFound`] if the cluster does not know the node.
+    pub fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone) {
         remove(self, id, Call::Remove { id: id.to_owned() }, options, done);
     }
 
-    fn force_removal(&self, id: &str, options: &AdminOptions, done: AdminDone) {
+    /// Removes a node even if that ends the quorum.
+    pub fn force_removal(&self, id: &str, options: &AdminOptions, done: AdminDone) {
         remove(self, id, Call::ForceRemove { id: id.to_owned() }, options, done);
     }
 }

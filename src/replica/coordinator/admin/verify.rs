@@ -20,17 +20,12 @@ const RESPONSE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Called exactly once, with a JSON object.
 pub type VerifyDone = Done<String>;
 
-/// What the HTTP API asks about the equality of all replicas.
-pub trait ServeChecks {
+impl Coordinator {
     /// `POST /verify`: hashes all replicas at one position in the log and reports which ones
     /// differ. It takes as long as reading the database. Nodes that have not responded after
     /// `timeout` are missing in the report. If the leader is asked, it must permit the check to
     /// `caller`.
-    fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone);
-}
-
-impl ServeChecks for Coordinator {
-    fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone) {
+    pub fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone) {
         let (me, user, began) = (self.shared_self(), caller.clone(), clock::now());
         // A check ends with its leader, so the next one begins anew.
         let done: VerifyDone = Box::new(move |report| {

@@ -52,18 +52,9 @@ pub type LoadDone = Done<LoadStart>;
 /// Runs the boot. Call it on a thread that may block for long.
 pub type BootStart = Box<dyn FnOnce() -> Result<(), Error> + Send>;
 
-/// What the HTTP API asks about database files.
-pub trait ServeLoads {
+impl Coordinator {
     /// `/db/load` with a database file. If the load cannot begin, `done` gets the reason at once.
-    fn load_file(&self, request: LoadRequest, done: LoadDone);
-
-    /// `/boot`: works only on a node that is alone and leads. The file goes through the log like a
-    /// load; afterwards the log before it is dropped.
-    fn boot(&self, source: LoadSource, callers: Callers) -> BootStart;
-}
-
-impl ServeLoads for Coordinator {
-    fn load_file(&self, request: LoadRequest, done: LoadDone) {
+    pub fn load_file(&self, request: LoadRequest, done: LoadDone) {
         let redirect = request.redirect.then_some(request.timeout);
         let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();
@@ -79,7 +70,9 @@ impl ServeLoads for Coordinator {
         })));
     }
 
-    fn boot(&self, source: LoadSource, callers: Callers) -> BootStart {
+    /// `/boot`: works only on a node that is alone and leads. The file goes through the log like a
+    /// load; afterwards the log before it is dropped.
+    pub fn boot(&self, source: LoadSource, callers: Callers) -> BootStart {
         let coordinator = self.shared_self();
         Box::new(move || {
             let node = coordinator.replica.node()?;

@@ -4,7 +4,7 @@
 //! backup from the leader and passes it on as it arrives. With `noleader`, the node that is asked
 //! makes it from its own replica, however old that is. An edge replica always does so.
 //!
-//! The way in is [`ServeBackups`]. `load` is the opposite direction, `backup_now` triggers an
+//! The way in is `backup`. `load` is the opposite direction, `backup_now` triggers an
 //! automatic backup, and `log_fetch` gets log entries that the leader's continuous backup lacks.
 
 pub mod backup_now;
@@ -65,26 +65,9 @@ pub struct LeaderBackup {
 /// Called exactly once, on any thread.
 pub type BackupDone = Done<BackupStart>;
 
-/// What the HTTP API asks about backups.
-pub trait ServeBackups {
+impl Coordinator {
     /// Finds out which node makes the backup.
-    fn backup(&self, request: BackupRequest, done: BackupDone);
-
-    /// Notes that a client of this node has received a whole backup.
-    fn backup_sent(&self);
-
-    /// When a client of this node last received a whole backup.
-    fn last_backup(&self) -> Option<SystemTime>;
-
-    /// `POST /backups`: waits until the destination of `-auto-backup` has the last write, and gives
-    /// that write's index.
-    fn back_up_now(&self, _caller: Credentials, _timeout: Duration, done: Done<u64>) {
-        done(Err(Error::Request("there is no -auto-backup".to_owned())));
-    }
-}
-
-impl ServeBackups for Coordinator {
-    fn backup(&self, request: BackupRequest, done: BackupDone) {
+    pub fn backup(&self, request: BackupRequest, done: BackupDone) {
         let BackupRequest { wish: options, no_leader, redirect, timeout, caller } = request.clone();
         let done = self.retry_in_transfer(done, |me, done| me.backup(request, done));
         let coordinator = self.shared_self();
@@ -120,15 +103,19 @@ impl ServeBackups for Coordinator {
         self.permit_here(&read, Box::new(move |permit| done(permit.map(|_| here))));
     }
 
-    fn backup_sent(&self) {
+    /// Notes that a client of this node has received a whole backup.
+    pub fn backup_sent(&self) {
         *self.last_backup.lock() = Some(SystemTime::now());
     }
 
-    fn last_backup(&self) -> Option<SystemTime> {
+    /// When a client of this node last received a whole backup.
+    pub fn last_backup(&self) -> Option<SystemTime> {
         *self.last_backup.lock()
     }
 
-    fn back_up_now(&self, caller: Credentials, timeout: Duration, done: Done<u64>) {
+    /// `POST /backups`: waits until the destination of `-auto-backup` has the last write, and gives
+    /// that write's index.
+    pub fn back_up_now(&self, caller: Credentials, timeout: Duration, done: Done<u64>) {
         self.demand_backup(caller, timeout, done);
     }
 }

@@ -1,5 +1,5 @@
 //! Queued writes: the statements of many clients go into the log as one request. The HTTP API calls
-//! [`QueueWrites::enqueue`]. `admission` holds requests while the queue is full, `thread` writes
+//! [`QueueHandle::enqueue`]. `admission` holds requests while the queue is full, `thread` writes
 //! the batches, and `waiter` stands for a client that waits for its batch.
 //!
 //! The queue thread writes one batch at a time, retries after temporary failures, and responds to
@@ -51,28 +51,6 @@ impl From<u64> for Receipt {
 }
 
 pub type QueueDone = Done<Receipt>;
-
-/// What the HTTP API asks about queued writes.
-pub trait QueueWrites: Send + Sync + 'static {
-    /// `/db/execute?queue`: takes statements for a later batch, in order. They wait while the queue
-    /// is full, for `timeout` at most. The caller blocks only while the queue's memory is used up.
-    ///
-    /// `done` runs exactly once. Without `wait` it runs as soon as the statements are in the queue.
-    /// With `wait` it runs when their batch is written, or when `timeout` is over. An empty list
-    /// with `wait` waits for everything before it. If the leader is asked, it must permit the
-    /// statements to `caller`. A node that is stopping treats every request as one with `wait`.
-    fn enqueue(
-        &self,
-        caller: Credentials,
-        statements: Vec<Statement>,
-        wait: bool,
-        timeout: Duration,
-        done: QueueDone,
-    );
-
-    /// The last sequence number whose batch is written; 0 at first.
-    fn written_sequence(&self) -> u64;
-}
 
 /// How requests are collected into batches (`-write-queue-*`).
 #[derive(Clone, Debug)]
@@ -150,8 +128,15 @@ pub struct QueueHandle {
     stop_by: Arc<OnceLock<Instant>>,
 }
 
-impl QueueWrites for QueueHandle {
-    fn enqueue(
+impl QueueHandle {
+    /// `/db/execute?queue`: takes statements for a later batch, in order. They wait while the queue
+    /// is full, for `timeout` at most. The caller blocks only while the queue's memory is used up.
+    ///
+    /// `done` runs exactly once. Without `wait` it runs as soon as the statements are in the queue.
+    /// With `wait` it runs when their batch is written, or when `timeout` is over. An empty list
+    /// with `wait` waits for everything before it. If the leader is asked, it must permit the
+    /// statements to `caller`. A node that is stopping treats every request as one with `wait`.
+    pub fn enqueue(
         &self,
         caller: Credentials,
         mut statements: Vec<Statement>,
@@ -210,7 +195,8 @@ impl QueueWrites for QueueHandle {
         self.admission.enter(Arrival { queued, done, deadline, urgency: None }, lock_wait_max);
     }
 
-    fn written_sequence(&self) -> u64 {
+    /// The last sequence number whose batch is written; 0 at first.
+    pub fn written_sequence(&self) -> u64 {
         self.written.load(Ordering::Acquire)
     }
 }

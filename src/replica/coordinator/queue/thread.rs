@@ -3,7 +3,7 @@
 use super::admission::Admission;
 use super::{Company, QueueHandle, QueueOptions, Queued, Receipt, Waiter};
 use crate::coordinator::write::strict::make_strict;
-use crate::coordinator::{Coordinator, Error, ReportStatus, RequestOptions, ServeWrites, Written};
+use crate::coordinator::{Coordinator, Error, RequestOptions, Written};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
 use ferrolite_base::auth::{Callers, Operation};
 use ferrolite_base::command::outcome::is_foreign_key_failure;

@@ -1,4 +1,4 @@
-//! The path of a read, which the HTTP API enters through [`ServeReads`]. A read first waits for a
+//! The path of a read, which the HTTP API enters at `permit_read`. A read first waits for a
 //! permit, which says that its consistency level is met. Then its SQL runs on this node's replica,
 //! or on the leader if this replica differs or is busy with a long write (`delegated_read`).
 //!
@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 /// meanwhile, and the index may never come.
 const MIN_INDEX_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The permission to call [`ServeReads::read`] now.
+/// The permission to call [`Coordinator::read`] now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadPermit {
     /// For a strong read, the index of its log entry. For a read that the leader is to run, the
@@ -49,35 +49,10 @@ pub struct ReadPermit {
 /// Called exactly once, on any thread, perhaps before the call that took it returns.
 pub type PermitDone = Done<ReadPermit>;
 
-/// What the HTTP API asks about reads.
-pub trait ServeReads {
+impl Coordinator {
     /// Whether every statement of this `/db/request` only reads. Prepares them on a read-only
     /// connection.
-    fn only_reads(&self, request: &Request) -> Result<bool, Error>;
-
-    /// Runs `done` when a local read of this level may run. That is at once for level none, and for
-    /// level weak on a leader with a lease.
-    ///
-    /// A strong read takes a position in the log, and runs when that position is applied here. So
-    /// it sees every write before it, but its SQL never runs on the applier.
-    fn permit_read(&self, options: &RequestOptions, done: PermitDone);
-
-    /// Runs a read on this node's replica, all statements on one snapshot. Blocks the calling
-    /// thread until the deadline at most.
-    ///
-    /// # Errors
-    /// Those of the whole request (e.g. `context deadline exceeded`). SQL errors go to the sink.
-    fn read(
-        &self,
-        permit: &ReadPermit,
-        request: &Request,
-        options: &RequestOptions,
-        sink: &mut dyn ResultSink,
-    ) -> Result<(), Error>;
-}
-
-impl ServeReads for Coordinator {
-    fn only_reads(&self, request: &Request) -> Result<bool, Error> {
+    pub fn only_reads(&self, request: &Request) -> Result<bool, Error> {
         Self::check_statements(&request.statements)?;
         let readers = self.replica.node()?.readers();
         Ok(match self.replica.is_edge() {
@@ -86,11 +61,21 @@ impl ServeReads for Coordinator {
         })
     }
 
-    fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
+    /// Runs `done` when a local read of this level may run. That is at once for level none, and for
+    /// level weak on a leader with a lease.
+    ///
+    /// A strong read takes a position in the log, and runs when that position is applied here. So
+    /// it sees every write before it, but its SQL never runs on the applier.
+    pub fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
         self.permit(options, false, done);
     }
 
-    fn read(
+    /// Runs a read on this node's replica, all statements on one snapshot. Blocks the calling
+    /// thread until the deadline at most.
+    ///
+    /// # Errors
+    /// Those of the whole request (e.g. `context deadline exceeded`). SQL errors go to the sink.
+    pub fn read(
         &self,
         permit: &ReadPermit,
         request: &Request,
@@ -118,7 +103,7 @@ impl ServeReads for Coordinator {
 }
 
 impl Coordinator {
-    /// As [`ServeReads::permit_read`], for a read that only this node's replica can serve.
+    /// As [`Coordinator::permit_read`], for a read that only this node's replica can serve.
     pub(super) fn permit_here(&self, options: &RequestOptions, done: PermitDone) {
         self.permit(options, true, done);
     }

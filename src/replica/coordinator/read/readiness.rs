@@ -7,7 +7,7 @@
 use crate::coordinator::machine::read::check_ready;
 use crate::coordinator::messages::PeerRequest;
 use crate::coordinator::routing::leader::Route;
-use crate::coordinator::{Coordinator, Done, Error, ReportStatus};
+use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::NodeHandle;
 use ferrolite_base::sys::clock;
 use ferrolite_transport::net::CallError;

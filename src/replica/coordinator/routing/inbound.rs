@@ -16,7 +16,7 @@ use crate::coordinator::read::delegated_read;
 use crate::coordinator::space::{archived, free_space};
 use crate::coordinator::status::fleet;
 use crate::coordinator::write::decision_requests;
-use crate::coordinator::{Coordinator, Error, ReportStatus, access, activity, backup, stop};
+use crate::coordinator::{Coordinator, Error, access, activity, backup, stop};
 use crate::node::repair::verify::Stamp;
 use crate::node::repair::{suspect, verify};
 use crate::node::snapshots::snapshot_in;

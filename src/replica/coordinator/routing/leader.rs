@@ -7,7 +7,7 @@
 use crate::coordinator::machine::{Destination, RETRY_INTERVAL};
 use crate::coordinator::read::readiness::LeaderProbe;
 use crate::coordinator::timer::pending::Pending;
-use crate::coordinator::{Coordinator, Done, Error, ReportStatus};
+use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::NodeHandle;
 use ferrolite_base::sys::{clock, oneshot};
 use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials};

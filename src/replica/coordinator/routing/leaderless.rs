@@ -3,7 +3,7 @@
 //! The timer's thread polls while the node runs. It writes a line to the log when the leader is
 //! missing for longer than an election takes, and again when the reason changes.
 
-use crate::coordinator::{Coordinator, ReportStatus};
+use crate::coordinator::Coordinator;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_transport::net::PeerLink;
 use raft::{Member, Suffrage};

@@ -1,12 +1,12 @@
 //! Asks other nodes for their state, for `/nodes`, `/leader` and `/readyz`: which of them respond,
-//! and how much the leader has committed. The way in is [`ReportNodes`].
+//! and how much the leader has committed.
 //!
 //! All nodes are asked at once, and no thread waits: continuations collect the responses on the
 //! network's threads.
 
 use super::leader::Route;
 use crate::coordinator::read::readiness::{LeaderProbe, probe_applied};
-use crate::coordinator::{Coordinator, Done, Error, NO_TIMEOUT, ReportStatus};
+use crate::coordinator::{Coordinator, Done, Error, NO_TIMEOUT};
 use ferrolite_base::sys::oneshot;
 use ferrolite_base::telemetry::vars;
 use ferrolite_transport::net::CallError;
@@ -43,32 +43,16 @@ pub type NodeDone = Done<NodeReport>;
 /// Called with a committed index.
 pub type LeaderDone = Done<Index>;
 
-/// What the HTTP API asks about the other nodes.
-pub trait ReportNodes {
-    /// Asks every member, all at once. Read replicas are asked only with `nonvoters`. A node that
-    /// will become a voter is not a read replica.
-    fn nodes(&self, nonvoters: bool, timeout: Duration, done: NodesDone);
-
-    /// Asks the leader who it is.
-    fn leader_report(&self, timeout: Duration, done: NodeDone);
-
-    /// Asks the leader for the committed index that a read must wait for: what it has applied. The
-    /// error is `Error::LeaderNotFound`, or says why the leader does not serve reads.
-    fn leader_commit(&self, timeout: Duration, done: LeaderDone);
-
-    /// Runs `done` when this node has applied `index`, or with `Error::FsmTimeout` when `timeout`
-    /// is over. A follower that is only busy with one long write passes at that time too.
-    fn wait_synced(&self, index: Index, timeout: Duration, done: Done<()>);
-}
-
 /// Collects the responses of all nodes.
 struct Collector {
     reports: Vec<Option<NodeReport>>,
     done: Option<NodesDone>,
 }
 
-impl ReportNodes for Coordinator {
-    fn nodes(&self, nonvoters: bool, timeout: Duration, done: NodesDone) {
+impl Coordinator {
+    /// Asks every member, all at once. Read replicas are asked only with `nonvoters`. A node that
+    /// will become a voter is not a read replica.
+    pub fn nodes(&self, nonvoters: bool, timeout: Duration, done: NodesDone) {
         let node = match self.replica.node() {
             Ok(node) => node,
             // This node has not found its cluster yet.
@@ -95,7 +79,8 @@ impl ReportNodes for Coordinator {
         }
     }
 
-    fn leader_report(&self, timeout: Duration, done: NodeDone) {
+    /// Asks the leader who it is.
+    pub fn leader_report(&self, timeout: Duration, done: NodeDone) {
         let done = self.retry_in_transfer(done, move |me, done| me.leader_report(timeout, done));
         let node = match self.replica.node() {
             Ok(node) => node,
@@ -112,7 +97,9 @@ impl ReportNodes for Coordinator {
         ask_member(self, member, timeout, Box::new(move |report| done(Ok(report))));
     }
 
-    fn leader_commit(&self, timeout: Duration, done: LeaderDone) {
+    /// Asks the leader for the committed index that a read must wait for: what it has applied. The
+    /// error is `Error::LeaderNotFound`, or says why the leader does not serve reads.
+    pub fn leader_commit(&self, timeout: Duration, done: LeaderDone) {
         let timeout = if timeout.is_zero() { NO_TIMEOUT } else { timeout };
         match self.replica.node() {
             Ok(node) if self.replica.is_edge() => done(Ok(node.applied())),
@@ -121,7 +108,9 @@ impl ReportNodes for Coordinator {
         }
     }
 
-    fn wait_synced(&self, index: Index, timeout: Duration, done: Done<()>) {
+    /// Runs `done` when this node has applied `index`, or with `Error::FsmTimeout` when `timeout`
+    /// is over. A follower that is only busy with one long write passes at that time too.
+    pub fn wait_synced(&self, index: Index, timeout: Duration, done: Done<()>) {
         probe_applied(self, index.max(Index(1)), timeout, done);
     }
 }

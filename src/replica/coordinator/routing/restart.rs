@@ -2,10 +2,10 @@
 //! opens or the leadership moves, instead of failing at once. With `-http-shutdown-delay` they also
 //! wait through an election. The server sets the state, and the HTTP API asks `should_hold`.
 
+use crate::coordinator::Coordinator;
 use crate::coordinator::machine::ElectionWait;
 use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::stop::Stopping;
-use crate::coordinator::{Coordinator, ReportStatus};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

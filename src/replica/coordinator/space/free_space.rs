@@ -5,7 +5,7 @@
 use super::write_limits::WriteLimits;
 use crate::coordinator::messages::{PeerRequest, response};
 use crate::coordinator::routing::leader::Route;
-use crate::coordinator::{Coordinator, Error, ReportStatus};
+use crate::coordinator::{Coordinator, Error};
 use crate::node::NodeHandle;
 use crate::node::snapshots::snapshot_in;
 use crate::node::space::free_space::SpaceReport;

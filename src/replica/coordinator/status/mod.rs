@@ -1,5 +1,5 @@
 //! What a node knows about itself, as plain data for `/status`, `/nodes` and `/readyz`. The HTTP
-//! API asks through [`ReportStatus`].
+//! API asks for it.
 //!
 //! `services` holds each [`Service`] that adds a part to `/status`, such as `leadership`, `links`
 //! and `upgrade`. `alarms` collects the alarms, `clock_skew` and `follower_links` watch clocks and
@@ -107,62 +107,9 @@ pub trait Service: Send + Sync {
     fn alarms(&self) -> Vec<String>;
 }
 
-/// What the HTTP API asks about this node.
-pub trait ReportStatus {
+impl Coordinator {
     /// Everything that `/status` shows under `store`. `None`: the store is not open.
-    fn store_status(&self) -> Option<StoreStatus>;
-
-    /// (node id, Raft address) of the leader that this node knows.
-    fn leader(&self) -> Option<(String, String)>;
-
-    /// Whether the leadership is being transferred, so that a new leader will soon be known.
-    fn expects_transfer(&self) -> bool {
-        false
-    }
-
-    /// The names of the services of this node, and what `/status` shows of each.
-    fn services(&self) -> Vec<(&'static str, Value)> {
-        Vec::new()
-    }
-
-    /// What an operator must attend to, one line for each problem.
-    fn alarms(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Why no leader is known, for operators. `None`: a leader is known, or the store is not open.
-    fn why_no_leader(&self) -> Option<String>;
-
-    /// Whether clients should move to another node, because this one has had no leader for longer
-    /// than an election takes. Never on a read replica or an edge replica.
-    fn has_lost_cluster(&self) -> bool {
-        false
-    }
-
-    /// Whether this member must serve nothing, because only it has no users.
-    fn lacks_users(&self) -> bool {
-        false
-    }
-
-    /// What encrypts the traffic between nodes; `None` if nothing does.
-    fn node_tls(&self) -> Option<&NodeTls> {
-        None
-    }
-
-    /// Why only reads and deletes are accepted, or soon may be: the disk of this node is nearly
-    /// full.
-    fn shortage(&self) -> Option<String> {
-        None
-    }
-
-    /// Whether this node can serve: its store is open, a leader is known, the log that was there at
-    /// the start is applied, the nodes had time to agree on extensions, and it is not known to be
-    /// further behind than a read would wait.
-    fn is_ready(&self) -> bool;
-}
-
-impl ReportStatus for Coordinator {
-    fn store_status(&self) -> Option<StoreStatus> {
+    pub fn store_status(&self) -> Option<StoreStatus> {
         let node = match self.replica.node() {
             Ok(node) => node,
             Err(Error::LeaderNotFound) => return Some(seeker_status(self)),
@@ -213,15 +160,18 @@ impl ReportStatus for Coordinator {
         })
     }
 
-    fn leader(&self) -> Option<(String, String)> {
+    /// (node id, Raft address) of the leader that this node knows.
+    pub fn leader(&self) -> Option<(String, String)> {
         self.replica.opened()?.known_leader()
     }
 
-    fn expects_transfer(&self) -> bool {
+    /// Whether the leadership is being transferred, so that a new leader will soon be known.
+    pub fn expects_transfer(&self) -> bool {
         self.replica.expects_transfer()
     }
 
-    fn services(&self) -> Vec<(&'static str, Value)> {
+    /// The names of the services of this node, and what `/status` shows of each.
+    pub fn services(&self) -> Vec<(&'static str, Value)> {
         let alarms = alarms::status(self.raised());
         let names = || self.replica.opened().and_then(|node| node.readers().names().ok());
         let conflicts =
@@ -240,11 +190,13 @@ impl ReportStatus for Coordinator {
         parts
     }
 
-    fn alarms(&self) -> Vec<String> {
+    /// What an operator must attend to, one line for each problem.
+    pub fn alarms(&self) -> Vec<String> {
         self.raised().iter().map(ActiveAlarm::line).collect()
     }
 
-    fn why_no_leader(&self) -> Option<String> {
+    /// Why no leader is known, for operators. `None`: a leader is known, or the store is not open.
+    pub fn why_no_leader(&self) -> Option<String> {
         let node = match self.replica.node() {
             Ok(node) => node,
             Err(Error::LeaderNotFound) => {
@@ -261,24 +213,33 @@ impl ReportStatus for Coordinator {
         Some(leaderless::reason(&self.settings.node_id, &node.members(), &links))
     }
 
-    fn has_lost_cluster(&self) -> bool {
+    /// Whether clients should move to another node, because this one has had no leader for longer
+    /// than an election takes. Never on a read replica or an edge replica.
+    pub fn has_lost_cluster(&self) -> bool {
         self.is_cut_off.load(std::sync::atomic::Ordering::Relaxed) && self.leader().is_none()
     }
 
-    fn lacks_users(&self) -> bool {
+    /// Whether this member must serve nothing, because only it has no users.
+    pub fn lacks_users(&self) -> bool {
         self.replica.member().is_some_and(|node| node.lacks_users())
     }
 
-    fn node_tls(&self) -> Option<&NodeTls> {
+    /// What encrypts the traffic between nodes; `None` if nothing does.
+    pub fn node_tls(&self) -> Option<&NodeTls> {
         self.parts.net.get()?.tls()
     }
 
-    fn shortage(&self) -> Option<String> {
+    /// Why only reads and deletes are accepted, or soon may be: the disk of this node is nearly
+    /// full.
+    pub fn shortage(&self) -> Option<String> {
         let node = self.replica.opened()?;
         space::shortage(node).or_else(|| node.shared().space.refusal())
     }
 
-    fn is_ready(&self) -> bool {
+    /// Whether this node can serve: its store is open, a leader is known, the log that was there at
+    /// the start is applied, the nodes had time to agree on extensions, and it is not known to be
+    /// further behind than a read would wait.
+    pub fn is_ready(&self) -> bool {
         self.can_serve()
     }
 }

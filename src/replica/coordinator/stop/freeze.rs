@@ -5,7 +5,7 @@
 //! member watches the quorum on the thread `freeze`, and decides for itself.
 
 use super::Peers;
-use crate::coordinator::{Coordinator, ReportStatus};
+use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
 use crate::node::leadership::Gate;
 use ferrolite_base::sys::thread::{OnPanic, Thread};

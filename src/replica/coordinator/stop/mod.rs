@@ -10,7 +10,7 @@ mod peers;
 pub use freeze::Freeze;
 pub use peers::{Peers, Survey};
 
-use crate::coordinator::{Coordinator, ReportStatus};
+use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
 use crate::node::leadership::Gate;
 use parking_lot::Mutex;

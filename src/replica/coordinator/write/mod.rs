@@ -1,4 +1,4 @@
-//! The path of a write, which the HTTP API enters through [`ServeWrites`]. The write is proposed to
+//! The path of a write, which the HTTP API enters at `execute`. The write is proposed to
 //! the Raft log here or forwarded to the leader, and gets its response once it is applied.
 //!
 //! A write that may be sent twice gets a request id, by which replicas apply it only once, and
@@ -53,40 +53,27 @@ enum WriteRoute<'a> {
 /// its clock says. A small machine runs about this many; a fast one runs more.
 const VM_STEPS_PER_MS: u64 = 20_000;
 
-/// What the HTTP API asks about writes.
-pub trait ServeWrites {
+impl Coordinator {
     /// `/db/execute`: through the log.
-    fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone);
-
-    /// `/db/request` with a write in it, or at level strong: through the log.
-    fn request(&self, request: Request, options: &RequestOptions, done: WriteDone);
-
-    /// `/db/load` with SQL text: through the log as one string, in which transactions may begin and
-    /// end.
-    fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone);
-
-    /// Opens a session (one client connection, with its transactions) that starts in this state and
-    /// checks its callers against `access`. `None`: this backend has no sessions.
-    fn open_session(&self, _access: &Arc<AccessControl>, _state: SessionState) -> Option<Session> {
-        None
-    }
-}
-
-impl ServeWrites for Coordinator {
-    fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone) {
+    pub fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.write(request, options, Action::Execute, done);
     }
 
-    fn request(&self, request: Request, options: &RequestOptions, done: WriteDone) {
+    /// `/db/request` with a write in it, or at level strong: through the log.
+    pub fn request(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.write(request, options, Action::Request, done);
     }
 
-    fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone) {
+    /// `/db/load` with SQL text: through the log as one string, in which transactions may begin and
+    /// end.
+    pub fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.write(request, options, Action::Script, done);
     }
 
-    fn open_session(&self, access: &Arc<AccessControl>, state: SessionState) -> Option<Session> {
-        Some(Session::new(self.shared_self(), Arc::clone(access), state))
+    /// Opens a session (one client connection, with its transactions) that starts in this state and
+    /// checks its callers against `access`.
+    pub fn open_session(&self, access: &Arc<AccessControl>, state: SessionState) -> Session {
+        Session::new(self.shared_self(), Arc::clone(access), state)
     }
 }
 

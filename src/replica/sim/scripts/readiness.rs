@@ -2,7 +2,7 @@
 
 use super::kit::cluster;
 use crate::coordinator::read::readiness::READ_WAIT_DEFAULT;
-use crate::coordinator::{Consistency, ReportNodes, ReportStatus, RequestOptions};
+use crate::coordinator::{Consistency, RequestOptions};
 use crate::sim::client::options;
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};

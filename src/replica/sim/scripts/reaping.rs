@@ -1,7 +1,6 @@
 //! A node that was removed for its silence comes back. One that an operator removed does not.
 
 use super::membership::{assert_rows, joined};
-use crate::coordinator::ReportStatus;
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
 use ferrolite_transport::net::call::CallAnswer;

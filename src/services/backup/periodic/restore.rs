@@ -25,7 +25,7 @@ use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::telemetry::vars;
 use ferrolite_base::text::duration;
 use ferrolite_replica::coordinator::{
-    Coordinator, LoadRequest, LoadSource, PACKED_START_BYTES, ServeLoads, has_magic, is_sql,
+    Coordinator, LoadRequest, LoadSource, PACKED_START_BYTES, has_magic, is_sql,
 };
 use ferrolite_replica::node::history::epoch::{Cause, Epoch, Forks};
 use ferrolite_replica::node::{NodeHandle, Store};

@@ -12,7 +12,7 @@ use ferrolite_base::config::Config;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::durable;
 use ferrolite_base::sys::files::if_found;
-use ferrolite_replica::coordinator::{Coordinator, LoadSource, ServeLoads};
+use ferrolite_replica::coordinator::{Coordinator, LoadSource};
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::repair::crash_note::blame_machine;
 use std::fs::File;

@@ -5,7 +5,7 @@
 use super::{Event, Job, Need, done, ending_of};
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::session::progress::Mailbox;
-use crate::coordinator::{Consistency, Error, ReadPermit, RequestOptions, ServeReads, Written};
+use crate::coordinator::{Consistency, Error, ReadPermit, RequestOptions, Written};
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::{
     Action, Batch, BatchResult, Code, Request, RequestId, SessionState, SqlError, StatementResult,
