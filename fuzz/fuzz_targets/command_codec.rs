@@ -40,7 +40,7 @@ fn check(bytes: &[u8]) {
 fn check_batch(content: &[u8]) {
     let bytes = [content, &crc32c::crc32c(content).to_le_bytes()].concat();
     if let Some(batch) = Batch::decode(&bytes) {
-        assert_eq!(batch.encode(bytes[0]), bytes);
+        assert_eq!(batch.encode(), bytes);
     }
 }
 

@@ -36,13 +36,6 @@
 //! have no deadline, and running out of file descriptors closes the port until a restart. So the
 //! default engine is built on `httparse`. The feature `tiny-http` selects the other one, for
 //! trusted networks and without HTTPS; `engine/tiny.rs` lists its faults.
-//!
-//! # Formats
-//!
-//! A request that is forwarded to the node of its stream (`streams::relay`) needs the feature
-//! bit `STREAMS`. The rest depends on the feature level, the protocol version that all members
-//! share. From level 5 on, a hash replaces the password. From level 6 on, an idempotency key has a
-//! lifetime, and the baton (Hrana's session token) of an open transaction has a log index.
 
 mod audit;
 mod basic;

@@ -66,7 +66,6 @@ pub fn run() -> i32 {
     let name = program_name(words.first().map_or("ferrolite", String::as_str));
     match name {
         "rqlited" => return serve::as_rqlited(&words[1..]),
-        "ferrolited" => return serve::COMMAND.main(&words[1..]),
         "rqlite" => return shell::run(&words[1..], name),
         _ => {}
     }

@@ -22,7 +22,7 @@
 //!
 //! # Formats
 //!
-//! JSON formats may only gain keys. Releases up to 0.3.0 cannot read encrypted backups.
+//! JSON formats may only gain keys.
 //!
 //! - A periodic backup is a SQLite file, with or without gzip, and if encrypted inside an age v1
 //!   file. Its object metadata (`ferrolite-*`) has no version, and each item may be missing. Of the
@@ -31,11 +31,11 @@
 //!   version 2. The keys `cancelled`, `digests`, `trail`, `writer` and `entry` are optional. A
 //!   segment lists its skipped entries and cancelled statements, because the entry that decides
 //!   about them may come later. A change of the `fingerprint` triggers a base backup.
-//! - The request for a segment that the leader lacks is JSON. Release 0.3.0 refuses it.
+//! - The request for a segment that the leader lacks is JSON.
 //! - The configuration of `-auto-backup` and `-auto-restore` has version 1.
 //! - In the data directory, `edge-replica` and each line of `archive-rules` have version 1.
 //!   `edge-position`, `backup-directory` and `started-empty` have none.
-//! - `edge::outbox`: `outbox.sqlite` and a batch have version 1. Release 0.5.0 ignores the file.
+//! - `edge::outbox`: `outbox.sqlite` has version 1, and a batch version 2.
 //!
 //! Backups of release 0.1.0 do not record from which cluster theirs was restored. In those up to
 //! 0.2.0, the diverging logs of a cluster and its clone are detected only if their segments

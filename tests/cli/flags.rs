@@ -735,11 +735,7 @@ fn help_version_and_flags_print_to_stdout() {
 #[test]
 fn the_program_name_selects_the_command() {
     let dir = TempDir::new("names");
-    for (name, stderr) in [
-        ("rqlited", "rqlited v10."),
-        ("ferrolited", "ferrolite v10."),
-        ("rqlited.exe", "rqlited v10."),
-    ] {
+    for (name, stderr) in [("rqlited", "rqlited v10."), ("rqlited.exe", "rqlited v10.")] {
         let link = dir.path().join(name);
         std::os::unix::fs::symlink(BINARY, &link).expect("a link can be made");
         let outcome = run(&link, &["-version"]);

@@ -47,15 +47,10 @@ fn each_module_is_served_unchanged_and_named_by_the_page_that_needs_it() {
 }
 
 #[test]
-fn a_page_of_another_build_gets_all_modules_of_this_one_or_none() {
+fn a_page_of_another_build_gets_no_module_of_this_one() {
     let dir = TempDir::new("versions");
     let node = Node::start(&dir.path().join("data"), &[]);
     let mut client = node.client();
-    let html = client.get("/console/").unwrap().text();
-    let version = directory(&html).strip_prefix("static/js/").unwrap();
-    let released = client.get("/console/static/js/app.js").unwrap();
-    assert_eq!(released.text(), format!("import \"./{version}/app.js\";\n"));
-    assert_eq!(released.header("cache-control"), Some("no-cache"));
     for path in ["/console/static/js/00000000-1/dom.js", "/console/static/js/dom.js"] {
         assert_eq!(client.get(path).unwrap().status, 404, "{path}");
     }

@@ -138,11 +138,8 @@ def encode(value: Any) -> str:
 
 
 def decode(entry: dict[str, Any]) -> Any:
-    """Replaces an object of a response if it is a value. Only a blob is one, unless the node is too old for `plain_values` and tags them all."""
-    if "base64" in entry:
-        return base64.b64decode(entry["base64"] + "==")
-    kind = entry.get("type")
-    return int(entry["value"]) if kind == "integer" else entry.get("value") if kind in {"text", "float", "null"} else entry
+    """Replaces an object of a response if it is a value. With `plain_values`, only a blob is one."""
+    return base64.b64decode(entry["base64"] + "==") if "base64" in entry else entry
 
 
 DECODER = json.JSONDecoder(object_hook=decode)

@@ -135,8 +135,6 @@ static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
         File::new("", HTML, &page(&directory)),
         File::new("static/css/style.css", CSS, include_str!("../console/style.css")),
         File::new("static/favicon.svg", SVG, include_str!("../console/favicon.svg")),
-        // The pages of releases up to 0.3.0 ask for this.
-        File::new("static/js/app.js", SCRIPT, &format!("import \"./{version}/app.js\";\n")),
     ];
     for (name, text) in modules {
         let module = File::new(&format!("{directory}/{name}.js"), SCRIPT, text);

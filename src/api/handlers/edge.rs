@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// What an edge replica asks for.
 enum EdgeRequest {
     Log(Report),
-    /// From this page on. Release 0.4.0 sends no report here.
+    /// From this page on.
     Pages(u64, Option<Report>),
     /// The pages that differ from the hashes in the body, which have this key. It takes a scan.
     Differences(u128),

@@ -74,7 +74,7 @@ fn load_sql(mut call: ApiCall, reply: ApiReply) {
     }
     let entry_bytes_max = ENTRY_SQL_BYTES_MAX.min(call.api.config.http.body_bytes_max);
     let is_long = call.request.body.len() > entry_bytes_max;
-    if !is_long || !call.api.coordinator.stages_scripts() {
+    if !is_long {
         return load_text(call, reply);
     }
     let coordinator = call.api.coordinator.clone();
@@ -91,13 +91,6 @@ fn load_sql(mut call: ApiCall, reply: ApiReply) {
 }
 
 fn load_text(mut call: ApiCall, reply: ApiReply) {
-    let bytes_max = call.api.config.http.body_bytes_max;
-    if call.request.body.len() > bytes_max {
-        let text = format_args!(
-            "SQL of more than {bytes_max} bytes (-http-max-body-size): below feature level 4, send it in parts, or as a database file"
-        );
-        return reply.send(reply::text_error(413, text));
-    }
     let sql = match body(&mut call).map(script::decode) {
         Ok(Ok(sql)) => sql,
         Ok(Err(why)) => return reply.send(loaded(&call, Err(Error::no_sql(why)))),

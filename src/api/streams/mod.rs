@@ -148,9 +148,6 @@ pub(crate) fn handle(mut call: ApiCall, reply: ApiReply) {
         Ok(read) => read,
         Err(response) => return reply.send(readable(call.route, response)),
     };
-    // The request may be forwarded to an older node, which cannot read a key's lifetime.
-    let has_lifetimes = || call.api.coordinator.replica.level().has_short_lived_keys();
-    let key = key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
     let ApiCall { api, request, params, caller, turn: permit, .. } = call;
     let query = if params.is_strict { request.query } else { request.query + "&" + relay::LENIENT };
     let asked = StreamRequest { path, query, params, caller, key, body };

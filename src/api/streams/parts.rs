@@ -1,5 +1,5 @@
 //! Brings a large cursor from the node that holds its stream to the node that the client has
-//! reached (feature level 7). That node asks for one part at a time, as fast as its client reads.
+//! reached. That node asks for one part at a time, as fast as its client reads.
 //!
 //! ```text
 //! request  = "+", id (16 bytes) for that part, or "-", id if the client has gone

@@ -7,11 +7,11 @@
 //! response = status, "\n", content type, "\n", body
 //! ```
 //!
-//! The line break before the lifetime of a key (feature level 6) travels as "\r".
+//! The line break before the lifetime of a key travels as "\r".
 //!
-//! From feature level 5 on, the password is not forwarded. The holder has it from the stream's
-//! first request, and gets a hash as *proof* that this request has the same. If the stream has
-//! ended, the forwarding node handles the request itself, because that may need the password.
+//! The password is not forwarded. The holder has it from the stream's first request, and gets a
+//! hash as *proof* that this request has the same. If the stream has ended, the forwarding node
+//! handles the request itself, because that may need the password.
 //!
 //! ```text
 //! request  = "@", stream id (16 bytes), proof (32 bytes), the request as above
@@ -53,11 +53,11 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub fn of(streams: &Streams, asked: &StreamRequest, ticket: Ticket) -> Request {
+    pub fn of(asked: &StreamRequest, ticket: Ticket) -> Request {
         let timeout = asked.params.leader_timeout();
         let mut caller = asked.caller.clone();
         let mut bytes = encode(asked);
-        if !caller.password().is_empty() && streams.coordinator.replica.withholds_passwords() {
+        if !caller.password().is_empty() {
             let proof = proof(&ticket.id, &caller);
             bytes.splice(..0, [&[VOUCHED][..], &ticket.id, proof.as_bytes()].concat());
             caller = caller.without_password();
@@ -94,8 +94,7 @@ impl Drop for Delivery {
             _ => format!("/v3/pipeline\n\n\n{{\"baton\":\"{ticket}\",\"requests\":[{rollback}]}}"),
         };
         let Some(asked) = decode(self.client.clone(), text.into_bytes()) else { return };
-        let Request { caller, bytes, timeout, .. } =
-            Request::of(&self.streams, &asked, self.ticket);
+        let Request { caller, bytes, timeout, .. } = Request::of(&asked, self.ticket);
         self.streams.coordinator.relay(self.ticket.holder, caller, bytes, timeout, drop);
     }
 }

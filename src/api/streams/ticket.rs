@@ -1,12 +1,11 @@
 //! Encodes the token with which a client continues a *stream*, an SQL session that spans requests.
 //! It is a *baton* of libSQL's protocol Hrana, or the ID in `/db/transactions/ID`. The *holder* is
-//! the node that keeps the session. A feature level is the cluster's protocol version.
+//! the node that keeps the session.
 //!
 //! ```text
 //! ticket = kind u8, holder (8 bytes), id (16 bytes), details, check (8 bytes)
-//! details of a baton = sequence u32, session state and, from feature level 6 on, index u64 if a
-//!                      transaction is open
-//! details of a transaction = index u64 and, from feature level 5 on, the byte 1
+//! details of a baton = sequence u32, session state, and index u64 if a transaction is open
+//! details of a transaction = index u64, and the byte 1
 //! ```
 //!
 //! The id is random, and it alone guards an open transaction. The check needs no secret, so that

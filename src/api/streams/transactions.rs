@@ -4,9 +4,6 @@
 //! `Streams` calls `serve` on a worker. The ID is a *ticket* that names the *holder*: the node
 //! whose registry keeps the session between requests. Other nodes forward there. A commit's
 //! *verdict* (its outcome) is replicated, so any node can answer a retry.
-//!
-//! These are paths of their own and not a parameter of `/db/execute`, which an older node would
-//! ignore: it would commit the statement at once.
 
 use super::atomic::{self, Brackets, Plan, in_transaction};
 use super::hrana::SqlStore;
@@ -213,7 +210,7 @@ impl Exchange {
 
     fn forward(self, steps: Vec<Step>, reply_to: ReplyTo) {
         let streams = Arc::clone(&self.streams);
-        let request = relay::Request::of(&streams, &self.asked, self.ticket);
+        let request = relay::Request::of(&self.asked, self.ticket);
         relay::forward(&streams, request, reply_to, move |why, reply_to| match why {
             RelayError::Ended => continue_here(self, steps, reply_to),
             _ if self.verb == Verb::Commit => self.inquire(steps, reply_to),
@@ -270,9 +267,8 @@ impl Exchange {
         let is_open = !session.is_autocommit();
         let level = (self.verb == Verb::Begin).then(|| session.level());
         if is_open {
-            // This is decided after BEGIN, during which a starting node learns the feature level.
-            self.ticket.has_own_verdict |=
-                self.verb == Verb::Begin && session.level().has_transaction_verdicts();
+            // Not earlier, because the retry of a first request that commits has another ticket.
+            self.ticket.has_own_verdict |= self.verb == Verb::Begin;
             let stream = Stream { session, texts: SqlStore::new(&self.streams.texts) };
             let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
             if let Err(full) = held {
@@ -412,8 +408,7 @@ fn mode(query: &str) -> Option<&str> {
     query.split('&').find_map(|pair| pair.strip_prefix("mode="))
 }
 
-/// Whether `-transaction-mode` may override the mode. The shell sends both `overridable` and a
-/// `mode`, because an older node reads only the latter.
+/// Whether `-transaction-mode` may override the mode.
 fn is_overridable(query: &str) -> bool {
     mode(query).is_none() || params::is_on(query, "overridable")
 }

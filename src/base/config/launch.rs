@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime};
 /// Facts about the running process.
 #[derive(Debug, Clone)]
 pub struct Launch {
-    /// The name under which the program was called: `ferrolite`, `ferrolited` or `rqlited`.
+    /// The name under which the program was called: `ferrolite` or `rqlited`.
     pub program: String,
     /// The command line as one text, with secrets hidden.
     pub command_line: String,

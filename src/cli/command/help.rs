@@ -6,8 +6,8 @@ use ferrolite_base::config::help::{default, note};
 
 pub(super) const ABOUT: &str =
     "Ferrolite keeps one SQLite database on several machines and serves it over HTTP.";
-pub(super) const OTHER_NAMES: &str = "Under the names rqlited and ferrolited the program behaves as \
-                                      serve, and under the name rqlite as rqlite's shell.";
+pub(super) const OTHER_NAMES: &str = "Under the name rqlited the program behaves as serve, and \
+                                      under the name rqlite as rqlite's shell.";
 
 const WIDTH: usize = 80;
 /// Where the text of a flag begins.

@@ -24,7 +24,7 @@ const ATTEMPTS: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
-    /// The node is of release 0.5.0, which shows no lineage.
+    /// The node has not shown its lineage, which needs the permission `status`.
     Unknown,
     Same,
     /// It has the archive's data, and a log of its own.

@@ -1,7 +1,7 @@
 //! The edge replicas that have followed this node since its start, as they have reported
 //! themselves. Any thread.
 
-use super::report::{self, Edge, FOLLOWERS_MAX, FOLLOWING, Report, STOPPED, STOPPED_CONTACT};
+use super::report::{self, Edge, FOLLOWERS_MAX, Report, STOPPED, STOPPED_CONTACT};
 use parking_lot::Mutex;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
@@ -108,10 +108,6 @@ impl Fleet {
         if report.cluster != cluster && report.cluster != ClusterId::default() {
             edge.cluster = Some(report.cluster.to_string());
             edge.lag_entries = applied.0;
-            // Release 0.4.0 reports no state.
-            if edge.state == FOLLOWING {
-                STOPPED.clone_into(&mut edge.state);
-            }
         }
         let mut list = self.list.lock();
         let earlier = list.remove(&key).filter(Listed::is_in_contact);

@@ -121,8 +121,8 @@ pub(super) struct Description {
     pub hash: Option<EntryHash>,
     pub page_bytes: u32,
     pub pages: u64,
-    /// As [`Heartbeat::age`]. Release 0.4.0 does not tell.
-    pub leader_age: Option<Option<Duration>>,
+    /// As [`Heartbeat::age`].
+    pub leader_age: Option<Duration>,
     /// The clusters whose edge replicas it adopts.
     pub adopted: Vec<ClusterId>,
 }
@@ -150,7 +150,7 @@ impl Description {
             "hash": self.hash.map(EntryHash::text),
             "page_bytes": self.page_bytes,
             "pages": self.pages,
-            "leader_age_us": self.leader_age.flatten().map(|age| age.as_micros() as u64),
+            "leader_age_us": self.leader_age.map(|age| age.as_micros() as u64),
             "adopted": Vec::from_iter(self.adopted.iter().map(ClusterId::to_string)),
         });
         value.to_string().into_bytes()
@@ -170,7 +170,7 @@ impl Description {
             hash: value["hash"].as_str().and_then(EntryHash::parse),
             page_bytes: page_bytes.try_into().ok()?,
             pages: value["pages"].as_u64()?,
-            leader_age: value.get("leader_age_us").map(|it| it.as_u64().map(Duration::from_micros)),
+            leader_age: value["leader_age_us"].as_u64().map(Duration::from_micros),
             adopted: adopted.filter_map(parse_cluster).collect(),
         })
     }

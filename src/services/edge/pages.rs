@@ -96,7 +96,7 @@ impl Source {
             hash: last.and_then(|last| last.hash),
             page_bytes: meta.page_bytes,
             pages: meta.pages,
-            leader_age: Some(age.filter(|_| self.cluster() == meta.cluster)),
+            leader_age: age.filter(|_| self.cluster() == meta.cluster),
             adopted: self.adopted(),
         };
         let mut out = Vec::new();

@@ -161,7 +161,7 @@ impl Rivals {
     pub fn judge(&self, found: &Description, url: &str, asked: Instant) -> RivalStatus {
         let heartbeats = 2 * self.interval();
         let state = &mut *self.state.lock();
-        let heard = found.leader_age.flatten().and_then(|age| asked.checked_sub(age));
+        let heard = found.leader_age.and_then(|age| asked.checked_sub(age));
         let Some(own) = state.own.as_ref().filter(|own| own.cluster != found.cluster) else {
             state.heard = state.heard.max(heard);
             return RivalStatus::Follow;
@@ -174,11 +174,6 @@ impl Rivals {
             (is_ordered || precedence(own, found)) && !state.adopted.contains(&found.cluster);
         let is_new_successor = !own.left.contains(&found.cluster)
             && found.epoch.as_ref().is_some_and(|it| it.descends_from(own.cluster));
-        if found.leader_age.is_none() {
-            // Release 0.4.0 can give no proof.
-            let follows = is_new_successor || goes_first && !own.left.contains(&found.cluster);
-            return if follows { RivalStatus::Follow } else { RivalStatus::Stranger };
-        }
 
         state.rivals.retain(|_, rival| asked < rival.seen + self.memory());
         let rival = state.rivals.entry(found.cluster).or_insert_with(|| {
@@ -253,7 +248,7 @@ mod tests {
             hash: None,
             page_bytes: 4096,
             pages: 1,
-            leader_age: Some(Some(Duration::ZERO)),
+            leader_age: Some(Duration::ZERO),
             adopted: Vec::new(),
         }
     }
@@ -281,7 +276,7 @@ mod tests {
     }
 
     fn aged(found: &Description, seconds: u64) -> Description {
-        Description { leader_age: Some(Some(Duration::from_secs(seconds))), ..found.clone() }
+        Description { leader_age: Some(Duration::from_secs(seconds)), ..found.clone() }
     }
 
     #[test]
@@ -290,7 +285,7 @@ mod tests {
         for second in 0..30 {
             assert_eq!(device.sees(&aged(&old, second + 1), second), Unproven);
         }
-        let never = Description { leader_age: Some(None), ..old.clone() };
+        let never = Description { leader_age: None, ..old.clone() };
         assert_eq!(device.sees(&never, 30), Unproven);
         assert_eq!(device.sees(&aged(&old, 30), 31), Follow, "relays may be slow");
     }

@@ -71,7 +71,6 @@ impl Scout {
         let (kind, payload) = frame::read(&mut self.upstream.get(SNAPSHOT_PATH).ok()?).ok()??;
         let found = Description::decode(&payload).filter(|_| kind == frame::DESCRIPTION)?;
         let verdict = self.rivals.judge(&found, self.upstream.url(), asked);
-        (verdict == RivalStatus::Follow && found.cluster != own && found.leader_age.is_some())
-            .then_some(found.cluster)
+        (verdict == RivalStatus::Follow && found.cluster != own).then_some(found.cluster)
     }
 }

@@ -167,8 +167,7 @@ impl Upstream {
         self.send(client.get(&format!("{}{path}", self.url())).attempts(1))
     }
 
-    /// As `get`, with a body that the source can do without. Release 0.4.0 takes none here, and a
-    /// proxy may take only a smaller one.
+    /// As `get`, with a body that the source can do without. A proxy may take only a smaller one.
     pub(super) fn get_with(
         &mut self,
         path: &str,

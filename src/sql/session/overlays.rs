@@ -13,7 +13,7 @@ use super::overlay::SessionOverlay;
 pub use super::overlay::Start;
 use super::size::Size;
 use super::spool;
-use super::statement::{digest, digest_of_data, has_digest};
+use super::statement::{digest_of_data, has_digest};
 use crate::fatal::Fatal;
 use crate::language::tokens::Tokens;
 use crate::policy::grants::is_refusal;
@@ -45,8 +45,8 @@ const OPEN_FOR_OTHERS: usize = 64;
 /// The limit on the sum of a transaction's pauses, unless five times `-transaction-idle` is more.
 /// Time in statements does not count, because their work has a limit of its own.
 const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
-/// From feature level 7 on, shorter pauses do not count towards that sum, because the client is
-/// busy. Drivers that only keep a transaction alive pause for longer.
+/// Shorter pauses do not count towards that sum, because the client is busy. Drivers that only keep
+/// a transaction alive pause for longer.
 const SHORT_PAUSE: Duration = Duration::from_millis(250);
 /// An overlay that nobody has used for this time is closed, if overlays take much memory.
 pub(super) const SPARE_TIME: Duration = Duration::from_secs(5);
@@ -392,7 +392,7 @@ pub struct OpenOverlay {
     has_unlogged_taint: bool,
     /// Reserved rowids for the next write. The caller sets them before, and takes the rest back.
     pub supply: Option<RowidPool>,
-    /// The next steps are part of a script, so their rows are discarded (from feature level 4 on).
+    /// The next steps are part of a script, so their rows are discarded.
     pub ignores_rows: bool,
     /// This field and those below describe the transaction after its last step.
     pub state: SessionState,
@@ -461,13 +461,12 @@ impl OpenOverlay {
             let overlay = begin().map_err(|fatal| unavailable(&fatal.text))?;
             open.time_us = overlay.time_us;
             let record = overlay.record();
-            // At level 4, a commit whose outcome is unknown can have effects that `changed` omits.
-            let changed =
-                if record.level.validates_on_leader() && !record.level.records_all_changes() {
-                    record.applied.index
-                } else {
-                    record.changed
-                };
+            // An edge replica may serve while it replays old entries, whose effects `changed` omits.
+            let changed = if record.level.records_all_changes() {
+                record.changed
+            } else {
+                record.applied.index
+            };
             // A scheduled VACUUM is no change, but it may renumber rows.
             let version = (changed, record.vacuum_us, open.slot.generation);
             let version = (record.progress.statements == 0).then_some(version);
@@ -505,10 +504,9 @@ impl OpenOverlay {
     pub fn record(&mut self, statement: Statement) -> Result<(StepResult, CommitStep), SqlError> {
         let number = self.number;
         let result = self.run(&statement)?;
-        let digest = if self.base.level.validates_on_leader() { digest_of_data } else { digest };
-        let digest = digest(&statement.sql, &result);
+        let digest = digest_of_data(&statement.sql, &result);
         let has_failed = result.is_err();
-        let taints = self.taints(&statement.sql);
+        let taints = taints_schema(&statement.sql);
         let described = self.described.take();
         self.has_unlogged_taint |= described.is_some_and(|sql| sql != statement.sql);
         self.has_unlogged_taint |= taints && result.as_ref().is_err_and(is_refusal);
@@ -520,15 +518,11 @@ impl OpenOverlay {
                 "a query that writes has over 16 MiB of rows",
             ));
         }
-        let ignores_rows = self.discards_rows();
+        let ignores_rows = self.ignores_rows;
         let rowids = None;
         let step =
             CommitStep { statement, number, digest, is_read, has_failed, ignores_rows, rowids };
         Ok((result, step))
-    }
-
-    fn taints(&self, sql: &str) -> bool {
-        self.base.level.tracks_tainted_schema() && taints_schema(sql)
     }
 
     /// Whether the applier will have the same schema and statistics in memory as this overlay. If
@@ -537,10 +531,6 @@ impl OpenOverlay {
         // New statistics may have reached the snapshot before they reached this connection.
         !self.has_unlogged_taint
             && self.slot.generation == self.readers.overlays().pool.lock().generation
-    }
-
-    fn discards_rows(&self) -> bool {
-        self.ignores_rows && self.base.level.ignores_rows()
     }
 
     /// Runs a recorded step again, and says whether its result is the same.
@@ -556,9 +546,7 @@ impl OpenOverlay {
 
     /// Counts a recorded step towards the size limit without rerunning it: the commit still has it.
     pub fn pass_over(&mut self, step: &CommitStep) {
-        if self.base.level.has_large_transactions() {
-            self.size = self.size.map(|size| size.with(&step.statement));
-        }
+        self.size = self.size.map(|size| size.with(&step.statement));
     }
 
     /// Runs a step. After the outer error the transaction is rolled back.
@@ -567,17 +555,17 @@ impl OpenOverlay {
         let size = self.size.map(|size| size.with(step));
         let (result, after, has_changed_schema, row_hash) = self.with(|held| {
             if let Some(size) = size {
-                size.check(self.base.level)?;
+                size.check()?;
             }
             let pause = clock::since(held.ran_at);
-            if pause < SHORT_PAUSE && self.base.level.forgives_short_pauses() {
+            if pause < SHORT_PAUSE {
                 held.short_pauses += pause;
             }
             let session = &mut held.overlay.session;
             session.scope.statements = self.number.into();
             session.has_written = false;
             session.supply = supply.take();
-            session.state.ignores_rows = self.discards_rows();
+            session.state.ignores_rows = self.ignores_rows;
             let savepoint_bytes = session.savepoint_bytes();
             let result = held.overlay.run(step)?;
             if size.is_some() {
@@ -610,7 +598,7 @@ impl OpenOverlay {
     /// Prepares a statement without running it. After the outer error the transaction is rolled
     /// back.
     pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
-        if self.taints(sql) {
+        if taints_schema(sql) {
             let earlier = self.described.replace(sql.to_owned());
             self.has_unlogged_taint |= earlier.is_some_and(|earlier| earlier != sql);
         }

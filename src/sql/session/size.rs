@@ -3,36 +3,26 @@
 //! `overlays` checks it before each statement, on the transaction's node alone. The leader and the
 //! replicas accept what that node sends, whatever their own memory budgets are.
 
-use ferrolite_base::command::{Code, FeatureLevel, SqlError, Statement};
+use ferrolite_base::command::{Code, SqlError, Statement};
 use ferrolite_base::sys::budget;
 
-/// Below feature level 7, the leader may have a build that validates against these two limits.
-const OLD_STATEMENTS_MAX: usize = 100_000;
-const OLD_MIB_MAX: usize = 12;
+const MIB_MIN: usize = 12;
 const MIB_MAX: usize = 128;
 /// A node holds up to three copies of a commit, which together may take half of its memory budget.
 const BUDGET_PER_BYTE: usize = 6;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Size {
-    statements: usize,
     bytes: usize,
 }
 
 impl Size {
     pub fn with(self, step: &Statement) -> Size {
-        Size { statements: self.statements + 1, bytes: self.bytes + entry_bytes(step) }
+        Size { bytes: self.bytes + entry_bytes(step) }
     }
 
-    pub fn check(self, level: FeatureLevel) -> Result<(), SqlError> {
-        if self.statements <= OLD_STATEMENTS_MAX && self.bytes <= OLD_MIB_MAX << 20 {
-            return Ok(());
-        }
-        if !level.has_large_transactions() {
-            let limit = format!("{OLD_STATEMENTS_MAX} statements, or {OLD_MIB_MAX} MiB of them");
-            return Err(exceeded(&limit, ", or upgrade to feature level 7"));
-        }
-        let mib = ((budget::get().total_bytes / BUDGET_PER_BYTE) >> 20).clamp(OLD_MIB_MAX, MIB_MAX);
+    pub fn check(self) -> Result<(), SqlError> {
+        let mib = ((budget::get().total_bytes / BUDGET_PER_BYTE) >> 20).clamp(MIB_MIN, MIB_MAX);
         if self.bytes <= mib << 20 {
             return Ok(());
         }
@@ -63,16 +53,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_old_limits_hold_below_level_7() {
-        for (statements, mib, fits) in [
-            (100_000, 12, [true, true]),
-            (100_001, 1, [false, true]),
-            (1, 32, [false, true]),
-            (1, 33, [false, false]),
-        ] {
-            let check = |level| Size { statements, bytes: mib << 20 }.check(level).is_ok();
-            assert_eq!([FeatureLevel::SIXTH, FeatureLevel::SEVENTH].map(check), fits);
-        }
+    fn the_memory_budget_sets_the_limit() {
+        assert_eq!([32, 33].map(|mib| Size { bytes: mib << 20 }.check().is_ok()), [true, false]);
     }
 
     #[test]

@@ -53,7 +53,7 @@ class Proxy(pyproxy.FaultyProxy):
         """The stories end connections in the middle of requests."""
 
     def forward(self, batch: bytes) -> Response:
-        return self.member.call("POST", "/db/edge/writes", batch, login("van"))
+        return self.member.call("POST", "/db/edge/writes?after=0:0:", batch, login("van"))
 
 
 def hub_of(world: World, name: str = "n") -> Server:

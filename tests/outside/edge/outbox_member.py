@@ -13,7 +13,7 @@ from routes import Events
 from serving import caller
 from world import NO_ROOM, VAN, Server, World, story, wait
 
-ROUTE = "/db/edge/writes"
+ROUTE = "/db/edge/writes?after=0:0:"
 READINGS = "CREATE TABLE readings (n CHECK (n > 0), device, padding, at DEFAULT CURRENT_TIMESTAMP)"
 SENSOR: list[Json] = [{"role": "sensor", "tables": {"readings": ["insert"]}}, {**VAN, "roles": ["sensor"]}]
 ACCEPTED_S = 1_700_000_000
@@ -56,7 +56,7 @@ class Stream:
     def batch(self, member: Server, after: int = 0) -> bytes:
         cluster = int(member.ask("/status?key=lineage")["cluster"], 16).to_bytes(16, "little")
         records = [struct.pack("<QqI", number, ACCEPTED_S * 10**6, len(body)) + body for number, body in enumerate(self.bodies, 1)][after:]
-        content = b"\1" + cluster + self.secret + struct.pack("<I", len(records)) + b"".join(records)
+        content = b"\2" + cluster + self.secret + struct.pack("<I", len(records)) + b"".join(records)
         return content + struct.pack("<I", crc32c(content))
 
     def deliver(self, member: Server, user: str = "van") -> dict[int, str]:
@@ -88,7 +88,7 @@ def an_outbox_batch_runs_once_although_all_members_get_it_together(world: World)
 
 @story
 def a_refused_outbox_batch_runs_later(world: World) -> None:
-    [member], [stranger] = hub(world, 1, "-feature-level-max=6"), world.cluster(name="stranger")
+    [member], [stranger] = hub(world), world.cluster(name="stranger")
     stream = Stream(reading(1), reading(2))
     batch = stream.batch(member)
 
@@ -96,7 +96,8 @@ def a_refused_outbox_batch_runs_later(world: World) -> None:
         response = server.call("POST", ROUTE, body, login("van"))
         expect(response[0] == status and cause in response[1], f"{server.name} responds with {response} instead of {status}")
 
-    refuses(member, batch, 503, b"feature level 7")
+    status, text = member.call("POST", ROUTE.partition("?")[0], batch, login("van"))
+    expect(status == 400 and b"upgrade" in text, f"a device of release 0.6.0 gets {status} {text!r}")
     refuses(member, batch.replace(b", 1]", b", 9]"), 400, b"intact")
     refuses(stranger, batch, 409, b"cluster")
     refuses(stranger, stream.batch(stranger), 401, b"execute")

@@ -116,23 +116,10 @@ def test_a_built_in_type_may_have_an_adapter(connect, monkeypatch, value):
     assert connect().execute("SELECT ?", [value]).fetchall() == [(b"yy",)]
 
 
-@pytest.mark.parametrize("is_plain", [True, False], ids=["plain", "tagged, as by an older node"])
-def test_each_value_is_exact_in_both_formats(connect, monkeypatch, is_plain):
-    def send(link, data):
-        # The name has the same length, and a node skips it.
-        real_send(link, data if is_plain else data.replace(b'"plain_values"', b'"other_values"'))
-
-    def receive(link):
-        received.append(real_receive(link))
-        return received[-1]
-
-    received, real_send, real_receive = [], Link.send, Link.receive
-    monkeypatch.setattr(Link, "send", send)
-    monkeypatch.setattr(Link, "receive", receive)
+def test_each_value_is_exact(connect):
     for isolation_level in (None, "IMMEDIATE"):
         with connect(isolation_level=isolation_level) as db:
             check_values(db)
-    assert (b'"plain_values":true' in b"".join(received), b'{"type":"integer"' in b"".join(received)) == (is_plain, not is_plain)
 
 
 def test_a_socket_is_used_again_only_while_it_is_open_and_silent():

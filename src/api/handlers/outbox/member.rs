@@ -50,6 +50,11 @@ fn read_batch(
             "this node is an edge replica and forwards no writes: name members in -outbox-to";
         return Err(reply::text_error(421, text));
     }
+    let after = params::pairs(&call.request.query).find(|(name, _)| name == "after");
+    let Some(at) = after.and_then(|(_, after)| Mark::parse(&after)) else {
+        let text = "after must name an entry of the log: upgrade a device that is older than 0.7.0";
+        return Err(reply::text_error(400, text));
+    };
     let invalid = || reply::text_error(400, "the body is not an intact batch of an outbox");
     if call.request.body.len() > BATCH_BYTES_MAX as u64 {
         return Err(invalid());
@@ -64,11 +69,6 @@ fn read_batch(
         let text = format!("the writes are for cluster {}, and this is {own}", batch.cluster);
         return Err(reply::text_error(409, text));
     }
-    // Devices of release 0.6.0 name no entry.
-    let after = params::pairs(&call.request.query).find(|(name, _)| name == "after");
-    let Some((_, after)) = after else { return Ok(batch) };
-    let at = Mark::parse(&after)
-        .ok_or_else(|| reply::text_error(400, "after must name an entry of the log"))?;
     let (status, why) = match source.has_history(node, at) {
         Some(true) => return Ok(batch),
         Some(false) => (409, "it is an old copy of the cluster, or the device has followed one"),

@@ -165,14 +165,13 @@ impl Following {
             .map_err(FollowError::Stopped)?;
         let same = self.replica.as_ref().filter(|replica| replica.cluster() == found.cluster);
         let age_max = SOURCE_AGE_MAX + self.rivals.interval();
-        let is_within =
-            |span: Duration| found.leader_age.flatten().is_some_and(|age| age < span + age_max);
+        let is_within = |span: Duration| found.leader_age.is_some_and(|age| age < span + age_max);
         // A relay that is late may have a log which its cluster has abandoned.
         let own_age =
             self.rivals.own_heard().map(|at| clock::boot_now().saturating_duration_since(at));
         let age_allowed = own_age.or(self.marker.record.has_rewound.then_some(Duration::ZERO));
         let is_sound = same.is_some_and(|it| !it.needs_repair());
-        if is_sound && found.leader_age.is_some() && age_allowed.is_some_and(|it| !is_within(it)) {
+        if is_sound && age_allowed.is_some_and(|it| !is_within(it)) {
             return Err(FollowError::Declined(
                 "it has not heard from the leader lately".to_owned(),
             ));

@@ -4,18 +4,16 @@
 //! same records again. That is always safe: the cluster remembers what became of each.
 //!
 //! The parameter `after` names the device's last applied entry, which the member must have too.
-//! Release 0.6.0 ignores it, and so version 2 differs from version 1 only in that 0.6.0 refuses it.
 //!
 //! | status | meaning |
 //! |---|---|
 //! | 200 | the body is a [`Receipt`] for at least the first record |
 //! | 400 | the batch was damaged on its way, or the member does not know its version |
 //! | 401 | the user is unknown, lacks `replicate`, or may write no table |
-//! | 404 | the member runs a release without this route |
 //! | 409 | the member belongs to another cluster, or has another entry than `after` |
 //! | 413 | a proxy takes only smaller bodies |
 //! | 421 | the node is an edge replica, which forwards no writes |
-//! | 503 | no leader, a busy cluster, a feature level below 7, or the member is behind `after` |
+//! | 503 | no leader, a busy cluster, or the member is behind `after` |
 //! | 507 | the cluster is short of disk space |
 //!
 //! A batch is: version u8, cluster u128, secret, count u32, the records, and the CRC-32C of all
@@ -34,6 +32,7 @@ pub const BODY_BYTES_MAX: usize = (1 << 20) - RECORD_HEAD_BYTES - ENVELOPE_BYTES
 pub const BATCH_BYTES_MAX: usize =
     BODY_BYTES_MAX + RECORDS_MAX * RECORD_HEAD_BYTES + ENVELOPE_BYTES;
 
+const VERSION: u8 = 2;
 const RECORD_HEAD_BYTES: usize = 20;
 /// What a batch has besides its records.
 const ENVELOPE_BYTES: usize = 41;
@@ -76,9 +75,9 @@ pub struct Rejection {
 }
 
 impl Batch {
-    pub fn encode(&self, version: u8) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let length = |length| u32::try_from(length).expect("a batch is small").to_le_bytes();
-        let mut out = vec![version];
+        let mut out = vec![VERSION];
         out.extend_from_slice(&self.cluster.0.to_le_bytes());
         out.extend_from_slice(&self.secret);
         out.extend_from_slice(&length(self.records.len()));
@@ -96,7 +95,7 @@ impl Batch {
     pub fn decode(bytes: &[u8]) -> Option<Batch> {
         let (content, checksum) = bytes.split_last_chunk()?;
         let mut input = Reader::<()>::new(content);
-        if crc32c::crc32c(content).to_le_bytes() != *checksum || !matches!(input.u8(), Ok(1 | 2)) {
+        if crc32c::crc32c(content).to_le_bytes() != *checksum || input.u8() != Ok(VERSION) {
             return None;
         }
         let cluster = ClusterId(u128::from_le_bytes(input.array().ok()?));

@@ -5,8 +5,6 @@
 use super::batch::{Batch, RECORDS_MAX, Receipt, WRITES_PATH};
 use super::store::Store;
 use super::{Outbox, OutboxError};
-use crate::edge::SNAPSHOT_PATH;
-use crate::edge::frame::{self, Description};
 use crate::edge::upstream::{FollowError, PAUSE_MIN, Upstream};
 use crossbeam_channel::{Receiver, at, never, select};
 use ferrolite_base::text::time::parse_http;
@@ -37,8 +35,6 @@ pub(super) struct Sender {
     /// It shrinks when a batch may have been too large for the link, and grows with each receipt.
     records_max: usize,
     pause: Duration,
-    /// The last receipt came from a member of release 0.6.0, which does not compare histories.
-    is_member_old: bool,
 }
 
 impl From<OutboxError> for FollowError {
@@ -49,8 +45,7 @@ impl From<OutboxError> for FollowError {
 
 impl Sender {
     pub fn new(outbox: Arc<Outbox>, members: Upstream, woken: Receiver<()>) -> Sender {
-        let records_max = RECORDS_MAX;
-        Sender { outbox, members, woken, records_max, pause: PAUSE_MIN, is_member_old: false }
+        Sender { outbox, members, woken, records_max: RECORDS_MAX, pause: PAUSE_MIN }
     }
 
     pub fn run(mut self) {
@@ -135,8 +130,7 @@ impl Sender {
     fn post_to_any(&mut self, batch: &Batch) -> Result<Delivery, FollowError> {
         let mut failures = Vec::new();
         for _ in 0..self.members.sources() {
-            let is_old = std::mem::take(&mut self.is_member_old);
-            match self.post(batch, is_old) {
+            match self.post(batch) {
                 Ok(delivery) => return Ok(delivery),
                 Err(failure) => failures.push(failure),
             }
@@ -146,47 +140,20 @@ impl Sender {
         Err(mildest.expect("there is at least one member"))
     }
 
-    /// Compares histories for a member that does not. It tells only of its last entry.
-    fn check_history(&mut self, batch: &Batch, at: Mark) -> Result<(), FollowError> {
-        let bytes = self.members.get(SNAPSHOT_PATH)?.bytes()?;
-        let frame = frame::read(&mut &bytes[..]).ok().flatten();
-        let has_history = |found: Description| match found.index.cmp(&at.id.index) {
-            // Another cluster refuses the batch by itself.
-            _ if found.cluster != batch.cluster || found.adopted.contains(&batch.cluster) => true,
-            std::cmp::Ordering::Less => false,
-            std::cmp::Ordering::Equal => found.hash.zip(at.hash).is_none_or(|(a, b)| a == b),
-            std::cmp::Ordering::Greater => {
-                self.outbox.progress.0.lock().other_history_met.is_none()
-            }
-        };
-        if frame.and_then(|(_, it)| Description::decode(&it)).is_some_and(has_history) {
-            return Ok(());
-        }
-        let url = self.members.url();
-        Err(FollowError::Offline(format!("{url} lags, or may be an old copy of the cluster")))
-    }
-
-    fn post(&mut self, batch: &Batch, is_old: bool) -> Result<Delivery, FollowError> {
+    fn post(&mut self, batch: &Batch) -> Result<Delivery, FollowError> {
         let client = self.members.kept_client(SILENCE_MAX)?;
         let at = self.outbox.progress.0.lock().at.unwrap_or(Mark::unhashed(Default::default()));
-        if is_old {
-            self.check_history(batch, at)?;
-        }
         let url = format!("{}{WRITES_PATH}?after={at}", self.members.url());
-        let body = batch.encode(if is_old { 1 } else { 2 });
+        let body = batch.encode();
         let request = client.post(&url).body(&body).repeatable().attempts(1);
         let request = request.timeout(TIME_MAX).answer_bytes_max(RECEIPT_BYTES_MAX);
         let read = |it: Answer| Ok((it.header("date").and_then(parse_http), it.ok()?.bytes()?));
         match self.members.authorize(request)?.send().and_then(read) {
             Ok((date_s, bytes)) => {
-                self.is_member_old = is_old;
                 let text = || format!("{url}: the response is not that of a Ferrolite node");
                 let receipt = Receipt::decode(&bytes, batch);
                 let receipt = receipt.ok_or_else(|| FollowError::Offline(text()))?;
                 Ok((receipt, date_s.map(|it| it * 1_000_000)))
-            }
-            Err(error) if !is_old && error.kind() == ErrorKind::Status(400) => {
-                self.post(batch, true)
             }
             Err(error) => {
                 if may_be_too_large(&error, body.len()) {
@@ -211,9 +178,6 @@ fn failure_of(error: &client::Error, batch: &Batch) -> FollowError {
     match error.kind() {
         ErrorKind::Status(401 | 403) => FollowError::Stopped(format!(
             "{error}: the user of -follow-credentials needs \"replicate\" and a right to write"
-        )),
-        ErrorKind::Status(404) => FollowError::Offline(format!(
-            "{error}: the cluster needs an upgrade to feature level 7"
         )),
         ErrorKind::Status(413) if batch.records.len() == 1 => {
             FollowError::Stopped(format!("{error}: a proxy must allow bodies of 1 MiB"))

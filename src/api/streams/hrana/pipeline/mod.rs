@@ -43,7 +43,7 @@ enum Form {
 }
 
 impl Form {
-    /// The response around the results. It names plain values, because an older node sends none.
+    /// The response around the results.
     fn envelope(self, baton: Option<&str>, is_plain: bool, results: &[u8]) -> Response {
         let mut body = Vec::with_capacity(results.len() + 160);
         let (content_type, before, after) = match self {
@@ -151,7 +151,7 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
         .filter(|ticket| {
             ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &reply_to)
         })
-        .map(|ticket| relay::Request::of(streams, &asked, ticket));
+        .map(|ticket| relay::Request::of(&asked, ticket));
     // The pipeline is boxed, because each step passes it on by value.
     let pipeline = Box::new(Pipeline {
         streams: Arc::clone(streams),
@@ -258,11 +258,7 @@ impl Pipeline {
             // The outcome is stored under the baton's name, so that a retry finds it on any node.
             *key = commit_key(key, &ticket.commit_name());
         }
-        // An older node expects the response to a forwarded request in one piece.
-        if self.form == Form::Cursor
-            && (matches!(reply_to, ReplyTo::Client(..))
-                || self.streams.coordinator.replica.level().streams_forwarded_cursors())
-        {
+        if self.form == Form::Cursor {
             session.spool_rows();
         }
         self.actions = actions.into_iter();
@@ -430,8 +426,7 @@ impl Pipeline {
         let kind = if is_free { Kind::Free } else { Kind::Held };
         let holder = self.streams.own;
         let state = session.state();
-        // Nodes below feature level 6 cannot read a baton with a log index.
-        let has_own_verdict = !session.is_autocommit() && session.level().has_baton_verdicts();
+        let has_own_verdict = !session.is_autocommit();
         let applied = has_own_verdict.then(|| self.streams.coordinator.replica.applied_index());
         let began_after = applied.unwrap_or_default();
         let ticket = Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict };
