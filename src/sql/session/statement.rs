@@ -176,11 +176,6 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
     }
 }
 
-/// Whether a step has given the result that its client has observed.
-pub fn matches_observed(sql: &str, result: &StepResult, observed: u128) -> bool {
-    observed == Observed::ANY || observed == digest(sql, result)
-}
-
 /// The digest of a result from feature level 4 on. It also leaves out the numbers with which SQLite
 /// tells equal column names apart: from the sixth on they are random.
 pub fn digest_of_data(sql: &str, result: &StepResult) -> u128 {
@@ -202,7 +197,7 @@ pub fn digest_of_data(sql: &str, result: &StepResult) -> u128 {
     }
 }
 
-/// As [`matches_observed`], for a digest of either level.
+/// Whether a step has given the result that its client has observed, by a digest of either level.
 pub fn has_digest(sql: &str, result: &StepResult, observed: u128) -> bool {
     observed == Observed::ANY
         || observed == digest_of_data(sql, result)

@@ -2,12 +2,13 @@
 //! together, which `whole_batch` runs. If `told` is set, it is an interactive transaction of
 //! feature level 3, which commits only if its steps give the results that its client has observed.
 
-use super::{SessionRun, Stepped, begin_entry, whole_batch};
+use super::{SessionRun, begin_entry, whole_batch};
 use crate::apply::applier::Applier;
+use crate::apply::legacy;
 use crate::fatal::Fatal;
-use crate::session::statement::{conflict, matches_observed};
+use crate::session::statement::conflict;
 use ferrolite_base::command::{
-    Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult, StepRows,
+    Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult,
 };
 use ferrolite_base::sys::mutant::mutant;
 use raft::Index;
@@ -55,22 +56,6 @@ impl SessionRun {
             // The proposer had not heard of level 4 yet, from which on only the leader validates.
             return Ok(Some(Err(conflict())));
         }
-        for (number, (step, digest)) in batch.steps.iter().zip(&observed.digests).enumerate() {
-            let is_last = number + 1 == batch.steps.len();
-            // An earlier COMMIT has failed for the client, and must not succeed now.
-            self.may_commit = is_last;
-            self.scope.used.result_bytes = 0;
-            match self.run_step(db, &step.statement)? {
-                Stepped::NeedsAlone => return Ok(None),
-                Stepped::Done(Ok(_)) if is_last && self.is_autocommit() => {
-                    return Ok(Some(Ok(StepRows::default())));
-                }
-                Stepped::Done(result)
-                    if matches_observed(&step.statement.sql, &result, *digest) => {}
-                Stepped::Done(_) | Stepped::Lost(_) => break,
-            }
-        }
-        let is_intact = self.undo_transaction(db)?;
-        Ok((is_intact || self.scope.is_alone).then(|| Err(conflict())))
+        legacy::transactions::rerun(self, db, batch, observed)
     }
 }

@@ -18,6 +18,7 @@
 
 use super::violations::{ExistingViolations, Reference, has_column, has_table, references_to};
 use crate::apply::applier::Applier;
+use crate::apply::legacy::rebuilds::{count_orphans, find_more_orphans};
 use crate::apply::statement::{Core, TEXT_FOREIGN_KEY};
 use crate::language::quote::identifier;
 use crate::language::tokens::{Token, Tokens, begins_with};
@@ -80,9 +81,9 @@ pub(crate) enum DropPlan {
 
 /// A table that the open transaction has dropped with foreign keys off.
 pub(crate) struct Dropped {
-    table: String,
+    pub table: String,
     /// At feature level 4: the rows that referred to it and had no parent even then.
-    orphans: u64,
+    pub orphans: u64,
     /// From level 5 on: the older violations. The first `Dropped` has them for the transaction.
     pub existing: ExistingViolations,
     /// The number of savepoints that were open around the statement and still are.
@@ -151,7 +152,7 @@ impl DropTable {
                 let any = format!("SELECT 1 {}", reference.rows());
                 is_deferred |= core.run_part(&any)?.is_some();
                 if !core.db.rules.compares_violations {
-                    orphans += reference.count_orphans(core)?;
+                    orphans += count_orphans(core, reference)?;
                 }
             }
             if !is_deferred {
@@ -218,23 +219,6 @@ pub(in crate::apply) fn check(
 /// Whether the error of [`check`] is its verdict, and not a limit that has ended it.
 pub(in crate::apply) fn is_violation(error: &SqliteError) -> bool {
     error.code == Code::FOREIGN_KEY.0
-}
-
-/// The check of feature level 4, which compares only the number of orphans.
-fn find_more_orphans(
-    core: &mut Core<'_>,
-    dropped: &[Dropped],
-) -> Result<Option<Reference>, SqliteError> {
-    for Dropped { table, orphans, .. } in dropped {
-        let mut counts = Vec::new();
-        for reference in references_to(&core.db.connection, table)? {
-            counts.push((reference.count_orphans(core)?, reference));
-        }
-        if counts.iter().map(|(count, _)| count).sum::<u64>() > *orphans {
-            return Ok(counts.into_iter().max_by_key(|(count, _)| *count).map(|(_, most)| most));
-        }
-    }
-    Ok(None)
 }
 
 /// The names under which a tool may have made the copy that will replace `table`.

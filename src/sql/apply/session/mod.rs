@@ -66,7 +66,7 @@ pub struct SessionRun {
     /// A statement that may write has run.
     pub has_written: bool,
     /// If false, a COMMIT that would succeed fails with a conflict.
-    may_commit: bool,
+    pub(super) may_commit: bool,
     /// The steps are a batch, which has all its reads and may go on after a COMMIT. Otherwise they
     /// are an interactive transaction.
     is_whole: bool,

@@ -127,7 +127,7 @@ impl Reference {
     /// Like `rows`, for the rows that find no parent: all, if its table or key does not exist.
     /// Unlike `PRAGMA foreign_key_check`, it does not fail over another, malformed key of the
     /// child.
-    fn orphans(&self, connection: &Connection) -> Result<String, SqliteError> {
+    pub fn orphans(&self, connection: &Connection) -> Result<String, SqliteError> {
         let table = &self.parent;
         let mut columns = match has_table(connection, "main", table)? {
             true => table_info::columns(connection, table)?,
@@ -153,12 +153,6 @@ impl Reference {
             );
         }
         Ok(rows)
-    }
-
-    pub fn count_orphans(&self, core: &mut Core<'_>) -> Result<u64, SqliteError> {
-        let count = format!("SELECT CAST(count(*) AS TEXT) {}", self.orphans(&core.db.connection)?);
-        let count = core.run_part(&count)?.and_then(|digits| digits.parse().ok());
-        Ok(count.expect("count() gives one number"))
     }
 
     fn find_orphans(&self, core: &mut Core<'_>) -> Result<Orphans, SqliteError> {
@@ -213,7 +207,7 @@ fn references_of(connection: &Connection, child: &str) -> Result<Vec<Reference>,
     Ok(references)
 }
 
-pub(super) fn references_to(
+pub(in crate::apply) fn references_to(
     connection: &Connection,
     table: &str,
 ) -> Result<Vec<Reference>, SqliteError> {
