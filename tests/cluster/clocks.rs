@@ -20,17 +20,10 @@ fn assert_writes_are_ahead(node: &Node, ahead_s: i64) {
 #[test]
 fn writes_follow_a_corrected_clock_but_not_one_that_was_never_set() {
     let dir = TempDir::new("clocks-restart");
-    let start = |shift_s, flags: &[&str]| {
-        shift_clock(Launch::new(&dir.path().join("n1"), flags), shift_s).start()
-    };
-    assert_writes_are_ahead(&start(DECADE_S, &["-feature-level-max=1"]), DECADE_S);
-    let node = start(0, &["-feature-level-max=1", "-auto-vacuum-int=1s"]);
-    assert_writes_are_ahead(&node, DECADE_S);
-    node.wait_for_alarms("at feature level 1");
-    poll("a VACUUM", LIMIT, || (node.counter("store", "num_auto_vacuums") > 0).then_some(()));
-    drop(node);
+    let start = |shift_s| shift_clock(Launch::new(&dir.path().join("n1"), &[]), shift_s).start();
+    assert_writes_are_ahead(&start(DECADE_S), DECADE_S);
     for (shift_s, alarm) in [(0, "days behind the last write"), (60 - now_s(), "is not set")] {
-        let node = start(shift_s, &[]);
+        let node = start(shift_s);
         assert_writes_are_ahead(&node, 0);
         node.wait_for_alarms(alarm);
     }

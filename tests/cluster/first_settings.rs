@@ -50,10 +50,10 @@ fn a_new_cluster_asks_until_a_flag_is_given_and_then_keeps_the_choice() {
 
 #[test]
 fn an_existing_cluster_keeps_its_foreign_keys_and_utc() {
-    for (hold, fk) in [("1", false), ("8", false), ("8", true)] {
+    for fk in [false, true] {
         let dir = TempDir::new("kept-settings");
         let launch = || Launch::new(dir.path(), &[]).env("TZ", TOKYO);
-        let old = launch().flag(&format!("-feature-level-max={hold}"));
+        let old = launch().flag("-feature-level-max=8");
         let mut node = if fk { old.flag("-fk") } else { old }.start();
         node.execute(&json!([format!("CREATE TABLE t(x, at DEFAULT ({MIDNIGHT}))")]).to_string());
         node.terminate();

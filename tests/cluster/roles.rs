@@ -106,18 +106,6 @@ fn a_stored_response_goes_only_to_its_user() {
 }
 
 #[test]
-fn below_level_5_grants_allow_no_write() {
-    let dir = TempDir::new("roles-files");
-    let group = pair(&dir, "roles-level", &["-feature-level-max=4"]);
-    for (at, path) in [(0, "/db/execute"), (1, "/db/request"), (0, "/db/execute?queue")] {
-        let answer = post(group.node(at), "pump", path, None, json!(["INSERT INTO a VALUES(1)"]));
-        assert!(answer.contains("feature level 5"), "{answer}");
-    }
-    assert!(transact(group.node(0), "pump", "a").contains("feature level 5"));
-    assert_eq!(counts(group.node(0)), json!([0, 0, 0]));
-}
-
-#[test]
 fn returning_shows_a_user_with_execute_only_what_that_user_may_read() {
     let dir = TempDir::new("roles-returning");
     let group = Group::start("returning", 2, &[&users(&dir, "users", json!({"a": ["read"]}))]);

@@ -59,10 +59,11 @@ fn temporary_files_that_fill_a_disk_do_not_end_the_process() {
     needs!(MOUNT);
     let dir = TempDir::new("space-scratch");
     let disk = SmallDisk::mount_at(&dir.path().join("scratch"), 12 << 20);
-    // A later level refuses the write (`space_writes`).
-    let launch = Launch::new(&dir.path().join("n1"), &["-feature-level-max=5"]);
-    let launch = launch.env("SQLITE_TMPDIR", disk.path());
-    let mut node = launch.start();
+    // A leader would refuse the write (`space_writes`).
+    let group = Group::start("space-scratch-leader", 1, &[]);
+    let join = format!("-join={}", group.raft_address(0));
+    let launch = group.launch(1, &[&join, "-raft-non-voter"]);
+    let mut node = launch.env("SQLITE_TMPDIR", disk.path()).start();
     node.execute(r#"["CREATE TABLE t(x)"]"#);
     let rows = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 5000)";
     let sorted = format!(

@@ -261,20 +261,9 @@ fn raft_status(node: &Node, key: &str) -> u64 {
 /// operator must be able to skip it.
 #[test]
 fn an_endless_write_does_not_delay_a_stop_and_can_be_skipped() {
-    stop_and_skip_an_endless_write(4);
-}
-
-/// The applier cannot put such a write down, so the process ends without it.
-#[test]
-fn an_endless_write_of_level_3_does_not_delay_a_stop_and_can_be_skipped() {
-    stop_and_skip_an_endless_write(3);
-}
-
-fn stop_and_skip_an_endless_write(level: u8) {
-    let level_flag = format!("-feature-level-max={level}");
     let dir = TempDir::new("endless");
     let data = dir.path().join("data");
-    let flags = ["-write-steps-max=0", "-http-shutdown-timeout=500ms", &level_flag];
+    let flags = ["-write-steps-max=0", "-http-shutdown-timeout=500ms"];
     let launch = Launch::new(&data, &flags);
     let mut node = launch.start();
     node.execute(r#"["CREATE TABLE t(n)"]"#);
@@ -294,12 +283,7 @@ fn stop_and_skip_an_endless_write(level: u8) {
     });
     let exit = node.terminate();
     assert_eq!(exit.code, Some(0), "{exit:?}");
-    assert_eq!(
-        exit.log.contains(&format!("while entry {entry} or")),
-        level == 3,
-        "the log says why the stop was forced, and only then:\n{}",
-        exit.log
-    );
+    assert!(!exit.log.contains(&format!("while entry {entry} or")), "it was forced:\n{}", exit.log);
     for thread in [endless, behind] {
         let answer = thread.join().expect("no panic");
         assert!(

@@ -125,13 +125,3 @@ fn check_families(level: &str, families: [(&str, &str, &str); 16]) {
         assert_eq!(node.number("SELECT count(*) FROM c") as usize, 2 * before + 3);
     }
 }
-
-#[test]
-fn below_level_8_a_child_needs_its_parent_at_once() {
-    let dir = TempDir::new("load-keys");
-    let node = Node::start(&dir.path().join("data"), &["-fk", "-feature-level-max", "7"]);
-    let errors = ["no such table: main.u", "foreign key mismatch", "FOREIGN KEY constraint failed"];
-    for ((sql, ..), error) in FAMILIES.into_iter().zip(errors) {
-        check(&node, (sql, error, "1,9"), ";\n");
-    }
-}

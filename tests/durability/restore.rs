@@ -1,5 +1,6 @@
 //! `ferrolite restore`, `backups` and `verify`, as an operator uses them.
 
+use crate::support::fault::shift_clock;
 use crate::support::{Launch, Node, TempDir, poll};
 use ferrolite_base::text::time::utc_us;
 use ferrolite_sql::sqlite::{Access, Connection};
@@ -248,32 +249,15 @@ fn each_kind_of_object_is_missed_by_name() {
     assert_eq!(rows(&new), ["one"]);
 }
 
-/// Gives the next write the time of tomorrow, as a clock does that is ahead. No clock of a process
-/// can be set, so this changes the last time in the database, from which a leader goes on.
-fn set_clock_ahead(data: &Path) {
-    let path = data.join("db.sqlite");
-    let connection = Connection::open(&path, Access::ReadWrite, None).expect("a database");
-    let tomorrow = SystemTime::now() + Duration::from_secs(24 * 3600);
-    let tomorrow = tomorrow.duration_since(UNIX_EPOCH).expect("a clock").as_micros() as i64;
-    let time: String = tomorrow.to_le_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-    let changed = format!("CAST(substr(value, 1, 36) || x'{time}' || substr(value, 45) AS BLOB)");
-    let sql = format!("UPDATE sqlite_ferrolite SET value = {changed} WHERE id = 1");
-    connection.execute(&sql).expect("the row is there");
-}
-
 #[test]
 fn a_clock_that_was_ahead_does_not_hide_writes_silently() {
     let scratch = TempDir::new("restore-ahead");
-    // From level 2 on, entries follow the corrected clock: see `destinations::clocks`.
-    let (mut node, _, place) = start_with(scratch.path(), &["-feature-level-max=1"]);
-    node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
+    let (mut node, _, place) = start_with_table(scratch.path());
+    wait_until_sent(&node);
     assert_eq!(node.terminate().code, Some(0));
-    set_clock_ahead(&scratch.path().join("data"));
-    let node = node.launch().start();
+    let node = shift_clock(node.launch().clone(), 24 * 3600).start();
     node.execute(r#"["INSERT INTO t(x) VALUES('one')"]"#);
     let last = wait_until_sent(&node).to_string();
-    let alarms = node.client().get("/readyz?alarms").expect("an answer").text();
-    assert!(alarms.contains("a clock was ahead"), "{alarms}");
     let (by_time, by_index) = (scratch.path().join("time"), scratch.path().join("index"));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_micros() as i64;
     let said = run_well(&["restore", "-to-time", &utc_us(now), text(&place), text(&by_time)]);

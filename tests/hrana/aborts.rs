@@ -4,8 +4,6 @@ use super::transactions::{begin, post};
 use crate::support::hrana::{Server, Socket, Stream, execute};
 use serde_json::json;
 
-/// It fails only below feature level 5.
-const RANDOM_ROWID: &str = "INSERT INTO bounds VALUES(9223372036854775807), (NULL)";
 const CAUSES: [&str; 4] = [
     "INSERT INTO indexed VALUES(1) RETURNING zeroblob(9000000), zeroblob(9000000)",
     "INSERT INTO counted VALUES(9223372036854775807), (NULL)",
@@ -13,11 +11,9 @@ const CAUSES: [&str; 4] = [
     "INSERT INTO t SELECT length(randomblob(900000000) || randomblob(900000000))",
 ];
 
-fn server(level: u8) -> Server {
-    let server =
-        Server::start(&["-write-steps-max=1000000", &format!("-feature-level-max={level}")]);
+fn server() -> Server {
+    let server = Server::start(&["-write-steps-max=1000000"]);
     let schema = json!([
-        "CREATE TABLE bounds(id INTEGER PRIMARY KEY)",
         "CREATE TABLE counted(id INTEGER PRIMARY KEY AUTOINCREMENT)",
         "CREATE TABLE indexed(a)",
         "CREATE VIRTUAL TABLE words USING fts5(a)",
@@ -33,10 +29,9 @@ fn script<'a>(opener: &'a str, cause: &'a str) -> [&'a str; 5] {
 
 #[test]
 fn no_row_outlives_the_rollback_of_an_open_transaction() {
-    let [old, new] = [4, 5].map(server);
-    let cases = CAUSES.into_iter().flat_map(|cause| [(&old, cause), (&new, cause)]);
-    for (server, cause) in cases.chain([(&old, RANDOM_ROWID)]) {
-        let node = &server.node;
+    let server = server();
+    let node = &server.node;
+    for cause in CAUSES {
         for opener in ["BEGIN", "BEGIN CONCURRENT", "SAVEPOINT a"] {
             let results = Stream::of(node).send(json!(script(opener, cause).map(execute)));
             assert_eq!(results[4]["type"], "ok", "{opener}, {cause}: {results}");
@@ -55,7 +50,7 @@ fn no_row_outlives_the_rollback_of_an_open_transaction() {
 
 #[test]
 fn no_row_outlives_the_rollback_of_a_transaction_in_one_batch() {
-    let server = server(5);
+    let server = server();
     for cause in CAUSES {
         let steps = script("BEGIN", cause).map(|sql| json!({"stmt": {"sql": sql}}));
         let results =

@@ -34,64 +34,6 @@ const TABLES: &str = r#"["CREATE TABLE old(a)", "INSERT INTO old VALUES(1)",
     "CREATE TABLE new(a, b, c AS (1))"]"#;
 
 #[test]
-fn at_level_6_a_copy_does_not_fill_a_column_with_its_own_name() {
-    let server = Server::start(&["-feature-level-max=6"]);
-    server.node.execute(TABLES);
-    let mut stream = Stream::of(&server.node);
-    for sql in [
-        r#"INSERT INTO `new`("a", "b") SELECT "a", "b" FROM `old`;"#,
-        r#"INSERT INTO new SELECT "a", "B" FROM old"#,
-        r#"REPLACE INTO main.new AS n ([b], a) SELECT DISTINCT "b" AS "b", a * 2 FROM old"#,
-        r#"INSERT INTO new(a, b) SELECT max(a, 2) * 3, coalesce("b", '') FROM old"#,
-        r#"INSERT INTO new(a, b) SELECT 1, 2 UNION ALL SELECT a IS DISTINCT FROM 1, "b" FROM old"#,
-        r#"INSERT INTO new(a, b) SELECT *, CAST("b" AS TEXT) FROM old"#,
-        r#"WITH o AS (SELECT a FROM old) INSERT INTO new(a, b) SELECT "a", "b" FROM o"#,
-    ] {
-        let error = stream.error(sql).to_string().to_lowercase();
-        assert!(
-            error.contains("no such column: b") && error.contains("own name"),
-            "{sql}: {error}"
-        );
-    }
-    assert_eq!(server.node.number("SELECT count(*) FROM new"), 0);
-    for sql in [
-        r#"INSERT INTO new("a") SELECT "a" FROM old"#,
-        r#"INSERT INTO new(a, b) VALUES("a", "b")"#,
-        r#"INSERT INTO new(a, b) SELECT '{"a":1}' ->> "a", "b" = a FROM old"#,
-        r#"INSERT INTO new(a, b) SELECT max(iif(a = "a", 1, 2)), (SELECT 1 WHERE a <> "b") FROM old"#,
-        r#"INSERT INTO new(a, b) SELECT "b", 'b' FROM old"#,
-        r#"INSERT INTO new(b) SELECT a AS "b" FROM old WHERE a <> "b""#,
-        r#"INSERT INTO new(a, b) SELECT "old"."a", "text" FROM old"#,
-        r#"INSERT INTO new(b) SELECT 1 ON CONFLICT DO UPDATE SET b = "b" RETURNING "b""#,
-        r#"UPDATE old SET a = "b""#,
-    ] {
-        stream.run(sql);
-    }
-    // Whether it is refused follows the schema, also for a statement that has run before.
-    let copy = r#"INSERT INTO new(a, b) SELECT "a", "b" FROM old"#;
-    stream.run("ALTER TABLE old ADD b");
-    stream.run(copy);
-    stream.run("ALTER TABLE old DROP b");
-    stream.run("BEGIN");
-    stream.error(copy);
-    stream.run("ROLLBACK");
-
-    let rebuild = json!([copy, "DROP TABLE old"]).to_string();
-    let results =
-        server.node.client().post("/db/execute", &rebuild).unwrap().json()["results"].take();
-    assert!(results[0]["error"].is_string() && results[1]["error"].is_string(), "{results}");
-    assert_eq!(server.node.number("SELECT count(*) FROM old"), 1);
-}
-
-#[test]
-fn below_level_6_such_a_copy_runs_as_it_did() {
-    let server = Server::start(&["-feature-level-max=5"]);
-    server.node.execute(TABLES);
-    Stream::of(&server.node).run(r#"INSERT INTO new("a", "b") SELECT "a", "b" FROM old"#);
-    assert_eq!(server.node.number("SELECT count(*) FROM new WHERE b = 'b'"), 1);
-}
-
-#[test]
 fn a_copy_stores_names_as_sqlite_does_and_only_committed_ones_raise_the_alarm() {
     let server = Server::start(&[]);
     server.node.execute(TABLES);

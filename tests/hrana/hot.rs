@@ -30,24 +30,22 @@ fn begin(node: &Node) -> Stream {
 
 #[test]
 fn clients_of_all_nodes_rewrite_one_row_without_losing_an_update_or_starving() {
-    for flags in [&[][..], &["-feature-level-max=4"]] {
-        let group = cluster("hot-row", flags);
-        let rewrite = |node: &Node| {
-            let mut stream = begin(node);
-            let n = integer(&stream.run("SELECT a FROM t"));
-            attempt(&mut stream, &format!("UPDATE t SET a = {}", n + 1))
-                .and_then(|_| attempt(&mut stream, "COMMIT"))
-                .inspect_err(|error| assert_eq!(error["code"], "SQLITE_BUSY"))
-                .is_ok()
-        };
-        thread::scope(|scope| {
-            for node in (0..6).map(|client| group.node(client % 3)) {
-                // The retry loop of docs/drivers.md has so many attempts.
-                scope.spawn(move || assert!((0..15).all(|_| (0..40).any(|_| rewrite(node)))));
-            }
-        });
-        assert_eq!(integer(&begin(group.node(1)).run("SELECT a FROM t")), 90);
-    }
+    let group = cluster("hot-row", &[]);
+    let rewrite = |node: &Node| {
+        let mut stream = begin(node);
+        let n = integer(&stream.run("SELECT a FROM t"));
+        attempt(&mut stream, &format!("UPDATE t SET a = {}", n + 1))
+            .and_then(|_| attempt(&mut stream, "COMMIT"))
+            .inspect_err(|error| assert_eq!(error["code"], "SQLITE_BUSY"))
+            .is_ok()
+    };
+    thread::scope(|scope| {
+        for node in (0..6).map(|client| group.node(client % 3)) {
+            // The retry loop of docs/drivers.md has so many attempts.
+            scope.spawn(move || assert!((0..15).all(|_| (0..40).any(|_| rewrite(node)))));
+        }
+    });
+    assert_eq!(integer(&begin(group.node(1)).run("SELECT a FROM t")), 90);
 }
 
 #[test]

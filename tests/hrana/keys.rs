@@ -104,34 +104,23 @@ fn a_repeated_commit_ends_a_transaction_that_the_first_has_left_open() {
 }
 
 #[test]
-fn below_level_6_a_repeated_commit_is_not_called_lost() {
-    let server = Server::start(&["-feature-level-max=5"]);
-    let (baton, key) = (open(&server.node, "BEGIN"), [("Idempotency-Key", "k"), SHORT]);
-    assert_eq!(commit(&server.node, &baton, &key), "ok");
-    let repeated = send(&server.node, &baton, "COMMIT", &key).json();
-    assert_eq!(repeated["results"][0]["error"]["code"], "OUTCOME_UNKNOWN");
-}
-
-#[test]
-fn a_short_lived_key_writes_once_and_is_outside_the_budget_from_level_6_on() {
-    for (level, counted) in [("-feature-level-max=5", 2), ("-feature-level-max=0", 0)] {
-        let server = Server::start(&[level]);
-        let (key, insert) = ("k".repeat(200), "INSERT INTO t VALUES(NULL)");
-        let (key, late) = (("Idempotency-Key", &*key), ("Idempotency-Key-Age", "86400.5"));
-        for headers in [&[key, SHORT][..], &[key, SHORT], &[key], &[key, SHORT, late]] {
-            let result = send(&server.node, &Value::Null, insert, headers).json()["results"].take();
-            assert_eq!(result[0]["response"]["result"]["last_insert_rowid"], "1", "{result}");
-        }
-        let execute = |headers: &[_]| {
-            let body = json!([insert]).to_string();
-            server.node.client().call("POST", "/db/execute", headers, body.as_bytes()).unwrap()
-        };
-        let key = ("Idempotency-Key", "plain");
-        assert_eq!([(); 2].map(|()| execute(&[key, SHORT]).status), [200; 2]);
-        for wrong in [[("Idempotency-Key-Lifetime", "long"), late], [SHORT, (late.0, "-1")]] {
-            assert_eq!(execute(&[key, wrong[0], wrong[1]]).status, 400);
-        }
-        assert_eq!(server.count(), 2);
-        assert_eq!(status(&server.node, "idempotency.keys"), counted);
+fn a_short_lived_key_writes_once_and_is_outside_the_budget() {
+    let server = Server::start(&[]);
+    let (key, insert) = ("k".repeat(200), "INSERT INTO t VALUES(NULL)");
+    let (key, late) = (("Idempotency-Key", &*key), ("Idempotency-Key-Age", "86400.5"));
+    for headers in [&[key, SHORT][..], &[key, SHORT], &[key], &[key, SHORT, late]] {
+        let result = send(&server.node, &Value::Null, insert, headers).json()["results"].take();
+        assert_eq!(result[0]["response"]["result"]["last_insert_rowid"], "1", "{result}");
     }
+    let execute = |headers: &[_]| {
+        let body = json!([insert]).to_string();
+        server.node.client().call("POST", "/db/execute", headers, body.as_bytes()).unwrap()
+    };
+    let key = ("Idempotency-Key", "plain");
+    assert_eq!([(); 2].map(|()| execute(&[key, SHORT]).status), [200; 2]);
+    for wrong in [[("Idempotency-Key-Lifetime", "long"), late], [SHORT, (late.0, "-1")]] {
+        assert_eq!(execute(&[key, wrong[0], wrong[1]]).status, 400);
+    }
+    assert_eq!(server.count(), 2);
+    assert_eq!(status(&server.node, "idempotency.keys"), 0);
 }

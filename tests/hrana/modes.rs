@@ -49,7 +49,6 @@ fn the_flag_decides_what_the_client_leaves_open() {
         (&[][..], "deferred", "immediate"),
         (&["-transaction-mode=concurrent"], "concurrent", "concurrent"),
         (&["-transaction-mode=exclusive"], "immediate", "immediate"),
-        (&["-transaction-mode=concurrent", "-feature-level-max=3"], "deferred", "immediate"),
     ] {
         let server = Server::start(flags);
         let node = &server.node;

@@ -22,9 +22,9 @@ fn call(node: &Node, password: &str, target: &str, body: &str) -> Reply {
     client.call(method, path, &headers, body.as_bytes()).expect("the node answers")
 }
 
-/// Uses every request that involves the third node through the second. Returns whether the password
-/// was on the way to the third.
-fn third_node_gets_password(flags: &[&str]) -> bool {
+/// Uses every request that involves the third node through the second.
+#[test]
+fn no_node_but_the_leader_is_sent_a_password() {
     let dir = TempDir::new("passwords-users");
     let users = json!([
         {"username": "*", "perms": ["ready", "status", "join", "join-read-only", "query", "execute"]},
@@ -32,7 +32,7 @@ fn third_node_gets_password(flags: &[&str]) -> bool {
     ]);
     std::fs::write(dir.path().join("users"), users.to_string()).expect("writable");
     let auth = format!("-auth={}", dir.path().join("users").display());
-    let flags = [&[auth.as_str()], &PATIENT[..], flags].concat();
+    let flags = [&[auth.as_str()], &PATIENT[..]].concat();
     let mut group = Group::start("passwords", 1, &flags);
     let replica = [&flags[..], &["-raft-non-voter"]].concat();
     group.add(&replica);
@@ -110,15 +110,5 @@ fn third_node_gets_password(flags: &[&str]) -> bool {
         });
     }
     assert!(relay.has_carried(b"/db/transactions/") && relay.has_carried(b"[\"list\""));
-    relay.has_carried(PASSWORD.as_bytes())
-}
-
-#[test]
-fn no_node_but_the_leader_is_sent_a_password() {
-    assert!(!third_node_gets_password(&[]));
-}
-
-#[test]
-fn below_feature_level_5_nodes_get_the_password_that_release_0_3_demands() {
-    assert!(third_node_gets_password(&["-feature-level-max=4"]));
+    assert!(!relay.has_carried(PASSWORD.as_bytes()));
 }

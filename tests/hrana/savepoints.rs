@@ -110,21 +110,16 @@ fn a_rollback_to_any_of_many_savepoints_does_what_sqlite_does() {
 }
 
 #[test]
-fn memory_limits_the_savepoints_and_so_does_feature_level_7() {
-    for (flag, allowed, text) in [
-        ("-memory-budget=64MB", 50_000, "savepoints need too much memory"),
-        ("-feature-level-max=7", 255, "too many savepoints"),
-    ] {
-        let server = Server::start(&[flag]);
-        let mut stream = Stream::of(&server.node);
-        let open = |count| json!([{"type": "sequence", "sql": "SAVEPOINT s;".repeat(count)}]);
-        // The second round finds the memory free again.
-        for count in [allowed, 255] {
-            stream.run("BEGIN");
-            assert_eq!(stream.send(open(count))[0]["type"], "ok");
-            let refusal = (count == allowed).then(|| stream.send(open(20_000)).to_string());
-            assert!(refusal.as_ref().is_none_or(|it| it.contains(text)), "{refusal:?}");
-            stream.run("ROLLBACK");
-        }
-    }
+fn memory_limits_the_savepoints() {
+    let server = Server::start(&["-memory-budget=64MB"]);
+    let mut stream = Stream::of(&server.node);
+    let open = |count| json!([{"type": "sequence", "sql": "SAVEPOINT s;".repeat(count)}]);
+    stream.run("BEGIN");
+    assert_eq!(stream.send(open(50_000))[0]["type"], "ok");
+    let refusal = stream.send(open(20_000)).to_string();
+    assert!(refusal.contains("savepoints need too much memory"), "{refusal}");
+    stream.run("ROLLBACK");
+    // The memory is free again.
+    stream.run("BEGIN");
+    assert_eq!(stream.send(open(255))[0]["type"], "ok");
 }

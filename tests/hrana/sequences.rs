@@ -67,11 +67,9 @@ fn a_reset_counts_for_rows_that_were_rolled_back_and_spares_other_tables() {
 }
 
 #[test]
-fn a_reset_that_is_rolled_back_or_below_level_8_keeps_the_reserved_rowids() {
-    for (flag, end) in [("-feature-level-max=0", "ROLLBACK"), ("-feature-level-max=7", "COMMIT")] {
-        let server = start(&[flag]);
-        transaction(&server.node, &[INSERT; 3], "ROLLBACK");
-        transaction(&server.node, &["DELETE FROM sqlite_sequence"], end);
-        assert_eq!(server.node.execute(&json!([INSERT]).to_string())[0]["last_insert_id"], 4);
-    }
+fn a_reset_that_is_rolled_back_keeps_the_reserved_rowids() {
+    let server = start(&[]);
+    transaction(&server.node, &[INSERT; 3], "ROLLBACK");
+    transaction(&server.node, &["DELETE FROM sqlite_sequence"], "ROLLBACK");
+    assert_eq!(server.node.execute(&json!([INSERT]).to_string())[0]["last_insert_id"], 4);
 }

@@ -1,7 +1,7 @@
 //! What a session does below the protocols: turns, its own state, and how transactions end.
 
-use crate::support::hrana::{Server, Stream, execute, integer};
-use crate::support::{Node, TempDir};
+use crate::support::Node;
+use crate::support::hrana::{Server, Stream, integer};
 use serde_json::{Value, json};
 
 fn sequence(stream: &mut Stream, sql: &str) -> Value {
@@ -205,16 +205,4 @@ fn a_request_can_use_temporary_tables() {
     );
     assert_eq!(post("/db/request", json!(["SELECT a FROM s"]))[0]["error"], "no such table: s");
     assert_eq!(server.count(), 1);
-}
-
-#[test]
-fn below_feature_level_3_a_session_only_reads() {
-    let dir = TempDir::new("hrana-level");
-    let node = Node::start(&dir.path().join("data"), &["-feature-level-max=2"]);
-    let mut stream = Stream::of(&node);
-    assert_eq!(stream.send(json!([execute("SELECT 1")]))[0]["type"], "ok");
-    for sql in ["BEGIN", "CREATE TABLE t(a)"] {
-        let error = stream.error(sql);
-        assert!(error["message"].as_str().unwrap().contains("needs feature level 3"), "{error}");
-    }
 }

@@ -208,13 +208,3 @@ fn a_commit_keeps_its_verdict_whatever_else_uses_its_key() {
         node.client().call("POST", "/v3/pipeline", &[("Idempotency-Key", key)], body.as_bytes());
     assert_eq!(reply.expect("an answer").json()["results"][0]["error"]["code"], "OUTCOME_UNKNOWN");
 }
-
-#[test]
-fn at_level_4_a_commit_does_not_take_the_verdict_of_an_earlier_transaction() {
-    let server = Server::start(&["-feature-level-max=4"]);
-    for status in [200, 409] {
-        let path = begin(&server.node, "", r#"["INSERT INTO t VALUES(NULL)"]"#);
-        assert_eq!([(); 2].map(|()| commit(&server.node, &path, "k")), [status; 2]);
-    }
-    assert_eq!(server.count(), 1);
-}

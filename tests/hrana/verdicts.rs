@@ -199,20 +199,6 @@ fn six_columns_of_one_name_cause_no_conflict() {
 }
 
 #[test]
-fn at_level_3_every_replica_still_validates() {
-    let dir = TempDir::new("verdicts-level-3");
-    let group = three(&dir, &["-feature-level-max=3"]);
-    let mut stream = Stream::of(group.node(group.follower()));
-    for sql in
-        ["BEGIN IMMEDIATE", "SELECT unstable() > 0", "INSERT INTO orders VALUES(1)", "COMMIT"]
-    {
-        stream.run(sql);
-    }
-    assert_orders(&group, &[1]);
-    assert_eq!((0..3).map(|at| calls(group.node(at))).sum::<u64>(), 1 + 3);
-}
-
-#[test]
 fn a_deviation_on_any_replica_starts_a_divergence_check() {
     for is_on_leader in [true, false] {
         let dir = TempDir::new("verdicts-check");

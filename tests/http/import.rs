@@ -116,13 +116,11 @@ fn an_import_needs_the_permissions_to_read_and_to_write() {
 #[test]
 fn a_refusal_names_its_limit() {
     let dir = TempDir::new("limits");
-    // From feature level 4 on, loads have no such limit.
-    let flags = ["-http-max-body-size=2000", "-db-max-result-size=3000", "-feature-level-max=3"];
+    let flags = ["-http-max-body-size=2000", "-db-max-result-size=3000"];
     let node = Node::start(dir.path(), &flags);
     let (long, huge) = (" ".repeat(2001), format!("/{}", "a".repeat(70_000)));
     for (path, body, expected) in [
         ("/db/execute", &*long, "2000 bytes (-http-max-body-size)"),
-        ("/db/load", &*long, "2000 bytes (-http-max-body-size)"),
         ("/db/query", r#"["SELECT zeroblob(9000)"]"#, "3000 bytes (-db-max-result-size)"),
         (&*huge, "", "65536 bytes"),
     ] {

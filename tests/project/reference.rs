@@ -259,7 +259,7 @@ fn metrics(scraped: &str) -> BTreeMap<&str, Metric<'_>> {
 #[test]
 fn the_metrics_page_is_current() {
     // Some metrics exist only on a leader, on a follower, or while the feature level is held.
-    let group = Group::start("metrics-page", 2, &["-feature-level-max=1"]);
+    let group = Group::start("metrics-page", 2, &["-feature-level-max=8"]);
     // Others exist only on an edge replica with an outbox.
     let dir = TempDir::new("metrics-page-edge");
     let hub = Node::start(&dir.path().join("hub"), &[]);

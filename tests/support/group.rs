@@ -26,6 +26,7 @@ pub struct Group {
     timeouts: &'static [&'static str],
     /// The flags from the table of settings, if the test has opted in.
     drawn: Vec<String>,
+    mutant: &'static str,
     pub launches: Vec<Launch>,
     pub nodes: Vec<Option<Node>>,
     /// The last field: the nodes must be dead before their directories go.
@@ -52,6 +53,11 @@ impl Group {
         self
     }
 
+    /// Switches this deliberate fault on in all later nodes.
+    pub fn with_mutant(self, mutant: &'static str) -> Group {
+        Group { mutant, ..self }
+    }
+
     /// Whether those settings have a flag that begins like this.
     pub fn has_drawn(&self, flag: &str) -> bool {
         self.drawn.iter().any(|it| it.starts_with(flag))
@@ -68,7 +74,14 @@ impl Group {
     /// Prepares directories and ports without starting a process.
     pub fn plan(name: &str) -> Group {
         let dir = TempDir::new(name);
-        Group { timeouts: &STEADY, drawn: Vec::new(), dir, launches: Vec::new(), nodes: Vec::new() }
+        Group {
+            timeouts: &STEADY,
+            drawn: Vec::new(),
+            mutant: "",
+            dir,
+            launches: Vec::new(),
+            nodes: Vec::new(),
+        }
     }
 
     /// See [`Group::for_failover`].
@@ -80,7 +93,11 @@ impl Group {
     pub fn launch(&self, at: usize, flags: &[&str]) -> Launch {
         let id = format!("-node-id=n{}", at + 1);
         let drawn = Vec::from_iter(self.drawn.iter().map(String::as_str));
-        Launch::new(&self.data(at), &[&[id.as_str()], &drawn[..], self.timeouts, flags].concat())
+        let flags = [&[id.as_str()], &drawn[..], self.timeouts, flags].concat();
+        match (Launch::new(&self.data(at), &flags), self.mutant) {
+            (launch, "") => launch,
+            (launch, mutant) => launch.env("FERROLITE_MUTANT", mutant),
+        }
     }
 
     /// The directory of node `at`.

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,8 @@ pub struct Link {
     pub bytes: AtomicU64,
     /// The longest wait in a queue.
     pub longest_wait_ms: AtomicU64,
+    /// This text reaches the target with `_` as its last character.
+    pub garbled: OnceLock<&'static str>,
     free_at: [Mutex<Option<Instant>>; 2],
     /// What was sent to the target, if it is recorded.
     recorded: Mutex<Option<Vec<u8>>>,
@@ -103,6 +105,12 @@ fn carry(link: Arc<Link>, direction: usize, from: Arc<TcpStream>, to: Arc<TcpStr
             if let (0, Some(recorded)) = (direction, &mut *link.recorded.lock().expect("no panic"))
             {
                 recorded.extend_from_slice(&room[..count]);
+            }
+            if let (0, Some(text)) = (direction, link.garbled.get())
+                && let Some(at) =
+                    room[..count].windows(text.len()).position(|it| it == text.as_bytes())
+            {
+                room[at + text.len() - 1] = b'_';
             }
             let is_cut = (1..carried).contains(&link.cut_after_bytes.load(SeqCst));
             let packet = (link.arrival(direction, count as u64), room[..count].to_vec());

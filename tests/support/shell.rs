@@ -1,5 +1,6 @@
 //! A node and a directory in which tests run `ferrolite shell`.
 
+use crate::support::relay::Relay;
 use crate::support::{Node, TempDir};
 use std::io::Write;
 use std::path::Path;
@@ -9,6 +10,7 @@ use std::process::{Command, Stdio};
 pub struct Place {
     pub node: Node,
     pub dir: TempDir,
+    pub relay: Option<Relay>,
 }
 
 pub struct Outcome {
@@ -25,7 +27,15 @@ impl Place {
     pub fn with_flags(flags: &[&str]) -> Place {
         let dir = TempDir::new("shell");
         let node = Node::start(&dir.path().join("data"), flags);
-        Place { node, dir }
+        Place { node, dir, relay: None }
+    }
+
+    /// The shell gets 404 for this path, as from a server that lacks it.
+    pub fn without_route(path: &'static str) -> Place {
+        let place = Place::new();
+        let relay = Relay::to(&format!("127.0.0.1:{}", place.node.port()));
+        relay.link.garbled.set(path).expect("it is new");
+        Place { relay: Some(relay), ..place }
     }
 
     /// `auth`: the content of the file of users.
@@ -35,11 +45,14 @@ impl Place {
         std::fs::write(&path, auth).expect("the directory is writable");
         let flags = ["-auth", path.to_str().expect("UTF-8")];
         let node = Node::start(&dir.path().join("data"), &flags);
-        Place { node, dir }
+        Place { node, dir, relay: None }
     }
 
     pub fn url(&self) -> String {
-        format!("http://localhost:{}", self.node.port())
+        match &self.relay {
+            Some(relay) => format!("http://{}", relay.address),
+            None => format!("http://localhost:{}", self.node.port()),
+        }
     }
 
     pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {

@@ -82,12 +82,10 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     (0..cluster.members.len()).for_each(|at| context.set_old(at, true));
 
     // The old program raises the level by itself, a moment after the cluster has formed.
-    let level = retry(HEALTHY_LIMIT, || match cluster.status(0, "upgrade") {
-        Some(status) if status["level"] != status["level_newest"] => {
-            Err(format!("the old program does not reach its level: {status}"))
-        }
-        // The first release has no levels.
-        status => Ok(status.and_then(|status| status["level"].as_u64()).unwrap_or(1)),
+    let level = retry(HEALTHY_LIMIT, || {
+        let status = cluster.status(0, "upgrade").unwrap_or_default();
+        let level = status["level"].as_u64().filter(|level| status["level_newest"] == *level);
+        level.ok_or(format!("the old program does not reach its level: {status}"))
     })?;
 
     let start = if transactions { Clients::start_transactions } else { Clients::start };

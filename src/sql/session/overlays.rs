@@ -461,7 +461,7 @@ impl OpenOverlay {
             let overlay = begin().map_err(|fatal| unavailable(&fatal.text))?;
             open.time_us = overlay.time_us;
             let record = overlay.record();
-            // An edge replica may serve while it replays old entries, whose effects `changed` omits.
+            // An edge replica serves while it replays old entries, whose effects `changed` omits.
             let changed = if record.level.records_all_changes() {
                 record.changed
             } else {

@@ -105,7 +105,7 @@ fn a_build_is_deferred_only_with_room_on_both_disks() {
             true => Launch::new(&dir.path().join("data"), &flags).env("SQLITE_TMPDIR", disk.path()),
             false => Launch::new(disk.path(), &flags),
         };
-        let place = Place { node: node.start(), dir };
+        let place = Place { node: node.start(), dir, relay: None };
         // One long value makes the estimate large.
         let long = format!("\n1\t{}\t", "x".repeat(1500));
         let dump = dump(10_000, 0).replacen("\n1\t7920\t", &long, 1);

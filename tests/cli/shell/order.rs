@@ -128,11 +128,12 @@ fn an_oversized_import_fails_its_transaction_and_says_how_to_split_it() {
 }
 
 #[test]
-fn scripts_run_on_a_cluster_without_interactive_transactions() {
+fn scripts_run_on_a_node_that_begins_no_interactive_transaction() {
     let rebuild =
         "CREATE TABLE u AS SELECT 2 AS n FROM t; DROP TABLE t; ALTER TABLE u RENAME TO t;";
     let export = "BEGIN;\n.once |cat\nSELECT n + 41 FROM t;";
-    Place::with_flags(&["-feature-level-max", "2"]).check_scripts(
+    let place = Place::without_route("/db/transactions");
+    place.check_scripts(
         &[],
         &[
             ("BEGIN; IMPORT DELETE FROM t WHERE n = 2; COMMIT;", 1, "spare table", "1"),
@@ -142,7 +143,7 @@ fn scripts_run_on_a_cluster_without_interactive_transactions() {
             (
                 "BEGIN; WITH w AS (SELECT 1) UPDATE OR FAIL main.T SET n = 0; IMPORT END;",
                 1,
-                "level 3",
+                "spare table",
                 "1",
             ),
             ("BEGIN; DELETE FROM t; ROLLBACK;", 0, "", "1"),
@@ -432,23 +433,6 @@ fn tuning_pragmas_are_ignored_in_scripts_and_loads() {
             ("PRAGMA query_only = ON; DELETE FROM t;", 1, "disallowed pragma", "1"),
         ],
     );
-}
-
-#[test]
-fn a_refused_copy_ends_the_script() {
-    let place = Place::with_flags(&["-feature-level-max", "6"]);
-    let script = "CREATE TABLE IF NOT EXISTS u(n, slug);
-                  INSERT INTO u(n, slug) SELECT n, \"slug\" FROM t; DELETE FROM t;";
-    place.write("copy.sql", script);
-    for script in [script, ".read copy.sql\nDELETE FROM t;"] {
-        place.check_scripts(GO_ON, &[(script, 1, "The script ends here", "1")]);
-    }
-    let mut terminal = place.talk(300);
-    terminal.keys(".read copy.sql\r");
-    terminal.see("with its own name");
-    terminal.see("leader> ");
-    terminal.keys("SELECT 7000 + count(*) FROM t;\r");
-    terminal.see("7001");
 }
 
 #[test]

@@ -36,9 +36,9 @@ fn hits(shop: &Shop) -> String {
 }
 
 #[test]
-fn several_inserts_and_swapped_unique_values_go_back_at_old_feature_levels_too() {
+fn several_inserts_and_swapped_unique_values_go_back_at_level_8_too() {
     let remove = "INSERT INTO f(f, rowid, body) VALUES('delete', old.id, old.body)";
-    for flags in [&[][..], &["-feature-level-max=6"], &["-feature-level-max=5"]] {
+    for flags in [&[][..], &["-feature-level-max=8"]] {
         let shop = Shop::start(flags);
         shop.write(&[POSTS, EXTERNAL, &full_set(ADD, remove), FILL]);
         for wrong in [
@@ -161,7 +161,7 @@ fn assigned_rowids_stay_in_step_with_the_source_although_no_trigger_names_them()
     for (posts, module, flags) in [
         (POSTS, "fts5", &[][..]),
         ("CREATE TABLE p(body)", "fts4", &[]),
-        ("CREATE TABLE p(body PRIMARY KEY)", "fts5", &["-feature-level-max=5"]),
+        ("CREATE TABLE p(body PRIMARY KEY)", "fts5", &["-feature-level-max=8"]),
     ] {
         let shop = Shop::start(flags);
         let index = format!("CREATE VIRTUAL TABLE f USING {module}(key, body)");

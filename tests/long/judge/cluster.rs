@@ -5,6 +5,7 @@ use crate::judge::trial::{Check, Finding};
 use crate::support::group::{Group, LIMIT, PATIENT};
 use crate::support::{Client, Node, Reply, Settings, TempDir, poll};
 use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::sys::mutant::CHOSEN;
 use serde_json::{Value as Json, json};
 use std::path::PathBuf;
 
@@ -21,6 +22,8 @@ pub struct Cluster {
     pub settings: Settings,
     /// `None`: the newest feature level.
     level_max: Option<u8>,
+    /// The deliberate fault of the nodes, or nothing.
+    mutant: &'static str,
     pub group: Group,
     clients: [Client; 2],
     scratch: TempDir,
@@ -30,9 +33,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn start(settings: Settings, level_max: Option<u8>) -> Cluster {
+    pub fn start(settings: Settings, level_max: Option<u8>, mutant: &'static str) -> Cluster {
         // The replays need this allocator, which must precede the first connection.
         assert!(ferrolite_sql::sqlite::memory::install());
+        // The replays run on this thread.
+        CHOSEN.set(mutant);
         let level = format!("-feature-level-max={}", level_max.unwrap_or(0));
         let mut flags = vec![
             &level,
@@ -46,6 +51,7 @@ impl Cluster {
         // The replays read the whole log.
         let group = Group::plan("judge")
             .with_settings(&settings, &["raft-snap", "raft-wal"])
+            .with_mutant(mutant)
             .with_nodes(2, &flags);
         let mut clients = [LEADER, FOLLOWER].map(|at| group.node(at).client());
         for client in &mut clients {
@@ -62,6 +68,7 @@ impl Cluster {
         Cluster {
             settings,
             level_max,
+            mutant,
             group,
             clients,
             scratch,
@@ -78,7 +85,7 @@ impl Cluster {
     /// Empties the database. Both nodes then have new connections to it.
     pub fn reset(&mut self) -> Result<(), Finding> {
         if self.programs_left == 0 {
-            *self = Cluster::start(self.settings.clone(), self.level_max);
+            *self = Cluster::start(self.settings.clone(), self.level_max, self.mutant);
         }
         self.programs_left -= 1;
         let reply = self.send(LEADER, "POST", "/db/load", &[], &self.empty_database.clone())?;

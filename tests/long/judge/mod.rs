@@ -9,14 +9,12 @@ mod cluster;
 mod content;
 mod differences;
 mod generator;
-mod level_4;
-mod level_5;
+mod mutants;
 mod parameters;
 mod program;
 mod reads;
 mod replays;
 mod routes;
-mod search;
 mod shrinker;
 mod stock;
 mod streams;
@@ -82,8 +80,10 @@ fn generated_programs_have_one_result() {
             let calls_before = tally.calls;
             let settings = settings_of(seed);
             cluster.take_if(|it| it.settings != settings);
-            let (cluster, mut program) =
-                (cluster.get_or_insert_with(|| Cluster::start(settings, level)), generate(seed));
+            let (cluster, mut program) = (
+                cluster.get_or_insert_with(|| Cluster::start(settings, level, "")),
+                generate(seed),
+            );
             let Err(finding) = trial::run(cluster, &program, &checks, Effort::Thorough, &mut tally)
             else {
                 continue;

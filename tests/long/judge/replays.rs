@@ -27,9 +27,6 @@ const REPLAYS: [(&str, Replay); 3] = [
     ("in random groups", in_random_groups),
 ];
 
-/// The first feature level whose result digest covers the written values.
-const DIGESTS_VALUES: u8 = 6;
-
 /// The leader's database before a program.
 pub struct Base(PathBuf);
 
@@ -68,12 +65,12 @@ impl End {
         End { content: hash(pin(&path)), digest: digest(&path), path, outcomes }
     }
 
-    fn compare(&self, name: &str, reference: &End, level: u8) -> Result<(), Finding> {
+    fn compare(&self, name: &str, reference: &End) -> Result<(), Finding> {
         let (is_same_content, is_same_digest) =
             (self.content == reference.content, self.digest == reference.digest);
         let mut outcomes = self.outcomes.iter().zip(&reference.outcomes);
         let (symptom, detail) = match outcomes.find(|(found, expected)| found != expected) {
-            _ if !is_same_content && is_same_digest && level >= DIGESTS_VALUES => {
+            _ if !is_same_content && is_same_digest => {
                 ("other content with the same digest", difference(&reference.path, &self.path))
             }
             Some((found, expected)) => (
@@ -115,13 +112,12 @@ pub fn check(cluster: &mut Cluster, base: &Base, seed: u64) -> Result<(), Findin
         outcomes.iter_mut().for_each(forget_local_parts);
         Ok(End::of(replica.path, outcomes))
     };
-    let level = cluster.level();
     let reference = run("in the reference", reopened_at_every_commit)?;
     for (name, replay) in REPLAYS {
-        run(name, replay)?.compare(name, &reference, level)?;
+        run(name, replay)?.compare(name, &reference)?;
     }
-    leader.compare("on the leader", &reference, level)?;
-    follower.compare("on the follower", &reference, level)
+    leader.compare("on the leader", &reference)?;
+    follower.compare("on the follower", &reference)
 }
 
 fn read_log(cluster: &Cluster, after: Index, last: Index) -> (WriterOptions, Vec<Entry>) {
@@ -261,7 +257,6 @@ fn hash(snapshot: HashSource) -> Option<LogicalHash> {
     snapshot.hash(&AtomicBool::new(false)).expect("a readable database")
 }
 
-/// `None` below feature level 5.
 fn digest(path: &Path) -> Option<Vec<u8>> {
     use rusqlite::OptionalExtension;
     let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY);

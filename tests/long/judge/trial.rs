@@ -167,8 +167,7 @@ impl Trial<'_> {
     fn compare_answers(&mut self, call: &Call, answers: &[Answer]) -> Result<(), Finding> {
         let foreign_keys = self.cluster.group.has_drawn("-fk=true");
         let has_gone_on = |expected: &[Answer]| {
-            self.cluster.level() >= 8
-                && differences::postpones_keys(call, expected)
+            differences::postpones_keys(call, expected)
                 && !answers.iter().zip(expected).all(|(found, expected)| found.meets(expected))
         };
         if let Some(answer) = differences::misquoted(answers) {

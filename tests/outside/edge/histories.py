@@ -290,34 +290,15 @@ def a_stranded_relay_does_not_end_the_alarm_about_an_old_copy(world: World) -> N
 
 
 @story
-def a_cluster_at_feature_level_1_is_not_followed(world: World) -> None:
-    """There, `-fk` is not in the log, so a device without the flag would keep the rows of a cascade."""
-    [source] = world.cluster(1, "-fk", "-feature-level-max", "1", ballast_kb=10)
-    source.write("CREATE TABLE notes (ballast REFERENCES ballast ON DELETE CASCADE)", "INSERT INTO notes SELECT id FROM ballast")
-    device = Device(world, "van", source.url, [])
-    device.launch()
-    wait("the device names the level", lambda: "feature level 2" in (device.edge()["error"] or ""))
-    expect(device.call("GET", "/readyz")[0] == 503 and not device.edge()["applied_index"], "the device has got data")
-    source.terminate()
-    source.flags = ["-fk"]
-    source.start()
-    device.wait_until_ready()
-    world.write("DELETE FROM ballast WHERE id > 3")
-    world.all_equal(device)
-    expect(device.rows("SELECT count(*) FROM notes") == [[3]], "the delete has not cascaded")
-    expect(device.edge()["snapshots"] == 1, "the device has computed something else, and was repaired")
-
-
-@story
 def an_unknown_feature_level_stops_it_until_it_is_upgraded(world: World) -> None:
-    held = ("-feature-level-max", "4")
+    held = ("-feature-level-max", "8")
     [source] = world.cluster(1, *held)
     old, new = world.device("old", source.url, *held), world.device("new", source.url)
     world.all_equal(old, new)
     source.terminate()
     source.flags = []
     source.start()
-    wait("the level rises without the device", lambda: source.ask("/status?key=upgrade.level") > 4)
+    wait("the level rises without the device", lambda: source.ask("/status?key=upgrade.level") > 8)
     content = source.content()
     world.all_equal(new)
     expect("level" in (text := old.stops()), f"the alarm does not name the cause: {text}")

@@ -52,10 +52,9 @@ class Caller:
 
 
 class Realm(Cluster):
-    def __init__(self, server: str, folder: Path, level: int = 0) -> None:
-        """Without a feature `level`, it has the newest."""
+    def __init__(self, server: str, folder: Path) -> None:
         settings = Settings(server, folder, [*AUTH, *HTTPS])
-        super().__init__(joining(settings.nodes(3, ["-feature-level-max", str(level), *FLAGS]), "-join-as", ADMIN))
+        super().__init__(joining(settings.nodes(3, [*FLAGS]), "-join-as", ADMIN))
         self.server, self.folder = server, folder
         self.generation, self.index = 0, 0
         self.nodes[2].flags += ["-raft-non-voter"]
@@ -64,13 +63,13 @@ class Realm(Cluster):
             node.headers = login(ADMIN)
         self.clients = [node.client(WAIT_S) for node in self.nodes]
         self.start()
-        wait("the feature level has risen", lambda: self.has_level(level))
+        wait("the feature level has risen", self.has_newest_level)
         self.write(content.SCHEMA + content.fill() + ["ANALYZE"])
         self.all_catch_up()
 
-    def has_level(self, level: int) -> bool:
+    def has_newest_level(self) -> bool:
         upgrade = self.nodes[0].ask("/status?key=upgrade")
-        return bool(upgrade["level"] == (level or upgrade["level_newest"]))
+        return bool(upgrade["level"] == upgrade["level_newest"])
 
     def write_file(self, number: int, entries: list[Json]) -> list[str]:
         return users(self.folder / f"users{number}.json", entries)

@@ -477,26 +477,6 @@ def a_read_that_the_leader_runs_for_a_replica_is_judged(cluster: Realm) -> None:
 
 
 @scenario
-def a_cluster_whose_log_has_no_grants_yet_fails_closed(cluster: Realm) -> None:
-    (folder := cluster.folder / "old").mkdir()
-    old = Realm(cluster.server, folder, level=4)
-    try:
-        old.set_users(user("ann", "open:read twin:insert") + user("writer", "open:read", "execute") + user("reader", "twin:insert", "query"))
-        start = old.dump()
-        for node in NODES:
-            old.catch_up(node)
-            for route in ROUTES:
-                for name, sql in (("ann", "SELECT * FROM secret"), ("writer", "SELECT * FROM secret"), ("ann", "DELETE FROM secret"),
-                                  ("reader", "DELETE FROM open"), ("ann", "INSERT INTO twin (v) SELECT v FROM secret")):
-                    answer = route.run(old.caller(name, node), sql)
-                    expect("zzsecret" in answer.text, False, f"{sql} by {route.name} as {name} answers {answer.text}")
-                expect(old.dump(), start, f"the tables after {route.name}")
-            expect("zzopen" in send(old.caller("ann", node), "/db/query", ["SELECT * FROM open"]).text, True, "an allowed read has rows")
-    finally:
-        old.kill()
-
-
-@scenario
 def replicas_are_equal_also_after_a_replay_without_the_roles(cluster: Realm) -> None:
     """It comes last, because the leader may change."""
     def verify(what: str) -> None:

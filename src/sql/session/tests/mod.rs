@@ -4,6 +4,7 @@
 mod advancing;
 mod capacity;
 mod compilations;
+mod old_levels;
 mod rebuilds;
 mod results;
 mod spilling;

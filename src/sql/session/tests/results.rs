@@ -60,6 +60,7 @@ fn the_error_of_one_savepoint_too_many_keeps_its_text_at_level_4() {
     for (level, text) in [
         (FeatureLevel::FOURTH, "more than 256 savepoints are open"),
         (FeatureLevel::FIFTH, "too many savepoints: the limit is 256, and BEGIN counts as one"),
+        (FeatureLevel::SEVENTH, "too many savepoints"),
     ] {
         let results = at_level(level, &INDEXED).run(&script);
         assert!(!results[255].contains("savepoints") && results[256].contains(text), "{results:?}");
