@@ -68,8 +68,6 @@ features! {
     shares_statement_locks: FIFTH,
     /// A replica tells the leader that the others have outvoted it.
     reports_outvoting: FIFTH,
-    /// A transaction of the native API has its own verdict.
-    has_transaction_verdicts: FIFTH,
 
     /// The result digest also covers what was written before it began anew.
     chains_digests: SIXTH,
@@ -85,12 +83,8 @@ features! {
     has_short_lived_keys: SIXTH,
     /// The holder of the write lock can yield it, and keeps its rowids.
     yields_write_lock: SIXTH,
-    /// A transaction notes the statements that leave a trace in the schema in memory.
-    tracks_tainted_schema: SIXTH,
     /// The leader can validate a read that is larger than a result.
     validates_large_reads: SIXTH,
-    /// A Hrana transaction has its own verdict, and its baton has a log index.
-    has_baton_verdicts: SIXTH,
     /// A load carries the list of lost log indexes over.
     loads_keep_lost_indexes: SIXTH,
 
@@ -100,12 +94,6 @@ features! {
     reserves_at_once: SEVENTH,
     /// Request ids expire without further writes, and a barrier removes them.
     trims_ids_when_idle: SEVENTH,
-    /// Only memory and disk limit the size of a transaction.
-    has_large_transactions: SEVENTH,
-    /// Short pauses between statements do not count towards a transaction's time.
-    forgives_short_pauses: SEVENTH,
-    /// The response to a forwarded cursor may come in pieces.
-    streams_forwarded_cursors: SEVENTH,
     /// Edge replicas can send writes, and a load carries their streams over.
     has_outboxes: SEVENTH,
     /// The leader knows `Call::ForceRemove`.
