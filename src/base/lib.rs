@@ -4,7 +4,7 @@
 //!
 //! # The way in
 //!
-//! [`config::ServerConfig`] holds the settings of a node, and [`command::Command`] is what a log
+//! [`config::Config`] holds the settings of a node, and [`command::Command`] is what a log
 //! entry asks for.
 //!
 //! | module, from the highest | what it does |

@@ -6,7 +6,7 @@ use super::serve;
 use crate::server;
 use ferrolite_base::config::command_line::{FAILED, MISUSED, Syntax, print, say};
 use ferrolite_base::config::sources::{self, Source};
-use ferrolite_base::config::{Config, ParseError, RawFlags, ServerConfig};
+use ferrolite_base::config::{Config, ParseError, RawFlags};
 use ferrolite_base::sys::machine::prepare_process;
 use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::escape_controls;
@@ -73,7 +73,7 @@ fn main(args: &ParsedArgs) -> i32 {
     }
     prepare_process();
     serve::warn_of_flags(&raw, &config);
-    server::check::run(&ServerConfig::new(config, &raw));
+    server::check::run(&config);
     let errors = report.errors.lock().len();
     let warnings = report.warnings.lock().len();
     let count = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });

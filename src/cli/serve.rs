@@ -6,8 +6,7 @@ use crate::server;
 use ferrolite_base::config::command_line::{FAILED, MISUSED, Syntax, print};
 use ferrolite_base::config::sources::{self, Source, SourceError};
 use ferrolite_base::config::{
-    Config, ConfigError, Launch, ParseError, RawFlags, ServerConfig, help, parse, validate,
-    warnings,
+    Config, ConfigError, Launch, ParseError, RawFlags, help, parse, validate, warnings,
 };
 use ferrolite_base::sys::machine::prepare_process;
 use ferrolite_base::sys::thread::{self, OnPanic};
@@ -107,7 +106,7 @@ fn run(program: &str, mut raw: RawFlags) -> i32 {
         log::error!(target: logging::PROCESS, "{misuse}");
         return MISUSED;
     }
-    let serve = || server::serve(&ServerConfig::new(config, &raw), &launch);
+    let serve = || server::serve(&config, &launch);
     thread::run(OnPanic::Abort, serve)
 }
 

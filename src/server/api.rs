@@ -9,7 +9,7 @@ use ferrolite_api::engine::{Engine, EngineConfig};
 use ferrolite_api::front::{Api, Front, is_urgent};
 use ferrolite_api::https::Https;
 use ferrolite_base::auth::AccessControl;
-use ferrolite_base::config::{Config, Launch, ServerConfig};
+use ferrolite_base::config::{Config, Launch};
 use ferrolite_base::sys::reload::Reloader;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::cluster::disco::Discovery;
@@ -71,7 +71,7 @@ pub(super) struct HttpApi {
 
 impl HttpApi {
     pub fn start(
-        config: &ServerConfig,
+        config: &Config,
         launch: &Launch,
         reloader: &Reloader,
         coordinator: &Arc<Coordinator>,
@@ -84,7 +84,7 @@ impl HttpApi {
         let api = Api {
             coordinator: Arc::clone(coordinator),
             queue: queue.clone(),
-            config: Arc::new(config.base.clone()),
+            config: Arc::new(config.clone()),
             launch: launch.clone(),
             access: Arc::clone(&access),
             changes: following.hub(),
@@ -96,7 +96,7 @@ impl HttpApi {
             outbox,
             is_strict: config.has_strict_requests,
         };
-        let front = Front::new(api, &build_info::PROGRAM);
+        let front = Front::new(api);
         let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
             .context("failed to start HTTP server")?;
         engine.prioritize(is_urgent);

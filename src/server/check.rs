@@ -2,7 +2,7 @@
 
 use super::{directory, open_ports, warnings};
 use anyhow::{Context, Error, Result, bail, ensure};
-use ferrolite_base::config::{Config, ServerConfig};
+use ferrolite_base::config::Config;
 use ferrolite_base::sys::machine::in_use;
 use ferrolite_base::sys::reload::Reloader;
 use ferrolite_replica::cluster::recovery::peers_json;
@@ -22,7 +22,7 @@ use raft::NodeId;
 use std::net::{IpAddr, SocketAddr};
 
 /// Logs every error and every warning.
-pub(crate) fn run(config: &ServerConfig) {
+pub(crate) fn run(config: &Config) {
     let report = |outcome: Result<()>| {
         if let Err(error) = outcome {
             log::error!("{error:#}");
@@ -69,7 +69,7 @@ pub(crate) fn run(config: &ServerConfig) {
 }
 
 /// With `-trust-network`, this start may be a step of turning the users off.
-fn users(config: &ServerConfig) -> Result<()> {
+fn users(config: &Config) -> Result<()> {
     let is_member = config.follow.is_none();
     if is_member && config.auth.file.is_none() && !config.auth.trusts_network {
         let settings = peek_settings(&config.data_dir.join(DATABASE_FILE));

@@ -6,7 +6,7 @@ use super::stop::Stop;
 use super::{announce, directory, warnings};
 use anyhow::{Context, Error, Result, bail};
 use ferrolite_base::command::FeatureLevel;
-use ferrolite_base::config::{Follow, Launch, ServerConfig};
+use ferrolite_base::config::{Config, Follow, Launch};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::reload::Reloader;
 use ferrolite_replica::cluster::disco;
@@ -35,13 +35,13 @@ fn host_name() -> String {
 
 impl EdgeServer {
     pub fn start(
-        config: &ServerConfig,
+        config: &Config,
         follow: &Follow,
         launch: &Launch,
         reloader: &Reloader,
     ) -> Result<EdgeServer> {
         let mut config = config.clone();
-        config.base.node_id = follow.name.clone().unwrap_or_else(host_name);
+        config.node_id = follow.name.clone().unwrap_or_else(host_name);
         let config = &config;
         let dir = &config.data_dir;
         warnings::warn(config);
@@ -91,7 +91,7 @@ impl EdgeServer {
         Ok(EdgeServer { api, follower, slow_log, timer, _lock: lock })
     }
 
-    pub fn stop(self, config: &ServerConfig, second_signal: &Cancel) {
+    pub fn stop(self, config: &Config, second_signal: &Cancel) {
         let mut stop = Stop::new(config, &self.api, second_signal);
         let following = stop.finish_clients(self.api, |_| ());
         if let Some(slow_log) = self.slow_log.lock().take() {

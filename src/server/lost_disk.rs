@@ -3,7 +3,7 @@
 //! call the node, and the destination holds backups.
 
 use anyhow::{Context, Result, bail};
-use ferrolite_base::config::{Config, DiscoMode, ServerConfig};
+use ferrolite_base::config::{Config, DiscoMode};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_replica::cluster::Cluster;
 use ferrolite_replica::cluster::open::knows_of_cluster;
@@ -25,7 +25,7 @@ const ADVICE: &str = "If that cluster is lost, stop one node, empty its data dir
 /// Blocks until it is known whether the node may found a cluster. True: it must join the one that
 /// its flags lead to. `listening`: since when other nodes can call it.
 pub(super) fn only_joins(
-    config: &ServerConfig,
+    config: &Config,
     cluster: &Cluster,
     coordinator: &Coordinator,
     listening: Instant,
@@ -64,7 +64,7 @@ pub(super) fn only_joins(
 }
 
 /// For `ferrolite check`: fails if the node would not start, unless a cluster calls it.
-pub(super) fn check(config: &ServerConfig) -> Result<()> {
+pub(super) fn check(config: &Config) -> Result<()> {
     if !may_found(config) {
         return Ok(());
     }
@@ -101,7 +101,7 @@ pub(super) fn has_data(config: &Config) -> bool {
         || knows_of_cluster(dir)
 }
 
-fn may_found(config: &ServerConfig) -> bool {
+fn may_found(config: &Config) -> bool {
     let cluster = &config.cluster;
     (cluster.join.is_empty() || cluster.bootstrap_expect > 0)
         && !cluster.non_voter
@@ -109,14 +109,14 @@ fn may_found(config: &ServerConfig) -> bool {
         && !has_data(config)
 }
 
-fn has_peers(config: &ServerConfig) -> bool {
+fn has_peers(config: &Config) -> bool {
     let cluster = &config.cluster;
     cluster.disco.is_some() || cluster.join.iter().any(|it| *it != config.raft.adv_addr)
 }
 
 /// A node that needs others to form a cluster asks them for theirs, and a key-value service names
 /// the leader. But an old folder lacks the hosts that came later.
-fn listens(config: &ServerConfig) -> bool {
+fn listens(config: &Config) -> bool {
     let cluster = &config.cluster;
     let mode = cluster.disco.as_ref().map(|disco| disco.mode);
     let has_registry = matches!(mode, Some(DiscoMode::ConsulKv | DiscoMode::EtcdKv));

@@ -96,7 +96,7 @@ use ferrolite_base::auth::{
 };
 use ferrolite_base::config::address::{is_only_here, split_host_port};
 use ferrolite_base::config::command_line::MISUSED;
-use ferrolite_base::config::{Config, Launch, NodeProtection, OtlpConfig, ServerConfig};
+use ferrolite_base::config::{Config, Launch, NodeProtection, OtlpConfig};
 use ferrolite_base::sys::admission::LARGE_RESULTS_MAX;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::machine::systemd;
@@ -135,7 +135,7 @@ const _: () = assert!(limits::VALUE_BYTES_MAX as usize <= DEFAULT_RESULT_BYTES_M
 
 /// Runs a node until a signal stops it. Returns the exit status: 0 after a signal, also one during
 /// the start; 1 when it could not start; 2 when a port would be open to everybody.
-pub(crate) fn serve(config: &ServerConfig, launch: &Launch) -> i32 {
+pub(crate) fn serve(config: &Config, launch: &Launch) -> i32 {
     if let Some(refusal) = open_ports::refusal(config) {
         log::error!(target: "rqlited", "{refusal}");
         return MISUSED;
@@ -152,7 +152,7 @@ pub(crate) fn serve(config: &ServerConfig, launch: &Launch) -> i32 {
     }
 }
 
-fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
+fn run_until_signal(config: &Config, launch: &Launch) -> Result<()> {
     // The handlers are installed before any thread starts, so that no signal is missed.
     let signals =
         Signals::new([SIGHUP, SIGINT, SIGTERM]).context("failed to install signal handlers")?;
@@ -177,10 +177,9 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
         systemd::starting();
         let waiting = Cancel::default();
         events.cancel_also(waiting.clone());
-        let Some(base) = watch.find(config, &waiting).map_err(Error::msg)? else {
+        let Some(resolved) = watch.find(config, &waiting).map_err(Error::msg)? else {
             return Ok(());
         };
-        let resolved = ServerConfig { base, ..config.clone() };
         let (started, has_moved) =
             events.cancel_on_move(&mut watch, || start(&resolved, launch, &events, &reloader));
         let mut server = match started {
@@ -499,7 +498,7 @@ fn local_url(config: &Config) -> String {
     config.http.url().replacen("://:", "://localhost:", 1)
 }
 
-fn announce(config: &ServerConfig) {
+fn announce(config: &Config) {
     let url = local_url(config);
     let (ca, user, note) = match config.has_folder {
         true => (r#" --cacert "$FERROLITE_CA_CERT""#, r#" -u "$RQLITE_USER""#, " # with admin.env"),

@@ -1,6 +1,6 @@
 //! The rule that a port beyond loopback checks its callers. It binds nothing.
 
-use ferrolite_base::config::{NodeProtection, ServerConfig};
+use ferrolite_base::config::{Config, NodeProtection};
 
 /// A port that other machines can reach, and that lets everybody in.
 struct OpenPort {
@@ -11,7 +11,7 @@ struct OpenPort {
 }
 
 /// Why the node must not start. With `-trust-network`, it only logs the open ports.
-pub(super) fn refusal(config: &ServerConfig) -> Option<String> {
+pub(super) fn refusal(config: &Config) -> Option<String> {
     let open = Vec::from_iter([api(config), raft(config)].into_iter().flatten());
     if config.auth.trusts_network {
         for OpenPort { name, lack, .. } in open {
@@ -29,7 +29,7 @@ pub(super) fn refusal(config: &ServerConfig) -> Option<String> {
     })
 }
 
-fn api(config: &ServerConfig) -> Option<OpenPort> {
+fn api(config: &Config) -> Option<OpenPort> {
     let http = &config.http;
     let checks_callers =
         config.auth.file.is_some() || http.https.as_ref().is_some_and(|it| it.clients.is_some());
@@ -40,7 +40,7 @@ fn api(config: &ServerConfig) -> Option<OpenPort> {
     })
 }
 
-fn raft(config: &ServerConfig) -> Option<OpenPort> {
+fn raft(config: &Config) -> Option<OpenPort> {
     let (lack, remedy) = match &config.cluster.protection {
         // An edge replica has no such port.
         _ if config.follow.is_some() => return None,

@@ -11,7 +11,7 @@ use crate::build_info;
 use anyhow::{Context, Error, Result, bail};
 use ferrolite_api::https::Https;
 use ferrolite_base::auth::{AccessControl, OwnUser};
-use ferrolite_base::config::{CDC_OFF, Config, Launch, OtlpConfig, ServerConfig};
+use ferrolite_base::config::{CDC_OFF, Config, Launch, OtlpConfig};
 use ferrolite_base::sys::reload::Reloader;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::tls::NodeTls;
@@ -40,7 +40,7 @@ use std::time::Instant;
 const BACKUPS_FAILED: &str = "failed to start auto-backups";
 
 pub(super) fn start(
-    config: &ServerConfig,
+    config: &Config,
     launch: &Launch,
     events: &Events,
     reloader: &Reloader,
@@ -134,7 +134,7 @@ struct Inputs {
 
 impl Inputs {
     /// `check::run` takes the same steps, as far as they only read.
-    fn read(config: &ServerConfig, reloader: &Reloader) -> Result<Inputs> {
+    fn read(config: &Config, reloader: &Reloader) -> Result<Inputs> {
         warnings::warn(config);
         let (access, user) = super::credentials(config, reloader)?;
         let https = super::https(config, reloader)?;
@@ -165,7 +165,7 @@ struct Plans {
 }
 
 impl Plans {
-    fn read(config: &ServerConfig) -> Result<Plans> {
+    fn read(config: &Config) -> Result<Plans> {
         let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
         for warning in ferrolite_services::backup::check::warnings(config) {
             log::warn!(target: "uploader", "{warning}");
@@ -207,7 +207,7 @@ pub(super) fn cdc_config(config: &Config) -> Option<&str> {
 
 /// Opens the port for other nodes.
 fn start_net(
-    config: &ServerConfig,
+    config: &Config,
     coordinator: &Arc<Coordinator>,
     access: &Arc<AccessControl>,
     tls: Option<Arc<NodeTls>>,
@@ -266,12 +266,7 @@ pub(super) struct Background {
 }
 
 impl Background {
-    fn start(
-        config: &ServerConfig,
-        launch: &Launch,
-        core: &Core,
-        plans: Plans,
-    ) -> Result<Background> {
+    fn start(config: &Config, launch: &Launch, core: &Core, plans: Plans) -> Result<Background> {
         let Core { coordinator, node, net, .. } = core;
         let Plans { is_new, archive, periodic, mut cdc, .. } = plans;
         let space = SpaceWatch::start(coordinator, node.handle(), net.handle())

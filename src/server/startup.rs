@@ -3,7 +3,7 @@
 
 use crate::build_info::COMMIT;
 use anyhow::{Context, Error, Result, bail};
-use ferrolite_base::config::ServerConfig;
+use ferrolite_base::config::Config;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::cluster::open::{Files, Opener, StartError, is_unused, settle};
 use ferrolite_replica::cluster::recovery::peers_json;
@@ -38,7 +38,7 @@ pub const READ_TIMEOUT_NONE: Duration = Duration::from_secs(10 * 365 * 24 * 3600
 const FAILED: &str = "failed to open store";
 
 pub(crate) struct Startup<'a> {
-    pub config: &'a ServerConfig,
+    pub config: &'a Config,
     pub lock: Lock,
     pub cluster: &'a Arc<Cluster>,
     pub net: &'a Net,
@@ -275,7 +275,7 @@ impl Startup<'_> {
     }
 }
 
-pub(super) fn node_options(config: &ServerConfig, is_archived: bool) -> NodeOptions {
+pub(super) fn node_options(config: &Config, is_archived: bool) -> NodeOptions {
     NodeOptions {
         data_dir: config.data_dir.clone(),
         node_id: config.node_id.clone(),

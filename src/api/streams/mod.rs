@@ -29,7 +29,7 @@ use crate::{handlers, statements};
 use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::command::SessionState;
 use ferrolite_base::command::request_id::split_at_lifetime;
-use ferrolite_base::config::ServerConfig;
+use ferrolite_base::config::Config;
 use ferrolite_base::sys::admission::Permit;
 use ferrolite_base::sys::budget;
 use ferrolite_base::sys::byte_budget::ByteBudget;
@@ -83,7 +83,7 @@ impl Streams {
     pub fn new(
         coordinator: Arc<Coordinator>,
         access: Arc<AccessControl>,
-        config: &ServerConfig,
+        config: &Config,
     ) -> Arc<Streams> {
         let common_bytes = budget::get().common_bytes;
         Arc::new(Streams {

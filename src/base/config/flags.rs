@@ -340,7 +340,7 @@ pub const ROWS: &[Row] = &[
         "How long a follower waits for its leader before an election; 0 means the default."),
     row("raft-leader-lease-timeout", Duration(0), Raft, Active,
         "How long a leader without a quorum stays leader; 0 means 500ms. At most -raft-heartbeat-timeout."),
-    ours("raft-leader-priority", Uint(super::ServerConfig::LEADER_PRIORITY_DEFAULT as u64), Raft,
+    ours("raft-leader-priority", Uint(super::Config::LEADER_PRIORITY_DEFAULT as u64), Raft,
         "From 0 to 100. A leader hands over to the healthy voter with the highest priority above its own."),
     row("raft-log-level", Text("WARN"), Raft, Active,
         "Lowest level of the log lines about Raft: TRACE, DEBUG, INFO, WARN, ERROR or OFF.").takes("TRACE|DEBUG|INFO|WARN|ERROR|OFF"),

@@ -4,14 +4,16 @@
 //! Reading order: `flags` (the table of flags), `command_line` (the reader of flags that all
 //! commands share), `parse` (their values), `sources` (the environment and the configuration file),
 //! `resolve` (the meaning of empty and zero values), `validate` (all checks), `warnings`, this file
-//! and `server` (the typed result), `help` (the flags as text), `build_info` and `launch` (facts
-//! about the binary and the process), `address` (splits `host:port`).
+//! (the typed result), `help` (the flags as text), `build_info` and `launch` (facts about
+//! the binary and the process), `address` (splits `host:port`).
 //!
 //! The configuration is read on the main thread, before any other thread is started. Nothing here
 //! ends the process or opens a port, and only `command_line` prints.
 
+use crate::command::{Settings, Zone};
 use crate::text::size;
 use crate::tls::{CertificateFiles, ClientCheck, NodeCertificates};
+use raft::ClusterId;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -24,7 +26,6 @@ pub mod help;
 pub mod launch;
 pub mod parse;
 mod resolve;
-mod server;
 pub mod sources;
 mod transaction_mode;
 pub mod validate;
@@ -33,7 +34,6 @@ pub mod warnings;
 pub use follow::Follow;
 pub use launch::Launch;
 pub use parse::{ParseError, RawFlags};
-pub use server::{ClusterFlags, ServerConfig, WriteLockTimes};
 pub use transaction_mode::TransactionMode;
 pub use validate::ConfigError;
 
@@ -56,6 +56,35 @@ pub struct Config {
     pub db: DbConfig,
     pub queue: QueueConfig,
     pub services: ServicesConfig,
+    /// `None`: the node is a member, and no edge replica.
+    pub follow: Option<Follow>,
+    /// `-adopt-edges`.
+    pub adopted: Vec<ClusterId>,
+    /// `-metered-link`.
+    pub metered_link: bool,
+    /// `-feature-level-max`. `None`: the level is not held.
+    pub level_max: Option<u64>,
+    /// `-raft-leader-priority`.
+    pub leader_priority: u8,
+    /// `-busy-poll`.
+    pub busy_poll: Duration,
+    pub cluster_flags: ClusterFlags,
+    pub write_lock_times: WriteLockTimes,
+    pub transaction_mode: TransactionMode,
+    /// `-transaction-idle`.
+    pub transaction_idle: Duration,
+    /// `-db-write-timeout`.
+    pub write_timeout: Option<Duration>,
+    /// `-memory-budget`. `None`: it follows the machine.
+    pub memory_budget: Option<u64>,
+    /// `-http-max-body-size` is given.
+    pub has_body_limit: bool,
+    /// `-config` names a folder.
+    pub has_folder: bool,
+    /// `-http-shutdown-delay`. `None`: the node stops without a drain.
+    pub shutdown_delay: Option<Duration>,
+    /// `-strict-requests`.
+    pub has_strict_requests: bool,
     /// Flags that were changed but have no effect in this build, with the reason. They are logged.
     pub without_effect: Vec<(&'static str, &'static str)>,
 }
@@ -346,7 +375,57 @@ pub struct QueueConfig {
     pub transaction: bool,
 }
 
+/// The flags that ask for [`Settings`] of the cluster. `None`: the flag is not given.
+#[derive(Debug, Clone)]
+pub struct ClusterFlags {
+    /// `-fk`.
+    pub foreign_keys: Option<bool>,
+    /// `-idempotency-keys-max`.
+    pub keys_max: u64,
+    /// `-time-zone`, with the rules that this machine has for it.
+    pub zone: Option<Zone>,
+    /// `-auth`.
+    pub has_users: bool,
+}
+
+impl ClusterFlags {
+    fn from_flags(raw: &RawFlags) -> ClusterFlags {
+        let zone = Some(raw.text("time-zone")).filter(|name| !name.is_empty());
+        ClusterFlags {
+            foreign_keys: raw.is_given("fk").then(|| raw.bool("fk")),
+            keys_max: unless_zero(raw.uint("idempotency-keys-max"))
+                .unwrap_or(Settings::KEYS_UNLIMITED),
+            zone: zone.and_then(|name| Zone::named(name).ok()),
+            has_users: !raw.text("auth").is_empty(),
+        }
+    }
+}
+
+/// How long a transaction may keep the write lock from others.
+#[derive(Debug, Clone, Copy)]
+pub struct WriteLockTimes {
+    /// `-write-lock-idle`.
+    pub idle: Duration,
+    /// `-write-lock-wait`.
+    pub wait: Duration,
+}
+
+impl WriteLockTimes {
+    fn from_flags(raw: &RawFlags) -> WriteLockTimes {
+        let time = |name| duration(raw.duration_ns(name));
+        WriteLockTimes { idle: time("write-lock-idle"), wait: time("write-lock-wait") }
+    }
+}
+
+impl Default for WriteLockTimes {
+    fn default() -> WriteLockTimes {
+        WriteLockTimes::from_flags(&RawFlags::default())
+    }
+}
+
 impl Config {
+    pub const LEADER_PRIORITY_DEFAULT: u8 = 50;
+
     /// Checks the flags and converts them.
     ///
     /// # Errors
@@ -408,6 +487,23 @@ impl Config {
                 cdc: text(raw, "cdc-config"),
                 otlp: OtlpConfig::from_flags(raw),
             },
+            follow: Follow::from_flags(raw),
+            adopted: follow::adopted(raw).unwrap_or_default(),
+            metered_link: raw.bool("metered-link"),
+            level_max: unless_zero(raw.uint("feature-level-max")),
+            leader_priority: raw.uint("raft-leader-priority") as u8,
+            busy_poll: duration(raw.duration_ns("busy-poll")),
+            cluster_flags: ClusterFlags::from_flags(raw),
+            write_lock_times: WriteLockTimes::from_flags(raw),
+            transaction_mode: TransactionMode::from_name(raw.text("transaction-mode"))
+                .unwrap_or_default(),
+            transaction_idle: duration(raw.duration_ns("transaction-idle")),
+            write_timeout: interval(raw, "db-write-timeout"),
+            memory_budget: size::parse(raw.text("memory-budget")),
+            has_folder: sources::folder(raw).is_some(),
+            has_body_limit: raw.is_given("http-max-body-size"),
+            shutdown_delay: interval(raw, "http-shutdown-delay"),
+            has_strict_requests: raw.bool("strict-requests"),
             without_effect: without_effect(raw),
         })
     }

@@ -19,7 +19,7 @@ use super::Server;
 use super::api::HttpApi;
 use super::optional::Optional;
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
-use ferrolite_base::config::ServerConfig;
+use ferrolite_base::config::Config;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_replica::coordinator::Coordinator;
@@ -40,7 +40,7 @@ pub(super) struct Stop {
 }
 
 impl Stop {
-    pub fn new(config: &ServerConfig, api: &HttpApi, skip: &Cancel) -> Stop {
+    pub fn new(config: &Config, api: &HttpApi, skip: &Cancel) -> Stop {
         // A dead member should hardly delay a stop, but a slow one must not miss a freeze.
         let patience = match config.services.auto_backup {
             Some(_) => Peers::SILENCE_MAX,
@@ -56,13 +56,13 @@ impl Stop {
     }
 
     /// For a node that starts again within this process. It stops as after a second signal.
-    pub fn for_restart(config: &ServerConfig, api: &HttpApi) -> Stop {
+    pub fn for_restart(config: &Config, api: &HttpApi) -> Stop {
         let skip = Cancel::default();
         skip.cancel();
         Stop::new(config, api, &skip)
     }
 
-    pub fn member(mut self, Server { core, mut background }: Server, config: &ServerConfig) {
+    pub fn member(mut self, Server { core, mut background }: Server, config: &Config) {
         let node = core.node.handle();
         let leaves = config.raft.cluster_remove_shutdown;
         let skip = self.skip.clone();

@@ -1,6 +1,6 @@
 //! The times of a stop. They count from the end of its delay, and all lie before one deadline.
 
-use ferrolite_base::config::ServerConfig;
+use ferrolite_base::config::Config;
 use ferrolite_replica::cluster::LEAVE_TIME_MAX;
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    pub fn new(config: &ServerConfig) -> Schedule {
+    pub fn new(config: &Config) -> Schedule {
         let timeout = config.http.shutdown_timeout;
         let backup = config.services.auto_backup.is_some().then_some(BACKUP_TIME);
         let leave = config.raft.cluster_remove_shutdown.then_some(LEAVE_TIME_MAX);

@@ -1,7 +1,7 @@
 //! What a leader finds out about the voters that could succeed it. Any thread that may block.
 
 use crate::node::{NodeHandle, PeerContact};
-use ferrolite_base::config::ServerConfig;
+use ferrolite_base::config::Config;
 use ferrolite_transport::net::{Fitness, NetHandle, Profile};
 use raft::{Member, NodeId, Suffrage};
 use std::cmp::Reverse;
@@ -41,7 +41,7 @@ impl Profiles for NetHandle {
 }
 
 pub(crate) fn priority(profile: &Profile) -> u8 {
-    profile.leader_priority.unwrap_or(ServerConfig::LEADER_PRIORITY_DEFAULT)
+    profile.leader_priority.unwrap_or(Config::LEADER_PRIORITY_DEFAULT)
 }
 
 /// Which of the other voters a leader is interested in.

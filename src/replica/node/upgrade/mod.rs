@@ -45,7 +45,7 @@ use super::repair::quarantine::Quarantine;
 use super::repair::verify;
 use super::{NodeHandle, Store};
 use ferrolite_base::command::{Action, FeatureLevel, Settings};
-use ferrolite_base::config::{ClusterFlags, ServerConfig};
+use ferrolite_base::config::{ClusterFlags, Config};
 use ferrolite_base::sys::budget;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::build_check;
@@ -164,7 +164,7 @@ impl Upgrade {
     pub fn introduce(
         store: &Store,
         net: NetHandle,
-        config: &ServerConfig,
+        config: &Config,
         commit: &str,
     ) -> io::Result<Upgrade> {
         let dir = store.options.data_dir.clone();
