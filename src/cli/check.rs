@@ -93,7 +93,7 @@ fn show_settings(raw: &RawFlags) {
     }
     let text = |row, value| sources::shown(row, value);
     let lines: Vec<_> = set()
-        .map(|(row, value, from)| (format!("-{}={}", row.flag.name, text(row, value)), from))
+        .map(|(row, value, from)| (format!("-{}={}", row.name, text(row, value)), from))
         .collect();
     let width = lines.iter().map(|(setting, _)| setting.len().min(48)).max().unwrap_or(0);
     for (setting, from) in lines {
@@ -132,7 +132,7 @@ impl Report {
                 }
             };
             setting["value"] = Value::String(sources::shown(row, value));
-            settings.insert(row.flag.name.to_owned(), setting);
+            settings.insert(row.name.to_owned(), setting);
         }
         let errors = self.errors.lock();
         let warnings = self.warnings.lock();

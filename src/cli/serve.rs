@@ -115,7 +115,7 @@ fn unseen_settings(raw: &RawFlags) -> impl Iterator<Item = String> {
     let unseen =
         raw.settings().filter(|(.., from)| !matches!(from, Source::Default | Source::Flag));
     unseen.map(|(row, value, from)| {
-        format!("-{}={} is set by {from}", row.flag.name, sources::shown(row, value))
+        format!("-{}={} is set by {from}", row.name, sources::shown(row, value))
     })
 }
 

@@ -90,6 +90,10 @@ pub struct Flag {
     pub ours: bool,
     /// One or two sentences for `-h` and the reference.
     pub help: &'static str,
+    /// What the help calls the value. Empty for a switch; choices are separated by `|`.
+    pub value: &'static str,
+    /// The help begins with it.
+    pub is_common: bool,
 }
 
 const MS: i64 = 1_000_000;
@@ -106,16 +110,6 @@ const HTTPS: Status = if cfg!(feature = "tiny-http") {
 };
 const GO_PROFILE: Status = Status::NoEffect("there is no Go runtime to profile; use perf");
 
-/// A [`Flag`] with what the help and the parser need besides.
-#[derive(Clone, Copy)]
-pub struct Row {
-    pub flag: Flag,
-    /// What the help calls the value. Empty for a switch; choices are separated by `|`.
-    pub value: &'static str,
-    /// The help begins with it.
-    pub is_common: bool,
-}
-
 /// A number of bytes, which may have a unit.
 pub(crate) const SIZE: &str = "SIZE";
 /// A number of milliseconds, or a duration with a unit.
@@ -123,13 +117,13 @@ pub(crate) const MILLISECONDS: &str = "MS";
 pub(crate) const FILE: &str = "FILE";
 const ADDRESS: &str = "HOST:PORT";
 
-impl Row {
-    const fn takes(self, value: &'static str) -> Row {
-        Row { value, ..self }
+impl Flag {
+    const fn takes(self, value: &'static str) -> Flag {
+        Flag { value, ..self }
     }
 
-    const fn common(self) -> Row {
-        Row { is_common: true, ..self }
+    const fn common(self) -> Flag {
+        Flag { is_common: true, ..self }
     }
 }
 
@@ -139,7 +133,7 @@ const fn row(
     group: Group,
     status: Status,
     help: &'static str,
-) -> Row {
+) -> Flag {
     let value = match kind {
         Bool(_) => "",
         Int(_) | Uint(_) => "N",
@@ -147,33 +141,20 @@ const fn row(
         Text(_) => "TEXT",
         List => "LIST",
     };
-    Row { flag: Flag { name, kind, group, status, ours: false, help }, value, is_common: false }
+    Flag { name, kind, group, status, ours: false, help, value, is_common: false }
 }
 
-const fn ours(name: &'static str, kind: FlagKind, group: Group, help: &'static str) -> Row {
-    let mut row = row(name, kind, group, Active, help);
-    row.flag.ours = true;
-    row
+const fn ours(name: &'static str, kind: FlagKind, group: Group, help: &'static str) -> Flag {
+    Flag { ours: true, ..row(name, kind, group, Active, help) }
 }
 
 use FlagKind::{Bool, Duration, Int, List, Text, Uint};
 use Group::{Cluster, Discovery, General, Http, NodeTls, Queue, Raft, Services, Sqlite};
 use Status::Active;
 
-/// The flags of the table, in the order of their names.
-pub const FLAGS: &[Flag] = &{
-    let mut flags = [ROWS[0].flag; ROWS.len()];
-    let mut at = 0;
-    while at < ROWS.len() {
-        flags[at] = ROWS[at].flag;
-        at += 1;
-    }
-    flags
-};
-
 /// The table. It is sorted by name, because [`find`] searches it by bisection.
 #[rustfmt::skip]
-pub const ROWS: &[Row] = &[
+pub const FLAGS: &[Flag] = &[
     ours("adopt-edges", List, Cluster,
         "Tell the edge replicas of the clusters with these IDs to replace their data with this cluster's. Give it to every member. \
         Use -adopt-edges=own if you have put old copies of the data directories back, so that the edge replicas are ahead.")

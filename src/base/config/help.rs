@@ -1,6 +1,6 @@
 //! The flags of a node as text: the help of `rqlited`, and Markdown tables. Pure functions.
 
-use super::flags::{FLAGS, Flag, FlagKind, Group, ROWS, Row, SIZE, Status};
+use super::flags::{FLAGS, Flag, FlagKind, Group, SIZE, Status};
 use super::parse::FlagValue;
 use crate::text::{duration, quote};
 
@@ -44,13 +44,13 @@ pub fn markdown() -> String {
             "### {}\n\n| flag | type | default | meaning |\n|---|---|---|---|\n",
             group.title()
         ));
-        for row @ Row { flag, .. } in ROWS.iter().filter(|row| row.flag.group == group) {
+        for flag in FLAGS.iter().filter(|flag| flag.group == group) {
             let kind = match kind_name(flag.kind) {
-                _ if row.value == SIZE => "size",
+                _ if flag.value == SIZE => "size",
                 "" => "bool",
                 kind => kind,
             };
-            let default = default(row).map(|text| format!("`{text}`"));
+            let default = default(flag).map(|text| format!("`{text}`"));
             let mut meaning = flag.help.to_string();
             if let Some(note) = note(flag) {
                 meaning.push_str(&format!(" *{note}*"));
@@ -80,8 +80,8 @@ fn kind_name(kind: FlagKind) -> &'static str {
 }
 
 /// The default as one would write it, if it is not empty or zero.
-pub fn default(row: &Row) -> Option<String> {
-    default_text(row.flag.kind).map(|_| FlagValue::from(row.flag.kind).to_text(row))
+pub fn default(flag: &Flag) -> Option<String> {
+    default_text(flag.kind).map(|_| FlagValue::from(flag.kind).to_text(flag))
 }
 
 fn default_text(kind: FlagKind) -> Option<String> {

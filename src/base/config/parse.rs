@@ -2,7 +2,7 @@
 //! ends the process or reads the disk: the caller decides what to do with an error.
 
 use super::command_line::{self, Line, Syntax};
-use super::flags::{self, FLAGS, FlagKind, MILLISECONDS, ROWS, Row, SIZE};
+use super::flags::{self, FLAGS, Flag, FlagKind, MILLISECONDS, SIZE};
 use super::sources::Source;
 use crate::text::{duration, quote, size};
 
@@ -84,7 +84,7 @@ pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
 
 /// The flags of a node, for [`command_line::read`].
 pub fn find_flag(name: &str) -> Option<(&'static str, bool)> {
-    flags::find(name).map(|at| (FLAGS[at].name, !ROWS[at].value.is_empty()))
+    flags::find(name).map(|at| (FLAGS[at].name, !FLAGS[at].value.is_empty()))
 }
 
 impl Default for RawFlags {
@@ -105,7 +105,7 @@ impl RawFlags {
         let mut raw = RawFlags { positionals: line.operands.clone(), ..RawFlags::default() };
         for &(flag, value) in &line.flags {
             let (Some(at), text) = (flags::find(flag), value.unwrap_or("true")) else { continue };
-            let value = read_value(&ROWS[at], text).map_err(|reason| {
+            let value = read_value(&FLAGS[at], text).map_err(|reason| {
                 let kind = FLAGS[at].kind;
                 let value = text.to_owned();
                 ParseError::InvalidValue { flag, kind, value, reason }
@@ -122,21 +122,22 @@ impl RawFlags {
     }
 
     /// Every flag with its value and where that comes from.
-    pub fn settings(&self) -> impl Iterator<Item = (&'static Row, &FlagValue, &Source)> {
-        ROWS.iter()
+    pub fn settings(&self) -> impl Iterator<Item = (&'static Flag, &FlagValue, &Source)> {
+        FLAGS
+            .iter()
             .zip(&self.values)
             .zip(&self.sources)
-            .map(|((row, value), from)| (row, value, from))
+            .map(|((flag, value), from)| (flag, value, from))
     }
 }
 
 impl FlagValue {
     /// As one would write it on the command line.
-    pub(crate) fn to_text(&self, row: &Row) -> String {
+    pub(crate) fn to_text(&self, flag: &Flag) -> String {
         match self {
             FlagValue::Bool(value) => value.to_string(),
             FlagValue::Int(value) => value.to_string(),
-            FlagValue::Uint(bytes) if row.value == SIZE => size::exact(*bytes),
+            FlagValue::Uint(bytes) if flag.value == SIZE => size::exact(*bytes),
             FlagValue::Uint(value) => value.to_string(),
             FlagValue::Duration(ns) => duration::format_setting_ns(*ns),
             FlagValue::Text(text) => text.clone(),
@@ -146,11 +147,11 @@ impl FlagValue {
 }
 
 /// Says what the flag takes, where Go's `reason` is just "parse error".
-pub fn explain(row: &Row, reason: &'static str) -> &'static str {
-    match row.flag.kind {
+pub fn explain(flag: &Flag, reason: &'static str) -> &'static str {
+    match flag.kind {
         _ if reason != PARSE_ERROR => reason,
-        _ if row.value == SIZE => "expected a size such as 1GB or 512Mi, or a number of bytes",
-        _ if row.value == MILLISECONDS => "expected milliseconds, or a duration such as 2s",
+        _ if flag.value == SIZE => "expected a size such as 1GB or 512Mi, or a number of bytes",
+        _ if flag.value == MILLISECONDS => "expected milliseconds, or a duration such as 2s",
         FlagKind::Bool(_) => "expected true or false",
         FlagKind::Duration(_) => "expected a duration such as 500ms, 30s, 12h or 7d",
         FlagKind::Uint(_) => "expected a whole number, 0 or more",
@@ -177,7 +178,7 @@ impl RawFlags {
     }
 
     /// True if the value is not the default.
-    pub fn is_changed(&self, flag: &flags::Flag) -> bool {
+    pub fn is_changed(&self, flag: &Flag) -> bool {
         *self.value(flag.name) != FlagValue::from(flag.kind)
     }
 
@@ -234,8 +235,8 @@ impl RawFlags {
     }
 }
 
-pub(super) fn read_value(row: &Row, text: &str) -> Result<FlagValue, &'static str> {
-    let with_unit = || match row.value {
+pub(super) fn read_value(flag: &Flag, text: &str) -> Result<FlagValue, &'static str> {
+    let with_unit = || match flag.value {
         SIZE => size::parse(text),
         MILLISECONDS => {
             let ns = u64::try_from(duration::parse_setting_ns(text).ok()?).ok()?;
@@ -243,7 +244,7 @@ pub(super) fn read_value(row: &Row, text: &str) -> Result<FlagValue, &'static st
         }
         _ => None,
     };
-    match row.flag.kind {
+    match flag.kind {
         FlagKind::Bool(_) => match text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(FlagValue::Bool(true)),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(FlagValue::Bool(false)),
@@ -434,10 +435,10 @@ mod tests {
 
     #[test]
     fn every_size_and_duration_takes_a_unit_and_a_bare_number_keeps_its_meaning() {
-        for row in ROWS {
-            let (name, value) = (row.flag.name, |text| read_value(row, text));
-            match row.flag.kind {
-                FlagKind::Uint(_) if row.flag.help.to_lowercase().contains("bytes") => {
+        for flag in FLAGS {
+            let (name, value) = (flag.name, |text| read_value(flag, text));
+            match flag.kind {
+                FlagKind::Uint(_) if flag.help.to_lowercase().contains("bytes") => {
                     assert_eq!(value("1GB"), Ok(FlagValue::Uint(1_000_000_000)), "-{name}");
                     assert_eq!(value("512Mi"), Ok(FlagValue::Uint(512 << 20)), "-{name}");
                     assert_eq!(value("0x1B"), Ok(FlagValue::Uint(27)), "-{name}");

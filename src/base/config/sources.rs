@@ -2,7 +2,7 @@
 //! of `-config`, then the default.
 
 use super::CDC_OFF;
-use super::flags::{self, FLAGS, FlagKind, ROWS, Row};
+use super::flags::{self, FLAGS, Flag, FlagKind};
 use super::launch::hide_config;
 use super::parse::{FlagValue, RawFlags, explain, read_value};
 use crate::text::file::read_text;
@@ -57,8 +57,8 @@ pub fn complete(
 ) -> Result<(), SourceError> {
     for flag in FLAGS.iter().map(|flag| flag.name).chain([flags::OTLP_ALIAS]) {
         let at = flags::find(flag).expect("it is the name of a flag");
-        let row = &ROWS[at];
-        if raw.is_given(row.flag.name) || WITHOUT_VARIABLE.contains(&row.flag.name) {
+        let row = &FLAGS[at];
+        if raw.is_given(row.name) || WITHOUT_VARIABLE.contains(&row.name) {
             continue;
         }
         let name = variable_of(flag);
@@ -88,7 +88,7 @@ pub(super) fn folder(raw: &RawFlags) -> Option<PathBuf> {
 }
 
 /// Makes the relative paths in the value of a flag start at `folder`.
-fn resolve_paths(row: &Row, value: &mut FlagValue, folder: &Path) {
+fn resolve_paths(row: &Flag, value: &mut FlagValue, folder: &Path) {
     let texts = match value {
         _ if !row.value.contains(flags::FILE) => return,
         FlagValue::Text(text) => std::slice::from_mut(text),
@@ -96,7 +96,7 @@ fn resolve_paths(row: &Row, value: &mut FlagValue, folder: &Path) {
         _ => return,
     };
     for text in texts {
-        let is_word = row.flag.name == "cdc-config" && ["stdout", CDC_OFF].contains(&text.as_str());
+        let is_word = row.name == "cdc-config" && ["stdout", CDC_OFF].contains(&text.as_str());
         let is_json = text.trim_start().starts_with('{');
         if !(text.is_empty() || text.contains("://") || is_word || is_json) {
             *text = folder.join(&*text).display().to_string();
@@ -108,20 +108,20 @@ fn variable_of(flag: &str) -> String {
     format!("{PREFIX}{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 
-fn read(row: &Row, text: &str) -> Result<FlagValue, String> {
+fn read(row: &Flag, text: &str) -> Result<FlagValue, String> {
     // Later errors would quote it as the name of a file.
     if is_content(row, text) {
-        return Err(format!("{} takes the path of a file, not its content", row.flag.name));
+        return Err(format!("{} takes the path of a file, not its content", row.name));
     }
     read_value(row, text).map_err(|reason| {
-        format!("invalid value {} for {}: {}", quote(text), row.flag.name, explain(row, reason))
+        format!("invalid value {} for {}: {}", quote(text), row.name, explain(row, reason))
     })
 }
 
 /// Whether a flag that names a file was given what belongs into that file.
-fn is_content(row: &Row, text: &str) -> bool {
+fn is_content(row: &Flag, text: &str) -> bool {
     const BEGINNINGS: [&str; 4] = ["{", "[", "-----BEGIN", "ferrolite-key-1-"];
-    let is_login = row.flag.name == "follow-credentials" && text.contains(':');
+    let is_login = row.name == "follow-credentials" && text.contains(':');
     let is_secret = is_login && !text.starts_with(['/', '.'])
         || text.trim().contains('\n')
         || BEGINNINGS.iter().any(|it| text.trim_start().starts_with(it));
@@ -151,7 +151,7 @@ pub fn take_file(
         match read_entry(key.get_ref(), value.get_ref()) {
             Ok((at, mut value)) => {
                 if let Some(folder) = folder {
-                    resolve_paths(&ROWS[at], &mut value, folder);
+                    resolve_paths(&FLAGS[at], &mut value, folder);
                 }
                 if !raw.is_given(FLAGS[at].name) {
                     raw.set(at, value, from);
@@ -190,7 +190,7 @@ fn read_entry(key: &str, value: &DeValue) -> Result<(usize, FlagValue), String> 
         }
         _ => return Err(format!("{key} cannot be a TOML {}", value.type_str())),
     };
-    Ok((at, read(&ROWS[at], &text)?))
+    Ok((at, read(&FLAGS[at], &text)?))
 }
 
 /// The variable of a flag that this name is, or nearly is.
@@ -235,7 +235,7 @@ fn is_of_kubernetes(variable: &str, value: &str) -> bool {
 }
 
 /// A value as the log and `check` show it: without inline JSON and the secrets of URLs.
-pub fn shown(row: &Row, value: &FlagValue) -> String {
+pub fn shown(row: &Flag, value: &FlagValue) -> String {
     let hide = |text: &String| without_secrets(&hide_config(text));
     let text = match value {
         // A password may have a comma, and its URL no scheme.
@@ -303,7 +303,7 @@ mod tests {
             assert!(error.ends_with("not its content") && !error.contains("s3cret"), "{error}");
         }
         file("disco-config = '{}'\nfollow-credentials = '/etc/a:b'").expect("valid");
-        let row = &ROWS[flags::find("follow").expect("a flag")];
+        let row = &FLAGS[flags::find("follow").expect("a flag")];
         for text in ["u:s3cret@h:1", "http://u:s3,cret@h:1"] {
             assert_eq!(shown(row, &read(row, text).expect("a list")), HIDDEN);
         }
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn every_flag_has_a_variable_that_no_service_of_kubernetes_can_set() {
-        for Row { flag, .. } in ROWS.iter().filter(|row| row.flag.name != "config") {
+        for flag in FLAGS.iter().filter(|row| row.name != "config") {
             let (mut raw, own) = (RawFlags::default(), variable_of(flag.name));
             let text = if matches!(flag.kind, FlagKind::Duration(_)) { "1s" } else { "1" };
             complete(&mut raw, |name| (name == own).then(|| text.into())).expect("valid");

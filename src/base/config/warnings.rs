@@ -46,7 +46,7 @@ pub fn find(raw: &RawFlags) -> Vec<String> {
         }
     }
     for (row, value, source) in raw.settings() {
-        let name = row.flag.name;
+        let name = row.name;
         let differs = raw.overridden.iter().any(|(key, lost)| *key == name && lost != value);
         // A container listens on its own addresses by design.
         if differs && !["http-addr", "raft-addr"].contains(&name) {

@@ -3,10 +3,10 @@
 
 use super::help::node_flag;
 use super::{Command, Flag};
-use ferrolite_base::config::flags::ROWS;
+use ferrolite_base::config::flags::FLAGS;
 
 fn flags(command: &Command) -> impl Iterator<Item = Flag> {
-    let of_node = ROWS.iter().filter(|_| command.takes_node_flags).map(node_flag);
+    let of_node = FLAGS.iter().filter(|_| command.takes_node_flags).map(node_flag);
     command.flags.iter().copied().chain(of_node)
 }
 

@@ -1,7 +1,7 @@
 //! The help on a terminal, and the sections of flags that the other forms share. Pure functions.
 
 use super::{Command, Flag, flag};
-use ferrolite_base::config::flags::{Group, ROWS, Row};
+use ferrolite_base::config::flags::{self, FLAGS, Group};
 use ferrolite_base::config::help::{default, note};
 
 pub(super) const ABOUT: &str =
@@ -51,22 +51,22 @@ impl Command {
     }
 }
 
-pub(super) fn node_flag(row: &Row) -> Flag {
-    flag(row.flag.name, row.value, row.flag.help)
+pub(super) fn node_flag(row: &flags::Flag) -> Flag {
+    flag(row.name, row.value, row.help)
 }
 
 /// The common flags, and then the others by subject.
 fn node_sections() -> Vec<Section> {
-    let entry = |row: &Row| {
+    let entry = |row: &flags::Flag| {
         let default = default(row).map(|value| format!("Default: {value}."));
-        let parts = [Some(row.flag.help.to_owned()), note(&row.flag), default];
+        let parts = [Some(row.help.to_owned()), note(row), default];
         (node_flag(row), parts.into_iter().flatten().collect::<Vec<_>>().join(" "))
     };
-    let mut common: Vec<&Row> = ROWS.iter().filter(|row| row.is_common).collect();
-    common.sort_by_key(|row| row.flag.group);
+    let mut common: Vec<&flags::Flag> = FLAGS.iter().filter(|row| row.is_common).collect();
+    common.sort_by_key(|row| row.group);
     let mut sections = vec![("Common flags", common.into_iter().map(entry).collect())];
     for group in Group::ALL {
-        let rows = ROWS.iter().filter(|row| !row.is_common && row.flag.group == group);
+        let rows = FLAGS.iter().filter(|row| !row.is_common && row.group == group);
         sections.push((group.title(), rows.map(entry).collect()));
     }
     sections

@@ -3,7 +3,7 @@
 use super::help::{ABOUT, OTHER_NAMES, node_flag};
 use super::{Command, Flag};
 use crate::build_info;
-use ferrolite_base::config::flags::{Group, ROWS, Row, Status};
+use ferrolite_base::config::flags::{self, FLAGS, Group, Status};
 use ferrolite_base::config::help::{default, note};
 use ferrolite_base::text::time;
 use std::collections::BTreeMap;
@@ -67,8 +67,8 @@ pub(crate) fn markdown(commands: &[Command]) -> String {
     let mut out = "Defaults are in parentheses. † marks a flag that rqlite lacks.\n".to_owned();
     for group in Group::ALL {
         out += &format!("\n### {}\n\n", group.title());
-        let mut rows = Vec::from_iter(ROWS.iter().filter(|row| row.flag.group == group));
-        rows.sort_by_key(|row| (!row.is_common, row.flag.status != Status::Active));
+        let mut rows = Vec::from_iter(FLAGS.iter().filter(|row| row.group == group));
+        rows.sort_by_key(|row| (!row.is_common, row.status != Status::Active));
         out.extend(rows.into_iter().map(node_flag_item));
     }
     for command in commands.iter().filter(|command| command.name != "serve") {
@@ -77,11 +77,11 @@ pub(crate) fn markdown(commands: &[Command]) -> String {
     out
 }
 
-fn node_flag_item(row: &Row) -> String {
-    let mark = if row.flag.ours { "†" } else { "" };
+fn node_flag_item(row: &flags::Flag) -> String {
+    let mark = if row.ours { "†" } else { "" };
     let preset = default(row).map(|value| format!(" (`{value}`)")).unwrap_or_default();
-    let remark = note(&row.flag).map(|text| format!(" {text}")).unwrap_or_default();
-    format!("- `{}`{mark}{preset}: {}{remark}\n", node_flag(row).synopsis(), row.flag.help)
+    let remark = note(row).map(|text| format!(" {text}")).unwrap_or_default();
+    format!("- `{}`{mark}{preset}: {}{remark}\n", node_flag(row).synopsis(), row.help)
 }
 
 /// A flag that several commands share is explained only under the first of them.

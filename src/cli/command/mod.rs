@@ -8,7 +8,7 @@ pub(super) mod manual;
 
 use anyhow::{Result, bail};
 use ferrolite_base::config::command_line::{self, FAILED, Line, MISUSED, Syntax, print};
-use ferrolite_base::config::flags::{self, FLAGS, ROWS};
+use ferrolite_base::config::flags::{self, FLAGS};
 use ferrolite_base::config::{ExtensionsConfig, ParseError, parse};
 use ferrolite_base::sys::machine::prepare_process;
 use ferrolite_base::telemetry::logging::complain;
@@ -129,7 +129,8 @@ impl Command {
                 }
             }
             ParseError::InvalidValue { flag, value, reason, .. } => {
-                let why = flags::find(flag).map_or(*reason, |at| parse::explain(&ROWS[at], reason));
+                let why =
+                    flags::find(flag).map_or(*reason, |at| parse::explain(&FLAGS[at], reason));
                 format!("invalid value {} for flag -{flag}: {why}", quote(value))
             }
             _ => text,
