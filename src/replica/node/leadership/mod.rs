@@ -32,7 +32,7 @@ pub struct Leadership {
     /// Why this leader has not handed over to a voter of higher priority.
     pub(crate) reason: Mutex<Option<String>>,
     pub(crate) write_gate: Mutex<WriteGate>,
-    /// Until when a transfer is expected, as `NodeState::boot_ms`; 0: none is.
+    /// Until when a transfer is expected, as `SharedState::boot_ms`; 0: none is.
     transfer_until_ms: AtomicU64,
     /// A write without a request id cannot follow the leadership. It holds a read lock from its
     /// check for a transfer until the raft thread has it, so that a handover can queue behind it.

@@ -4,7 +4,7 @@
 use super::raft_peers::PeerNetwork;
 use crate::node::snapshots::pins::Lent;
 use crate::node::space::snapshot_space::is_lack_of_room;
-use crate::node::state::NodeState;
+use crate::node::state::shared::SharedState;
 use crate::node::threads::inbox::InboxSender;
 use crate::node::threads::raft_thread::RaftInput;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
@@ -31,7 +31,7 @@ pub struct NetPeers {
     net: NetHandle,
     database: PathBuf,
     raft_tx: InboxSender<RaftInput>,
-    state: Arc<NodeState>,
+    state: Arc<SharedState>,
 }
 
 impl NetPeers {
@@ -39,7 +39,7 @@ impl NetPeers {
         net: NetHandle,
         database: PathBuf,
         raft_tx: InboxSender<RaftInput>,
-        state: Arc<NodeState>,
+        state: Arc<SharedState>,
     ) -> Self {
         NetPeers { net, database, raft_tx, state }
     }
@@ -87,7 +87,7 @@ struct Transfer {
     net: NetHandle,
     database: PathBuf,
     raft_tx: InboxSender<RaftInput>,
-    state: Arc<NodeState>,
+    state: Arc<SharedState>,
     peer: NodeId,
     address: String,
 }

@@ -15,9 +15,7 @@ use crate::node::space::{Disk, Space};
 use crate::node::state::applied::AppliedIndex;
 use crate::node::state::shared::{ReplicaState, SharedState};
 use crate::node::state::status::RaftStatus;
-use crate::node::state::{
-    ApplierState, CallerState, Facts, NodeState, RaftState, Signals, Started,
-};
+use crate::node::state::{ApplierState, Facts, RaftState, Started};
 use crate::node::threads::applier_thread::{APPLIER_INBOX_MAX, ApplierThread, CompactionPolicy};
 use crate::node::threads::inbox::inbox;
 use crate::node::threads::outbox::Outbox;
@@ -43,7 +41,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -145,7 +143,7 @@ impl Node {
         let node_id = store.options.node_id.clone();
         let peers = |node: &NodeHandle| -> Box<dyn PeerNetwork> {
             net.identify(NetIdentity { cluster: node.state.facts.cluster, incarnation });
-            let state = Arc::clone(&node.state.base);
+            let state = Arc::clone(&node.state);
             Box::new(NetPeers::new(net.clone(), path, node.raft_tx.clone(), state))
         };
         let Parts { handle, raft, wal, applier, groups } =
@@ -416,7 +414,7 @@ pub(in crate::node) fn shared_state(
         last_log_term: last.term.0,
         ..RaftStatus::default()
     };
-    let base = NodeState {
+    Ok(SharedState {
         facts: Facts {
             cluster,
             started: Started::default(),
@@ -445,15 +443,9 @@ pub(in crate::node) fn shared_state(
             quarantine: Quarantine::open(&options.data_dir)?,
             ..ReplicaState::default()
         },
-        callers: CallerState::default(),
-        signals: Signals::default(),
         space: Space::new(Disk::new(&options.data_dir, options.disk_free_min)),
         // Nothing is dropped until the archive says what it has.
         archive_needs_from: AtomicU64::new(u64::from(options.is_archived)),
-        changes_stuck: AtomicBool::default(),
-    };
-    Ok(SharedState {
-        base: Arc::new(base),
         upgrade: UpgradeState::new(writer.settings()),
         change_list: ChangeList::new(writer.delivery()),
         key_retention: writer.key_retention().into(),

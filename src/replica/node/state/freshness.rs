@@ -3,7 +3,6 @@
 //!
 //! Times are milliseconds after the start of the node, on the clock that counts a suspend.
 
-use super::NodeState;
 use super::shared::SharedState;
 use ferrolite_base::sys::clock;
 use ferrolite_base::sys::mutant::mutant;
@@ -78,7 +77,7 @@ impl Commits {
     }
 }
 
-impl NodeState {
+impl SharedState {
     /// Converts a `moment` from [`clock::boot_now`] to milliseconds since startup.
     pub(crate) fn boot_ms(&self, moment: Instant) -> u64 {
         moment.saturating_duration_since(self.facts.started.0).as_millis() as u64
@@ -94,9 +93,7 @@ impl NodeState {
         let term = raft::Term(self.applier.applied_term.load(Ordering::Relaxed));
         LogId { term, index: self.applier.applied.get() }
     }
-}
 
-impl SharedState {
     /// Whether this node leads, and no other can have been elected yet. A read that has arrived
     /// before this call may then run however late: a pause cannot add to what it must see.
     pub(crate) fn has_lease(&self) -> bool {

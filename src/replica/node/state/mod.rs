@@ -1,7 +1,7 @@
 //! The state that a node's threads publish, so that nobody has to ask the raft thread for it. The
-//! way in is `shared::SharedState`, which wraps [`NodeState`]. `applied` lets callers wait for an
-//! index, `freshness` tracks staleness, `status` has plain reports, and `role` warns if
-//! `-raft-non-voter` contradicts the node's role.
+//! way in is `shared::SharedState`. `applied` lets callers wait for an index, `freshness` tracks
+//! staleness, `status` has plain reports, and `role` warns if `-raft-non-voter` contradicts the
+//! node's role.
 //!
 //! The fields are grouped by the thread that writes them. Where a field has other writers, its
 //! comment says so.
@@ -12,36 +12,16 @@ mod role;
 pub(crate) mod shared;
 pub mod status;
 
-use super::space::Space;
 use applied::AppliedIndex;
 use ferrolite_base::sys::admission::Capacity;
 use ferrolite_base::sys::clock;
 use ferrolite_sql::InForce;
 use parking_lot::{Condvar, Mutex};
 use raft::{ClusterId, Index, LogId, Member};
-use shared::ReplicaState;
 use status::{PeerContact, RaftStatus};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::{Duration, Instant};
-
-/// The progress of a node's threads. New fields go into `SharedState`.
-#[derive(Default)]
-pub struct NodeState {
-    pub facts: Facts,
-    pub raft: RaftState,
-    pub applier: ApplierState,
-    pub callers: CallerState,
-    pub copy: ReplicaState,
-    pub signals: Signals,
-    pub space: Space,
-    /// Continuous backups still need the log from this index on; 0: there are none. Their thread
-    /// writes it.
-    pub archive_needs_from: AtomicU64,
-    /// The change stream holds undelivered changes, but this node's flags name no receiver. The
-    /// maintenance thread writes this.
-    pub changes_stuck: AtomicBool,
-}
 
 /// Values that are fixed at startup.
 #[derive(Default)]
@@ -144,32 +124,5 @@ impl Default for Started {
 impl Started {
     pub fn elapsed(self) -> Duration {
         clock::since(self.0)
-    }
-}
-
-impl NodeState {
-    /// The raft thread's status, raised to the applied index, which can be ahead on a sole voter.
-    pub fn raft_status(&self) -> RaftStatus {
-        let mut status = self.raft.status.lock().clone();
-        status.commit_index = status.commit_index.max(self.applier.applied.get().0);
-        status.last_log_index = status.last_log_index.max(status.commit_index);
-        status
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.signals.stopping.load(Ordering::Acquire)
-    }
-
-    /// [`Self::leader_heard`] as a duration. On an edge replica, it is the age of the data.
-    pub fn leader_silence(&self) -> Option<Duration> {
-        self.leader_heard().map(Duration::from_millis)
-    }
-
-    /// Milliseconds since the leader was last heard; `None`: never.
-    pub fn leader_heard(&self) -> Option<u64> {
-        match self.raft.leader_heard_ms.load(Ordering::Relaxed) {
-            0 => None,
-            heard_ms => Some(self.age_of(heard_ms).as_millis() as u64),
-        }
     }
 }

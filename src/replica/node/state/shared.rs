@@ -2,9 +2,10 @@
 //! Other modules reach it through `NodeHandle::shared`. The *applier* is the thread that executes
 //! log entries in SQLite. Most fields have a type of their own, whose module explains it.
 
-use super::NodeState;
 use super::freshness::Freshness;
 use super::role::RoleCheck;
+use super::status::RaftStatus;
+use super::{ApplierState, CallerState, Facts, RaftState, Signals};
 use crate::activity::Registry;
 use crate::node::consensus::RowidCache;
 use crate::node::history::change_list::ChangeList;
@@ -16,6 +17,7 @@ use crate::node::repair::replica_mismatch::ReplicaMismatch;
 use crate::node::repair::result_mismatch::ResultMismatch;
 use crate::node::repair::verify::{Agreement, Digests, Hashes, LastRepair, LeaderHistory, Origin};
 use crate::node::snapshots::pins::Pins;
+use crate::node::space::Space;
 use crate::node::space::free_space::VoterSpace;
 use crate::node::threads::early_apply::Gate;
 use crate::node::upgrade::UpgradeState;
@@ -27,16 +29,28 @@ use ferrolite_sql::monitor::applying::Applying;
 use parking_lot::Mutex;
 use raft::{Index, NodeId, Term};
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Deref, Range};
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use std::time::Instant;
 
-/// All shared state. It dereferences to [`NodeState`], the progress of the log and the applier.
+/// All shared state.
 #[derive(Default)]
 pub struct SharedState {
-    pub base: Arc<NodeState>,
+    pub facts: Facts,
+    pub raft: RaftState,
+    pub applier: ApplierState,
+    pub callers: CallerState,
+    pub copy: ReplicaState,
+    pub signals: Signals,
+    pub space: Space,
+    /// Continuous backups still need the log from this index on; 0: there are none. Their thread
+    /// writes it.
+    pub archive_needs_from: AtomicU64,
+    /// The change stream holds undelivered changes, but this node's flags name no receiver. The
+    /// maintenance thread writes this.
+    pub changes_stuck: AtomicBool,
     /// Ends the threads that poll this node, and that nobody joins.
     pub(crate) stopped: Cancel,
     pub upgrade: UpgradeState,
@@ -101,11 +115,30 @@ pub struct SharedState {
     pub(crate) election_timeout: Duration,
 }
 
-impl Deref for SharedState {
-    type Target = NodeState;
+impl SharedState {
+    /// The raft thread's status, raised to the applied index, which can be ahead on a sole voter.
+    pub fn raft_status(&self) -> RaftStatus {
+        let mut status = self.raft.status.lock().clone();
+        status.commit_index = status.commit_index.max(self.applier.applied.get().0);
+        status.last_log_index = status.last_log_index.max(status.commit_index);
+        status
+    }
 
-    fn deref(&self) -> &NodeState {
-        &self.base
+    pub fn is_stopping(&self) -> bool {
+        self.signals.stopping.load(Ordering::Acquire)
+    }
+
+    /// [`Self::leader_heard`] as a duration. On an edge replica, it is the age of the data.
+    pub fn leader_silence(&self) -> Option<Duration> {
+        self.leader_heard().map(Duration::from_millis)
+    }
+
+    /// Milliseconds since the leader was last heard; `None`: never.
+    pub fn leader_heard(&self) -> Option<u64> {
+        match self.raft.leader_heard_ms.load(Ordering::Relaxed) {
+            0 => None,
+            heard_ms => Some(self.age_of(heard_ms).as_millis() as u64),
+        }
     }
 }
 
