@@ -18,7 +18,7 @@ use crate::headers::{self, CommonHeaders};
 use crate::https::Https;
 use crate::ignored;
 use crate::params::{self, Flag, Params};
-use crate::program::{self, Program};
+use crate::program::Program;
 use crate::reply::{self, ApiReply};
 use crate::revocation::{Admission, Needs, streams_rows};
 use crate::router::{self, Clients, OnEdge, Route};
@@ -55,6 +55,7 @@ pub struct Api {
     pub queue: QueueHandle,
     pub config: Arc<Config>,
     pub launch: Launch,
+    pub program: &'static Program,
     pub access: Arc<AccessControl>,
     /// The changes of the database.
     pub changes: Arc<Hub>,
@@ -127,8 +128,7 @@ struct Refused {
 }
 
 impl Front {
-    pub fn new(api: Api, program: &'static Program) -> Front {
-        program::set(program);
+    pub fn new(api: Api) -> Front {
         let common = Arc::new(CommonHeaders {
             version: build_info::VERSION.to_owned(),
             allow_origin: api.config.http.allow_origin.clone(),

@@ -86,6 +86,7 @@ impl HttpApi {
             queue: queue.clone(),
             config: Arc::new(config.clone()),
             launch: launch.clone(),
+            program: &build_info::PROGRAM,
             access: Arc::clone(&access),
             changes: following.hub(),
             source: discovery,

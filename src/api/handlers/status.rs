@@ -7,7 +7,6 @@
 use super::{interfaces, store_status};
 use crate::front::{Api, ApiCall};
 use crate::params::Flag;
-use crate::program;
 use crate::reply::{self, ApiReply};
 use ferrolite_base::config::build_info;
 use ferrolite_base::sys::machine::process;
@@ -59,7 +58,7 @@ fn select<'a>(document: &'a Value, key: &str) -> &'a Value {
 
 fn document(api: &Api) -> Value {
     let mut document = json!({
-        "build": build(),
+        "build": build(api),
         "descriptors": {
             "limit": descriptors::limit(),
             "client_share": descriptors::share(),
@@ -70,7 +69,7 @@ fn document(api: &Api) -> Value {
         "node": node(api),
         "os": os(),
         "reload": reload(api),
-        "runtime": runtime(),
+        "runtime": runtime(api),
     });
     let members = document.as_object_mut().expect("the document is an object");
     if let Some(time) = api.coordinator.last_backup() {
@@ -97,12 +96,12 @@ fn document(api: &Api) -> Value {
     document
 }
 
-fn build() -> Value {
+fn build(api: &Api) -> Value {
     json!({
-        "build_time": program::get().build_time,
-        "commit": program::get().commit,
+        "build_time": api.program.build_time,
+        "commit": api.program.commit,
         "compiler_command": build_info::COMPILER,
-        "compiler_toolchain": program::get().toolchain,
+        "compiler_toolchain": api.program.toolchain,
         "version": build_info::VERSION,
     })
 }
@@ -176,7 +175,7 @@ fn os() -> Value {
     os
 }
 
-fn runtime() -> Value {
+fn runtime(api: &Api) -> Value {
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = std::fs::read_dir("/proc/self/task").map_or(0, Iterator::count);
     json!({
@@ -186,7 +185,7 @@ fn runtime() -> Value {
         "kubernetes_hint": std::env::var_os("KUBERNETES_SERVICE_HOST").is_some(),
         "num_cpu": cpus,
         "num_goroutine": threads,
-        "version": program::get().toolchain,
+        "version": api.program.toolchain,
     })
 }
 
