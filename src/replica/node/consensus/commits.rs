@@ -18,9 +18,7 @@
 use super::proposals::Held;
 use super::{Consensus, Effect, Effects};
 use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
-use ferrolite_base::command::{
-    Action, Code, Command, Commit, Payload, Rejection, RequestId, SqlError, codec,
-};
+use ferrolite_base::command::{Action, Code, Command, Commit, Payload, RequestId, SqlError, codec};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_sql::session::validation::ValidationResult;
 use raft::{Index, LogId};
@@ -130,11 +128,7 @@ impl Commits {
     }
 
     /// Takes the results for a prefix of the group. The rest waits for the next window.
-    pub(super) fn take_verdicts(
-        &mut self,
-        verdicts: Vec<Result<(), Rejection>>,
-        row_hashes: Vec<Option<u64>>,
-    ) {
+    pub(super) fn take_verdicts(&mut self, verdicts: Vec<ValidationResult>) {
         let Window::Validating { base, mut group } = std::mem::take(&mut self.window) else {
             unreachable!("verdicts come only when asked for");
         };
@@ -144,11 +138,6 @@ impl Commits {
             "each verdict has its transaction"
         );
         self.wait_again(group.drain(verdicts.len().min(group.len())..));
-        let mut row_hashes = row_hashes.into_iter();
-        let verdicts = verdicts.into_iter().map(|verdict| {
-            let row_hash = row_hashes.next().flatten();
-            verdict.map(|()| row_hash)
-        });
         let judged = group.into_iter().zip(verdicts).collect();
         self.window = Window::Proposing { base, judged };
     }

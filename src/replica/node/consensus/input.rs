@@ -5,8 +5,8 @@ use crate::node::handle::{
     AdminError, ApplyDone, ChangeDone, NodeError, ReadDone, SnapshotDone, TransferDone,
 };
 use crate::node::history::log_read::LogReadDone;
-use ferrolite_base::command::Rejection;
 use ferrolite_sql::Incoming;
+use ferrolite_sql::session::validation::ValidationResult;
 use ferrolite_transport::net::LinkFigures;
 use raft::{
     Change, Entry, Envelope, Incarnation, Index, LogId, LogRange, NodeId, SnapshotMeta, Term,
@@ -46,7 +46,7 @@ pub enum RaftInput {
     HoldWriteLock(u64),
     EndTurn(u64),
     /// From the thread `validate`: whether each of the first transactions of its group commits.
-    Validated(Vec<Result<(), Rejection>>),
+    Validated(Vec<ValidationResult>),
     ChangeMembership {
         change: Change,
         done: ChangeDone,

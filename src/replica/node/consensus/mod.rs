@@ -312,10 +312,7 @@ impl Consensus {
             RaftInput::RenewTurn(id) => self.write_lock.renew(id, false, self.now.at),
             RaftInput::HoldWriteLock(id) => self.write_lock.renew(id, true, self.now.at),
             RaftInput::EndTurn(id) => self.release_write_lock(id),
-            RaftInput::Validated(verdicts) => {
-                let row_hashes = std::mem::take(&mut *self.state.validated_rows.lock());
-                self.commits.take_verdicts(verdicts, row_hashes);
-            }
+            RaftInput::Validated(verdicts) => self.commits.take_verdicts(verdicts),
             RaftInput::ChangeMembership { change, done } => self.change_membership(change, done),
             RaftInput::Transfer { target, done } => self.transfer(target, done),
             RaftInput::Message(envelope, address) => self.message(envelope, &address, links),

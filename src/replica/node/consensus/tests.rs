@@ -170,7 +170,7 @@ fn commit(seed: u64, base: Index, is_resent: bool) -> Action {
     })
 }
 
-fn conflict() -> Result<(), ferrolite_base::command::Rejection> {
+fn conflict() -> ferrolite_sql::session::validation::ValidationResult {
     Err(SqlError::new(Code::BUSY, "conflict").into())
 }
 
@@ -282,8 +282,7 @@ fn overtaken_commits_are_validated_on_all_proposed_writes_and_winners_form_a_cha
     bench.apply();
     assert_eq!(bench.groups, [[1, 2, 3]]);
     assert_eq!(bench.seeds(), [0], "the second write waits for the verdicts");
-    *bench.consensus.state.validated_rows.lock() = vec![Some(5), None, Some(7)];
-    bench.round([RaftInput::Validated(vec![Ok(()), conflict(), Ok(())])]);
+    bench.round([RaftInput::Validated(vec![Ok(Some(5)), conflict(), Ok(Some(7))])]);
     assert_eq!(bench.seeds(), [0, 1, 3, 0]);
     let Action::Commit(second) = &bench.logged[2].1 else { unreachable!() };
     assert_eq!((second.follows, second.row_hash), (Some(bench.logged[1].0), Some(7)));

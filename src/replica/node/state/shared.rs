@@ -92,9 +92,6 @@ pub struct SharedState {
     /// Hashes of recent write results, by which replicas are compared. The applier writes them.
     pub digests: Digests,
     pub agreement: Agreement,
-    /// The row hashes that belong to the validator's last verdicts. Only one group is validated at
-    /// a time.
-    pub(crate) validated_rows: Mutex<Vec<Option<u64>>>,
     /// The skipped entries that had committed some statements, and how many. The applier writes
     /// this before `applier.skipped`.
     pub kept_statements: Mutex<Vec<(raft::Index, u64)>>,

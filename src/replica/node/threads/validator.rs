@@ -14,7 +14,7 @@ use ferrolite_base::sys::{cancel, clock};
 use ferrolite_sql::Readers;
 use ferrolite_sql::Restriction;
 use ferrolite_sql::session::overlays::{cancelled, timed_out};
-use ferrolite_sql::session::validation::Validation;
+use ferrolite_sql::session::validation::{Validation, ValidationResult};
 use std::cell::RefCell;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -59,7 +59,7 @@ pub(crate) fn validate(
     state: &SharedState,
     readers: &Arc<Readers>,
     group: Group,
-) -> Vec<Result<(), Rejection>> {
+) -> Vec<ValidationResult> {
     let began = clock::now();
     let mut validation = Validation::new(readers);
     let mut verdicts = Vec::with_capacity(group.len());
@@ -99,8 +99,7 @@ pub(crate) fn validate(
             Some(verdict) => verdict,
         });
     }
-    *state.validated_rows.lock() = verdicts.iter().map(|it| *it.as_ref().ok()?).collect();
-    verdicts.into_iter().map(|verdict| verdict.map(drop)).collect()
+    verdicts
 }
 
 fn too_slow() -> SqlError {
