@@ -45,7 +45,7 @@ pub enum Error {
     /// The deadline passed before a statement ran.
     #[error("context deadline exceeded")]
     DeadlineExceeded,
-    /// The disks are nearly full, and the write may make the database larger. The text says more.
+    /// The cluster cannot store the write (status 507). The text says why: usually a full disk.
     #[error("{0}")]
     NoSpace(String),
     #[error("queue wait timeout")]
@@ -123,10 +123,14 @@ fn how_to_ask(key: Option<&str>) -> String {
 impl From<NodeError> for Error {
     fn from(error: NodeError) -> Self {
         match error {
-            NodeError::NotLeader | NodeError::Overwritten => Error::NotLeader,
+            NodeError::NotLeader | NodeError::Overwritten | NodeError::RetryToLookUp => {
+                Error::NotLeader
+            }
             NodeError::LeadershipLost => Error::LeadershipLost,
             NodeError::EnqueueTimeout => Error::EnqueueTimeout,
-            NodeError::NoSpace(why) => Error::NoSpace(why),
+            NodeError::NoSpace(why) | NodeError::NoMemory(why) | NodeError::Damaged(why) => {
+                Error::NoSpace(why)
+            }
             NodeError::Stopped | NodeError::TooLarge { .. } => Error::Request(error.to_string()),
         }
     }

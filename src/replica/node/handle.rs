@@ -51,6 +51,10 @@ pub enum NodeError {
     /// Another leader's entry has replaced it: it is never applied.
     #[error("not leader")]
     Overwritten,
+    /// There is no room for a write with a client's key, which may repeat a committed one. Nothing
+    /// was proposed, and a retry looks the key up. To peers, it reads as a change of leaders.
+    #[error("not leader")]
+    RetryToLookUp,
     /// The inbox stayed full for the whole timeout. Nothing was proposed.
     #[error("timed out enqueuing operation")]
     EnqueueTimeout,
@@ -61,6 +65,12 @@ pub enum NodeError {
     /// Nothing was proposed.
     #[error("{0}")]
     NoSpace(String),
+    /// The commit is too large for the memory of some voter. Nothing was proposed.
+    #[error("{0}")]
+    NoMemory(String),
+    /// The only voter is damaged, and cannot store a write. Nothing was proposed.
+    #[error("{0}")]
+    Damaged(String),
     /// The payload is larger than an entry may be; nothing was proposed.
     #[error(
         "the request makes a log entry of {bytes} bytes, and the limit is {bytes_max}: send it in \
@@ -159,27 +169,25 @@ impl NodeHandle {
     /// Like [`Self::propose`], for an encoded command. Every node must be able to decode it.
     pub fn propose_encoded(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some((why, request)) = self.state.refusal_of(&payload) {
-            return self.refuse_unless_repeated(request, why, done);
+            return self.refuse_unless_repeated(request, NodeError::NoSpace(why), done);
         }
         self.propose_payload(payload, done);
     }
 
-    /// Refuses a write for lack of space, but gives the retry of a committed write its stored
+    /// Refuses a write for lack of room, but gives the retry of a committed write its stored
     /// result. A barrier with the same request id fetches that result, if the logs have room.
-    fn refuse_unless_repeated(&self, request: Option<RequestId>, why: String, done: ApplyDone) {
+    fn refuse_unless_repeated(&self, request: Option<RequestId>, why: NodeError, done: ApplyDone) {
         let can_ask = self.level().looks_up_by_barrier()
             && self.state.space.stall().is_none()
             && self.state.space_of_quorum() > 0;
         let Some(request) = request.filter(RequestId::is_from_client) else {
-            return done(Err(NodeError::NoSpace(why)));
+            return done(Err(why));
         };
         if !can_ask {
             return done(self.look_up(&request, why));
         }
         let response = move |applied: Result<AppliedEntry, NodeError>| match applied {
-            Ok(entry) if entry.outcome.repeat == Repeat::First => {
-                done(Err(NodeError::NoSpace(why)))
-            }
+            Ok(entry) if entry.outcome.repeat == Repeat::First => done(Err(why)),
             applied => done(applied),
         };
         let payload = Command::encode_unstamped(&Action::Barrier, Some(&request));
@@ -188,12 +196,12 @@ impl NodeHandle {
 
     /// Reads the stored result of `request` from the database, without a log entry. If there is
     /// none but entries are still unapplied, the outcome is unknown.
-    fn look_up(&self, request: &RequestId, why: String) -> Result<AppliedEntry, NodeError> {
+    fn look_up(&self, request: &RequestId, why: NodeError) -> Result<AppliedEntry, NodeError> {
         let id = LogId { index: self.applied(), term: self.term() };
         let is_current = self.state.raft.status.lock().last_log_index <= id.index.0;
         match self.readers.outcome_of(request) {
             Ok(Some(outcome)) => Ok(AppliedEntry { id, outcome }),
-            Ok(None) if is_current => Err(NodeError::NoSpace(why)),
+            Ok(None) if is_current => Err(why),
             _ => Err(NodeError::LeadershipLost),
         }
     }
@@ -206,7 +214,11 @@ impl NodeHandle {
     ) {
         let state = Arc::clone(&self.state);
         let applied = move |applied: Result<AppliedEntry, NodeError>| match applied {
-            Err(NodeError::NoSpace(_)) if state.is_current_despite_damage() => done(Ok(None)),
+            Err(NodeError::Damaged(_) | NodeError::NoSpace(_))
+                if state.is_current_despite_damage() =>
+            {
+                done(Ok(None))
+            }
             applied => done(applied.map(|entry| Some(entry.id))),
         };
         self.propose(Action::Barrier, Box::new(applied));
@@ -215,7 +227,7 @@ impl NodeHandle {
     /// Checks for damage, disk space and memory, and then sends the payload to the raft thread.
     fn propose_payload(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some(why) = self.state.damage_refusal() {
-            return done(Err(NodeError::NoSpace(why)));
+            return done(Err(NodeError::Damaged(why)));
         }
         if codec::is_reservation(&payload)
             && let Some(reserved) = self.state.reserve_at_once(&payload, clock::now())
@@ -238,20 +250,21 @@ impl NodeHandle {
             && Tag::peek(&payload).is_some_and(Tag::has_sql)
             && self.is_leader();
         let check_memory = || match codec::is_commit(&payload) {
-            true => self.state.upgrade.check_commit(bytes),
+            true => self.state.upgrade.check_commit(bytes).map_err(NodeError::NoMemory),
             false => Ok(()),
         };
-        if is_large && let Err(why) = check_memory().and(self.check_space_for_entry(bytes)) {
+        let check_space = || self.check_space_for_entry(bytes).map_err(NodeError::NoSpace);
+        if is_large && let Err(why) = check_memory().and(check_space()) {
             return self.refuse_unless_repeated(codec::request_id(&payload), why, done);
         }
         if self.state.space.level() > DiskState::Ample
             && self.is_leader()
             && let LogRoom::Lacking(needed) = self.state.space.log_room_for(&payload, 0)
         {
-            let why = lack_of_log(needed);
+            let why = NodeError::NoSpace(lack_of_log(needed));
             return done(match codec::request_id(&payload).filter(RequestId::is_from_client) {
                 Some(request) => self.look_up(&request, why),
-                None => Err(NodeError::NoSpace(why)),
+                None => Err(why),
             });
         }
         if payload.len() <= SMALL_PAYLOAD_BYTES {

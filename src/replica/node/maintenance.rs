@@ -198,7 +198,7 @@ fn try_action(node: &NodeHandle, action: Action, stop: &Cancel) -> Result<bool, 
     let applied = node.submit(action);
     select! {
         recv(applied) -> applied => match applied.map(|it| it.map(|entry| entry.outcome.request_error)) {
-            Ok(Err(NodeError::NoSpace(why))) => Err(why),
+            Ok(Err(NodeError::NoSpace(why) | NodeError::Damaged(why))) => Err(why),
             Ok(Ok(Some(why))) if NoSpace::of(&why).is_some() => Err(why),
             applied => Ok(applied == Ok(Ok(None))),
         },

@@ -452,11 +452,15 @@ fn not_leader(coordinator: &Coordinator) -> CallAnswer {
 
 fn failure(coordinator: &Coordinator, error: &NodeError) -> CallAnswer {
     let kind = match error {
-        NodeError::NotLeader | NodeError::Overwritten => return not_leader(coordinator),
+        NodeError::NotLeader | NodeError::Overwritten | NodeError::RetryToLookUp => {
+            return not_leader(coordinator);
+        }
         NodeError::LeadershipLost | NodeError::Stopped => FailureKind::Unknown,
         NodeError::EnqueueTimeout => FailureKind::NotReady,
         NodeError::TooLarge { .. } => FailureKind::Refused,
-        NodeError::NoSpace(_) => FailureKind::NoSpace,
+        NodeError::NoSpace(_) | NodeError::NoMemory(_) | NodeError::Damaged(_) => {
+            FailureKind::NoSpace
+        }
     };
     CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
 }

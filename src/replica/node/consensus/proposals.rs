@@ -340,9 +340,7 @@ impl Consensus {
                     Err(why) => {
                         let request = codec::request_id(&held.payload);
                         let error = match request.is_some_and(|id| id.is_from_client()) {
-                            // The write may repeat a committed one. This error causes a retry,
-                            // which looks that up.
-                            true => NodeError::Overwritten,
+                            true => NodeError::RetryToLookUp,
                             false => NodeError::NoSpace(why),
                         };
                         self.effects.respond(held.done, Err(error));

@@ -184,7 +184,7 @@ impl Write {
     pub fn applied_here(&mut self, now: Instant, applied: Result<AppliedEntry, NodeError>) -> Step {
         match applied {
             Ok(applied) => self.applied(applied, None),
-            Err(NodeError::NotLeader | NodeError::Overwritten) => {
+            Err(NodeError::NotLeader | NodeError::Overwritten | NodeError::RetryToLookUp) => {
                 self.retry_or_fail(now, Error::NotLeader)
             }
             Err(NodeError::LeadershipLost) => self.retry_unknown(now, Error::LeadershipLost),
