@@ -26,7 +26,8 @@ pub(crate) fn handle(call: ApiCall, mut reply: ApiReply) {
         return list(call, reply);
     }
     let path = params::decode_path(&call.request.path).unwrap_or_default();
-    let wanted = match (path.strip_prefix(ACTIVITY_ID), idempotency_key(&call)) {
+    let wanted = match (path.strip_prefix(ACTIVITY_ID), idempotency_key(&call).map(|(key, _)| key))
+    {
         (Some(id), _) => {
             reply.audit.add("id", id);
             CancelTarget::Id(id.to_owned())

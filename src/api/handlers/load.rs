@@ -42,6 +42,7 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
         callers: options.callers,
         timeout: options.timeout,
         idempotency_key: options.idempotency_key,
+        key_lifetime: options.key_lifetime,
         is_first: false,
     };
     let coordinator = call.api.coordinator.clone();

@@ -39,7 +39,7 @@ use crate::reply::{self, ApiReply};
 use crate::router;
 use crate::statements::{self, BodyError};
 use crate::{errors, results, streams};
-use ferrolite_base::command::{Request, Statement, request_id, strict};
+use ferrolite_base::command::{Request, Statement, request_id::Lifetime, strict};
 use ferrolite_base::sys::{admission, budget};
 use ferrolite_base::text::script;
 use ferrolite_import::dump_refusal;
@@ -175,31 +175,39 @@ fn read_options(call: &ApiCall, purpose: ReadPurpose) -> RequestOptions {
 
 /// The options of a write: the parameters, the user, and the `Idempotency-Key`.
 fn write_options(call: &ApiCall) -> Result<RequestOptions, Response> {
-    let idempotency_key = idempotency_key(call)?;
-    Ok(RequestOptions { idempotency_key, ..read_options(call, ReadPurpose::default()) })
+    let (idempotency_key, key_lifetime) = idempotency_key(call)?;
+    Ok(RequestOptions {
+        idempotency_key,
+        key_lifetime,
+        ..read_options(call, ReadPurpose::default())
+    })
 }
 
-pub(crate) fn idempotency_key(call: &ApiCall) -> Result<Option<Box<[u8]>>, Response> {
-    let Some(key) = call.request.headers.get("idempotency-key") else { return Ok(None) };
+type Key = Option<Box<[u8]>>;
+
+pub(crate) fn idempotency_key(call: &ApiCall) -> Result<(Key, Lifetime), Response> {
+    let Some(key) = call.request.headers.get("idempotency-key") else {
+        return Ok((None, Lifetime::Long));
+    };
     if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
         let text = format_args!(
             "Idempotency-Key must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
         );
         return Err(reply::text_error(400, text));
     }
-    Ok(Some([key.as_bytes(), lifetime_mark(call)?].concat().into()))
+    Ok((Some(key.as_bytes().into()), lifetime(call)?))
 }
 
-/// The suffix that encodes `Idempotency-Key-Lifetime` and `Idempotency-Key-Age` in a key.
-fn lifetime_mark(call: &ApiCall) -> Result<&'static [u8], Response> {
+/// Reads `Idempotency-Key-Lifetime` and `Idempotency-Key-Age`.
+fn lifetime(call: &ApiCall) -> Result<Lifetime, Response> {
     let header = |name| call.request.headers.get(name);
-    let Some(lifetime) = header("idempotency-key-lifetime") else { return Ok(b"") };
+    let Some(lifetime) = header("idempotency-key-lifetime") else { return Ok(Lifetime::Long) };
     if !lifetime.eq_ignore_ascii_case("short") {
         return Err(reply::text_error(400, "Idempotency-Key-Lifetime must be short, or left out"));
     }
     match header("idempotency-key-age").map_or(Ok(0.0), str::parse::<f64>) {
-        Ok(0.0..SHORT_KEY_LATE_SECONDS) => Ok(request_id::MARK_SHORT),
-        Ok(SHORT_KEY_LATE_SECONDS..) => Ok(request_id::MARK_SHORT_AND_LATE),
+        Ok(0.0..SHORT_KEY_LATE_SECONDS) => Ok(Lifetime::Short),
+        Ok(SHORT_KEY_LATE_SECONDS..) => Ok(Lifetime::Spent),
         _ => Err(reply::text_error(400, "Idempotency-Key-Age must be a number of seconds")),
     }
 }

@@ -36,7 +36,7 @@ struct Waiting {
 pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: ReadPurpose) {
     let mut options = read_options(&call, purpose);
     // The client can cancel the read by this key. An invalid key is ignored.
-    options.idempotency_key = super::idempotency_key(&call).unwrap_or_default();
+    options.idempotency_key = super::idempotency_key(&call).unwrap_or_default().0;
     let coordinator = call.api.coordinator.clone();
     let read = Box::new(Waiting { call, request, options: options.clone() });
     let done = Box::new(move |permit| {

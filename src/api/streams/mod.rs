@@ -28,7 +28,7 @@ use crate::router::{self, Route};
 use crate::{handlers, statements};
 use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::command::SessionState;
-use ferrolite_base::command::request_id::split_at_lifetime;
+use ferrolite_base::command::request_id::Lifetime;
 use ferrolite_base::config::Config;
 use ferrolite_base::sys::admission::Permit;
 use ferrolite_base::sys::budget;
@@ -66,8 +66,9 @@ struct StreamRequest {
     query: String,
     params: Params,
     caller: Credentials,
-    /// The idempotency key, and an optional suffix that says how long the key is remembered.
+    /// The idempotency key.
     key: Option<Box<[u8]>>,
+    lifetime: Lifetime,
     body: Vec<u8>,
 }
 
@@ -144,13 +145,13 @@ pub(crate) fn handle(mut call: ApiCall, reply: ApiReply) {
         let body = handlers::body(&mut call)?;
         Ok((key, if is_script { transactions::of_script(body)? } else { body }))
     });
-    let (key, body) = match read {
+    let ((key, lifetime), body) = match read {
         Ok(read) => read,
         Err(response) => return reply.send(readable(call.route, response)),
     };
     let ApiCall { api, request, params, caller, turn: permit, .. } = call;
     let query = if params.is_strict { request.query } else { request.query + "&" + relay::LENIENT };
-    let asked = StreamRequest { path, query, params, caller, key, body };
+    let asked = StreamRequest { path, query, params, caller, key, lifetime, body };
     api.streams.serve(asked, ReplyTo::Client(reply, permit));
 }
 
@@ -214,12 +215,6 @@ pub(crate) fn readable(route: &Route, refusal: Response) -> Response {
     }
 }
 
-/// Reduces an idempotency key to its lifetime, for a retried COMMIT that looks up its outcome. The
-/// client's part is dropped, because another request may have used it.
-fn without_own_part(key: &[u8]) -> Box<[u8]> {
-    split_at_lifetime(key)[1].into()
-}
-
 /// `GET /v1`, `/v2` and `/v3`, by which drivers find out which versions of Hrana are supported.
 pub(crate) fn version(_: ApiCall, reply: ApiReply) {
     reply.send(reply::body(200, "text/plain", "This is Hrana over HTTP, with JSON.\n"));
@@ -247,8 +242,8 @@ pub(crate) fn refuse_replica(_: ApiCall, reply: ApiReply) {
 impl StreamRequest {
     fn options(&self) -> RequestOptions {
         let callers = self.caller.clone().into();
-        let idempotency_key = self.key.clone();
-        RequestOptions { callers, idempotency_key, ..self.params.read_options() }
+        let (idempotency_key, key_lifetime) = (self.key.clone(), self.lifetime);
+        RequestOptions { callers, idempotency_key, key_lifetime, ..self.params.read_options() }
     }
 
     /// The body as statements of our own API. It may be empty.

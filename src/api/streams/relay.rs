@@ -7,8 +7,6 @@
 //! response = status, "\n", content type, "\n", body
 //! ```
 //!
-//! The line break before the lifetime of a key travels as "\r".
-//!
 //! The password is not forwarded. The holder has it from the stream's first request, and gets a
 //! hash as *proof* that this request has the same. If the stream has ended, the forwarding node
 //! handles the request itself, because that may need the password.
@@ -25,12 +23,20 @@ use crate::engine::{Response, ResponseBody};
 use crate::params::{self, Params};
 use crate::{headers, reply, router};
 use ferrolite_base::auth::Credentials;
+use ferrolite_base::command::request_id::Lifetime;
 use ferrolite_transport::net::{AnswerSender, CallAnswer, CallError};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Marks the second form of a request or response. No path or status begins with this byte.
 const VOUCHED: u8 = b'@';
+
+/// What follows a key that has this lifetime. No key in a header has a line break.
+const SUFFIXES: [(Lifetime, &str); 3] = [
+    (Lifetime::Short, "\rlifetime short"),
+    (Lifetime::Spent, "\rlifetime spent"),
+    (Lifetime::Long, ""),
+];
 
 /// The query of a request that is not strict ends with this switch.
 pub(super) const LENIENT: &str = "lenient";
@@ -199,16 +205,18 @@ pub(super) fn encode_response(response: Response) -> CallAnswer {
 }
 
 fn encode(asked: &StreamRequest) -> Vec<u8> {
-    let key = asked.key.iter().flatten().map(|byte| if *byte == b'\n' { b'\r' } else { *byte });
-    [asked.path.as_bytes(), asked.query.as_bytes(), &Vec::from_iter(key), &asked.body].join(&b'\n')
+    let suffix = SUFFIXES.iter().find(|it| it.0 == asked.lifetime).map_or("", |it| it.1);
+    let key = [asked.key.as_deref().unwrap_or_default(), suffix.as_bytes()].concat();
+    [asked.path.as_bytes(), asked.query.as_bytes(), &key, &asked.body].join(&b'\n')
 }
 
 fn decode(caller: Credentials, bytes: Vec<u8>) -> Option<StreamRequest> {
     let ([path, query, key], body) = split(bytes)?;
-    let key = (!key.is_empty()).then(|| key.replace('\r', "\n").into_bytes().into());
+    let (lifetime, key) = SUFFIXES.iter().find_map(|it| Some((it.0, key.strip_suffix(it.1)?)))?;
+    let key = (!key.is_empty()).then(|| key.as_bytes().into());
     let mut params = Params::parse(&query).ok()?;
     params.is_strict = !params::is_on(&query, LENIENT);
-    Some(StreamRequest { path, params, query, caller, key, body })
+    Some(StreamRequest { path, params, query, caller, key, lifetime, body })
 }
 
 fn response(bytes: Vec<u8>) -> Option<Response> {

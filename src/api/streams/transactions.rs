@@ -10,12 +10,12 @@ use super::hrana::SqlStore;
 use super::registry::{Lease, Refusal, Stream};
 use super::relay::RelayError;
 use super::ticket::{Kind, Ticket};
-use super::{ReplyTo, StreamRequest, Streams, relay, when_done, without_own_part};
+use super::{ReplyTo, StreamRequest, Streams, relay, when_done};
 use crate::engine::Response;
 use crate::explain;
 use crate::params::{self, Flag};
 use crate::{headers, reply, router, statements};
-use ferrolite_base::command::request_id::{MARK_SHORT, commit_key};
+use ferrolite_base::command::request_id::{Lifetime, commit_key};
 use ferrolite_base::command::{
     Code, Condition, SessionState, SqlError, Statement, StatementResult, Step, StepResult, StepRows,
 };
@@ -194,13 +194,15 @@ impl Exchange {
     /// The request's options, always with an idempotency key, so that any commit can be retried.
     fn options(&self) -> RequestOptions {
         let mut options = self.asked.options();
-        let lifetime = if self.has_short_lived_verdict() { MARK_SHORT } else { b"" };
+        if options.idempotency_key.is_none() && self.has_short_lived_verdict() {
+            options.key_lifetime = Lifetime::Short;
+        }
         if self.ticket.has_own_verdict {
-            let of_client = options.idempotency_key.unwrap_or_else(|| lifetime.into());
+            let of_client = options.idempotency_key.unwrap_or_default();
             options.idempotency_key = Some(commit_key(&of_client, &self.ticket.id));
         }
         let key = || format!("transaction-{:032x}", u128::from_be_bytes(self.ticket.id));
-        options.idempotency_key.get_or_insert_with(|| [key().as_bytes(), lifetime].concat().into());
+        options.idempotency_key.get_or_insert_with(|| key().into_bytes().into());
         options
     }
 
@@ -231,10 +233,11 @@ impl Exchange {
         if self.ticket.has_own_verdict {
             // The first attempt may have had no key. Its verdict must not be taken for one that
             // lasts a day, or an expired one would read as "not committed".
-            self.asked.key = match self.has_short_lived_verdict() {
-                true => None,
-                false => self.asked.key.as_deref().map(without_own_part),
-            };
+            // The client's key is dropped in any case, because another request may have used it.
+            self.asked.key = None;
+            if self.has_short_lived_verdict() {
+                self.asked.lifetime = Lifetime::Short;
+            }
         }
         let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
         self.run(session, None, steps, reply_to);

@@ -30,29 +30,26 @@ const FLAG_GRANTS: u8 = 4;
 /// The key is short-lived (feature level 6).
 const FLAG_SHORT: u8 = 8;
 
-/// A suffix that marks a client's key as short-lived in a request's options. It is not stored.
-pub const MARK_SHORT: &[u8] = b"\nlifetime short";
-/// Like [`MARK_SHORT`], for a retry that comes so late that its key may have expired.
-pub const MARK_SHORT_AND_LATE: &[u8] = b"\nlifetime spent";
-
-/// Splits a key from a request's options into the client's key, the lifetime mark, and the suffix
-/// that a node has added. Each may be empty.
-pub fn split_at_lifetime(key: &[u8]) -> [&[u8]; 3] {
-    let (own, rest) = key.split_at(memchr::memchr(b'\n', key).unwrap_or(key.len()));
-    let mark = [MARK_SHORT, MARK_SHORT_AND_LATE].into_iter().find(|mark| rest.starts_with(mark));
-    let (mark, added) = rest.split_at(mark.map_or(0, <[u8]>::len));
-    [own, mark, added]
+/// How long a client's key is kept (`Idempotency-Key-Lifetime`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Lifetime {
+    #[default]
+    Long,
+    /// Only for minutes, outside the budget.
+    Short,
+    /// Like `Short`, for a retry that comes so late that its key may have expired.
+    Spent,
 }
 
 /// Precedes a transaction's id in a key. Clients cannot forge it: a header has no line break.
-const TRANSACTION_MARK: &[u8] = b"\ntransaction ";
+const TRANSACTION_INFIX: &[u8] = b"\ntransaction ";
 type TransactionId = [u8; 16];
 
 /// The key of a transaction's commit from feature level 5 on. The outcome is stored under the
 /// transaction's id, which no other request can use. `client_key`, which may be empty, only keeps a
 /// second transaction with the same key from committing.
 pub fn commit_key(client_key: &[u8], transaction: &TransactionId) -> Box<[u8]> {
-    [client_key, TRANSACTION_MARK, transaction].concat().into()
+    [client_key, TRANSACTION_INFIX, transaction].concat().into()
 }
 
 /// The response to a request whose id is older than the stored ones.
@@ -109,19 +106,17 @@ impl RequestId {
         issued_after: Index,
         action: &Action,
     ) -> Result<RequestId, KeyError> {
-        let [own, mark, added] = split_at_lifetime(key);
-        // A nonzero index keeps a late retry, whose key may have expired, from counting as new.
-        let index_min = if mark == MARK_SHORT_AND_LATE { Index(1) } else { Index(0) };
-        let issued_after = issued_after.max(index_min);
-        match own.len() + added.len() {
+        match key.len() {
             0 => Err(KeyError::Empty),
             bytes if bytes > CLIENT_KEY_BYTES_MAX => Err(KeyError::TooLong { bytes }),
-            _ => {
-                let id =
-                    RequestId::new([&[KIND_CLIENT], own, added].concat(), issued_after, action);
-                Ok(RequestId { is_short_lived: !mark.is_empty(), ..id })
-            }
+            _ => Ok(RequestId::new([&[KIND_CLIENT], key].concat(), issued_after, action)),
         }
+    }
+
+    pub fn kept_for(self, lifetime: Lifetime) -> RequestId {
+        // A nonzero index keeps a late retry, whose key may have expired, from counting as new.
+        let issued_after = self.issued_after.max(Index(u64::from(lifetime == Lifetime::Spent)));
+        RequestId { issued_after, is_short_lived: lifetime != Lifetime::Long, ..self }
     }
 
     /// The id of a request that this node forwards. `random` comes from the operating system.
@@ -154,9 +149,10 @@ impl RequestId {
 
     /// Splits a [`commit_key`] into the transaction's id and the client's. `None`: it lacks either.
     pub fn split(&self) -> Option<(RequestId, RequestId)> {
-        let at = self.key.len().checked_sub(TRANSACTION_MARK.len() + size_of::<TransactionId>())?;
+        let at =
+            self.key.len().checked_sub(TRANSACTION_INFIX.len() + size_of::<TransactionId>())?;
         let (of_client, name) = self.key.split_at(at);
-        (at >= KEY_BYTES_MIN && name.starts_with(TRANSACTION_MARK)).then(|| {
+        (at >= KEY_BYTES_MIN && name.starts_with(TRANSACTION_INFIX)).then(|| {
             let with_key = |key| RequestId { key, sender: self.sender.clone(), ..*self };
             (with_key([&[KIND_CLIENT], name].concat().into()), with_key(of_client.into()))
         })

@@ -1,6 +1,7 @@
 //! The options of a client's request.
 
 use ferrolite_base::auth::Callers;
+use ferrolite_base::command::request_id::Lifetime;
 use ferrolite_transport::net::call::ReadPurpose;
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ pub struct RequestOptions {
     pub once: bool,
     /// With a key (`Idempotency-Key`), a repeated write runs only once.
     pub idempotency_key: Option<Box<[u8]>>,
+    pub key_lifetime: Lifetime,
 }
 
 impl RequestOptions {

@@ -115,7 +115,8 @@ pub(crate) fn write(
         return coordinator.write_action(Action::Batch(batch), options, options.once, done);
     };
     // The id comes from the original request, which an earlier level may have applied.
-    let id = RequestId::from_client(key, Index(0), &action);
+    let id =
+        RequestId::from_client(key, Index(0), &action).map(|id| id.kept_for(options.key_lifetime));
     coordinator.write_with_id(Action::Batch(batch), id, options, done);
 }
 

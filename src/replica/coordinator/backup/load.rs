@@ -8,6 +8,7 @@ use crate::coordinator::space::free_space;
 use crate::coordinator::{Coordinator, Done, Error, RequestOptions, Written};
 use crate::node::NodeHandle;
 use ferrolite_base::auth::{Callers, Operation};
+use ferrolite_base::command::request_id::Lifetime;
 use ferrolite_base::command::{Action, Extensions};
 use ferrolite_base::sys::admission::{LOADS, Permit};
 use ferrolite_base::sys::{oneshot, random};
@@ -40,6 +41,7 @@ pub struct LoadRequest {
     pub timeout: Duration,
     /// With a key (`Idempotency-Key`), a repeated load runs only once.
     pub idempotency_key: Option<Box<[u8]>>,
+    pub key_lifetime: Lifetime,
     /// The cluster begins with this database, perhaps before its nodes have agreed on the
     /// extensions of SQLite that it needs. It inherits the settings that the file records.
     pub is_first: bool,
@@ -59,12 +61,20 @@ impl Coordinator {
         let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();
         done(Ok(Box::new(move || {
-            let LoadRequest { source, callers, timeout, idempotency_key, is_first, .. } = request;
+            let LoadRequest {
+                source,
+                callers,
+                timeout,
+                idempotency_key,
+                key_lifetime,
+                is_first,
+                ..
+            } = request;
             let extensions = match is_first {
                 true => extensions::offered(),
                 false => agreed_extensions(&coordinator)?,
             };
-            let key = idempotency_key.as_deref();
+            let key = idempotency_key.as_deref().map(|key| (key, key_lifetime));
             Load { coordinator: &coordinator, callers: &callers, timeout, key }
                 .file(source, extensions, is_first)
         })));
@@ -109,7 +119,7 @@ impl Coordinator {
         let coordinator = self.shared_self();
         done(Ok(Box::new(move || {
             let callers = &options.callers;
-            let key = options.idempotency_key.as_deref();
+            let key = options.idempotency_key.as_deref().map(|key| (key, options.key_lifetime));
             let load = Load { coordinator: &coordinator, callers, timeout: options.timeout, key };
             load.script(&source, coordinator.settings.vm_steps_max(&options))
         })));
@@ -140,7 +150,7 @@ struct Load<'a> {
     /// For each part.
     timeout: Duration,
     /// The client's idempotency key, for the last entry.
-    key: Option<&'a [u8]>,
+    key: Option<(&'a [u8], Lifetime)>,
 }
 
 impl Load<'_> {
@@ -212,7 +222,7 @@ impl Load<'_> {
     fn submit_and_wait(
         &self,
         action: Action,
-        key: Option<&[u8]>,
+        key: Option<(&[u8], Lifetime)>,
         timeout: Duration,
     ) -> Result<Written, Error> {
         let Load { coordinator, callers, .. } = *self;

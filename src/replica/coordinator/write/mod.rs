@@ -19,7 +19,7 @@ use crate::activity::Activity;
 use crate::legacy::temporary_tables;
 use crate::node::handle::ApplyDone;
 use ferrolite_base::auth::{AccessControl, Callers};
-use ferrolite_base::command::request_id::KeyError;
+use ferrolite_base::command::request_id::{KeyError, Lifetime};
 use ferrolite_base::command::{Action, Request, RequestId, SessionState, StatementResult};
 use raft::Index;
 use std::sync::Arc;
@@ -170,7 +170,7 @@ impl Coordinator {
             }
         }
         let callers = options.callers.clone();
-        let key = options.idempotency_key.as_deref();
+        let key = options.idempotency_key.as_deref().map(|key| (key, options.key_lifetime));
         self.submit(action, callers, key, options.timeout, done);
     }
 
@@ -180,7 +180,7 @@ impl Coordinator {
         &self,
         action: Action,
         callers: Callers,
-        key: Option<&[u8]>,
+        key: Option<(&[u8], Lifetime)>,
         timeout: Duration,
         done: WriteDone,
     ) {
@@ -189,7 +189,9 @@ impl Coordinator {
             Err(error) => return done(Err(error)),
         };
         let id = match key {
-            Some(key) => RequestId::from_client(key, Index(0), &action).map_err(Error::invalid_key),
+            Some((key, lifetime)) => RequestId::from_client(key, Index(0), &action)
+                .map(|id| id.kept_for(lifetime))
+                .map_err(Error::invalid_key),
             // The id is new, so no entry up to the applied one can carry it.
             None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
         };

@@ -351,6 +351,7 @@ fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<
         callers: Callers::default(),
         timeout: STEP_TIME_MAX,
         idempotency_key: None,
+        key_lifetime: Default::default(),
         is_first: true,
     };
     let (done, rx) = oneshot::channel();

@@ -2,11 +2,11 @@
 
 use super::{Action, Pipeline, actions, refused};
 use crate::engine::Response;
+use crate::streams::ReplyTo;
 use crate::streams::hrana::decode::{Request, SqlRequest};
 use crate::streams::hrana::{HranaError, Shape, Task, first_state};
 use crate::streams::registry::Refusal;
 use crate::streams::ticket::{Kind, Ticket};
-use crate::streams::{ReplyTo, without_own_part};
 use ferrolite_base::command::request_id::commit_key;
 use ferrolite_base::command::{Description, Step};
 use ferrolite_replica::coordinator::Answer;
@@ -37,7 +37,8 @@ impl Pipeline {
         let mut session = self.streams.session(ticket.state);
         if let Some(key) = self.options.idempotency_key.as_mut().filter(|_| ticket.has_own_verdict)
         {
-            *key = commit_key(&without_own_part(key), &ticket.commit_name());
+            // The client's key is dropped, because another request may have used it.
+            *key = commit_key(b"", &ticket.commit_name());
             session = session.asking_since(ticket.began_after);
         }
         self.start(session, actions, reply_to);

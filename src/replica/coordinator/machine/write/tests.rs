@@ -2,15 +2,19 @@
 
 use super::*;
 use ferrolite_base::command::Request;
-use ferrolite_base::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
+use ferrolite_base::command::request_id::Lifetime;
 use raft::Term;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 fn write(now: Instant, key: Option<&[u8]>) -> Write {
+    write_for(now, key, Lifetime::Long)
+}
+
+fn write_for(now: Instant, key: Option<&[u8]>, lifetime: Lifetime) -> Write {
     let action = Action::Execute(Request::default());
     let id = match key {
-        Some(key) => RequestId::from_client(key, Index(0), &action).unwrap(),
+        Some(key) => RequestId::from_client(key, Index(0), &action).unwrap().kept_for(lifetime),
         None => RequestId::from_server([1; 16], Index(5), &action),
     };
     Write::new(now, (action, id), 30 * SECOND, ElectionWait::new(10 * SECOND), Index(5))
@@ -62,8 +66,8 @@ fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
 #[test]
 fn a_short_lived_key_is_dated_from_its_first_attempt() {
     let now = Instant::now();
-    for (mark, date) in [(MARK_SHORT, 5), (MARK_SHORT_AND_LATE, 1)] {
-        let mut write = write(now, Some(&[b"k", mark].concat()));
+    for (lifetime, date) in [(Lifetime::Short, 5), (Lifetime::Spent, 1)] {
+        let mut write = write_for(now, Some(b"k"), lifetime);
         assert_eq!(forward(&mut write, now).issued_after, Index(date));
         assert_eq!(
             error(write.on_response(now, expired(), String::new())),

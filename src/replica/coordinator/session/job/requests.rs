@@ -123,7 +123,8 @@ impl Job {
             Some(key) if self.need == Need::CommitOutcome => {
                 // With index 0, a key that has expired would count as one that was never used.
                 let since = self.session.asks_since.unwrap_or_default().max(Index(1));
-                let id = RequestId::from_client(key, since, &action);
+                let id = RequestId::from_client(key, since, &action)
+                    .map(|id| id.kept_for(options.key_lifetime));
                 coordinator.write_with_id(action, id, options, done);
             }
             // Under the same key, a second write of this call would be taken for a retry.

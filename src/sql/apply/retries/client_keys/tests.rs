@@ -257,10 +257,12 @@ fn keys_with_the_same_hash_are_told_apart() {
 
 #[test]
 fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
-    use ferrolite_base::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
-    let marked = |key: u64, mark: &[u8], time_us, action| {
-        let key = [format!("{key:036}").as_bytes(), mark].concat();
-        let request = Some(RequestId::from_client(&key, Index(0), &action).unwrap());
+    use ferrolite_base::command::request_id::Lifetime::{Short, Spent};
+    let lasting = |key: u64, lifetime, time_us, action| {
+        let key = format!("{key:036}");
+        let request = Some(
+            RequestId::from_client(key.as_bytes(), Index(0), &action).unwrap().kept_for(lifetime),
+        );
         Command::decode(&Command { request, ..plain(time_us, action) }.encode()).unwrap()
     };
     // From level 6 on, the key of a barrier is not kept.
@@ -273,17 +275,16 @@ fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
     let settings = Settings { keys_max: 1000, ..Settings::new(FeatureLevel::SIXTH, false) };
     apply(&mut node, [plain(TIME_US, Action::Configure(settings))]);
     apply(&mut node, (0..10).map(|key| keyed(key, TIME_US, write())));
-    apply(&mut node, [marked(10, MARK_SHORT, TIME_US, insert())]);
-    apply(&mut node, (11..3000).map(|key| marked(key, MARK_SHORT, TIME_US, write())));
-    let late =
-        |node: &mut Node, time_us| repeat(node, marked(10, MARK_SHORT_AND_LATE, time_us, insert()));
+    apply(&mut node, [lasting(10, Short, TIME_US, insert())]);
+    apply(&mut node, (11..3000).map(|key| lasting(key, Short, TIME_US, write())));
+    let late = |node: &mut Node, time_us| repeat(node, lasting(10, Spent, time_us, insert()));
 
     let almost_us = TIME_US + SHORT_LIVED_IDS_KEPT_US - 1;
     pass(&mut node, SERVER_IDS_KEPT_ENTRIES as usize / 256, almost_us);
     let mut node = node.restart();
     assert!(matches!(late(&mut node, almost_us), Repeat::Of(_)));
     assert!(is_known(&mut node, 2999), "it is the same key without its lifetime");
-    apply(&mut node, [marked(3000, MARK_SHORT, almost_us, write())]);
+    apply(&mut node, [lasting(3000, Short, almost_us, write())]);
 
     let now_us = TIME_US + HOUR_US;
     pass(&mut node, 4, now_us);
@@ -294,7 +295,7 @@ fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
     assert!(is_known(&mut node, 3000), "a clock that is ahead does not remove the newest");
     let retention = node.writer.key_retention();
     assert_eq!((retention.keys, retention.evicted, retention.is_full), (10, 0, false));
-    assert_eq!(repeat(&mut node, marked(3001, MARK_SHORT, now_us, insert())), Repeat::First);
+    assert_eq!(repeat(&mut node, lasting(3001, Short, now_us, insert())), Repeat::First);
     let action = insert();
     let request = Some(RequestId::from_client(b"daily", Index(1), &action).unwrap());
     let dated = Command { request, ..plain(now_us, action) };
