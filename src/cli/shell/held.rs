@@ -22,7 +22,6 @@ use ferrolite_sql::session::kind::Kind;
 use ferrolite_sql::session::overlays;
 use std::io::Write;
 
-pub const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
 /// A node takes no more statements in a request.
 const STATEMENTS_MAX: usize = 250_000;
 /// The rows of a larger file hardly fit, and other writes would wait while it is examined.
@@ -31,6 +30,11 @@ const IMPORT_BYTES_MAX: u64 = 128 << 20;
 /// How to split a transaction that cannot hold its import.
 pub const TEXT_SPLIT_IMPORT: &str =
     "Import the file into a spare table before BEGIN, and copy its rows within the transaction";
+
+/// An error that has cost a script its transaction. `Session::note` says so.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NothingKept(pub String);
 
 /// The one error that does not abort a transaction.
 #[derive(Debug, thiserror::Error)]
@@ -95,11 +99,6 @@ impl Held {
 
     pub fn has_writes(&self) -> bool {
         self.has_imported || self.statements.iter().any(|it| Kind::of(&it.sql).writes())
-    }
-
-    /// What follows the text of an error.
-    fn end(&self) -> &'static str {
-        if self.is_implicit { "" } else { TEXT_NOTHING_KEPT }
     }
 
     /// The position and value of a `PRAGMA foreign_keys` at the start. A request obeys it, but an
@@ -191,7 +190,7 @@ impl Held {
         if let Some(limit) = error.filter(|text| SqlError::is_limit(text)) {
             return self.fall_back(session, &limit);
         }
-        session.print_results(&statements, false, self.end(), |to| {
+        session.print_results(&statements, false, !self.is_implicit, |to| {
             results::read(&body[..], is_exact, to)
         })?;
         self.note_shown(session, &statements);
@@ -234,7 +233,7 @@ impl Held {
             self.check_fallback()?;
             session.counters.in_request().check(&texts(&self.statements))?;
             let statements = unanswered(self.statements.clone());
-            session.send(&statements, self.end())?;
+            session.send(&statements, !self.is_implicit)?;
             self.note_shown(session, &statements);
             self.has_lost_snapshot = true;
         }
@@ -243,8 +242,8 @@ impl Held {
 
     pub fn commit(mut self, session: &mut Session, commit: &Statement) -> Result<()> {
         if self.has_failed {
-            let text = format!("not committed, because of an earlier error{}", self.end());
-            bail!(session.explain(&text, Some(commit)).of_sqlite());
+            let text = "not committed, because of an earlier error";
+            bail!(session.explain(text, Some(commit)).of_sqlite().undoing(!self.is_implicit));
         }
         // What is deleted after an export must stay if the export fails.
         let exports = self.pending().iter().any(|it| session.exports(it));
@@ -257,7 +256,10 @@ impl Held {
         }
         if session.open.is_some() {
             if self.has_exported && self.has_writes() {
-                session.confirm_export().map_err(|error| anyhow!("{error}{}", self.end()))?;
+                session.confirm_export().map_err(|error| match self.is_implicit {
+                    true => error,
+                    false => anyhow!(NothingKept(error.to_string())),
+                })?;
             }
             return session.commit();
         }
@@ -284,7 +286,7 @@ impl Held {
         }
         match &unanswered(std::mem::take(&mut self.statements))[..] {
             [] => Ok(()),
-            statements => session.send(statements, self.end()),
+            statements => session.send(statements, !self.is_implicit),
         }
     }
 
@@ -307,7 +309,7 @@ impl Held {
             // Without a query, a script misses nothing if the node cannot rehearse it.
             Ok(refusal) if refusal.status() != 200 && !statements.iter().any(has_rows) => Ok(()),
             response => {
-                session.show(response.and_then(transaction::accepted), &statements, false, "")
+                session.show(response.and_then(transaction::accepted), &statements, false, false)
             }
         }
     }
@@ -373,6 +375,10 @@ impl Session {
     pub fn has_foreign_keys(&mut self) -> Result<bool> {
         let pragmas =
             self.held.as_ref().map_or_else(|| self.pragmas.clone(), |it| it.pragmas(self));
+        self.has_foreign_keys_under(&pragmas)
+    }
+
+    fn has_foreign_keys_under(&mut self, pragmas: &Pragmas) -> Result<bool> {
         let chosen = pragmas.get(PragmaSetting::ForeignKeys);
         chosen.map_or_else(|| self.cluster_has_foreign_keys(), |value| Ok(value != 0))
     }
@@ -380,10 +386,10 @@ impl Session {
     /// Whether a plain request could run the ON DELETE actions of a table that it drops, as it does
     /// below feature level 9. An interactive transaction never does.
     pub fn may_cascade(&mut self, texts: &[&str], pragmas: &Pragmas) -> bool {
-        let chosen = pragmas.get(PragmaSetting::ForeignKeys);
+        // Each further condition may cost a request.
         texts.iter().any(|sql| drops_table(sql))
             && self.lacks(FeatureLevel::protects_children)
-            && chosen.map_or_else(|| self.cluster_has_foreign_keys().unwrap_or(true), |it| it != 0)
+            && self.has_foreign_keys_under(pragmas).unwrap_or(true)
             && self.may_drop_parent(texts)
     }
 

@@ -11,7 +11,7 @@ use super::counters::{self, Counters};
 use super::editor::KEYWORDS;
 use super::flags::Flags;
 use super::format::{Mode, Style};
-use super::held::{Held, Need, RefusedRows, TEXT_NOTHING_KEPT};
+use super::held::{Held, Need, NothingKept, RefusedRows};
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
 use super::pragmas::{self, Pragmas};
@@ -49,6 +49,8 @@ pub enum Flavor {
     Rqlite,
 }
 
+const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
+
 /// An error of SQL. Unlike other errors, it begins with `Error` in rqlite's shell too.
 #[derive(Debug, thiserror::Error)]
 #[error("Error{location}: {text}")]
@@ -56,6 +58,8 @@ pub struct StatementError {
     location: String,
     pub text: String,
     is_of_sqlite: bool,
+    /// It has cost a script its transaction.
+    is_undoing: bool,
 }
 
 impl StatementError {
@@ -63,6 +67,16 @@ impl StatementError {
     pub fn of_sqlite(self) -> StatementError {
         StatementError { is_of_sqlite: true, ..self }
     }
+
+    pub fn undoing(self, is_undoing: bool) -> StatementError {
+        StatementError { is_undoing, ..self }
+    }
+}
+
+/// Whether the error has cost a script its transaction.
+pub fn is_undoing(error: &anyhow::Error) -> bool {
+    error.is::<NothingKept>()
+        || error.downcast_ref().is_some_and(|it: &StatementError| it.is_undoing)
 }
 
 #[derive(Clone, Debug)]
@@ -216,13 +230,12 @@ impl Session {
             self.abort();
         }
         let mut text = format!("{error:#}");
-        if ends && !self.has_abandoned_script {
-            if self.held.is_some() && !text.contains(TEXT_NOTHING_KEPT) {
-                text += TEXT_NOTHING_KEPT;
-            }
-            if !self.settings.stops_at_error && !self.is_interrupted() {
-                text += ". The script ends here";
-            }
+        let abandons = ends && !self.has_abandoned_script;
+        if is_undoing(&error) || abandons && self.held.is_some() {
+            text += TEXT_NOTHING_KEPT;
+        }
+        if abandons && !self.settings.stops_at_error && !self.is_interrupted() {
+            text += ". The script ends here";
         }
         self.has_abandoned_script |= ends;
         if error.is::<StatementError>() { self.report(&text) } else { self.report_error(&text) }
@@ -297,7 +310,7 @@ impl Session {
     /// The error of a script's transaction whose results cannot be written.
     pub fn lose_output(&mut self, error: io::Error) -> anyhow::Error {
         self.stop_writing(&error);
-        anyhow!("the results were not written completely{TEXT_NOTHING_KEPT}")
+        anyhow!(NothingKept("the results were not written completely".to_owned()))
     }
 
     /// A line for people, which is not part of the results.
@@ -466,7 +479,8 @@ impl Session {
                 Err(error)
             }
             Err(error) => {
-                Err(self.explain(&format!("{error:#}"), Some(&self.prepare(sql, line))).into())
+                let explained = self.explain(&format!("{error:#}"), Some(&self.prepare(sql, line)));
+                Err(explained.undoing(is_undoing(&error)).into())
             }
         };
         if !self.is_in_transaction() {
@@ -492,7 +506,7 @@ impl Session {
         if response.status() == 404 && !self.nodes.is_ferrolite() {
             // rqlite sets it on a connection of its own.
             self.pragmas = Pragmas::default();
-            return self.send(&[statement], "");
+            return self.send(&[statement], false);
         }
         let rows =
             transaction::accepted(response).and_then(|response| results::rows(response, false));
@@ -538,7 +552,7 @@ impl Session {
         // A node of rqlite accepts a BEGIN that has no COMMIT in its request.
         if self.flavor == Flavor::Rqlite && !self.nodes.is_ferrolite() && !self.is_in_transaction()
         {
-            return self.send(&[statement], "");
+            return self.send(&[statement], false);
         }
         // The shell acts only on valid statements. The node reports the errors of the others.
         let control = if let Kind::Control(control) = Kind::of(sql) { Some(control) } else { None };
@@ -559,7 +573,7 @@ impl Session {
                 (Some(held), _) => held.rehearse(self),
                 (None, true) if is_commit => self.commit(),
                 (None, true) => Ok(()),
-                (None, false) => self.send(&[statement], ""),
+                (None, false) => self.send(&[statement], false),
             };
             self.learn_counters();
             self.roll_back();
@@ -578,10 +592,10 @@ impl Session {
             return Held::run_alone(self, statement);
         }
         let statements = [statement];
-        let Some(open) = &self.open else { return self.send(&statements, "") };
+        let Some(open) = &self.open else { return self.send(&statements, false) };
         let options = self.options(&statements);
         let response = open.send(&mut self.nodes, &options, json(&[sql]));
-        self.show(response, &statements, false, "")
+        self.show(response, &statements, false, false)
     }
 
     /// Commits the interactive transaction.
@@ -660,9 +674,8 @@ impl Session {
         }
     }
 
-    /// Sends statements in one request, and prints the results. Unless `end` is empty, they are a
-    /// transaction, and it follows the text of their error.
-    pub fn send(&mut self, statements: &[Statement], end: &str) -> Result<()> {
+    /// Sends statements in one request, and prints the results.
+    pub fn send(&mut self, statements: &[Statement], is_transaction: bool) -> Result<()> {
         let mut texts = texts(statements);
         let options = self.options(statements);
         let only_reads =
@@ -672,7 +685,7 @@ impl Session {
         if only_reads && needs_pragmas {
             // Other reads share their connections, which therefore take no PRAGMAs.
             let response = transaction::rehearse(&mut self.nodes, &texts, &options, &self.pragmas);
-            return self.show(response.and_then(transaction::accepted), statements, false, "");
+            return self.show(response.and_then(transaction::accepted), statements, false, false);
         }
         let prelude = self.pragmas.prelude().filter(|_| !only_reads).map(|prelude| {
             // A node refuses settings that only other PRAGMAs follow.
@@ -689,7 +702,7 @@ impl Session {
         }
         texts.splice(..0, prelude.as_deref());
         let endpoint = if self.settings.force_writes { "execute" } else { "request" };
-        let options = options + if end.is_empty() { "" } else { "&transaction" };
+        let options = options + if is_transaction { "&transaction" } else { "" };
         let mut send = |endpoint| {
             let path = format!("db/{endpoint}?{options}");
             self.nodes.send(&Call::statements(path, json(&texts)))
@@ -704,7 +717,7 @@ impl Session {
             }
             response => response,
         };
-        self.show(response, statements, prelude.is_some(), end)
+        self.show(response, statements, prelude.is_some(), is_transaction)
     }
 
     /// The query string for statements.
@@ -724,17 +737,19 @@ impl Session {
         all.join("&")
     }
 
-    /// Prints the results of statements. `end` follows the text of a statement's error.
+    /// Prints the results of statements.
     pub fn show(
         &mut self,
         response: Result<Answer>,
         statements: &[Statement],
         has_prelude: bool,
-        end: &str,
+        is_transaction: bool,
     ) -> Result<()> {
         let response = response.map_err(|error| self.or_cancel(error, &texts(statements)))?;
         let is_exact = self.is_exact();
-        self.print_results(statements, has_prelude, end, |to| results::read(response, is_exact, to))
+        self.print_results(statements, has_prelude, is_transaction, |to| {
+            results::read(response, is_exact, to)
+        })
     }
 
     /// A node of rqlite does not know `exact`. It gives a BLOB as a list.
@@ -746,7 +761,7 @@ impl Session {
         &mut self,
         statements: &[Statement],
         has_prelude: bool,
-        end: &str,
+        is_transaction: bool,
         read: impl FnOnce(&mut dyn Results) -> Result<(), Failure>,
     ) -> Result<()> {
         let printer = Printer {
@@ -775,8 +790,7 @@ impl Session {
                 let statement = statements.get(at).or(statements.last());
                 let misses = statement.is_some_and(|it| self.temporaries.are_missed_by(&it.sql));
                 let is_of_sqlite = is_of_sqlite && !misses;
-                let mut error = self.explain(&text, statement);
-                error.text += end;
+                let error = self.explain(&text, statement).undoing(is_transaction);
                 bail!(StatementError { is_of_sqlite, ..error })
             }),
             Err(Failure::Request(text)) => {
@@ -787,12 +801,12 @@ impl Session {
             Err(_) if self.is_interrupted() => Err(self.cancel(&texts(statements))),
             Err(Failure::Response(error)) => bail!("incomplete response: {error}"),
             // An error may be among the results that were not read.
-            Err(Failure::Receiver(error)) if self.open.is_some() && !end.is_empty() => {
+            Err(Failure::Receiver(error)) if self.open.is_some() && is_transaction => {
                 Err(self.lose_output(error))
             }
             Err(Failure::Receiver(error)) => {
                 self.stop_writing(&error);
-                let is_known = end.is_empty() || !self.has_written;
+                let is_known = !is_transaction || !self.has_written;
                 ensure!(is_known, "the output has ended, so it is unknown if COMMIT succeeded");
                 Ok(())
             }
@@ -844,12 +858,17 @@ impl Session {
                 let text = format!(
                     "{text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
                 );
-                return StatementError { location, text, is_of_sqlite: false };
+                return StatementError { location, text, is_of_sqlite: false, is_undoing: false };
             }
             _ => None,
         };
         let advice = meant.map(|meant| format!(". Do you mean {meant}?")).unwrap_or_default();
-        StatementError { location, text: format!("{text}{advice}"), is_of_sqlite: false }
+        StatementError {
+            location,
+            text: format!("{text}{advice}"),
+            is_of_sqlite: false,
+            is_undoing: false,
+        }
     }
 
     fn style(&self) -> Style {

@@ -41,7 +41,8 @@ impl Command {
         let done = (self.run)(session, arguments);
         let lacks_file = arguments.is_empty()
             && (session.flavor == Flavor::Rqlite || !self.arguments.starts_with("[FILE"));
-        match self.arguments.contains("FILE") && !lacks_file {
+        let is_undone = done.as_ref().is_err_and(super::session::is_undoing);
+        match self.arguments.contains("FILE") && !lacks_file || is_undone {
             true => done,
             false => done.map_err(|error| OfSqlite(format!("{error:#}")).into()),
         }

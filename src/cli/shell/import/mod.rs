@@ -7,7 +7,7 @@
 mod dump;
 mod target;
 
-use super::held::{Need, RefusedRows, TEXT_NOTHING_KEPT, TEXT_SPLIT_IMPORT};
+use super::held::{Need, NothingKept, RefusedRows, TEXT_SPLIT_IMPORT};
 use super::results::{SqlError, Value as Cell};
 use super::session::Session;
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -234,8 +234,8 @@ fn finish(
 ) -> Result<()> {
     if let Some(error) = outcome.error.as_ref().filter(|_| session.held.is_some()) {
         let text = located(file, error.clone());
-        ensure!(SqlError::is_limit(&text), "{text}{TEXT_NOTHING_KEPT}");
-        bail!("{text}. {TEXT_SPLIT_IMPORT}{TEXT_NOTHING_KEPT}");
+        ensure!(SqlError::is_limit(&text), NothingKept(text));
+        bail!(NothingKept(format!("{text}. {TEXT_SPLIT_IMPORT}")));
     }
     let state = outcome.state(table);
     let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;
