@@ -90,6 +90,9 @@ impl<'a> Download<'a> {
     /// Verifies that the file is this snapshot, and makes it durable.
     pub fn finish(self, meta: &SnapshotHeader, checksum: [u8; 32]) -> Result<Incoming, String> {
         drop(self.file);
-        SnapshotWriter::of_whole_file(self.dir, meta).map_err(|it| it.to_string())?.finish(checksum)
+        SnapshotWriter::of_whole_file(self.dir, meta)
+            .map_err(|it| it.to_string())?
+            .finish(checksum)
+            .map_err(|fatal| fatal.text)
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// What a log entry holds for the state machine.
 #[derive(Clone, Debug)]
-#[allow(clippy::large_enum_variant, reason = "a released variant cannot be boxed")]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each command an allocation")]
 pub enum Item {
     Command(Command),
     /// A command with SQL, still encoded. It is decoded for its application and dropped before the

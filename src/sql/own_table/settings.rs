@@ -4,6 +4,7 @@ use crate::fatal::Fatal;
 use crate::own_table;
 use crate::sqlite::{Access, Connection, WAL_HEADER_BYTES};
 use ferrolite_base::command::Settings;
+use ferrolite_base::text::percent;
 use std::path::Path;
 
 const ROW_SETTINGS: i64 = 10;
@@ -22,7 +23,7 @@ pub fn peek_settings(database: &Path) -> Option<Settings> {
     // SQLite cannot read a log of only its header without writing.
     let has_log =
         std::fs::metadata(format!("{path}-wal")).is_ok_and(|it| it.len() > WAL_HEADER_BYTES);
-    let escaped = path.replace('%', "%25").replace('?', "%3f").replace('#', "%23");
+    let escaped = percent::encode(&path, "/");
     let uri = format!("file://{escaped}?{}=1", if has_log { "readonly_shm" } else { "immutable" });
     read(&Connection::open(Path::new(&uri), Access::ReadOnlyUri, None).ok()?).ok()?
 }

@@ -184,12 +184,12 @@ fn a_damaged_or_short_snapshot_is_refused() {
 
     let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     target.write(&chunk[..chunk.len() - 1]).unwrap();
-    assert!(target.finish(checksum).unwrap_err().contains("incomplete"));
+    assert!(target.finish(checksum).unwrap_err().text.contains("incomplete"));
 
     let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     target.write(&chunk).unwrap();
     assert!(target.write(&[0]).is_err());
-    assert!(target.finish([7; 32]).unwrap_err().contains("checksum"));
+    assert!(target.finish([7; 32]).unwrap_err().text.contains("checksum"));
     assert!(names(dir.dir()).is_empty());
 
     let mut damaged = chunk.clone();

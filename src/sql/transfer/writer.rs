@@ -208,13 +208,8 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// What is wrong with the snapshot. It is then useless and is removed, unless only the disk has
-    /// failed.
-    pub fn finish(self, checksum: [u8; 32]) -> Result<Incoming, String> {
-        self.finish_with_cause(checksum).map_err(|fatal| fatal.text)
-    }
-
-    /// Like `finish`. [`Fatal::is_damage`] tells a bad snapshot from a failure of this machine.
-    pub fn finish_with_cause(self, checksum: [u8; 32]) -> Result<Incoming, Fatal> {
+    /// failed. [`Fatal::is_damage`] tells a bad snapshot from a failure of this machine.
+    pub fn finish(self, checksum: [u8; 32]) -> Result<Incoming, Fatal> {
         let SnapshotWriter { dir, meta, file, hash, received, .. } = self;
         let path = dir.join(INCOMING_FILE);
         if received != meta.bytes() {

@@ -112,7 +112,7 @@ pub(crate) fn receive_confirming(
     receive_differences(&mut arriving, &mut target, own).map_err(io)?;
     let checksum = receive_rest(&mut arriving, &mut target).map_err(io)?;
     source.keep_alive();
-    let incoming = target.finish(checksum)?;
+    let incoming = target.finish(checksum).map_err(|fatal| fatal.text)?;
     check_room_to_install(node, data_dir)?;
     node.shared().origin.offer(from);
     let offer = |done| node.snapshot_arrived(ReceivedSnapshot { meta: snapshot, incoming, done });

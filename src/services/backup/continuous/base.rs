@@ -310,7 +310,7 @@ pub fn restore(
         Ok(())
     })?;
     loan.free_by_owner().map_err(on_disk)?;
-    let restored = target.finish_with_cause(description.checksum);
+    let restored = target.finish(description.checksum);
     restored.map_err(|error| Failure::of_file(error).of_object(&name.text()))
 }
 
