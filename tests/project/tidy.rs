@@ -186,10 +186,10 @@ const MAY_NAME_ORDINALS: &[&str] = &[
 /// Where the production program reads its environment. All these variables are settings for users.
 const MAY_READ_VARIABLES: &[&str] = &[
     "src/api/handlers/status",
-    "src/base/command/zone",
     "src/base/sys/machine/systemd",
     "src/base/telemetry/logging/mod",
     "src/base/text/expand",
+    "src/base/text/zone",
     "src/base/tls/material",
     "src/cli",
     "src/replica/cluster/disco",

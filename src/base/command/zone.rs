@@ -8,21 +8,15 @@ use super::bytes::Input;
 use crate::text;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 const UTC: &str = "UTC";
 const ALSO_UTC: &str = "Etc/UTC";
-const MACHINE_FILE: &str = "/etc/localtime";
-const DIRECTORY: &str = "/usr/share/zoneinfo";
-/// Real zones have up to 4 KiB, and fewer than 200 changes in SQLite's years.
-const FILE_BYTES_MAX: u64 = 64 * 1024;
+/// Real zones have fewer than 200 changes in SQLite's years.
 const PERIODS_MAX: usize = 1024;
 /// A name travels in the handshake.
 const NAME_CHARS_MAX: usize = 64;
-/// What the C library assumes if a POSIX string has daylight saving time, but no dates.
-const USUAL_DATES: &str = ",M3.2.0,M11.1.0";
 
 /// A time with one offset. It lasts until the next one begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,11 +50,7 @@ impl Default for Zone {
 impl Zone {
     /// The zone that `TZ` or else `/etc/localtime` gives this process.
     pub fn of_machine() -> Result<Zone, UnknownZone> {
-        match std::env::var_os("TZ") {
-            Some(name) => Zone::named(&name.to_string_lossy()),
-            None if Path::new(MACHINE_FILE).exists() => Zone::named(MACHINE_FILE),
-            None => Ok(Zone::default()),
-        }
+        Zone::named(&text::zone::of_machine())
     }
 
     /// Takes what the variable `TZ` takes: a name, a path or a POSIX string.
@@ -69,10 +59,7 @@ impl Zone {
         if ["", UTC, ALSO_UTC].contains(&name) {
             return Ok(Zone::default());
         }
-        let path = std::env::var_os("TZDIR").map_or(DIRECTORY.into(), PathBuf::from).join(name);
-        let rules = read(&path)
-            .or_else(|| TimeZone::posix(name).ok())
-            .or_else(|| TimeZone::posix(&format!("{name}{USUAL_DATES}")).ok());
+        let rules = text::zone::rules(name);
         let periods = rules.as_ref().map(periods_of).filter(|it| it.len() <= PERIODS_MAX);
         let periods = periods.ok_or_else(|| UnknownZone(name.to_owned()))?;
         // `/etc/localtime` is usually a link that tells the name.
@@ -118,12 +105,6 @@ impl Zone {
         let periods = (0..count).map(|_| Ok(Period { since: field()?, offset: field()? }));
         Ok(Zone { name: name.into(), periods: periods.collect::<Result<_, DecodeError>>()? })
     }
-}
-
-fn read(path: &Path) -> Option<TimeZone> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-    TimeZone::tzif("", &bytes).ok()
 }
 
 fn periods_of(rules: &TimeZone) -> Vec<Period> {

@@ -1,5 +1,5 @@
 //! Parses and formats text. `duration`, `time` and [`quote`] follow Go, because rqlite's clients
-//! depend on its forms. `file`, `json_config` and `lint` handle hand-written files. `time` reads
+//! depend on its forms. `file`, `json_config` and `lint` handle hand-written files. `zone` reads
 //! the machine's time zone, and `expand` its environment. This file escapes untrusted text.
 
 pub mod columns;
@@ -14,6 +14,7 @@ pub mod size;
 pub mod suggest;
 pub mod time;
 pub mod url;
+pub(crate) mod zone;
 
 use std::borrow::Cow;
 

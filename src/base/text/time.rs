@@ -1,6 +1,7 @@
 //! Times as text: RFC 3339 with up to nine digits, and the form of log lines; and the calendar that
 //! other modules share. These functions read the time zone of the machine, but never the clock.
 
+use super::zone;
 use jiff::civil::{DateTime, Time};
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -133,41 +134,6 @@ pub fn imf_fixdate(unix_s: u64) -> String {
 pub fn parse_http(text: &str) -> Option<i64> {
     let (_weekday, rest) = text.split_once(',')?;
     DateTime::strptime("%d %b %Y %H:%M:%S GMT", rest.trim()).ok().map(seconds_of)
-}
-
-/// The time zone of the machine. The C library finds it from `TZ` and the zone files.
-mod zone {
-    use std::mem::MaybeUninit;
-    use std::sync::Once;
-
-    unsafe extern "C" {
-        fn tzset();
-    }
-
-    static ZONE_READ: Once = Once::new();
-
-    /// Seconds east of Greenwich at the given time; 0 if the C library does not know.
-    pub fn offset_s(unix_s: i64) -> i64 {
-        // localtime_r does not always read the time zone itself. Once is enough, because this
-        // process never changes TZ.
-        // SAFETY: tzset has no arguments, and `Once` keeps two threads from running it at the same
-        // time.
-        ZONE_READ.call_once(|| unsafe { tzset() });
-        // A cast that may lose bits: where time_t has 32 bits there is no correct result after 2038
-        // anyway.
-        let seconds = unix_s as libc::time_t;
-        let mut parts = MaybeUninit::<libc::tm>::uninit();
-        // SAFETY: both pointers are valid during the call. `parts` is read only if the call reports
-        // success, and then it is filled.
-        unsafe {
-            if libc::localtime_r(&seconds, parts.as_mut_ptr()).is_null() {
-                return 0;
-            }
-            // The field is a C `long`, which has 32 bits on 32-bit machines.
-            #[allow(clippy::useless_conversion)]
-            i64::from(parts.assume_init().tm_gmtoff)
-        }
-    }
 }
 
 #[cfg(test)]

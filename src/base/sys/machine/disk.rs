@@ -1,15 +1,12 @@
 //! How much free space a disk has, files without a name, and how the program starts again when
 //! there is enough. Any thread.
 
-use rustix::fs::{IFlags, Mode, OFlags, fstatfs, ioctl_getflags, open};
-use rustix::io::Errno;
-use std::fs::{self, File, OpenOptions};
+use rustix::fs::{IFlags, fstatfs, ioctl_getflags};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes that programs without privileges may still write on the disk of a directory.
 pub fn free_bytes(dir: &Path) -> io::Result<u64> {
@@ -32,23 +29,7 @@ pub fn copies_on_write(file: rustix::fd::BorrowedFd) -> bool {
 /// A new, empty file for reading and writing. It has no name, so that it disappears when it is
 /// closed, even after a crash.
 pub fn unnamed_file(dir: &Path) -> io::Result<File> {
-    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-    match open(dir, flags, Mode::RUSR | Mode::WUSR) {
-        Ok(fd) => Ok(File::from(fd)),
-        // Some file systems do not support files without a name.
-        Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => named_then_unlinked(dir),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn named_then_unlinked(dir: &Path) -> io::Result<File> {
-    static MADE: AtomicU64 = AtomicU64::new(0);
-    let number = MADE.fetch_add(1, Ordering::Relaxed);
-    let path = dir.join(format!(".ferrolite-scratch-{}-{number}", std::process::id()));
-    let file =
-        OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(&path)?;
-    Ok(file)
+    tempfile::tempfile_in(dir)
 }
 
 /// Runs the program from its beginning, with the same arguments and the same process id. All files
@@ -68,20 +49,19 @@ pub fn replace_process() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::io::{Read, Seek, Write};
 
     #[test]
     fn unnamed_files_leave_nothing_in_the_directory() {
         let dir = std::env::temp_dir().join(format!("ferrolite-unnamed-{}", std::process::id()));
         fs::create_dir_all(&dir).expect("a folder");
-        for made in [unnamed_file(&dir), named_then_unlinked(&dir)] {
-            let mut file = made.expect("a file");
-            file.write_all(b"hello").expect("written");
-            file.rewind().expect("sought");
-            let mut text = String::new();
-            file.read_to_string(&mut text).expect("read");
-            assert_eq!(text, "hello");
-        }
+        let mut file = unnamed_file(&dir).expect("a file");
+        file.write_all(b"hello").expect("written");
+        file.rewind().expect("sought");
+        let mut text = String::new();
+        file.read_to_string(&mut text).expect("read");
+        assert_eq!(text, "hello");
         assert_eq!(fs::read_dir(&dir).expect("a listing").count(), 0);
         fs::remove_dir(&dir).expect("removed");
     }
