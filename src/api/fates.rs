@@ -41,7 +41,7 @@ pub(crate) struct Outline {
 
 impl Outline {
     pub fn of(request: &Request) -> Outline {
-        let own = &request.statements[usize::from(strict::is_marked(&request.statements))..];
+        let own = &request.statements[usize::from(strict::has_header(&request.statements))..];
         let kinds = own.iter().map(|it| Kind::of(&it.sql)).collect();
         Outline { kinds, is_transaction: request.transaction }
     }

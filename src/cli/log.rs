@@ -85,9 +85,9 @@ fn matches(statement: &Statement, wanted: &str) -> bool {
 pub(super) fn as_text(logged: &LoggedWrite, wanted: &str) -> String {
     let index = logged.index;
     let time = time::utc_us(logged.time_us / 1000 * 1000);
-    let marks = [logged.is_cancelled.then_some("cancelled"), logged.outbox_mark.as_deref()];
-    let marks = marks.into_iter().flatten().map(|mark| format!("({}) ", shortened(mark)));
-    let head = format!("{index}  {time:24}  {}", String::from_iter(marks));
+    let labels = [logged.is_cancelled.then_some("cancelled"), logged.outbox_label.as_deref()];
+    let labels = labels.into_iter().flatten().map(|label| format!("({}) ", shortened(label)));
+    let head = format!("{index}  {time:24}  {}", String::from_iter(labels));
     let shown = logged.statements().filter(|it| matches(it, wanted)).take(STATEMENTS_MAX);
     let mut lines = Vec::from_iter(shown.map(|statement| {
         let value = |it: &Parameter| {
@@ -151,9 +151,9 @@ fn as_json(logged: &LoggedWrite) -> String {
     let statement = |it: &Statement| json!({"sql": it.sql, "parameters": Vec::from_iter(it.parameters.iter().map(parameter))});
     // A tree of all statements of a large transaction would take gigabytes.
     let LoggedWrite { index, is_cancelled, .. } = logged;
-    let mark = logged.outbox_mark.as_ref().map(|it| format!(r#""outbox":{},"#, json!(it)));
-    let mark = escape_json(&mark.unwrap_or_default());
-    let mut out = format!(r#"{{"cancelled":{is_cancelled},"index":{index},{mark}"statements":["#);
+    let label = logged.outbox_label.as_ref().map(|it| format!(r#""outbox":{},"#, json!(it)));
+    let label = escape_json(&label.unwrap_or_default());
+    let mut out = format!(r#"{{"cancelled":{is_cancelled},"index":{index},{label}"statements":["#);
     for (at, it) in logged.statements().enumerate() {
         out += if at == 0 { "" } else { "," };
         out += &escape_json(&statement(&it).to_string());

@@ -67,7 +67,7 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
         return reply.send(response);
     }
     if call.params.is_atomic() || request.transaction {
-        strict::mark(&mut request, false);
+        strict::add_header(&mut request, false);
     }
     let timeout = call.params.timeout;
     let caller = call.caller.clone();

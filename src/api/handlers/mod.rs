@@ -252,7 +252,7 @@ fn write(
         return reply.send(reply::text_error(400, text));
     }
     if call.params.has(Flag::StopAtError) {
-        strict::mark_as_stopping(&mut request);
+        strict::set_stopping(&mut request);
     } else if call.params.is_atomic() || call.params.has(Flag::Fates) {
         make_strict(&mut request);
     }

@@ -260,7 +260,7 @@ mod tests {
             let Action::Execute(request) = action("SELECT 1", 0) else { unreachable!() };
             let mut request = Request { transaction, ..request };
             let sent = fingerprint(&Action::Execute(request.clone()));
-            crate::command::strict::mark(&mut request, as_transaction);
+            crate::command::strict::add_header(&mut request, as_transaction);
             assert_eq!(request.transaction, as_transaction);
             assert_eq!(fingerprint(&Action::Execute(request)), sent);
         }

@@ -1,8 +1,8 @@
 //! How a [`Request`] says that it is *strict* (`-strict-requests`), and what its client gets after
-//! a rollback. Its first statement is a *mark*: an empty SQL string, which no client can send, with
-//! one parameter.
+//! a rollback. Its first statement is a *header*: an empty SQL string, which no client can send,
+//! with one parameter.
 //!
-//! Every release skips an empty string, so a mark may enter the log at any feature level. At
+//! Every release skips an empty string, so a header may enter the log at any feature level. At
 //! level 8, it makes a placeholder without a value an error. Its value says whether the node has
 //! set `transaction`, so that a retry is recognised on a node with another setting. From level 9
 //! on, it can say instead that the request stops at its first error.
@@ -16,32 +16,32 @@ const NOT_STORED: &str = "not stored, because another statement failed: ";
 const CAUSE_CHARS_MAX: usize = 160;
 
 /// Makes the request strict, and with `as_transaction` one transaction.
-pub fn mark(request: &mut Request, as_transaction: bool) {
-    insert_mark(request, (as_transaction && !request.transaction).into());
+pub fn add_header(request: &mut Request, as_transaction: bool) {
+    insert_header(request, (as_transaction && !request.transaction).into());
     request.transaction |= as_transaction;
 }
 
 /// Each statement is stored by itself. The first that fails keeps nothing, and has the last result.
-pub fn mark_as_stopping(request: &mut Request) {
-    insert_mark(request, STOPPING);
+pub fn set_stopping(request: &mut Request) {
+    insert_header(request, STOPPING);
 }
 
 pub fn is_stopping(request: &Request) -> bool {
-    value_of_mark(&request.statements) == Some(STOPPING)
+    value_of_header(&request.statements) == Some(STOPPING)
 }
 
-fn insert_mark(request: &mut Request, value: i64) {
+fn insert_header(request: &mut Request, value: i64) {
     let parameters = vec![Parameter { name: Some(NAME.to_owned()), value: Value::Integer(value) }];
     request.statements.insert(0, Statement { sql: String::new(), parameters });
 }
 
-pub fn is_marked(statements: &[Statement]) -> bool {
-    value_of_mark(statements).is_some()
+pub fn has_header(statements: &[Statement]) -> bool {
+    value_of_header(statements).is_some()
 }
 
 /// Whether the request is a transaction although its client has not asked for one.
 pub fn has_added_transaction(request: &Request) -> bool {
-    value_of_mark(&request.statements) == Some(1)
+    value_of_header(&request.statements) == Some(1)
 }
 
 /// The error of a statement that is undone or skipped because another one has failed.
@@ -74,13 +74,13 @@ pub fn fail_all(results: &mut Vec<StatementResult>, count: usize) {
 
 /// The statements and `transaction`, as the client has sent them.
 pub(super) fn as_sent(request: &Request) -> (&[Statement], bool) {
-    match value_of_mark(&request.statements) {
+    match value_of_header(&request.statements) {
         Some(added) => (&request.statements[1..], request.transaction && added == 0),
         None => (&request.statements, request.transaction),
     }
 }
 
-fn value_of_mark(statements: &[Statement]) -> Option<i64> {
+fn value_of_header(statements: &[Statement]) -> Option<i64> {
     match &statements.first().filter(|first| first.sql.is_empty())?.parameters[..] {
         [Parameter { name: Some(name), value: Value::Integer(it) }] if name == NAME => Some(*it),
         _ => None,

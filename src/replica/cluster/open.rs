@@ -14,7 +14,7 @@ use super::recovery::claimed;
 use super::recovery::peers_json::{Peers, PeersError};
 use super::runtime::step::{Context, FOREVER, Step, check, look_up, sleep};
 use crate::coordinator::Coordinator;
-use crate::node::history::epoch::Mark;
+use crate::node::history::epoch::LogPoint;
 use crate::node::repair::diverged_database;
 use crate::node::startup::inventory::Inventory;
 use crate::node::startup::retire;
@@ -251,8 +251,8 @@ impl Opener {
             return Step::Done(Ok((store, formation)));
         };
         // Before Raft can put the leader's entries on top of those of another history.
-        let marks = check!(store.last_marks());
-        contradicts(cx, leader.address.clone(), marks).then(cx, move |cx, differs| match differs {
+        let points = check!(store.last_points());
+        contradicts(cx, leader.address.clone(), points).then(cx, move |cx, differs| match differs {
             true => self.leave(cx, store, Superseded::by_leader(&cx.settings, &own, &leader)),
             false => Step::Done(Ok((store, formation))),
         })
@@ -463,16 +463,16 @@ impl Own {
     }
 }
 
-/// Whether the leader has another entry than one of `marks`. An entry that is not applied here may
+/// Whether the leader has another entry than one of `points`. An entry that is not applied here may
 /// rightly have been replaced in a later term.
-fn contradicts(cx: &Context, leader: String, mut marks: Vec<(Mark, bool)>) -> Step<bool> {
-    let Some((own, is_applied)) = marks.pop() else { return Step::Done(false) };
+fn contradicts(cx: &Context, leader: String, mut points: Vec<(LogPoint, bool)>) -> Step<bool> {
+    let Some((own, is_applied)) = points.pop() else { return Step::Done(false) };
     let request = HistoryRequest { entry: Some(own.id.index), ..HistoryRequest::default() };
     inquire(cx, vec![leader.clone()], request, ASK_TIMEOUT).then(cx, move |cx, responses| {
         let theirs = responses.first().and_then(|leader| leader.entry);
         match theirs.is_some_and(|it| it.contradicts(own) && (is_applied || it.id == own.id)) {
             true => Step::Done(true),
-            false => contradicts(cx, leader, marks),
+            false => contradicts(cx, leader, points),
         }
     })
 }

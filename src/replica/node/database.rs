@@ -87,7 +87,7 @@ impl Database {
         self.placeholder(meta.last, membership).inspect(|_| self.is_vacating = true)
     }
 
-    /// `None`: nothing is lost if this database is replaced. It goes by the mark on disk, so that
+    /// `None`: nothing is lost if this database is replaced. It goes by the marker on disk, so that
     /// it also holds for a load that a start replays.
     fn repair(&self) -> Option<Repair> {
         let dir = dir_of(self.path());
@@ -97,7 +97,7 @@ impl Database {
             Err(error) => format!("it may have diverged: {error}"),
         };
         let repair = Repair::new(dir, &why);
-        // A crash just after a repair leaves the mark on the good database.
+        // A crash just after a repair leaves the marker on the good database.
         let is_fresh = self.installed_snapshot() == Ok(Some(self.applied().id));
         // So does `-rejoin` on the empty one.
         let is_empty = self.applied().id == LogId::default();

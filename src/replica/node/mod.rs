@@ -23,7 +23,7 @@
 //! | to | bound | when it is full |
 //! |---|---|---|
 //! | `raft` | `RAFT_INBOX_MAX` | senders block; proposals give up after `-raft-apply-timeout` |
-//! | `wal`, `applier` | `WAL_INBOX_MAX`, `APPLIER_INBOX_MAX` | the rest stays in the outbox of `raft` |
+//! | `wal`, `applier` | `WAL_INBOX_MAX`, `APPLIER_INBOX_MAX` | the rest stays in the backlog of `raft` |
 //! | `validate` | one group of transactions | never full: `raft` awaits the group's results |
 //! | `verify` | one request | further requests are refused |
 //! | `queue` | `-write-queue-capacity` | requests wait for their `timeout`, without a worker |

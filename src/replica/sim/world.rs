@@ -297,7 +297,7 @@ impl World {
             self.nodes().map(|(_, it)| it.shared().digests.newest()).collect();
         // A check excuses earlier differences.
         if self.setup.verifies {
-            digests.iter_mut().flatten().for_each(|mark| mark.digest.earlier = 0);
+            digests.iter_mut().flatten().for_each(|reading| reading.digest.earlier = 0);
         }
         assert!(digests.iter().all(|it| *it == digests[0]), "equal replicas: {digests:?}");
     }

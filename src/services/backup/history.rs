@@ -17,7 +17,7 @@ use ferrolite_base::sys::oneshot;
 use ferrolite_base::text::size::friendly;
 use ferrolite_base::text::time::utc_us;
 use ferrolite_replica::node::NodeHandle;
-pub use ferrolite_replica::node::history::epoch::{EntryHash, Mark, kind_byte};
+pub use ferrolite_replica::node::history::epoch::{EntryHash, LogPoint, kind_byte};
 use ferrolite_replica::node::history::log_read::LogReadError;
 use raft::{Index, LogId, LogRange, Term};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -34,18 +34,18 @@ const WRITER_CHARS_MAX: usize = 200;
 
 /// Entries of one history.
 #[derive(Default)]
-pub struct Trail(BTreeMap<Index, Mark>);
+pub struct Trail(BTreeMap<Index, LogPoint>);
 
 impl Trail {
-    pub fn contradicts(&self, mark: Mark) -> bool {
-        let at = mark.id.index;
+    pub fn contradicts(&self, point: LogPoint) -> bool {
+        let at = point.id.index;
         let neighbours = [self.0.range(..=at).next_back(), self.0.range(at..).next()];
-        neighbours.into_iter().flatten().any(|(_, known)| known.contradicts(mark))
+        neighbours.into_iter().flatten().any(|(_, known)| known.contradicts(point))
     }
 
-    pub fn add(&mut self, mark: Mark) {
-        let known = self.0.entry(mark.id.index).or_insert(mark);
-        known.hash = known.hash.or(mark.hash);
+    pub fn add(&mut self, point: LogPoint) {
+        let known = self.0.entry(point.id.index).or_insert(point);
+        known.hash = known.hash.or(point.hash);
     }
 }
 
@@ -55,39 +55,39 @@ pub fn is_across_recovery(earlier: Term, later: Term) -> bool {
 }
 
 /// This node's entry at `index`. Otherwise the entry after which its log begins.
-fn read_mark(node: &NodeHandle, index: Index) -> Option<Mark> {
+fn read_point(node: &NodeHandle, index: Index) -> Option<LogPoint> {
     if index == Index(0) || index > node.applied() {
         return None;
     }
     match node.read_log(LogRange { first: index, last: index }) {
-        Ok(piece) => piece.entries.first().map(Mark::of),
-        Err(LogReadError::Dropped(start)) => Some(Mark::unhashed(start)),
+        Ok(piece) => piece.entries.first().map(LogPoint::of),
+        Err(LogReadError::Dropped(start)) => Some(LogPoint::unhashed(start)),
         Err(LogReadError::Stopped) => None,
     }
 }
 
 /// `None`: this node has not applied the entry, or its log has dropped it.
-pub fn own_mark(node: &NodeHandle, index: Index) -> Option<Mark> {
-    read_mark(node, index).filter(|mark| mark.id.index == index)
+pub fn own_point(node: &NodeHandle, index: Index) -> Option<LogPoint> {
+    read_point(node, index).filter(|point| point.id.index == index)
 }
 
 /// Whether an entry that was found at the destination is of this node's history. `None`: the node
 /// cannot tell.
-pub fn owns(node: &NodeHandle, mark: Mark) -> Option<bool> {
+pub fn owns(node: &NodeHandle, point: LogPoint) -> Option<bool> {
     // Only committed entries are backed up, and a confirmed leader has applied all of them.
-    if mark.id.index > node.applied() {
+    if point.id.index > node.applied() {
         confirm_leader(node)?;
-        if mark.id.index > node.applied() {
+        if point.id.index > node.applied() {
             return Some(false);
         }
     }
-    let own = read_mark(node, mark.id.index)?;
-    let is_foreign = own.contradicts(mark)
-        || term_start(node).is_some_and(|start| Mark::unhashed(start).contradicts(mark));
+    let own = read_point(node, point.id.index)?;
+    let is_foreign = own.contradicts(point)
+        || term_start(node).is_some_and(|start| LogPoint::unhashed(start).contradicts(point));
     if is_foreign {
         return Some(false);
     }
-    (own.id == mark.id).then_some(true)
+    (own.id == point.id).then_some(true)
 }
 
 /// Whether a backup was made since this node was elected. Then no other node of its history can
@@ -160,7 +160,7 @@ pub struct Fork<B> {
     pub own: BTreeSet<String>,
     /// The name of its newest object, and the last entry in it.
     pub tip: String,
-    pub last: Mark,
+    pub last: LogPoint,
 }
 
 /// The histories that an object joins: those that it `fits`, or else a new one.
@@ -266,15 +266,15 @@ mod tests {
 
     #[test]
     fn a_trail_rejects_another_entry_at_an_index_and_a_falling_term() {
-        let mark = |text: &str| Mark::parse(text).expect(text);
+        let point = |text: &str| LogPoint::parse(text).expect(text);
         let mut trail = Trail::default();
-        ["10:2:", "10:2:a", "20:4:b"].into_iter().for_each(|text| trail.add(mark(text)));
+        ["10:2:", "10:2:a", "20:4:b"].into_iter().for_each(|text| trail.add(point(text)));
         for fitting in ["5:1:", "10:2:", "10:2:a", "15:2:", "15:4:c", "21:4:", "30:9:"] {
-            assert!(!trail.contradicts(mark(fitting)), "{fitting}");
-            assert_eq!(mark(&mark(fitting).to_string()), mark(fitting));
+            assert!(!trail.contradicts(point(fitting)), "{fitting}");
+            assert_eq!(point(&point(fitting).to_string()), point(fitting));
         }
         for foreign in ["5:3:", "10:2:f", "10:3:", "15:1:", "15:5:", "21:3:"] {
-            assert!(trail.contradicts(mark(foreign)), "{foreign}");
+            assert!(trail.contradicts(point(foreign)), "{foreign}");
         }
     }
 }

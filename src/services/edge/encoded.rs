@@ -7,7 +7,7 @@ use super::segment_cache::kept_bytes_max;
 use crate::backup::continuous::{self, SegmentName};
 use ferrolite_base::sys::machine::unnamed::ScratchFile;
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use ferrolite_sql::skipped_max;
 use ferrolite_sql::transfer::swap::dir_of;
 use raft::Index;
@@ -25,7 +25,7 @@ static BYTES_IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
 
 pub(super) struct Encoded {
     pub before: Index,
-    pub last: Mark,
+    pub last: LogPoint,
     pub len: usize,
     /// Empty if there is a file.
     bytes: Box<[u8]>,
@@ -40,7 +40,7 @@ fn spill(node: &NodeHandle, bytes: &[u8]) -> Option<ScratchFile> {
 impl Encoded {
     pub fn new(node: &NodeHandle, name: &SegmentName, bytes: Vec<u8>) -> Arc<Encoded> {
         let len = bytes.len();
-        let last = Mark { id: name.last, hash: Some(name.hash) };
+        let last = LogPoint { id: name.last, hash: Some(name.hash) };
         let is_full = BYTES_IN_MEMORY.load(Ordering::Relaxed) + len > 2 * kept_bytes_max();
         let file = if is_full && len >= SPILLED_BYTES_MIN { spill(node, &bytes) } else { None };
         let bytes: Box<[u8]> = if file.is_some() { Box::default() } else { bytes.into() };
@@ -49,7 +49,7 @@ impl Encoded {
     }
 
     /// `None`: the log of this member does not go on from there.
-    pub fn cut(node: &NodeHandle, after: Mark, upto: Index) -> Option<Arc<Encoded>> {
+    pub fn cut(node: &NodeHandle, after: LogPoint, upto: Index) -> Option<Arc<Encoded>> {
         // A follower would apply an entry that was skipped here and is no longer listed.
         let skipped = node.shared().applier.skipped.lock();
         if skipped.len() >= skipped_max(node.level()) && after.id.index.next() < skipped[0].index {

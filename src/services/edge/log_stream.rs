@@ -15,7 +15,7 @@ use super::segment_cache::{self, Found};
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
 use ferrolite_base::sys::clock;
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use raft::ClusterId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,7 @@ struct LogStream {
     open_response: OpenResponse,
     cluster: ClusterId,
     /// The last entry that the follower has, or is being sent.
-    at: Mark,
+    at: LogPoint,
     /// A segment, and how much of it is sent.
     sending: Option<(Arc<Encoded>, usize)>,
     /// Until the first frame, which names them.
@@ -121,7 +121,7 @@ impl Frames for LogStream {
                 match Encoded::cut(node, self.at, node.applied()) {
                     Some(segment) => segment,
                     None => {
-                        let own = segment_cache::mark_at(node, self.at.id.index);
+                        let own = segment_cache::point_at(node, self.at.id.index);
                         let differs = own.is_some_and(|own| own.contradicts(self.at));
                         return end_with(out, if differs { frame::DIFFERS } else { frame::GONE });
                     }

@@ -3,7 +3,7 @@
 use super::rivals::OwnHistory;
 use ferrolite_base::record_field;
 use ferrolite_base::sys::{durable, random, record::or_default};
-use ferrolite_replica::node::history::epoch::{EntryHash, Epoch, Mark, parse_cluster};
+use ferrolite_replica::node::history::epoch::{EntryHash, Epoch, LogPoint, parse_cluster};
 use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR};
 use raft::{ClusterId, Index, LogId};
 use serde::{Deserialize, Serialize};
@@ -119,15 +119,15 @@ impl Marker {
     }
 
     /// Call it after the commit. It is not synced, because it only serves additional checks.
-    pub fn note_position(&self, at: Mark) {
+    pub fn note_position(&self, at: LogPoint) {
         let _ = self
             .position
             .write_all_at(durable::with_checksum(&format!("{:64}", at.to_string())).as_bytes(), 0);
     }
 
-    pub fn position(&self) -> Option<Mark> {
+    pub fn position(&self) -> Option<LogPoint> {
         let bytes = std::fs::read(self.dir.join(POSITION_FILE)).ok()?;
-        Mark::parse(durable::verify_checksum(&bytes)?.trim())
+        LogPoint::parse(durable::verify_checksum(&bytes)?.trim())
     }
 
     pub fn hash_of(&self, applied: LogId) -> Option<EntryHash> {

@@ -81,7 +81,7 @@ impl Source {
     fn describe(self: &Arc<Self>, node: &NodeHandle, meta: &SnapshotHeader) -> Vec<u8> {
         self.keep_segments(node);
         let last = match self.has_log {
-            true => segment_cache::mark_at(node, meta.applied.index),
+            true => segment_cache::point_at(node, meta.applied.index),
             false => self.segment_cache.end().filter(|end| end.id == meta.applied),
         };
         self.page_bytes.store(meta.page_bytes, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use super::running_clock::RunningClock;
 use ferrolite_replica::coordinator::{EdgeView, Service};
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use parking_lot::Mutex;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub(super) struct State {
     /// How many pages of how many are there, during a snapshot.
     pub pages: Option<(u64, u64)>,
     /// The last entry that the replica has applied, even if its database is damaged now.
-    pub at: Option<Mark>,
+    pub at: Option<LogPoint>,
     /// When another history last stopped this replica. Only later news of its own leader clears
     /// that alarm, because the next source may be a relay that is cut off too.
     pub other_history_met: Option<Instant>,
@@ -53,7 +53,7 @@ impl State {
         self.is_connected && self.pages.is_none() && self.alarm.is_none()
     }
 
-    pub fn note_position(&mut self, at: Mark) {
+    pub fn note_position(&mut self, at: LogPoint) {
         self.at = Some(at);
         let entry_us = self.entry_us();
         let is_late = at.id.index <= self.source_index;

@@ -3,7 +3,7 @@
 
 use super::outbox::Counts;
 use ferrolite_base::text::percent;
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use raft::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -134,7 +134,7 @@ pub(super) fn prune(edges: &mut Vec<Edge>, room: usize) {
 pub struct Report {
     /// 0 before its first snapshot.
     pub(super) cluster: ClusterId,
-    pub(super) at: Mark,
+    pub(super) at: LogPoint,
     pub(super) is_metered: bool,
     /// The source adds what it knows better.
     pub(super) edge: Edge,
@@ -179,7 +179,7 @@ impl Report {
         let text = |key: &str| query.get(key).cloned();
         let count = |key: &str| query.get(key)?.parse::<u64>().ok();
         let outbox = count("outbox_waiting").zip(count("outbox_rejected"));
-        let at = Mark::parse(query.get("after")?)?;
+        let at = LogPoint::parse(query.get("after")?)?;
         let mut edge = Edge {
             id: text("id").or_else(|| text("name")).unwrap_or_default(),
             name: text("name").unwrap_or_default(),

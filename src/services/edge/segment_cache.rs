@@ -9,7 +9,7 @@ use crate::changes::Wake;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::sys::{budget, oneshot};
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::{HashMap, VecDeque};
@@ -49,7 +49,7 @@ struct State {
     segments: VecDeque<Arc<Encoded>>,
     bytes: usize,
     /// The last entry, also if no segment is kept.
-    end: Option<Mark>,
+    end: Option<LogPoint>,
     waiting: HashMap<u64, Wake>,
     /// When a follower has last asked.
     asked: Option<Instant>,
@@ -63,7 +63,7 @@ impl State {
 }
 
 impl SegmentCache {
-    pub fn after(&self, at: Mark, follower: u64, wake: &dyn Fn() -> Wake) -> Found {
+    pub fn after(&self, at: LogPoint, follower: u64, wake: &dyn Fn() -> Wake) -> Found {
         let mut state = self.0.lock();
         let index = at.id.index;
         state.asked = Some(Instant::now());
@@ -80,7 +80,7 @@ impl SegmentCache {
         }
     }
 
-    pub fn end(&self) -> Option<Mark> {
+    pub fn end(&self) -> Option<LogPoint> {
         self.0.lock().end
     }
 
@@ -107,7 +107,7 @@ impl SegmentCache {
     }
 
     /// The next segment follows this entry, and none leads there.
-    pub fn begin_at(&self, end: Option<Mark>) {
+    pub fn begin_at(&self, end: Option<LogPoint>) {
         self.change(|state| {
             state.segments = VecDeque::new();
             state.bytes = 0;
@@ -129,10 +129,10 @@ impl SegmentCache {
 }
 
 /// The entry that this member has at an index, if it still knows.
-pub(super) fn mark_at(node: &NodeHandle, index: Index) -> Option<Mark> {
-    let (done, mark) = oneshot::channel();
-    node.mark_at(index, done);
-    mark.recv().ok().flatten()
+pub(super) fn point_at(node: &NodeHandle, index: Index) -> Option<LogPoint> {
+    let (done, point) = oneshot::channel();
+    node.point_at(index, done);
+    point.recv().ok().flatten()
 }
 
 impl Source {
@@ -161,7 +161,7 @@ impl Source {
             drop(state);
             match end {
                 None => {
-                    self.segment_cache.begin_at(mark_at(node, upto));
+                    self.segment_cache.begin_at(point_at(node, upto));
                     sleep(PAUSE_MIN);
                 }
                 Some(end) if end.id.index >= upto => await_entry(node, upto.next()),
@@ -177,7 +177,7 @@ impl Source {
         }
     }
 
-    fn cut_upto(&self, node: &NodeHandle, mut end: Mark, upto: Index) {
+    fn cut_upto(&self, node: &NodeHandle, mut end: LogPoint, upto: Index) {
         while end.id.index < upto && !node.is_quarantined() {
             let Some(segment) = Encoded::cut(node, end, upto) else {
                 return self.segment_cache.begin_at(None);

@@ -9,7 +9,7 @@ use crate::changes::Wake;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::coordinator::{Coordinator, Service};
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use ferrolite_replica::node::startup::open::DATABASE_FILE;
 use ferrolite_sql::delta::HASH_BYTES;
 use parking_lot::Mutex;
@@ -127,13 +127,13 @@ impl Source {
 
     /// Whether a device that has applied this entry would follow this member. `None`: the member
     /// has not come so far, because it lags or is an old copy.
-    pub fn has_history(&self, node: &NodeHandle, at: Mark) -> Option<bool> {
+    pub fn has_history(&self, node: &NodeHandle, at: LogPoint) -> Option<bool> {
         if self.adopted().contains(&self.cluster()) {
             return Some(true);
         }
         // A device that is behind the start of the log follows by a snapshot.
         let differs =
-            || segment_cache::mark_at(node, at.id.index).is_some_and(|it| it.contradicts(at));
+            || segment_cache::point_at(node, at.id.index).is_some_and(|it| it.contradicts(at));
         (at.id.index <= node.applied()).then(|| !differs())
     }
 

@@ -82,17 +82,17 @@ pub struct DigestAt {
 }
 
 impl DigestAt {
-    pub fn to_json(marks: &[DigestAt]) -> serde_json::Value {
+    pub fn to_json(readings: &[DigestAt]) -> serde_json::Value {
         let numbers = |it: &DigestAt| vec![it.index.0, it.digest.since.0, it.digest.value];
-        marks.iter().map(numbers).collect()
+        readings.iter().map(numbers).collect()
     }
 
-    pub fn from_json(marks: &serde_json::Value) -> Option<Vec<DigestAt>> {
-        let mark = |it: &serde_json::Value| {
+    pub fn from_json(readings: &serde_json::Value) -> Option<Vec<DigestAt>> {
+        let reading = |it: &serde_json::Value| {
             let number = |at: usize| it.get(at)?.as_u64();
             let digest = Digest { since: Index(number(1)?), value: number(2)?, earlier: 0 };
             Some(DigestAt { index: Index(number(0)?), digest })
         };
-        marks.as_array()?.iter().map(mark).collect()
+        readings.as_array()?.iter().map(reading).collect()
     }
 }

@@ -28,7 +28,7 @@ pub struct ExpectedDigests {
 #[derive(Default)]
 struct State {
     /// In the order of the log.
-    marks: Vec<DigestAt>,
+    readings: Vec<DigestAt>,
     /// The time of the first commit that is not compared yet.
     unproven_since: Option<Instant>,
     differs_at: Option<LogId>,
@@ -37,8 +37,8 @@ struct State {
 impl State {
     fn compare(&mut self, mut own: impl Iterator<Item = (LogId, Digest)>) {
         let differs = |(id, own): &(LogId, Digest)| {
-            let at = self.marks.binary_search_by_key(&id.index, |mark| mark.index);
-            at.is_ok_and(|at| self.marks[at].digest.agrees_with(*own) == Some(false))
+            let at = self.readings.binary_search_by_key(&id.index, |reading| reading.index);
+            at.is_ok_and(|at| self.readings[at].digest.agrees_with(*own) == Some(false))
         };
         self.differs_at = self.differs_at.or(own.find(differs).map(|(id, _)| id));
     }
@@ -50,9 +50,9 @@ impl ExpectedDigests {
     }
 
     /// Forgets all that was expected and found before.
-    pub fn set(&self, marks: &[DigestAt]) {
+    pub fn set(&self, readings: &[DigestAt]) {
         self.is_used.store(true, Ordering::SeqCst);
-        *self.state.lock() = State { marks: marks.to_vec(), ..State::default() };
+        *self.state.lock() = State { readings: readings.to_vec(), ..State::default() };
         self.compared.notify_all();
     }
 
@@ -75,9 +75,9 @@ impl ExpectedDigests {
         let mut state = self.state.lock();
         let applied = record.applied.index;
         state.compare(own.iter().copied().filter(|(id, _)| id.index <= applied));
-        let agrees = |mark: &DigestAt| mark.digest.agrees_with(record.digest) == Some(true);
-        let is_open = state.marks.last().is_some_and(|last| last.index > applied)
-            && !state.marks.iter().any(agrees);
+        let agrees = |reading: &DigestAt| reading.digest.agrees_with(record.digest) == Some(true);
+        let is_open = state.readings.last().is_some_and(|last| last.index > applied)
+            && !state.readings.iter().any(agrees);
         state.unproven_since = is_open.then(|| state.unproven_since.unwrap_or_else(Instant::now));
         self.compared.notify_all();
         state.differs_at.map_or(Ok(()), |id| Err(Fatal::new(format!("entry {id} has diverged"))))

@@ -111,7 +111,7 @@ const TAG_INTEGER: u8 = 1;
 const TAG_REAL: u8 = 2;
 const TAG_TEXT: u8 = 3;
 const TAG_BLOB: u8 = 4;
-/// Marks the end of a row and the start of a table's name: no value begins with this byte.
+/// HighWaterMarks the end of a row and the start of a table's name: no value begins with this byte.
 const TAG_ROW_END: u8 = 5;
 const TAG_TABLE: u8 = 6;
 

@@ -388,7 +388,7 @@ pub fn write_kept(connection: &Connection, index: Index, statements: u64) -> Res
     own_table::write_row(&mut put, ROW_KEPT, &bytes, "recording a skipped entry")
 }
 
-/// Marks the database as copied up to this entry.
+/// HighWaterMarks the database as copied up to this entry.
 pub fn write_installed(connection: &Connection, installed: LogId) -> Result<(), Fatal> {
     let bytes = encode_id(installed);
     let mut put = own_table::prepare_put(connection)?;

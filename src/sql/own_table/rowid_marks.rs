@@ -18,7 +18,7 @@ const ROW_FIRST: i64 = 256;
 
 /// The high-water marks of all tables, by their rows.
 #[derive(Default)]
-pub(crate) struct Marks(BTreeMap<u8, Vec<(String, i64)>>);
+pub(crate) struct HighWaterMarks(BTreeMap<u8, Vec<(String, i64)>>);
 
 fn row_of(table: &str) -> u8 {
     crc32c::crc32c(table.as_bytes()) as u8
@@ -34,7 +34,7 @@ fn decode(bytes: &[u8]) -> Result<Vec<(String, i64)>, DecodeError> {
     Ok(marks)
 }
 
-impl Marks {
+impl HighWaterMarks {
     pub fn prepare_read(connection: &Connection) -> Result<PreparedStatement, Fatal> {
         let sql = format!(
             "SELECT id, value FROM {RESERVED_TABLE} WHERE id BETWEEN {ROW_FIRST} AND {ROW_FIRST} + 255"
@@ -42,9 +42,9 @@ impl Marks {
         own_table::prepare(connection, &sql)
     }
 
-    pub fn read(rows: &mut PreparedStatement) -> Result<Marks, Fatal> {
+    pub fn read(rows: &mut PreparedStatement) -> Result<HighWaterMarks, Fatal> {
         let mut read = || {
-            let mut marks = Marks::default();
+            let mut marks = HighWaterMarks::default();
             while rows.step().map_err(|error| Fatal::sqlite("reading marks", &error))? == Step::Row
             {
                 let row = (rows.column_integer(0).unwrap_or(ROW_FIRST) - ROW_FIRST) as u8;

@@ -36,7 +36,7 @@ fn send(node: &mut Node, way: Way, sql: &str) -> String {
     let mut request = request_of(&Vec::from_iter(language::split::each(sql)));
     request.transaction = way == Transaction;
     if way == Strict {
-        strict::mark(&mut request, true);
+        strict::add_header(&mut request, true);
     }
     let action = match way {
         Load => Action::Script(request_of(&[sql])),

@@ -542,7 +542,7 @@ fn a_request_that_stops_at_its_error_does_so_after_a_crash_too() {
             let mut node = Node::new();
             node.execute(&["CREATE TABLE t(x UNIQUE)"]);
             let mut request = request_of(&[add, add, failing, add]);
-            ferrolite_base::command::strict::mark_as_stopping(&mut request);
+            ferrolite_base::command::strict::set_stopping(&mut request);
             let action = Action::Request(request);
             let command = Command { unix_time_us: 2, seed: 14, action, request: None };
             let entries = [(id, Item::Command(command))];

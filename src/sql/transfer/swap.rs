@@ -181,7 +181,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Marks a moment at which the process may die. Tests check what would be left then.
+/// HighWaterMarks a moment at which the process may die. Tests check what would be left then.
 pub fn step(_dir: &Path) {
     #[cfg(any(test, feature = "testing"))]
     super::testing::crash_here(_dir);

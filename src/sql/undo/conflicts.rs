@@ -152,7 +152,8 @@ pub(super) fn is_overtaken(
     )
 }
 
-/// Marks the rows that would violate a unique index or a foreign key, with `reason` if given.
+/// HighWaterMarks the rows that would violate a unique index or a foreign key, with `reason` if
+/// given.
 pub(super) fn round(
     tables: &[Staged<'_>],
     references: &[Reference],

@@ -347,7 +347,7 @@ fn open(path: &Path, extensions: &Extensions) -> Result<Connection, SqliteError>
     Ok(connection)
 }
 
-/// Marks conflicts until no further one follows from them.
+/// HighWaterMarks conflicts until no further one follows from them.
 fn spread_conflicts(
     script: &mut Script<'_>,
     tables: &[Staged<'_>],

@@ -11,8 +11,8 @@ const FIRST_WORDS: [&str; 7] =
     ["insert", "replace", "update", "delete", "select", "values", "with"];
 
 /// The start of a stored body in which a string such as `x'48'` is text. In all others, such as
-/// those of earlier releases, it is a BLOB. The mark is a comment, which every release skips.
-const TEXT_MARK: &[u8] = b"[\"-- strings are text\",";
+/// those of earlier releases, it is a BLOB. The prefix is a comment, which every release skips.
+const TEXT_PREFIX: &[u8] = b"[\"-- strings are text\",";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadBody {
@@ -25,19 +25,19 @@ pub(crate) enum BadBody {
 }
 
 /// The valid list `json`, as a strict device stores it.
-pub(crate) fn marked(json: &[u8]) -> Vec<u8> {
-    [TEXT_MARK, &json.trim_ascii_start()[1..]].concat()
+pub(crate) fn prefixed(json: &[u8]) -> Vec<u8> {
+    [TEXT_PREFIX, &json.trim_ascii_start()[1..]].concat()
 }
 
 /// A stored body as its client has sent it.
 pub(crate) fn as_sent(body: &[u8]) -> Vec<u8> {
-    body.strip_prefix(TEXT_MARK).map_or_else(|| body.to_vec(), |rest| [b"[", rest].concat())
+    body.strip_prefix(TEXT_PREFIX).map_or_else(|| body.to_vec(), |rest| [b"[", rest].concat())
 }
 
 /// The statements of a stored body, for a cluster at this level.
 pub(crate) fn statements(body: &[u8], level: FeatureLevel) -> Result<Vec<Statement>, BadBody> {
     let mut statements = parse(body)?;
-    if !body.starts_with(TEXT_MARK) || !level.keeps_strings_as_text() {
+    if !body.starts_with(TEXT_PREFIX) || !level.keeps_strings_as_text() {
         statements::convert_blob_literals(&mut statements);
     }
     Ok(statements)

@@ -72,7 +72,7 @@ fn accept(outbox: &Outbox, call: &mut ApiCall) -> Result<Response, Response> {
         IdempotencyKey::new(name, call.api.access.key_owner(&call.caller.clone().into()), &json)
     });
     let is_text = call.params.is_strict && has_blob_literal(&statements);
-    let json = if is_text { body::marked(&json) } else { json };
+    let json = if is_text { body::prefixed(&json) } else { json };
     if json.len() > BODY_BYTES_MAX {
         return Err(reply::text_error(413, body::BadBody::TooLarge));
     }

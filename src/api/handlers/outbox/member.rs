@@ -12,7 +12,7 @@ use ferrolite_base::auth::Operation;
 use ferrolite_base::command::outbox::{OutboxId, stream_id};
 use ferrolite_replica::coordinator::write::outbox::{self, Settled};
 use ferrolite_replica::coordinator::{Coordinator, Error, RequestOptions};
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use ferrolite_services::edge::Source;
 use ferrolite_services::edge::outbox::batch::{BATCH_BYTES_MAX, Batch, Receipt, Rejection};
 use parking_lot::Mutex;
@@ -51,7 +51,7 @@ fn read_batch(
         return Err(reply::text_error(421, text));
     }
     let after = params::pairs(&call.request.query).find(|(name, _)| name == "after");
-    let Some(at) = after.and_then(|(_, after)| Mark::parse(&after)) else {
+    let Some(at) = after.and_then(|(_, after)| LogPoint::parse(&after)) else {
         let text = "after must name an entry of the log: upgrade a device that is older than 0.7.0";
         return Err(reply::text_error(400, text));
     };

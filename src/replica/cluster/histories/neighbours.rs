@@ -7,7 +7,7 @@ use super::watch::{Suspects, own_history};
 use crate::cluster::runtime::step::{Context, Step, ask_all, read_entry};
 use crate::coordinator::messages::response::HistoryReport;
 use crate::coordinator::messages::{HistoryQuestion, PeerRequest};
-use crate::node::history::epoch::{Epoch, Mark, parse_cluster};
+use crate::node::history::epoch::{Epoch, LogPoint, parse_cluster};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::integrity::checksums;
 use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, NodeInfo};
@@ -42,7 +42,7 @@ pub(in crate::cluster) struct Neighbour {
     /// The ancestors whose leader it has seen go on without it.
     pub outlived_by: Vec<ClusterId>,
     /// Its entry at the index in the question.
-    pub entry: Option<Mark>,
+    pub entry: Option<LogPoint>,
 }
 
 impl Neighbour {
@@ -63,7 +63,7 @@ impl Neighbour {
             is_blank: report.blank,
             is_damaged: report.damaged,
             outlived_by: report.outlived_by.iter().filter_map(parse_cluster).collect(),
-            entry: report.entry.as_deref().and_then(Mark::parse),
+            entry: report.entry.as_deref().and_then(LogPoint::parse),
             address,
             info,
         }

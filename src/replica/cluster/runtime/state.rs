@@ -5,7 +5,7 @@ use super::control::NodeControl;
 use crate::cluster::ClusterSettings;
 use crate::coordinator::Obstacles;
 use crate::node::NodeHandle;
-use crate::node::history::epoch::Mark;
+use crate::node::history::epoch::LogPoint;
 use crate::node::leadership::candidates::{Among, Candidate, Profiles, survey};
 use ferrolite_transport::net::call::CallAnswer;
 use raft::Index;
@@ -96,9 +96,9 @@ impl ClusterState {
     pub(in crate::cluster) fn read_entry(
         &self,
         index: Index,
-        done: Box<dyn FnOnce(Option<Mark>) + Send>,
+        done: Box<dyn FnOnce(Option<LogPoint>) + Send>,
     ) {
-        self.watched().expect("the node runs").node.mark_at(index, done);
+        self.watched().expect("the node runs").node.point_at(index, done);
     }
 
     /// Performs `Effect::Survey` for a driver.

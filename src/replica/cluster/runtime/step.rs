@@ -7,7 +7,7 @@
 use super::state::ClusterState;
 use crate::cluster::disco::discovery::{DiscoveryError, Registration};
 use crate::node::handle::AdminError;
-use crate::node::history::epoch::Mark;
+use crate::node::history::epoch::LogPoint;
 use crate::node::leadership::candidates::{Among, Candidate};
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{Call, CallAnswer};
@@ -124,7 +124,7 @@ pub enum Outcome {
     Candidates(Vec<Candidate>),
     Locked(bool),
     Random(io::Result<u128>),
-    Entry(Option<Mark>),
+    Entry(Option<LogPoint>),
     /// For the effects that have no result.
     Done,
 }
@@ -261,7 +261,7 @@ pub(in crate::cluster) fn random() -> Step<io::Result<u128>> {
     effect!(Effect::Random => Random)
 }
 
-pub(in crate::cluster) fn read_entry(index: Index) -> Step<Option<Mark>> {
+pub(in crate::cluster) fn read_entry(index: Index) -> Step<Option<LogPoint>> {
     effect!(Effect::ReadEntry(index) => Entry)
 }
 

@@ -7,7 +7,7 @@ use super::step::{CallResult, Context, Effect, Next, Outcome, READ_ENTRY_TIME_MA
 use crate::cluster::membership::service;
 use crate::cluster::{Ask, ClusterSettings, Formation, NodeControl};
 use crate::node::handle::AdminError;
-use crate::node::history::epoch::Mark;
+use crate::node::history::epoch::LogPoint;
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use parking_lot::Mutex;
@@ -46,7 +46,7 @@ enum Wait {
     Responses(Vec<Slot<CallResult>>),
     Change(Slot<Result<raft::LogId, AdminError>>),
     Transfer(Slot<Result<raft::NodeId, AdminError>>),
-    Entry(Slot<Option<Mark>>),
+    Entry(Slot<Option<LogPoint>>),
 }
 
 impl Tasks {

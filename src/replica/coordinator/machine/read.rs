@@ -6,7 +6,7 @@
 //!
 //! - it is `weak`, and this node's applier is too busy to reach the index soon;
 //! - this replica does not match the stamp (the leader's digest) on the response; or
-//! - this replica is quarantined, because it is damaged (*held*) or differs from others (*marked*).
+//! - this replica is quarantined, because it is damaged (*held*) or differs from others (*marker*).
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
@@ -145,7 +145,7 @@ impl Read {
             _ if self.is_local_only && node.copy.quarantine.is_on() => {
                 Step::Finish(Err(Error::Quarantined))
             }
-            Ok(Destination::Here) | Err(_) if node.copy.quarantine.is_marked() => {
+            Ok(Destination::Here) | Err(_) if node.copy.quarantine.has_marker() => {
                 Step::Finish(Err(Error::Quarantined))
             }
             // A leader whose database is under repair is about to transfer leadership.

@@ -91,9 +91,9 @@ enum Company {
 }
 
 impl Company {
-    /// Takes the mark off a strict request.
+    /// Takes the header off a strict request.
     fn take(statements: &mut Vec<Statement>) -> Company {
-        if !strict::is_marked(statements) {
+        if !strict::has_header(statements) {
             return Company::Lenient;
         }
         statements.remove(0);

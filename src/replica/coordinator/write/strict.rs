@@ -13,6 +13,6 @@ pub fn make_strict(request: &mut Request) {
         |string: &Statement| is_write(&string.sql) || split::each(&string.sql).any(is_write);
     let needs_transaction = request.statements.iter().any(writes);
     if needs_transaction || request.statements.iter().any(|it| !it.parameters.is_empty()) {
-        strict::mark(request, needs_transaction);
+        strict::add_header(request, needs_transaction);
     }
 }

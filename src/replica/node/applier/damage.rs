@@ -10,7 +10,7 @@
 //! would apply that write.
 
 use super::schedule::Batch;
-use super::{Applier, Effect};
+use super::{ApplyMachine, Effect};
 use crate::node::consensus::RaftInput;
 use crate::node::handle::{AppliedEntry, NodeError};
 use crate::node::repair::crash_note::blame_machine;
@@ -19,7 +19,7 @@ use ferrolite_base::command::{Outcome, Repeat};
 use ferrolite_sql::{Fatal, Item};
 use raft::{LogId, Membership};
 
-impl Applier {
+impl ApplyMachine {
     /// Ends the process, unless proven damage explains the failure.
     fn require_damage(&self, fatal: &Fatal) {
         let is_proven = self.state.review_damage(self.writer.file());

@@ -4,7 +4,7 @@
 //! If the Raft log can replay those commits, the process restarts, as after a power cut. Otherwise
 //! a checkpoint moves the damage into the database file, where only that page is lost.
 
-use super::{Applier, publish::READERS_GRACE};
+use super::{ApplyMachine, publish::READERS_GRACE};
 use crate::node::space;
 use ferrolite_base::sys::durable;
 use ferrolite_sql::Fatal;
@@ -12,7 +12,7 @@ use ferrolite_sql::transfer::swap::dir_of;
 use raft::Index;
 use std::sync::atomic::Ordering;
 
-impl Applier {
+impl ApplyMachine {
     /// Repairs the `-wal` file, or restarts the process. `Ok(false)`: there was nothing to repair.
     pub(super) fn repair_wal(&mut self) -> Result<bool, Fatal> {
         if !self.state.damage.is_proven() {

@@ -1,7 +1,7 @@
 //! The applier executes committed log entries on the only SQLite connection that writes the
-//! database. `node::threads::applier_thread` calls [`Applier::next_task`] and [`Applier::run`], and
-//! carries out the resulting [`Effect`]s. No clock or thread is used here, for the simulator's
-//! sake.
+//! database. `node::threads::applier_thread` calls [`ApplyMachine::next_task`] and
+//! [`ApplyMachine::run`], and carries out the resulting [`Effect`]s. No clock or thread is used
+//! here, for the simulator's sake.
 //!
 //! `input` has the messages, `schedule` turns them into tasks, and `publish` shares the results.
 //! The applier gives disk space back (`reclaim`), *stalls* while the disk is full (`stall`), and
@@ -79,7 +79,7 @@ pub(crate) enum Work {
     Load(LogId),
 }
 
-pub(crate) struct Applier {
+pub(crate) struct ApplyMachine {
     pub schedule: Schedule,
     pub effects: Vec<Effect>,
     writer: Database,
@@ -99,16 +99,16 @@ pub(crate) struct Applier {
     truncate_at: Option<Instant>,
 }
 
-impl Applier {
+impl ApplyMachine {
     pub fn new(
         writer: Database,
         readers: Arc<Readers>,
         state: Arc<SharedState>,
         policy: CompactionPolicy,
         note: CrashNote,
-    ) -> Applier {
+    ) -> ApplyMachine {
         let schedule = Schedule::new(policy, note.careful_to(), state.facts.started.0);
-        Applier {
+        ApplyMachine {
             stall: None,
             truncate_at: None,
             schedule,
@@ -288,7 +288,7 @@ impl Applier {
         }
         let applied = items[..outcomes.len()].iter().map(|(id, _)| *id);
         self.state.rowid_cache.lock().note_applied([before].into_iter().chain(applied));
-        self.state.mark_outbox_writes(items, &outcomes);
+        self.state.label_outbox_writes(items, &outcomes);
         self.publish(*last);
         metrics::APPLY_ENTRIES.record(outcomes.len() as u64);
         self.effects.push(Effect::Took(Work::Batch));

@@ -15,24 +15,24 @@ use std::time::Duration;
 
 /// How long reads under way may go on when the database is to be replaced.
 pub(super) const READERS_GRACE: Duration = Duration::from_secs(1);
-const OUTBOX_MARKS_MAX: usize = 100_000;
+const OUTBOX_LABELS_MAX: usize = 100_000;
 
 impl SharedState {
-    /// The log holds no outcomes, so continuous backups take these marks for `ferrolite log`.
-    pub(super) fn mark_outbox_writes(&self, items: &[(LogId, Item)], outcomes: &[Outcome]) {
+    /// The log holds no outcomes, so continuous backups take these labels for `ferrolite log`.
+    pub(super) fn label_outbox_writes(&self, items: &[(LogId, Item)], outcomes: &[Outcome]) {
         for ((id, item), outcome) in items.iter().zip(outcomes) {
-            let mark = match (outcome.repeat, &outcome.results[..]) {
+            let label = match (outcome.repeat, &outcome.results[..]) {
                 (Repeat::Of(_), _) => "repeated",
                 _ if outcome.request_error.is_some() => "postponed",
                 (_, [StatementResult::Error { .. }]) => "rejected",
                 _ => continue,
             };
             if item.open(*id).is_ok_and(|it| it.command().and_then(Command::outbox).is_some()) {
-                let mut marks = self.outbox_marks.lock();
-                if marks.len() == OUTBOX_MARKS_MAX {
-                    marks.pop_front();
+                let mut labels = self.outbox_labels.lock();
+                if labels.len() == OUTBOX_LABELS_MAX {
+                    labels.pop_front();
                 }
-                marks.push_back((id.index, mark));
+                labels.push_back((id.index, label));
             }
         }
     }

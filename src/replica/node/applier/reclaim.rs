@@ -1,7 +1,7 @@
 //! The disk space that only the applier can give back (`node::space`): it syncs the database so
 //! that the log can go, truncates the `-wal` file, and vacates for a snapshot.
 
-use super::{Applier, Effect};
+use super::{ApplyMachine, Effect};
 use crate::node::consensus::{RaftInput, ReceivedSnapshot};
 use ferrolite_sql::sqlite::WAL_HEADER_BYTES;
 use ferrolite_sql::transfer::swap::dir_of;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// The pause after reads have prevented a truncation, for which writes have waited.
 const TRUNCATE_PAUSE: Duration = Duration::from_secs(1);
 
-impl Applier {
+impl ApplyMachine {
     /// Does what the thread `disk` has asked for. Call it between transactions.
     pub(super) fn reclaim(&mut self, now: Instant) {
         let reclaim = &self.state.space.reclaim;

@@ -3,7 +3,7 @@
 //! *open* while that decision is outstanding. The Raft log goes on meanwhile. If the node has
 //! caches, it first has them dropped and tries again, without telling anybody.
 
-use super::{Applier, Effect};
+use super::{ApplyMachine, Effect};
 use crate::node::handle::{ApplyDone, NodeError};
 use crate::node::repair::crash_note::blame_machine;
 use ferrolite_base::command::{Outcome, StatementId};
@@ -36,7 +36,7 @@ pub(super) struct Stall {
     is_quiet: bool,
 }
 
-impl Applier {
+impl ApplyMachine {
     pub fn is_stalled(&self) -> bool {
         self.stall.as_ref().is_some_and(|stall| stall.is_waiting)
     }

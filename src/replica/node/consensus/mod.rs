@@ -170,7 +170,7 @@ impl Consensus {
         self.replica.expect_ordered_appends();
         self.replica.use_leases();
         self.replica.tick(0);
-        if self.state.copy.quarantine.is_marked() {
+        if self.state.copy.quarantine.has_marker() {
             self.state.copy.pins.cancel();
         }
         self.follow_repair();

@@ -8,7 +8,7 @@
 //! to indexes that no ancestor can have used (`first_index`), and so has a range of its own.
 //!
 //! A clone or an old copy of a directory shares the epoch of its original. It shows itself by
-//! another entry at the same index ([`Mark`]).
+//! another entry at the same index ([`LogPoint`]).
 //!
 //! A `min_index` of a lost write goes unnoticed if the data come from a load, a plain file, or
 //! backups with several histories of one cluster; if the write was lost before the last restore,
@@ -283,29 +283,29 @@ pub fn kind_byte(kind: EntryKind) -> u8 {
 
 /// A committed entry, as far as it is known. Written `INDEX:TERM:HASH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Mark {
+pub struct LogPoint {
     pub id: LogId,
     pub hash: Option<EntryHash>,
 }
 
-impl Mark {
-    pub fn of(entry: &Entry) -> Mark {
-        Mark { id: entry.id, hash: Some(EntryHash::of(entry)) }
+impl LogPoint {
+    pub fn of(entry: &Entry) -> LogPoint {
+        LogPoint { id: entry.id, hash: Some(EntryHash::of(entry)) }
     }
 
-    pub fn unhashed(id: LogId) -> Mark {
-        Mark { id, hash: None }
+    pub fn unhashed(id: LogId) -> LogPoint {
+        LogPoint { id, hash: None }
     }
 
-    pub fn parse(text: &str) -> Option<Mark> {
+    pub fn parse(text: &str) -> Option<LogPoint> {
         let (index, rest) = text.split_once(':')?;
         let (term, hash) = rest.split_once(':')?;
         let id = LogId { index: Index(index.parse().ok()?), term: Term(term.parse().ok()?) };
-        Some(Mark { id, hash: EntryHash::parse(hash) })
+        Some(LogPoint { id, hash: EntryHash::parse(hash) })
     }
 
     /// Whether no log can hold both. In one log, the terms never fall.
-    pub fn contradicts(self, other: Mark) -> bool {
+    pub fn contradicts(self, other: LogPoint) -> bool {
         let (early, late) =
             if self.id.index <= other.id.index { (self, other) } else { (other, self) };
         if early.id.index < late.id.index {
@@ -315,7 +315,7 @@ impl Mark {
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for LogPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hash = self.hash.map(EntryHash::text).unwrap_or_default();
         write!(f, "{}:{}:{hash}", self.id.index.0, self.id.term.0)
@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn entries_contradict_each_other_by_term_or_by_content() {
-        let entry = |id, hash: Option<u64>| Mark { id, hash: hash.map(EntryHash) };
+        let entry = |id, hash: Option<u64>| LogPoint { id, hash: hash.map(EntryHash) };
         let own = entry(at(2, 7), Some(1));
         assert!(own.contradicts(entry(at(2, 7), Some(2))));
         assert!(own.contradicts(entry(at(3, 7), None)));

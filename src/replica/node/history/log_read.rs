@@ -2,7 +2,7 @@
 //!
 //! Runs on the caller's thread, which waits for the WAL thread.
 
-use super::epoch::Mark;
+use super::epoch::LogPoint;
 use crate::node::NodeHandle;
 use crate::node::threads::raft_thread::RaftInput;
 use crossbeam_channel::Receiver;
@@ -42,14 +42,14 @@ impl NodeHandle {
     }
 
     /// Does not wait. The result is `None` if the entry is not applied here, or no longer known.
-    pub fn mark_at(&self, index: Index, done: Box<dyn FnOnce(Option<Mark>) + Send>) {
+    pub fn point_at(&self, index: Index, done: Box<dyn FnOnce(Option<LogPoint>) + Send>) {
         if index == Index(0) || index > self.applied() {
             return done(None);
         }
         let done = Box::new(move |piece: Result<LogPiece, _>| {
             done(match piece {
-                Ok(piece) => piece.entries.first().map(Mark::of),
-                Err(LogReadError::Dropped(id)) if id.index == index => Some(Mark::unhashed(id)),
+                Ok(piece) => piece.entries.first().map(LogPoint::of),
+                Err(LogReadError::Dropped(id)) if id.index == index => Some(LogPoint::unhashed(id)),
                 Err(_) => None,
             });
         });

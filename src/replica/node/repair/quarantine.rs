@@ -2,8 +2,8 @@
 //! it differs from the others, and its last hash. Each is a small file in the data directory.
 //!
 //! The order of the writes matters (see `applier_thread`). The hash is on disk before another node
-//! hears it, and the mark is on disk before the verdict counts as applied. If a node cannot write
-//! the mark, the process ends. At the next start it reads the verdict again, and still knows its
+//! hears it, and the marker is on disk before the verdict counts as applied. If a node cannot write
+//! the marker, the process ends. At the next start it reads the verdict again, and still knows its
 //! hash.
 
 use crate::node::threads::spawn::{stop_for_full_disk, stop_process};
@@ -14,15 +14,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The mark of a replica that differs. The file says why.
-pub(in crate::node) const MARK_FILE: &str = "quarantine";
-/// The end of that file. Without it, the format is 1 too. A mark counts whatever its format.
-const MARK_FORMAT: &str = "\n(format 1)";
+/// The marker of a replica that differs. The file says why.
+pub(in crate::node) const MARKER_FILE: &str = "quarantine";
+/// The end of that file. Without it, the format is 1 too. A marker counts whatever its format.
+const MARKER_FORMAT: &str = "\n(format 1)";
 /// The last hash of this node's replica.
 pub(in crate::node) const HASH_FILE: &str = "database-hash";
-/// How the mark begins if a verdict is its reason. The index follows.
+/// How the marker begins if a verdict is its reason. The index follows.
 const OUTVOTED: &str = "the database differs from the majority's at index ";
-/// The mark of a replica that has given its database up for a snapshot (`snapshot_space`).
+/// The marker of a replica that has given its database up for a snapshot (`snapshot_space`).
 pub(in crate::node) const VACATED: &str =
     "the disk has no room for a second database, so a snapshot is replacing this one in place";
 /// This program writes no larger file.
@@ -30,25 +30,25 @@ const FILE_BYTES_MAX: u64 = 4096;
 
 pub type Hash = [u8; 32];
 
-/// The mark. It survives a restart.
+/// The marker. It survives a restart.
 #[derive(Default)]
 pub struct Quarantine {
     dir: PathBuf,
     on: AtomicBool,
-    /// On without a mark, while a damaged replica awaits its snapshot (`damage::repair`).
+    /// On without a marker, while a damaged replica awaits its snapshot (`damage::repair`).
     held: AtomicBool,
     /// The replica is outvoted, and no leader offers it a snapshot (`verify::repair`).
     stranded: AtomicBool,
-    /// What the mark says.
+    /// What the marker says.
     why: Mutex<String>,
 }
 
 impl Quarantine {
     /// # Errors
-    /// The mark is there and cannot be read: this replica must not be trusted.
+    /// The marker is there and cannot be read: this replica must not be trusted.
     pub fn open(data_dir: &Path) -> io::Result<Quarantine> {
-        let why = durable::read_checksummed(data_dir, MARK_FILE, FILE_BYTES_MAX)?;
-        let why = why.map(|text| text.trim_end_matches(MARK_FORMAT).to_owned());
+        let why = durable::read_checksummed(data_dir, MARKER_FILE, FILE_BYTES_MAX)?;
+        let why = why.map(|text| text.trim_end_matches(MARKER_FORMAT).to_owned());
         let on = AtomicBool::new(why.is_some());
         Ok(Quarantine {
             dir: data_dir.to_owned(),
@@ -59,16 +59,16 @@ impl Quarantine {
         })
     }
 
-    /// Why the mark is there, for `/status`; `None`: there is no mark.
+    /// Why the marker is there, for `/status`; `None`: there is no marker.
     pub fn why(&self) -> Option<String> {
-        if self.is_marked() {
+        if self.has_marker() {
             return Some(self.why.lock().clone());
         }
         self.is_held().then(|| "the damaged database is being repaired".to_owned())
     }
 
     pub fn is_on(&self) -> bool {
-        self.is_marked() || self.is_held()
+        self.has_marker() || self.is_held()
     }
 
     pub(crate) fn is_held(&self) -> bool {
@@ -79,22 +79,22 @@ impl Quarantine {
         self.held.store(is_held, Ordering::Release);
     }
 
-    pub(crate) fn is_marked(&self) -> bool {
+    pub(crate) fn has_marker(&self) -> bool {
         self.on.load(Ordering::Acquire)
     }
 
     /// The database may be a placeholder. Only a snapshot ends that.
     pub(crate) fn is_vacated(&self) -> bool {
-        self.is_marked() && *self.why.lock() == VACATED
+        self.has_marker() && *self.why.lock() == VACATED
     }
 
     pub(crate) fn outvote(&self, index: Index) {
         self.begin(&format!("{OUTVOTED}{index}"));
     }
 
-    /// The index of the check, if a verdict is the reason for the mark.
+    /// The index of the check, if a verdict is the reason for the marker.
     pub(crate) fn outvoted_at(&self) -> Option<Index> {
-        if !self.is_marked() {
+        if !self.has_marker() {
             return None;
         }
         let why = self.why.lock();
@@ -107,11 +107,12 @@ impl Quarantine {
 
     /// The replica must neither apply entries nor be elected.
     pub(crate) fn is_fenced(&self) -> bool {
-        self.is_marked() && !(self.stranded.load(Ordering::Acquire) && self.outvoted_at().is_some())
+        self.has_marker()
+            && !(self.stranded.load(Ordering::Acquire) && self.outvoted_at().is_some())
     }
 
     /// This node's replica is wrong, so the node serves nothing until it has a new one. Ends the
-    /// process if the mark cannot be written.
+    /// process if the marker cannot be written.
     pub fn begin(&self, why: &str) {
         if self.is_vacated() {
             return;
@@ -119,11 +120,11 @@ impl Quarantine {
         log::error!(target: "store", "{why}: this node serves nothing from its replica until it has a fresh snapshot from the leader");
         why.clone_into(&mut self.why.lock());
         self.on.store(true, Ordering::Release);
-        let mark = format!("{why}{MARK_FORMAT}");
-        if let Err(error) = durable::replace(&self.dir, MARK_FILE, mark.as_bytes()) {
+        let marker = format!("{why}{MARKER_FORMAT}");
+        if let Err(error) = durable::replace(&self.dir, MARKER_FILE, marker.as_bytes()) {
             let what = format!(
                 "{why}, and the marker file {} cannot be written",
-                self.dir.join(MARK_FILE).display()
+                self.dir.join(MARKER_FILE).display()
             );
             if error.kind() == io::ErrorKind::StorageFull {
                 stop_for_full_disk(&what, &error);
@@ -145,14 +146,14 @@ impl Quarantine {
         Ok(text.and_then(|text| parse_hash(&text)))
     }
 
-    /// Removes the mark if its text begins with `reason`.
+    /// Removes the marker if its text begins with `reason`.
     pub fn end_if(&self, reason: &str) {
         if self.why().is_some_and(|why| why.starts_with(reason)) {
             self.end();
         }
     }
 
-    /// There is a new snapshot: removes the mark.
+    /// There is a new snapshot: removes the marker.
     pub fn end(&self) {
         self.hold(false);
         self.set_stranded(false);
@@ -160,10 +161,10 @@ impl Quarantine {
             return;
         }
         log::info!(target: "store", "this node's replica is repaired, and it serves requests again");
-        if let Err(error) = durable::remove(&self.dir, MARK_FILE) {
+        if let Err(error) = durable::remove(&self.dir, MARKER_FILE) {
             let what = format!(
                 "the replica is repaired, but the marker file {} cannot be removed",
-                self.dir.join(MARK_FILE).display()
+                self.dir.join(MARKER_FILE).display()
             );
             stop_process(&what, &error);
         }
@@ -181,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mark_of_a_wrong_replica_and_its_hash_outlive_a_restart() {
+    fn the_marker_of_a_wrong_replica_and_its_hash_outlive_a_restart() {
         let dir = std::env::temp_dir().join(format!("ferrolite-quarantine-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a temporary directory can be made");
         let open = || Quarantine::open(&dir).expect("it can be read");

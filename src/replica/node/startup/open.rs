@@ -17,8 +17,8 @@ use crate::node::state::shared::{ReplicaState, SharedState};
 use crate::node::state::status::RaftStatus;
 use crate::node::state::{ApplierState, Facts, RaftState, Started};
 use crate::node::threads::applier_thread::{APPLIER_INBOX_MAX, ApplierThread, CompactionPolicy};
+use crate::node::threads::backlog::Backlog;
 use crate::node::threads::inbox::inbox;
-use crate::node::threads::outbox::Outbox;
 use crate::node::threads::raft_thread::{LogBounds, RAFT_INBOX_MAX, RaftInput, RaftThread};
 use crate::node::threads::spawn::spawn_critical;
 use crate::node::threads::validator::Group;
@@ -304,12 +304,12 @@ pub(crate) fn assemble(
         apply_timeout: options.apply_timeout,
     };
     let notes = PeerNotes::new(peers(&handle), options.retires_when_removed);
-    let outbox = Outbox::new(wal_tx, applier_tx);
+    let backlog = Backlog::new(wal_tx, applier_tx);
     let suspect = note.suspect().filter(|suspect| Some(suspect.entry) != skip);
     skips.suspect(suspect);
     *state.copy.suspect.lock() = suspect;
     let mut raft =
-        RaftThread::create(replica, raft_rx, outbox, Arc::clone(&state), clock, bounds, notes);
+        RaftThread::create(replica, raft_rx, backlog, Arc::clone(&state), clock, bounds, notes);
     raft.set_skips(skips);
     let (group_tx, groups) = crossbeam_channel::bounded(1);
     raft.validate_with(group_tx);

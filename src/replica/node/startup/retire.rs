@@ -26,12 +26,12 @@ pub(crate) const FILES_OF_HISTORY: [&str; 8] = [
     crate::node::repair::verify::SENDER_FILE,
 ];
 /// Names the directory while files are moved, so that the next start can finish that.
-const MARK_FILE: &str = "set-aside";
+const MARKER_FILE: &str = "set-aside";
 /// The same while they are moved back.
-const BACK_MARK_FILE: &str = "put-back";
+const BACK_MARKER_FILE: &str = "put-back";
 pub(crate) const IDENTITY_FILE: &str = "node-identity";
 /// These describe the data, but the node goes on using them. So copies are set aside.
-const COPIED_FILES: [&str; 2] = [IDENTITY_FILE, quarantine::MARK_FILE];
+const COPIED_FILES: [&str; 2] = [IDENTITY_FILE, quarantine::MARKER_FILE];
 /// How the names of the directories begin.
 const KINDS: [&str; 5] = ["damaged", "diverged", "mistaken", "overtaken", "replaced"];
 
@@ -75,27 +75,27 @@ pub fn set_aside(data_dir: &Path, name: &str) -> io::Result<PathBuf> {
     for file in COPIED_FILES.into_iter().filter(|file| data_dir.join(file).exists()) {
         durable::replace(&target, file, &fs::read(data_dir.join(file))?)?;
     }
-    durable::replace(data_dir, MARK_FILE, name.as_bytes())?;
+    durable::replace(data_dir, MARKER_FILE, name.as_bytes())?;
     finish(data_dir).map(|()| target)
 }
 
 /// Undoes [`set_aside`]. The data directory must be locked, and hold no log and no database.
 pub fn put_back(data_dir: &Path, aside: &Aside) -> io::Result<()> {
-    durable::remove(data_dir, quarantine::MARK_FILE)?;
+    durable::remove(data_dir, quarantine::MARKER_FILE)?;
     // SQLite would take a stray `-wal` file for that of the database that comes back.
     FILES_OF_HISTORY.iter().try_for_each(|file| remove_if_there(&data_dir.join(file)))?;
-    durable::replace(data_dir, BACK_MARK_FILE, aside.name.as_bytes())?;
+    durable::replace(data_dir, BACK_MARKER_FILE, aside.name.as_bytes())?;
     finish(data_dir)
 }
 
 /// Moves what [`set_aside`] or [`put_back`] has not moved yet, if it was begun.
 pub(in crate::node) fn finish(data_dir: &Path) -> io::Result<()> {
-    if let Some(target) = marked_dir(data_dir, MARK_FILE)? {
+    if let Some(target) = dir_named_by(data_dir, MARKER_FILE)? {
         keep_log_on_its_disk(data_dir, &target)?;
         move_files(data_dir, &target, &[], data_dir)?;
-        durable::remove(data_dir, MARK_FILE)?;
+        durable::remove(data_dir, MARKER_FILE)?;
     }
-    if let Some(source) = marked_dir(data_dir, BACK_MARK_FILE)? {
+    if let Some(source) = dir_named_by(data_dir, BACK_MARKER_FILE)? {
         let log = source.join(WAL_DIR);
         if log.exists() {
             move_files(&source, data_dir, &COPIED_FILES, data_dir)?;
@@ -105,7 +105,7 @@ pub(in crate::node) fn finish(data_dir: &Path) -> io::Result<()> {
         // They stay if somebody has put other files there.
         let _ = log.canonicalize().and_then(fs::remove_dir).and_then(|()| remove_if_there(&log));
         let _ = fs::remove_dir(source);
-        durable::remove(data_dir, BACK_MARK_FILE)?;
+        durable::remove(data_dir, BACK_MARKER_FILE)?;
     }
     Ok(())
 }
@@ -125,12 +125,12 @@ fn keep_log_on_its_disk(data_dir: &Path, target: &Path) -> io::Result<()> {
     symlink(Path::new("..").join(WAL_DIR).join(name), link)
 }
 
-/// The directory that a mark names, if the mark is there.
-fn marked_dir(data_dir: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
-    match durable::read_checksummed(data_dir, mark, 1024)? {
+/// The directory that a marker names, if the marker is there.
+fn dir_named_by(data_dir: &Path, marker: &str) -> io::Result<Option<PathBuf>> {
+    match durable::read_checksummed(data_dir, marker, 1024)? {
         Some(name) if name.is_empty() => Err(io::Error::other(format!(
             "{} is damaged: write the name of the directory into it whose files were being moved",
-            data_dir.join(mark).display()
+            data_dir.join(marker).display()
         ))),
         name => Ok(name.map(|name| data_dir.join(name))),
     }
@@ -181,9 +181,9 @@ mod tests {
         for file in [target.join(DATABASE_FILE), dir.join(left[0]), dir.join(left[1])] {
             fs::write(file, "data").unwrap();
         }
-        fs::write(dir.join(MARK_FILE), "overtaken-1").unwrap();
+        fs::write(dir.join(MARKER_FILE), "overtaken-1").unwrap();
         let _lock = Node::lock(dir).unwrap();
-        assert!(!Node::exists(dir).unwrap() && !dir.join(MARK_FILE).exists());
+        assert!(!Node::exists(dir).unwrap() && !dir.join(MARKER_FILE).exists());
         assert!(left.iter().chain([&DATABASE_FILE]).all(|name| target.join(name).exists()));
     }
 
@@ -191,15 +191,15 @@ mod tests {
     fn a_start_puts_back_the_rest_of_the_files_after_a_crash() {
         let scratch = Scratch::new();
         let dir = scratch.dir();
-        let files = [DATABASE_FILE, "raft-wal/1.wal", IDENTITY_FILE, quarantine::MARK_FILE];
+        let files = [DATABASE_FILE, "raft-wal/1.wal", IDENTITY_FILE, quarantine::MARKER_FILE];
         fs::create_dir(dir.join(WAL_DIR)).unwrap();
         files.iter().for_each(|file| fs::write(dir.join(file), "old").unwrap());
         let aside = set_aside(dir, "diverged").unwrap();
         COPIED_FILES.iter().for_each(|file| fs::write(dir.join(file), "new").unwrap());
-        fs::write(dir.join(BACK_MARK_FILE), &list(dir)[0].name).unwrap();
+        fs::write(dir.join(BACK_MARKER_FILE), &list(dir)[0].name).unwrap();
         fs::rename(aside.join(DATABASE_FILE), dir.join(DATABASE_FILE)).unwrap();
         let _lock = Node::lock(dir).unwrap();
         assert_eq!(files.map(|file| fs::read_to_string(dir.join(file)).unwrap()), ["old"; 4]);
-        assert!(!aside.exists() && !dir.join(BACK_MARK_FILE).exists());
+        assert!(!aside.exists() && !dir.join(BACK_MARKER_FILE).exists());
     }
 }

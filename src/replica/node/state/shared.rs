@@ -84,7 +84,7 @@ pub struct SharedState {
     /// An edge replica has followed this node since its start.
     pub is_followed: AtomicBool,
     /// The last entries from outboxes that were not committed, each with a word that says why.
-    pub outbox_marks: Mutex<VecDeque<(Index, &'static str)>>,
+    pub outbox_labels: Mutex<VecDeque<(Index, &'static str)>>,
     /// What the leader of a term has said of its limits for a write, as JSON.
     pub leader_limits: Mutex<(Term, Vec<u8>)>,
     pub result_mismatch: ResultMismatch,

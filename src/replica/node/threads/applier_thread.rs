@@ -10,7 +10,7 @@ pub use crate::node::applier::{ApplierInput, Committed, CompactionPolicy};
 
 use super::inbox::{Inbox, InboxSender, Quiet};
 use super::spawn::stop_process;
-use crate::node::applier::{Applier, Effect, Task, Work};
+use crate::node::applier::{ApplyMachine, Effect, Task, Work};
 use crate::node::consensus::RaftInput;
 use crate::node::database::Database;
 use crate::node::repair::crash_note::CrashNote;
@@ -33,7 +33,7 @@ pub const APPLIER_INBOX_MAX: usize = 64;
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct ApplierThread {
-    applier: Applier,
+    applier: ApplyMachine,
     pub(crate) inbox: Inbox<ApplierInput>,
     raft_tx: InboxSender<RaftInput>,
     state: Arc<SharedState>,
@@ -59,7 +59,7 @@ impl ApplierThread {
         let wake = Box::new(move |()| drop(wake.try_send(RaftInput::Applied)));
         let _ = state.applying.wake_raft.set(wake);
         let prefetch = Prefetch::new(Arc::clone(&readers));
-        let applier = Applier::new(writer, readers, Arc::clone(&state), policy, note);
+        let applier = ApplyMachine::new(writer, readers, Arc::clone(&state), policy, note);
         let hash: Hasher = Box::new(verify::spawn_hash);
         ApplierThread { applier, inbox, raft_tx, state, prefetch, hash }
     }

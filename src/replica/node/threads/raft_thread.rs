@@ -3,12 +3,12 @@
 //!
 //! It never reads or writes a disk, and never blocks. Messages for peers go into the queues of
 //! `net`, whose threads own the sockets. What a full inbox of the Raft log's WAL thread or the
-//! applier does not take waits in an outbox here. So every other thread may wait for this one.
+//! applier does not take waits in a backlog here. So every other thread may wait for this one.
 
 pub use crate::node::consensus::{LogBounds, RaftInput};
 
+use super::backlog::Backlog;
 use super::inbox::{Inbox, Quiet};
-use super::outbox::Outbox;
 use super::validator::Group;
 use crate::node::consensus::{Consensus, Effect, Now, Skips, Wait};
 use crate::node::handle::NodeError;
@@ -36,7 +36,7 @@ pub struct RaftThread {
     pub(crate) inbox: Inbox<RaftInput>,
     /// The inputs collected for the next round.
     inputs: Vec<RaftInput>,
-    outbox: Outbox,
+    backlog: Backlog,
     peers: Box<dyn PeerNetwork>,
     validator: Option<Sender<Group>>,
     state: Arc<SharedState>,
@@ -46,7 +46,7 @@ impl RaftThread {
     pub(crate) fn create(
         replica: Replica,
         inbox: Inbox<RaftInput>,
-        outbox: Outbox,
+        backlog: Backlog,
         state: Arc<SharedState>,
         clock: EntryClock,
         log: LogBounds,
@@ -55,7 +55,7 @@ impl RaftThread {
         let PeerNotes { peers, retires_when_removed } = notes;
         let consensus =
             Consensus::new(replica, Arc::clone(&state), clock, log, retires_when_removed);
-        RaftThread { consensus, inbox, inputs: Vec::new(), outbox, peers, validator: None, state }
+        RaftThread { consensus, inbox, inputs: Vec::new(), backlog, peers, validator: None, state }
     }
 
     /// Sets the entries that must not be applied, which startup found in the log and crash note.
@@ -92,7 +92,7 @@ impl RaftThread {
         let wait = loop {
             let wait = self.round(first.take())?;
             // The applier wakes this thread only if it is asked to, and only once.
-            let waits = wait.for_applied || !self.outbox.is_empty();
+            let waits = wait.for_applied || !self.backlog.is_empty();
             self.state.signals.wants_applied.store(waits, Ordering::SeqCst);
             fence(Ordering::SeqCst);
             // The applier may have advanced before it saw the flag, so check again.
@@ -125,8 +125,8 @@ impl RaftThread {
     fn carry_out(&mut self) {
         for effect in self.consensus.effects() {
             match effect {
-                Effect::Log(input) => self.outbox.send_wal(input),
-                Effect::Apply(input) => self.outbox.send_applier(input),
+                Effect::Log(input) => self.backlog.send_wal(input),
+                Effect::Apply(input) => self.backlog.send_applier(input),
                 Effect::CloseGate { append } => self.state.gate.close_until(append),
                 Effect::Validate(group) => {
                     let is_sent =
@@ -145,7 +145,7 @@ impl RaftThread {
                 Effect::Respond(respond) => respond(),
             }
         }
-        self.outbox.flush();
+        self.backlog.flush();
     }
 
     pub(crate) fn stop(mut self) {
@@ -157,7 +157,7 @@ impl RaftThread {
         // Drop the inbox first. Otherwise the other threads could wait for capacity in it while
         // this one waits for capacity in theirs.
         drop(self.inbox);
-        self.outbox.close();
+        self.backlog.close();
     }
 }
 

@@ -2,8 +2,8 @@
 //! client that never gets a response, a read that misses an acknowledged write.
 
 use super::applier_thread::{ApplierInput, Committed};
+use super::backlog::Backlog;
 use super::inbox::{Inbox, inbox};
-use super::outbox::Outbox;
 use super::raft_thread::{LogBounds, RaftInput, RaftThread};
 use super::wal_thread::WalInput;
 use crate::node::handle::NodeError;
@@ -54,9 +54,9 @@ fn bounds() -> LogBounds {
     }
 }
 
-fn raft_thread(inbox: Inbox<RaftInput>, outbox: Outbox, state: Arc<SharedState>) -> RaftThread {
+fn raft_thread(inbox: Inbox<RaftInput>, backlog: Backlog, state: Arc<SharedState>) -> RaftThread {
     let peers = PeerNotes::new(Box::new(NoPeers), false);
-    RaftThread::create(replica(), inbox, outbox, state, EntryClock::new(0, 0), bounds(), peers)
+    RaftThread::create(replica(), inbox, backlog, state, EntryClock::new(0, 0), bounds(), peers)
 }
 
 #[test]
@@ -85,8 +85,8 @@ fn a_stop_with_full_inboxes_ends_and_responds_to_everybody() {
     applier_tx.send(ApplierInput::Committed(Vec::<Committed>::new())).unwrap();
 
     let state = Arc::new(SharedState::default());
-    let outbox = Outbox::new(wal_tx, applier_tx);
-    let raft = raft_thread(raft_rx, outbox, state);
+    let backlog = Backlog::new(wal_tx, applier_tx);
+    let raft = raft_thread(raft_rx, backlog, state);
     let (ended_tx, ended_rx) = bounded(3);
     let raft_ended = ended_tx.clone();
     thread::spawn(move || {
@@ -119,7 +119,7 @@ fn a_read_index_covers_what_was_applied_before_the_replica_counts_it_as_committe
     let ((raft_tx, raft_rx), (wal_tx, wal_rx)) = (inbox(8), inbox(8));
     let (applier_tx, _applier_rx) = inbox(8);
     let state = Arc::new(SharedState::default());
-    let raft = raft_thread(raft_rx, Outbox::new(wal_tx, applier_tx), Arc::clone(&state));
+    let raft = raft_thread(raft_rx, Backlog::new(wal_tx, applier_tx), Arc::clone(&state));
     thread::spawn(move || raft.run());
     let durable_tx = raft_tx.clone();
     thread::spawn(move || {
@@ -151,7 +151,7 @@ fn the_applier_is_asked_for_a_wake_up_again_after_it_has_given_one_during_a_step
     // With this inbox full, the raft thread keeps waiting for the others.
     assert!(wal_tx.try_send(WalInput::Stop).is_ok());
     let state = Arc::new(SharedState::default());
-    let mut raft = raft_thread(raft_rx, Outbox::new(wal_tx, applier_tx), Arc::clone(&state));
+    let mut raft = raft_thread(raft_rx, Backlog::new(wal_tx, applier_tx), Arc::clone(&state));
     // It is refused at once, so `work` runs at the end of the round that takes it.
     fn in_round(work: impl FnOnce() + Send + 'static) -> RaftInput {
         RaftInput::Transfer { target: None, done: Box::new(|_| work()) }

@@ -284,7 +284,7 @@ fn losers_without_their_leader_void_the_verdict_and_serve() {
     let both = |world: &mut World| world.is_quarantined(one) && world.is_quarantined(other);
     world.until("the verdict", |world| both(world).then_some(()));
     world.cut_power(leader);
-    // The mark outlives a restart, and so does the way out of it.
+    // The marker outlives a restart, and so does the way out of it.
     world.kill(one);
     world.start(one);
     world.run_for(secs(5));

@@ -6,7 +6,7 @@
 
 use super::fingerprint::FingerprintDigest;
 use super::name::{self, BASES, BaseName, LOG, PAGES, SegmentName};
-use crate::backup::history::Mark;
+use crate::backup::history::LogPoint;
 use crate::backup::storage::{self, Entry, Storage};
 use raft::{ClusterId, Index, LogId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -199,9 +199,9 @@ impl Backups {
     }
 
     /// The last entry that any object holds.
-    pub(super) fn tip(&self) -> Option<Mark> {
-        let bases = self.bases.iter().map(|base| Mark::unhashed(base.name.applied));
-        bases.chain(self.segments.iter().map(|it| it.name.mark())).max_by_key(|mark| mark.id)
+    pub(super) fn tip(&self) -> Option<LogPoint> {
+        let bases = self.bases.iter().map(|base| LogPoint::unhashed(base.name.applied));
+        bases.chain(self.segments.iter().map(|it| it.name.point())).max_by_key(|point| point.id)
     }
 
     /// The fingerprints of all segments, for a plan that replays the entries of any build.

@@ -68,8 +68,8 @@ impl Checks {
         }
     }
 
-    pub fn expect(&mut self, marks: &[DigestAt]) {
-        self.expected.extend(marks.iter().map(|mark| (mark.index, mark.digest)));
+    pub fn expect(&mut self, readings: &[DigestAt]) {
+        self.expected.extend(readings.iter().map(|reading| (reading.index, reading.digest)));
     }
 
     /// `last` is the entry of the last value.
@@ -90,8 +90,8 @@ impl Checks {
     pub fn compare_digests(&mut self, digests: impl Iterator<Item = (LogId, Digest)>) {
         for (LogId { index, .. }, digest) in digests {
             let by_trail = self.trail.remove(&index).map(|it| it == digest.value as u32);
-            let by_mark = self.expected.remove(&index).and_then(|it| it.agrees_with(digest));
-            let agrees = by_mark.or(by_trail);
+            let by_reading = self.expected.remove(&index).and_then(|it| it.agrees_with(digest));
+            let agrees = by_reading.or(by_trail);
             let is_new = digest.since == index;
             let is_write = std::mem::replace(&mut self.value, digest.value) != digest.value;
             match agrees {

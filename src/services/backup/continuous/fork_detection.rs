@@ -5,7 +5,7 @@ use super::catalog::Backups;
 use super::forks;
 use super::name::{BaseName, SegmentName, is_fork_notice};
 use crate::backup::destination::Destination;
-use crate::backup::history::{self, Mark};
+use crate::backup::history::{self, LogPoint};
 use crate::backup::storage::Error;
 use ferrolite_replica::node::NodeHandle;
 use std::collections::BTreeSet;
@@ -65,9 +65,9 @@ impl ForkDetector {
         for prefix in prefixes {
             listed.extend(calls.list(prefix)?.into_iter().map(|it| it.name));
         }
-        let is_foreign = |mark: Mark| history::owns(node, mark) == Some(false);
+        let is_foreign = |point: LogPoint| history::owns(node, point) == Some(false);
         let is_news = |name: &String| match SegmentName::parse(name) {
-            Some(segment) => self.fork.is_none() && is_foreign(segment.mark()),
+            Some(segment) => self.fork.is_none() && is_foreign(segment.point()),
             None => BaseName::parse(name).is_some() || is_fork_notice(name),
         };
         is_due = is_due || listed.difference(&self.seen).any(is_news);

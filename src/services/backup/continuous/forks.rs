@@ -9,7 +9,7 @@ use super::name::{BaseName, SegmentName, parse_rival};
 use super::segment::{OBJECT_BYTES_MAX, Stored, Tag, tag, time_after};
 use crate::backup::age::unix_us;
 use crate::backup::destination::{Destination, LIST_TIME_MAX, RestoreError};
-use crate::backup::history::{self, Mark, Summary, Trail};
+use crate::backup::history::{self, LogPoint, Summary, Trail};
 use crate::backup::storage::{Entry, Error, ErrorKind};
 use raft::{ClusterId, Index, LogId};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -32,17 +32,17 @@ impl Object<'_> {
     }
 
     /// The last entry, and the time of the log there.
-    fn end(self) -> (Mark, i64) {
+    fn end(self) -> (LogPoint, i64) {
         match self {
-            Object::Base(Base { name, .. }) => (Mark::unhashed(name.applied), name.time_us),
-            Object::Segment(it) => (it.name.mark(), it.name.to_us),
+            Object::Base(Base { name, .. }) => (LogPoint::unhashed(name.applied), name.time_us),
+            Object::Segment(it) => (it.name.point(), it.name.to_us),
         }
     }
 
-    fn start(self) -> (Mark, i64) {
+    fn start(self) -> (LogPoint, i64) {
         match self {
             Object::Base(_) => self.end(),
-            Object::Segment(it) => (Mark::unhashed(it.name.before), it.name.from_us),
+            Object::Segment(it) => (LogPoint::unhashed(it.name.before), it.name.from_us),
         }
     }
 
@@ -85,9 +85,9 @@ enum Fit<'a> {
 impl<'a> Line<'a> {
     fn add(&mut self, object: Object<'a>) {
         self.objects.push(object);
-        for (mark, time_us) in [object.start(), object.end()] {
-            self.trail.add(mark);
-            self.joints.insert((mark.id, time_us));
+        for (point, time_us) in [object.start(), object.end()] {
+            self.trail.add(point);
+            self.joints.insert((point.id, time_us));
         }
         match object {
             Object::Base(base) => self.bases.push(&base.name),
@@ -196,9 +196,9 @@ fn compare<'a>(
     object: Object<'_>,
     with: &SegmentName,
 ) -> Result<Fit<'a>, Error> {
-    let Entries { marks: known, tags } = entries(destination, with)?;
+    let Entries { points: known, tags } = entries(destination, with)?;
     let mut trail = Trail::default();
-    known.iter().for_each(|(mark, _)| trail.add(*mark));
+    known.iter().for_each(|(point, _)| trail.add(*point));
     let (mut last, time_us) = object.end();
     let mut others = Entries::default();
     match object {
@@ -209,14 +209,14 @@ fn compare<'a>(
     }
     let differs = |(index, tag): (&Index, &Tag)| tags.get(index).is_some_and(|it| it != tag);
     if trail.contradicts(last)
-        || others.marks.iter().any(|(mark, _)| trail.contradicts(*mark))
+        || others.points.iter().any(|(point, _)| trail.contradicts(*point))
         || others.tags.iter().any(differs)
     {
         return Ok(Fit::No);
     }
     // A base of an earlier release has no hash. Its time may differ after a clock was set back.
-    let is_same = |(mark, at_us): &(Mark, i64)| {
-        mark.id == last.id && if last.hash.is_some() { *mark == last } else { *at_us == time_us }
+    let is_same = |(point, at_us): &(LogPoint, i64)| {
+        point.id == last.id && if last.hash.is_some() { *point == last } else { *at_us == time_us }
     };
     let has_same_tag =
         tags.contains_key(&last.id.index) && others.tags.contains_key(&last.id.index);
@@ -256,26 +256,26 @@ fn segment<'a>(
 struct Entries {
     /// With the one before them, and each with the time of the log. Without the key of an
     /// encrypted segment, only the ends are known.
-    marks: Vec<(Mark, i64)>,
+    points: Vec<(LogPoint, i64)>,
     tags: BTreeMap<Index, Tag>,
 }
 
 fn entries(destination: &Destination, name: &SegmentName) -> Result<Entries, Error> {
     let Some(segment) = segment(destination, name)? else { return Ok(Entries::default()) };
     let mut time_us = name.from_us;
-    let mut marks = vec![(Mark { id: name.before, hash: segment.before_hash() }, time_us)];
+    let mut points = vec![(LogPoint { id: name.before, hash: segment.before_hash() }, time_us)];
     let mut tags: BTreeMap<_, _> = (name.first().0..).map(Index).zip(segment.tags()).collect();
     match segment.decrypt(&destination.keys) {
         Ok(segment) => {
             for entry in segment.entries().into_iter().flatten().flatten() {
                 time_us = time_after(time_us, &entry);
-                marks.push((Mark::of(&entry), time_us));
+                points.push((LogPoint::of(&entry), time_us));
                 tags.insert(entry.id.index, tag(&entry));
             }
         }
-        Err(_) => marks.push((name.mark(), name.to_us)),
+        Err(_) => points.push((name.point(), name.to_us)),
     }
-    Ok(Entries { marks, tags })
+    Ok(Entries { points, tags })
 }
 
 fn describe(

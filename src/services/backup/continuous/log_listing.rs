@@ -24,7 +24,7 @@ pub struct LoggedWrite {
     /// The leader has cancelled or refused one of its statements, or the nodes have skipped it.
     pub is_cancelled: bool,
     /// Why this entry from an outbox has changed nothing: `rejected`, `repeated` or `postponed`.
-    pub outbox_mark: Option<String>,
+    pub outbox_label: Option<String>,
 }
 
 impl LoggedWrite {
@@ -145,14 +145,14 @@ impl Archived {
                 };
                 let is_cancelled = head.skipped.contains(&entry.id)
                     || head.cancelled.iter().any(|it| it.statement.entry == index);
-                let outbox_mark = head.outbox_marks.get(&index.0).cloned();
+                let outbox_label = head.outbox_labels.get(&index.0).cloned();
                 let logged = LoggedWrite {
                     index: index.0,
                     time_us,
                     statements,
                     steps,
                     is_cancelled,
-                    outbox_mark,
+                    outbox_label,
                 };
                 if logged.statements().next().is_some() && visit(logged).is_break() {
                     return Ok(());
@@ -192,8 +192,8 @@ fn labelled_statements(command: Command) -> Vec<Statement> {
 fn statements_of(action: Action) -> Vec<Statement> {
     match action {
         Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
-            let marks = usize::from(strict::is_marked(&request.statements));
-            request.statements.into_iter().skip(marks).collect()
+            let headers = usize::from(strict::has_header(&request.statements));
+            request.statements.into_iter().skip(headers).collect()
         }
         Action::Batch(batch) => batch.steps.into_iter().map(|step| step.statement).collect(),
         Action::LoadScript(script) => {

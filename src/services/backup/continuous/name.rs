@@ -15,7 +15,7 @@
 //! entries.
 
 use super::fingerprint::FingerprintDigest;
-use crate::backup::history::Mark;
+use crate::backup::history::LogPoint;
 pub use crate::backup::history::{EntryHash, kind_byte};
 use raft::{ClusterId, Index, LogId, Term};
 
@@ -147,8 +147,8 @@ impl SegmentName {
         format!("{}{:016}/", SegmentName::prefix(cluster), log_chain.0)
     }
 
-    pub(super) fn mark(&self) -> Mark {
-        Mark { id: self.last, hash: Some(self.hash) }
+    pub(super) fn point(&self) -> LogPoint {
+        LogPoint { id: self.last, hash: Some(self.hash) }
     }
 
     pub fn first(&self) -> Index {

@@ -61,7 +61,7 @@ pub struct Head {
     /// any of them.
     pub(crate) trail: Vec<u32>,
     /// The entries from outboxes that were not committed, by index, as far as the node knew them.
-    pub(crate) outbox_marks: BTreeMap<u64, String>,
+    pub(crate) outbox_labels: BTreeMap<u64, String>,
     /// See `history::writer`.
     pub writer: Option<String>,
 }
@@ -131,8 +131,8 @@ impl Builder {
         if !head.kept.is_empty() {
             line["kept"] = head.kept.iter().map(|(index, kept)| json!([index.0, kept])).collect();
         }
-        if !head.outbox_marks.is_empty() {
-            line["outbox"] = json!(head.outbox_marks);
+        if !head.outbox_labels.is_empty() {
+            line["outbox"] = json!(head.outbox_labels);
         }
         if !head.trail.is_empty() {
             let bytes: Vec<u8> = head.trail.iter().flat_map(|it| it.to_le_bytes()).collect();
@@ -367,7 +367,7 @@ fn parse_head(head: &Value) -> Option<Head> {
             let bytes = BASE64_STANDARD.decode(head["trail"].as_str().unwrap_or_default()).ok()?;
             bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect()
         },
-        outbox_marks: BTreeMap::deserialize(&head["outbox"]).unwrap_or_default(),
+        outbox_labels: BTreeMap::deserialize(&head["outbox"]).unwrap_or_default(),
         writer: head["writer"].as_str().map(str::to_owned),
     })
 }
@@ -472,7 +472,7 @@ mod tests {
             cancelled: Vec::new(),
             digests: Vec::new(),
             trail: vec![7, u32::MAX],
-            outbox_marks: [(9, "rejected".into())].into(),
+            outbox_labels: [(9, "rejected".into())].into(),
             writer: None,
         };
         (name, builder.finish(&head).expect("memory"))

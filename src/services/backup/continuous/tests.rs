@@ -183,7 +183,7 @@ fn send(
         cancelled: Vec::new(),
         digests: Vec::new(),
         trail: Vec::new(),
-        outbox_marks: Default::default(),
+        outbox_labels: Default::default(),
         name: name.clone(),
         before_hash: earlier.map(EntryHash::of),
         fingerprint: fingerprint(),

@@ -4,7 +4,7 @@
 //! also compares the backups with its own log, and its next backup excludes those that differ.
 
 use super::listing::PeriodicBackup;
-use crate::backup::history::{self, Mark, Summary, Trail};
+use crate::backup::history::{self, LogPoint, Summary, Trail};
 use crate::backup::storage::Metadata;
 use raft::{Index, LogId, Term};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -18,8 +18,8 @@ const EXCLUDED_MAX: usize = 6;
 /// Its backups are names, from the oldest to the newest.
 pub type Fork = history::Fork<Vec<String>>;
 
-pub fn metadata(entry: Option<Mark>, excluded: &[Mark], writer: String) -> Metadata {
-    let excluded: Vec<_> = excluded.iter().take(EXCLUDED_MAX).map(Mark::to_string).collect();
+pub fn metadata(entry: Option<LogPoint>, excluded: &[LogPoint], writer: String) -> Metadata {
+    let excluded: Vec<_> = excluded.iter().take(EXCLUDED_MAX).map(LogPoint::to_string).collect();
     let entry = entry.map(|it| it.to_string()).unwrap_or_default();
     let all = [(ENTRY, entry), (EXCLUDES, excluded.join("/")), (WRITER, writer)].into_iter();
     all.filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key.to_owned(), value)).collect()
@@ -27,23 +27,23 @@ pub fn metadata(entry: Option<Mark>, excluded: &[Mark], writer: String) -> Metad
 
 impl PeriodicBackup {
     /// `None` for releases before 0.3.
-    pub fn last_entry(&self) -> Option<Mark> {
-        Mark::parse(self.metadata.get(ENTRY)?)
+    pub fn last_entry(&self) -> Option<LogPoint> {
+        LogPoint::parse(self.metadata.get(ENTRY)?)
     }
 
     /// How other backups name this one. For an earlier release it is no entry, but the term of the
     /// leader and the index of the last write.
-    pub fn identity(&self) -> Option<Mark> {
+    pub fn identity(&self) -> Option<LogPoint> {
         self.last_entry().or_else(|| {
             let term = Term(self.term()?);
             let index = Index(self.id.as_ref()?.index);
-            Some(Mark::unhashed(LogId { term, index }))
+            Some(LogPoint::unhashed(LogId { term, index }))
         })
     }
 
-    fn excluded(&self) -> Vec<Mark> {
-        let marks = self.metadata.get(EXCLUDES).into_iter().flat_map(|it| it.split('/'));
-        marks.filter_map(Mark::parse).collect()
+    fn excluded(&self) -> Vec<LogPoint> {
+        let points = self.metadata.get(EXCLUDES).into_iter().flat_map(|it| it.split('/'));
+        points.filter_map(LogPoint::parse).collect()
     }
 
     /// Whether it was made although its leader saw the backup of a later term. A deposed leader
@@ -59,10 +59,10 @@ impl PeriodicBackup {
 #[derive(Default)]
 struct Line<'a> {
     /// The newest first.
-    backups: Vec<(&'a PeriodicBackup, Mark)>,
+    backups: Vec<(&'a PeriodicBackup, LogPoint)>,
     trail: Trail,
-    identities: HashSet<Mark>,
-    excluded: HashSet<Mark>,
+    identities: HashSet<LogPoint>,
+    excluded: HashSet<LogPoint>,
 }
 
 /// The histories among `all`, which are in their order. Empty: there is only one.
@@ -78,10 +78,10 @@ pub fn find(all: &[PeriodicBackup], cluster: &str) -> Vec<Fork> {
         let mut excluded = backup.excluded();
         if backup.last_entry().is_none() {
             let later = first_of_term.range(term..).skip(1).map(|(_, it)| **it);
-            excluded.extend(later.filter(|(it, _)| backup.defies(it)).map(|(_, mark)| mark));
+            excluded.extend(later.filter(|(it, _)| backup.defies(it)).map(|(_, point)| point));
         }
         // Nothing else shows that two backups of an earlier release are of one leader.
-        let is_named = |it: &Mark| it.id.term == term && backup.last_entry().is_none();
+        let is_named = |it: &LogPoint| it.id.term == term && backup.last_entry().is_none();
         let fits = |line: &Line<'_>| {
             !entry.is_some_and(|entry| line.trail.contradicts(entry))
                 && !line.excluded.contains(&identity)
@@ -134,11 +134,11 @@ mod tests {
     fn own(uploads: &[&str]) -> Vec<Vec<usize>> {
         let (mut listing, mut names) = (BackupListing::default(), Vec::new());
         for (upload, second) in uploads.iter().zip(1..) {
-            let marks: Vec<_> = upload.split(' ').filter_map(Mark::parse).collect();
-            let id = Id { index: marks[0].id.index.0, cluster: "a".into() };
+            let points: Vec<_> = upload.split(' ').filter_map(LogPoint::parse).collect();
+            let id = Id { index: points[0].id.index.0, cluster: "a".into() };
             let mut all = id.to_metadata(Kind::S3, None);
-            all.extend(listing.marks(marks[0].id.term.0, None));
-            all.extend(metadata(marks[0].hash.map(|_| marks[0]), &marks[1..], String::new()));
+            all.extend(listing.metadata_of(points[0].id.term.0, None));
+            all.extend(metadata(points[0].hash.map(|_| points[0]), &points[1..], String::new()));
             let modified = UNIX_EPOCH + Duration::from_secs(second);
             names.push(stamped("b", modified));
             let entry = Entry { name: stamped("b", modified), bytes: 1, modified };

@@ -279,12 +279,12 @@ impl BackupListing {
     }
 
     /// The metadata that put a new backup behind all of these.
-    pub fn marks(&self, term: u64, replaced: Option<&Replaced>) -> Metadata {
+    pub fn metadata_of(&self, term: u64, replaced: Option<&Replaced>) -> Metadata {
         let times = self.backups.iter().map(|it| it.stamp_us.unwrap_or(it.stored_us()));
         let replaced = replaced.map(as_metadata);
         let after = times.max().unwrap_or(0).to_string();
-        let marks = [(TERM, Some(term.to_string())), (AFTER, Some(after)), (REPLACES, replaced)];
-        marks.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        let fields = [(TERM, Some(term.to_string())), (AFTER, Some(after)), (REPLACES, replaced)];
+        fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }
 }
 
@@ -326,7 +326,7 @@ mod tests {
         let mut metadata = Metadata::new();
         if let Some((term, index)) = id {
             metadata = Id { index, cluster: "a".into() }.to_metadata(Kind::S3, None);
-            metadata.extend(listing.marks(term, None));
+            metadata.extend(listing.metadata_of(term, None));
         }
         let entry = Entry { name: name.into(), bytes: 1, modified: UNIX_EPOCH + DAY * (day - 1) };
         listing.backups.push(PeriodicBackup::new(entry, metadata, "b"));

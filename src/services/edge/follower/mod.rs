@@ -33,7 +33,7 @@ use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::text::size::friendly;
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::edge::{self, EdgeReplica};
-use ferrolite_replica::node::history::epoch::{EntryHash, Mark};
+use ferrolite_replica::node::history::epoch::{EntryHash, LogPoint};
 use ferrolite_replica::node::threads::spawn::spawn_critical;
 use ferrolite_replica::node::{NodeHandle, NodeOptions};
 use ferrolite_transport::client::Answer;
@@ -253,7 +253,7 @@ impl Following {
     fn begin_at_replica(&mut self, hash: Option<EntryHash>) {
         self.hash = hash;
         let cluster = self.replica().cluster();
-        let at = self.mark();
+        let at = self.point();
         self.note_position(at);
         self.source.set_cluster(cluster);
         self.source.segment_cache.begin_at(Some(at));
@@ -266,7 +266,7 @@ impl Following {
         }
     }
 
-    fn note_position(&self, at: Mark) {
+    fn note_position(&self, at: LogPoint) {
         self.progress.0.lock().note_position(at);
         self.marker.note_position(at);
     }
@@ -330,8 +330,8 @@ impl Following {
 
     fn own_report(&mut self) -> Report {
         let (cluster, at) = match self.replica {
-            Some(_) => (self.replica().cluster(), self.mark()),
-            None => (ClusterId::default(), Mark::unhashed(LogId::default())),
+            Some(_) => (self.replica().cluster(), self.point()),
+            None => (ClusterId::default(), LogPoint::unhashed(LogId::default())),
         };
         let raised = self.coordinator.upgrade().map(|it| it.raised()).unwrap_or_default();
         let alarms = raised
@@ -371,8 +371,8 @@ impl Following {
         self.replica.as_mut().expect("the log is followed only with a database")
     }
 
-    fn mark(&mut self) -> Mark {
-        Mark { id: self.replica().applied(), hash: self.hash }
+    fn point(&mut self) -> LogPoint {
+        LogPoint { id: self.replica().applied(), hash: self.hash }
     }
 
     fn stalled_at(&self) -> Option<Index> {
@@ -525,8 +525,8 @@ impl Following {
     fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, FollowError> {
         let segment = Segment::open_unnamed(bytes).map_err(broken)?;
         let head = &segment.head;
-        let at = self.mark();
-        let before = Mark { id: head.name.before, hash: head.before_hash };
+        let at = self.point();
+        let before = LogPoint { id: head.name.before, hash: head.before_hash };
         if head.name.cluster != self.replica().cluster() || before.id.index > at.id.index {
             return Err(invalid());
         }
@@ -536,7 +536,7 @@ impl Following {
             return Ok(true);
         };
         let known = entries.partition_point(|entry| entry.id.index <= at.id.index);
-        if entries[..known].last().map_or(before, Mark::of).contradicts(at) {
+        if entries[..known].last().map_or(before, LogPoint::of).contradicts(at) {
             return Ok(false);
         }
         entries.drain(..known);
@@ -552,7 +552,7 @@ impl Following {
             return applied.map(|()| true).map_err(FollowError::Stopped);
         }
         self.hash = Some(head.name.hash);
-        self.note_position(Mark { id: head.name.last, hash: self.hash });
+        self.note_position(LogPoint { id: head.name.last, hash: self.hash });
         let name = head.name.clone();
         let encoded = Encoded::new(self.replica().handle(), &name, segment.into_bytes());
         self.source.segment_cache.push(encoded);

@@ -8,7 +8,7 @@ use super::{Outbox, OutboxError};
 use crate::edge::upstream::{FollowError, PAUSE_MIN, Upstream};
 use crossbeam_channel::{Receiver, at, never, select};
 use ferrolite_base::text::time::parse_http;
-use ferrolite_replica::node::history::epoch::Mark;
+use ferrolite_replica::node::history::epoch::LogPoint;
 use ferrolite_transport::client::{self, Answer, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -142,7 +142,7 @@ impl Sender {
 
     fn post(&mut self, batch: &Batch) -> Result<Delivery, FollowError> {
         let client = self.members.kept_client(SILENCE_MAX)?;
-        let at = self.outbox.progress.0.lock().at.unwrap_or(Mark::unhashed(Default::default()));
+        let at = self.outbox.progress.0.lock().at.unwrap_or(LogPoint::unhashed(Default::default()));
         let url = format!("{}{WRITES_PATH}?after={at}", self.members.url());
         let body = batch.encode();
         let request = client.post(&url).body(&body).repeatable().attempts(1);

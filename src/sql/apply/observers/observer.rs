@@ -87,12 +87,12 @@ pub trait Observer {
 pub struct UndoableList<T> {
     items: Vec<T>,
     /// For each open savepoint, how many items there were when it was set.
-    marks: Vec<usize>,
+    starts: Vec<usize>,
 }
 
 impl<T> Default for UndoableList<T> {
     fn default() -> Self {
-        UndoableList { items: Vec::new(), marks: Vec::new() }
+        UndoableList { items: Vec::new(), starts: Vec::new() }
     }
 }
 
@@ -107,27 +107,27 @@ impl<T> UndoableList<T> {
 
     /// Empties the list and gives what was in it.
     pub fn take(&mut self) -> Vec<T> {
-        self.marks.fill(0);
+        self.starts.fill(0);
         std::mem::take(&mut self.items)
     }
 
     /// After a commit or a rollback: no item and no savepoint is left.
     pub fn clear(&mut self) {
         self.items.clear();
-        self.marks.clear();
+        self.starts.clear();
     }
 
     pub fn savepoint_set(&mut self) {
-        self.marks.push(self.items.len());
+        self.starts.push(self.items.len());
     }
 
     pub fn rolled_back_to(&mut self, number: usize) {
-        self.marks.truncate(number + 1);
-        self.items.truncate(self.marks[number]);
+        self.starts.truncate(number + 1);
+        self.items.truncate(self.starts[number]);
     }
 
     pub fn savepoint_released(&mut self, number: usize) {
-        self.marks.truncate(number);
+        self.starts.truncate(number);
     }
 }
 
@@ -150,7 +150,7 @@ mod tests {
         list.savepoint_set();
         list.push(5);
         list.rolled_back_to(0);
-        assert_eq!((list.items.as_slice(), list.marks.as_slice()), (&[1][..], &[1][..]));
+        assert_eq!((list.items.as_slice(), list.starts.as_slice()), (&[1][..], &[1][..]));
         assert_eq!(list.take(), [1]);
         list.push(6);
         list.rolled_back_to(0);

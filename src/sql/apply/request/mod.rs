@@ -119,7 +119,7 @@ impl<'a> RequestRun<'a> {
         }
         // Most strict requests are one statement behind the mark, and SQLite undoes that by itself.
         let is_single =
-            strict::is_marked(&self.request.statements) && self.request.statements.len() == 2;
+            strict::has_header(&self.request.statements) && self.request.statements.len() == 2;
         let has_savepoint = self.request.transaction && !is_single;
         if has_savepoint {
             self.db.set_savepoint()?;

@@ -237,7 +237,7 @@ impl RequestRun<'_> {
         let rules = self.db.rules;
         if rules.binds_exactly {
             Checks::All
-        } else if rules.checks_placeholders && strict::is_marked(&self.request.statements) {
+        } else if rules.checks_placeholders && strict::has_header(&self.request.statements) {
             Checks::Placeholders
         } else {
             Checks::Count

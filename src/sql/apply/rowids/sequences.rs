@@ -13,7 +13,7 @@ use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::language::quote::identifier;
 use crate::language::tokens::{self, Token, Tokens};
 use crate::own_table;
-use crate::own_table::rowid_marks::Marks;
+use crate::own_table::rowid_marks::HighWaterMarks;
 use crate::scoped::Scoped;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use crate::table_info;
@@ -53,7 +53,7 @@ pub(in crate::apply) fn note_rowid(table: &[u8], rowid: i64) {
 /// The allocator of rowids. It reads and prepares nothing before it has to.
 #[derive(Default)]
 pub(crate) struct Sequences {
-    marks: Option<Marks>,
+    marks: Option<HighWaterMarks>,
     /// The open transaction has changed a mark.
     is_changed: bool,
     /// The reserved rowids of the running statement, if it has a reservation.
@@ -66,7 +66,7 @@ pub(crate) struct Sequences {
 }
 
 /// The tables that have marks, by their rowids in the catalogue, which a RENAME keeps.
-pub(in crate::apply) type MarkedTables = BTreeMap<i64, String>;
+pub(in crate::apply) type TablesWithHighWater = BTreeMap<i64, String>;
 
 fn failed(error: SqliteError) -> Fatal {
     Fatal::sqlite("reserving rowids", &error)
@@ -124,11 +124,13 @@ fn prepare_largest(
 }
 
 impl Sequences {
-    fn marks(&mut self, connection: &Connection) -> Result<&mut Marks, Fatal> {
+    fn marks(&mut self, connection: &Connection) -> Result<&mut HighWaterMarks, Fatal> {
         let marks = match (self.marks.take(), &mut self.read) {
             (Some(marks), _) => marks,
-            (None, Some(read)) => Marks::read(read)?,
-            (None, read) => Marks::read(read.insert(Marks::prepare_read(connection)?))?,
+            (None, Some(read)) => HighWaterMarks::read(read)?,
+            (None, read) => {
+                HighWaterMarks::read(read.insert(HighWaterMarks::prepare_read(connection)?))?
+            }
         };
         Ok(self.marks.insert(marks))
     }
@@ -166,21 +168,21 @@ impl Sequences {
     }
 
     /// Call it before a client's statement that may write. If that changes the schema, give the
-    /// result to [`follow_marked_tables`] afterwards.
+    /// result to [`follow_high_water`] afterwards.
     pub(in crate::apply) fn prepare(
         &mut self,
         connection: &Connection,
         is_ddl: bool,
-    ) -> Result<MarkedTables, Fatal> {
+    ) -> Result<TablesWithHighWater, Fatal> {
         if is_ddl {
             note_rowid(b"sqlite_schema", 0);
             self.queries.clear();
         } else if self.supply.is_some() {
-            return Ok(MarkedTables::new());
+            return Ok(TablesWithHighWater::new());
         }
         let marks = self.marks(connection)?;
         if !is_ddl || marks.is_empty() {
-            return Ok(MarkedTables::new());
+            return Ok(TablesWithHighWater::new());
         }
         let mut tables = tables(connection, "")?;
         tables.retain(|_, name| marks.get(name).is_some());
@@ -258,10 +260,10 @@ pub(in crate::apply) fn reserve(
     })
 }
 
-/// Marks follow a RENAME, and end with a DROP.
-pub(in crate::apply) fn follow_marked_tables(
+/// HighWaterMarks follow a RENAME, and end with a DROP.
+pub(in crate::apply) fn follow_high_water(
     db: &mut Applier,
-    before: MarkedTables,
+    before: TablesWithHighWater,
 ) -> Result<(), Fatal> {
     if before.is_empty() {
         return Ok(());
@@ -279,12 +281,15 @@ pub(in crate::apply) fn follow_marked_tables(
 }
 
 /// The counters in `sqlite_sequence` of the tables that have marks.
-pub(in crate::apply) type MarkedCounters = BTreeMap<String, Option<i64>>;
+pub(in crate::apply) type CountersWithHighWater = BTreeMap<String, Option<i64>>;
 
 /// Call it before a client's statement that writes `sqlite_sequence`, for [`follow_resets`].
-pub(in crate::apply) fn marked_counters(db: &mut Applier) -> Result<MarkedCounters, Fatal> {
+pub(in crate::apply) fn counters_with_high_water(
+    db: &mut Applier,
+) -> Result<CountersWithHighWater, Fatal> {
     let marked = db.observers.sequences.marks(&db.connection)?.tables();
-    let mut counters: MarkedCounters = marked.map(|table| (table.to_owned(), None)).collect();
+    let mut counters: CountersWithHighWater =
+        marked.map(|table| (table.to_owned(), None)).collect();
     let sql = "SELECT CAST(name AS TEXT), CAST(seq AS INTEGER) FROM main.sqlite_sequence";
     let mut rows = own_table::prepare(&db.connection, sql)?;
     while rows.step().map_err(failed)? == Step::Row {
@@ -299,12 +304,12 @@ pub(in crate::apply) fn marked_counters(db: &mut Applier) -> Result<MarkedCounte
 /// A counter may be low already, because only committed rows raise it.
 pub(in crate::apply) fn follow_resets(
     db: &mut Applier,
-    before: MarkedCounters,
+    before: CountersWithHighWater,
     sql: &str,
 ) -> Result<(), Fatal> {
     // The leader's cache of reserved rowids must hear of deleted rows too.
     note_rowid(b"sqlite_sequence", 0);
-    let now = marked_counters(db)?;
+    let now = counters_with_high_water(db)?;
     let is_direct = tokens::mentions(sql, "sqlite_sequence");
     let is_for_all = tokens::begins_with(sql, &["delete", "update"])
         && !Tokens::new(sql).any(|token| token.is("where"));

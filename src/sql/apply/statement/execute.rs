@@ -12,7 +12,7 @@ use crate::apply::limits::step_budget::{
 };
 use crate::apply::observers::schema::StatementInfo;
 use crate::apply::result::Rows;
-use crate::apply::rowids::sequences::{self, MarkedTables};
+use crate::apply::rowids::sequences::{self, TablesWithHighWater};
 use crate::apply::rules::Rules;
 use crate::builtins::vector_index;
 use crate::changes::tables::TableSet;
@@ -68,11 +68,12 @@ impl Core<'_> {
         let is_ddl = meta.ddl && !meta.is_no_op;
         // Tables with reserved rowids have high-water marks, which must follow a RENAME or DROP.
         let marked = match meta.readonly || !rules.reserves_rowids {
-            true => MarkedTables::new(),
+            true => TablesWithHighWater::new(),
             false => self.db.observers.sequences.prepare(&self.db.connection, is_ddl)?,
         };
         let may_reset = rules.resets_sequences && meta.dml && meta.facts.writes_sequence;
-        let counters = may_reset.then(|| sequences::marked_counters(self.db)).transpose()?;
+        let counters =
+            may_reset.then(|| sequences::counters_with_high_water(self.db)).transpose()?;
         // The statement must not find the node's internal table in `sqlite_schema`.
         let own_table = catalogue::hide(&self.db.connection, &meta.facts, meta.ddl)?;
         let limit = self.limit_steps(compiled);
@@ -204,7 +205,7 @@ impl Core<'_> {
     fn follow_ddl(
         &mut self,
         compiled: &Compiled,
-        marked: MarkedTables,
+        marked: TablesWithHighWater,
     ) -> Result<Result<(), SqliteError>, Fatal> {
         let db = &mut *self.db;
         let meta = &compiled.meta;
@@ -215,7 +216,7 @@ impl Core<'_> {
         }
         // VACUUM may number the catalogue anew, and changes no name.
         if meta.leading != Leading::Vacuum {
-            sequences::follow_marked_tables(db, marked)?;
+            sequences::follow_high_water(db, marked)?;
         }
         let schema = if meta.facts.temporary && db.rules.has_temporary_in_requests {
             "temp"

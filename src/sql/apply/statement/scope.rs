@@ -154,8 +154,8 @@ impl BudgetUsage {
         BudgetUsage { steps: 0, bytes: Bytes::begin(0), result_bytes: 0, response_bytes: 0 }
     }
 
-    /// Marks the request as cancelled, with a step count that no request reaches. The count is
-    /// stored with each commit, so the mark survives a crash.
+    /// HighWaterMarks the request as cancelled, with a step count that no request reaches. The
+    /// count is stored with each commit, so the mark survives a crash.
     pub fn cancel(&mut self) {
         self.steps = STEPS_MAX;
         self.result_bytes = 0;

@@ -96,7 +96,7 @@ pub struct ResultEncoder {
     columns: Columns,
     stage: Stage,
     /// Where the result of the current statement begins.
-    mark: RewindPoint,
+    rewind_point: RewindPoint,
     /// Number of results that have begun.
     statements: usize,
 }
@@ -136,7 +136,7 @@ impl ResultEncoder {
             indenter: Indenter::default(),
             columns: Columns::default(),
             stage: Stage::Idle,
-            mark: RewindPoint::default(),
+            rewind_point: RewindPoint::default(),
             statements: 0,
         };
         encoder.out.extend_from_slice(b"{\"results\":[");
@@ -187,7 +187,7 @@ impl ResultEncoder {
     fn begin_statement(&mut self) {
         assert_eq!(self.stage, Stage::Idle, "one result at a time");
         self.flush();
-        self.mark = RewindPoint { len: self.len(), indenter: self.indenter };
+        self.rewind_point = RewindPoint { len: self.len(), indenter: self.indenter };
         if self.statements > 0 {
             self.out.push(b',');
         }
@@ -253,10 +253,10 @@ impl ResultEncoder {
     fn roll_back(&mut self) {
         if self.options.pretty {
             self.out.clear();
-            self.indented.truncate(self.mark.len);
-            self.indenter = self.mark.indenter;
+            self.indented.truncate(self.rewind_point.len);
+            self.indenter = self.rewind_point.indenter;
         } else {
-            self.out.truncate(self.mark.len);
+            self.out.truncate(self.rewind_point.len);
         }
         self.statements -= 1;
         self.stage = Stage::Idle;

@@ -76,7 +76,7 @@ fn assert_kept_once(scratch: &Scratch) {
         let after = repairs(left.dir()).len();
         undone += before - after;
         done += after;
-        // The mark is still there, so the node gets another snapshot.
+        // The marker is still there, so the node gets another snapshot.
         repair(left, 0);
         assert_eq!(kept_rows(left), ["only here"], "after step {step}");
         assert!(!left.dir().join(UNFINISHED_DIR).exists(), "after step {step}");

@@ -25,7 +25,7 @@ const STAMP_BYTES: usize = 40;
 /// The leader's replica after the newest entry that it has applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    mark: DigestAt,
+    reading: DigestAt,
     /// See [`content`].
     content: Option<u64>,
 }
@@ -39,20 +39,20 @@ fn content(state: &SharedState, digest: Digest) -> Option<u64> {
 impl Stamp {
     /// The follower must apply this entry before it can compare.
     pub fn index(&self) -> Index {
-        self.mark.index
+        self.reading.index
     }
 
     /// Puts the leader's stamp on a response. That is made afterwards, so that its term is not
     /// older than the stamp's entry.
     pub fn attach(node: &NodeHandle, make_response: impl FnOnce() -> CallAnswer) -> CallAnswer {
         let state = node.shared();
-        let mark = state.digests.newest().filter(|_| node.level().stamps_reads());
-        let Some(mark) = mark else { return make_response() };
-        Stamp { mark, content: content(state, mark.digest) }.wrap(make_response())
+        let reading = state.digests.newest().filter(|_| node.level().stamps_reads());
+        let Some(reading) = reading else { return make_response() };
+        Stamp { reading, content: content(state, reading.digest) }.wrap(make_response())
     }
 
     fn wrap(self, response: CallAnswer) -> CallAnswer {
-        let DigestAt { index, digest: Digest { since, value, earlier } } = self.mark;
+        let DigestAt { index, digest: Digest { since, value, earlier } } = self.reading;
         let numbers = [index.0, since.0, value, earlier, self.content.unwrap_or(0)];
         let mut bytes = Vec::with_capacity(2 * STAMP_BYTES);
         bytes.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
@@ -66,9 +66,9 @@ impl Stamp {
             let numbers: [[u8; 8]; 5] = stamp.as_chunks().0.try_into().ok()?;
             let [index, since, value, earlier, content] = numbers.map(u64::from_le_bytes);
             let digest = Digest { since: Index(since), value, earlier };
-            let mark = DigestAt { index: Index(index), digest };
+            let reading = DigestAt { index: Index(index), digest };
             let content = Some(content);
-            let stamp = Stamp { mark, content: content.filter(|it| *it != 0) };
+            let stamp = Stamp { reading, content: content.filter(|it| *it != 0) };
             Some((Ok(decode_answer(inner).ok()?), Some(stamp)))
         };
         match &response {
@@ -124,7 +124,7 @@ impl SharedState {
     /// Call it when the entry of the stamp is applied. False: the replica differs, or it has no
     /// digest for that entry, as when it has started beyond it.
     pub(crate) fn agrees_with(&self, stamp: &Stamp) -> bool {
-        let DigestAt { index, digest: theirs } = stamp.mark;
+        let DigestAt { index, digest: theirs } = stamp.reading;
         let own = self.digests.at(index).filter(|own| own.since == theirs.since);
         let Some(own) = own.filter(|_| !self.copy.quarantine.is_on()) else { return false };
         let gap = own.earlier ^ theirs.earlier;
@@ -168,7 +168,7 @@ mod tests {
 
     fn stamp(index: u64, digest: Digest, content: Option<u8>) -> Stamp {
         let content = content.map(|byte| u64::from_le_bytes([byte; 8]));
-        Stamp { mark: DigestAt { index: Index(index), digest }, content }
+        Stamp { reading: DigestAt { index: Index(index), digest }, content }
     }
 
     fn apply(state: &SharedState, index: u64, digest: Digest) {

@@ -146,7 +146,7 @@ impl Checker {
             }
             self.end(reason, result, now);
         }
-        if self.cx.node.shared().copy.quarantine.is_marked() {
+        if self.cx.node.shared().copy.quarantine.has_marker() {
             is_waiting |= self.repair.get_or_insert_with(|| Repair::new(now)).poll(&self.cx, now);
         } else {
             self.repair = None;

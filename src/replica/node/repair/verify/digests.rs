@@ -27,19 +27,21 @@ struct Kept {
     term: (Term, Index),
 }
 
-fn push(marks: &mut VecDeque<DigestAt>, mark: DigestAt, count_max: usize) {
-    if marks.back().is_some_and(|last| last.index >= mark.index) {
+fn push(readings: &mut VecDeque<DigestAt>, reading: DigestAt, count_max: usize) {
+    if readings.back().is_some_and(|last| last.index >= reading.index) {
         return;
     }
-    if marks.len() == count_max {
-        marks.pop_front();
+    if readings.len() == count_max {
+        readings.pop_front();
     }
-    marks.push_back(mark);
-    debug_assert!(marks.len() <= count_max, "the kept digests are bounded");
+    readings.push_back(reading);
+    debug_assert!(readings.len() <= count_max, "the kept digests are bounded");
 }
 
-fn newest_upto(marks: &VecDeque<DigestAt>, index: Index) -> Option<DigestAt> {
-    marks.get(marks.partition_point(|mark| mark.index <= index).checked_sub(1)?).copied()
+fn newest_upto(readings: &VecDeque<DigestAt>, index: Index) -> Option<DigestAt> {
+    readings
+        .get(readings.partition_point(|reading| reading.index <= index).checked_sub(1)?)
+        .copied()
 }
 
 impl Digests {
@@ -76,12 +78,12 @@ impl Digests {
     pub fn at(&self, index: Index) -> Option<Digest> {
         let kept = self.0.lock();
         // Most reads ask for the newest.
-        let newest = kept.recent.back().copied().filter(|mark| mark.index == index);
-        let find = |marks| newest_upto(marks, index).filter(|mark| mark.index == index);
+        let newest = kept.recent.back().copied().filter(|reading| reading.index == index);
+        let find = |readings| newest_upto(readings, index).filter(|reading| reading.index == index);
         Some(newest.or_else(|| find(&kept.recent)).or_else(|| find(&kept.landmarks))?.digest)
     }
 
-    /// The newest landmark and the newest other mark at or before `index`.
+    /// The newest landmark and the newest other reading at or before `index`.
     pub(super) fn upto(&self, index: Index) -> Vec<DigestAt> {
         let kept = self.0.lock();
         [&kept.landmarks, &kept.recent]
@@ -93,10 +95,11 @@ impl Digests {
     /// The digest after each of the last entries in the range, as far back as all are known.
     pub fn trail(&self, range: LogRange) -> Vec<Digest> {
         let kept = self.0.lock();
-        let marks = kept.recent.range(..kept.recent.partition_point(|it| it.index <= range.last));
-        let pairs = marks.rev().zip((range.first.0..=range.last.0).rev());
+        let readings =
+            kept.recent.range(..kept.recent.partition_point(|it| it.index <= range.last));
+        let pairs = readings.rev().zip((range.first.0..=range.last.0).rev());
         let mut trail: Vec<_> = pairs
-            .map_while(|(mark, index)| (mark.index.0 == index).then_some(mark.digest))
+            .map_while(|(reading, index)| (reading.index.0 == index).then_some(reading.digest))
             .collect();
         trail.reverse();
         trail
@@ -105,15 +108,15 @@ impl Digests {
     /// For a log segment: the landmarks in the range, and a sample of its writes with the last one.
     pub fn within(&self, range: LogRange) -> Vec<DigestAt> {
         let kept = self.0.lock();
-        let is_within = |mark: &&DigestAt| (range.first..=range.last).contains(&mark.index);
+        let is_within = |reading: &&DigestAt| (range.first..=range.last).contains(&reading.index);
         let mut writes: Vec<DigestAt> = kept.recent.iter().filter(is_within).copied().collect();
-        writes.dedup_by_key(|mark| mark.digest);
+        writes.dedup_by_key(|reading| reading.digest);
         let sample = writes.iter().rev().step_by(writes.len().div_ceil(SAMPLE_MAX).max(1));
-        let mut marks: Vec<_> =
+        let mut readings: Vec<_> =
             kept.landmarks.iter().filter(is_within).chain(sample).copied().collect();
-        marks.sort_by_key(|mark| mark.index);
-        marks.dedup_by_key(|mark| mark.digest);
-        marks
+        readings.sort_by_key(|reading| reading.index);
+        readings.dedup_by_key(|reading| reading.digest);
+        readings
     }
 }
 
@@ -134,8 +137,8 @@ mod tests {
         assert!((7300..=40_000).all(|index| known(&index)) && !known(&40_001));
         assert_eq!(digests.term_start(), Index(700));
         let within = |first, last| {
-            let marks = digests.within(LogRange { first: Index(first), last: Index(last) });
-            marks.iter().map(|mark| mark.index.0).collect::<Vec<_>>()
+            let readings = digests.within(LogRange { first: Index(first), last: Index(last) });
+            readings.iter().map(|reading| reading.index.0).collect::<Vec<_>>()
         };
         assert_eq!(within(701, 2000), [1024, 1499]);
         assert_eq!(within(8190, 8193), [8190, 8191, 8192, 8193]);

@@ -172,7 +172,7 @@ impl SharedState {
             if quarantine.outvoted_at() == Some(index) {
                 self.end_quarantine();
             }
-        } else if !quarantine.is_marked() || quarantine.outvoted_at().is_some() {
+        } else if !quarantine.has_marker() || quarantine.outvoted_at().is_some() {
             quarantine.outvote(index);
             // No other node may get a snapshot of this database, and its hashes are useless.
             self.copy.pins.cancel();

@@ -113,7 +113,7 @@ pub(crate) fn respond(node: &NodeHandle, call: &Call) -> CallAnswer {
             if node.is_leader() && index <= applied {
                 state.result_mismatch.request_check(index);
             }
-            if state.damage.is_proven() || state.copy.quarantine.is_marked() {
+            if state.damage.is_proven() || state.copy.quarantine.has_marker() {
                 refused(NO_VOTE)
             } else if hashes.will_never_come(index, applied) {
                 refused("the replica has no hash at that index, and has moved past it")

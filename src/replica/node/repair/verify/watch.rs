@@ -24,7 +24,7 @@ const PAUSE_REPLICA: Duration = Duration::from_secs(5);
 /// On a metered link, where a question may need a new connection of some kilobytes.
 const PAUSE_METERED: Duration = Duration::from_secs(3600);
 
-record_field!(MarksField: Vec<DigestAt>, |it| DigestAt::to_json(it), DigestAt::from_json);
+record_field!(ReadingsField: Vec<DigestAt>, |it| DigestAt::to_json(it), DigestAt::from_json);
 record_field!(PredecessorField: Option<(Term, String)>,
     |it| json!(it.as_ref().map(|(term, id)| (term.0, id))),
     |it| Some(it[0].as_u64().map(Term).zip(it[1].as_str().map(str::to_owned))));
@@ -33,8 +33,8 @@ record_field!(PredecessorField: Option<(Term, String)>,
 #[derive(Serialize, Deserialize)]
 pub(super) struct DigestReport {
     /// In the order of the log. A member that is behind gives those that it has.
-    #[serde(rename = "digests", with = "MarksField")]
-    marks: Vec<DigestAt>,
+    #[serde(rename = "digests", with = "ReadingsField")]
+    readings: Vec<DigestAt>,
     /// `Digest::earlier` of the last of them.
     #[serde(default, deserialize_with = "or_default")]
     earlier: Option<u64>,
@@ -62,13 +62,13 @@ impl DigestReport {
     pub fn of(node: &NodeHandle, since: Index, index: Index) -> DigestReport {
         let state = node.shared();
         let first = state.digests.at(since).map(|digest| DigestAt { index: since, digest });
-        let mut marks: Vec<_> = first.into_iter().chain(state.digests.upto(index)).collect();
-        marks.sort_by_key(|mark| mark.index);
-        marks.dedup();
+        let mut readings: Vec<_> = first.into_iter().chain(state.digests.upto(index)).collect();
+        readings.sort_by_key(|reading| reading.index);
+        readings.dedup();
         let is_metered = state.is_metered.load(Ordering::Relaxed);
         DigestReport {
-            earlier: marks.last().map(|mark| mark.digest.earlier),
-            marks,
+            earlier: readings.last().map(|reading| reading.digest.earlier),
+            readings,
             sender: state.origin.sender(),
             has_hash: has_last_hash(state),
             is_metered,
@@ -76,9 +76,9 @@ impl DigestReport {
         }
     }
 
-    /// Whether the member has computed other results than the leader up to the mark `own`.
+    /// Whether the member has computed other results than the leader up to the reading `own`.
     pub fn contradicts(&self, own: DigestAt) -> bool {
-        let last = self.marks.last().filter(|it| it.index == own.index);
+        let last = self.readings.last().filter(|it| it.index == own.index);
         last.and_then(|it| own.digest.agrees_with(it.digest))
             .is_some_and(|agrees| !agrees || self.earlier != Some(own.digest.earlier))
     }
@@ -107,10 +107,10 @@ pub(in crate::node) fn is_known_to_differ(
         }
     }
     let Some(own) = state.digests.newest() else { return Some(false) };
-    let marks =
-        DigestReport::decode(&ask(Call::Digests { since: own.index, index: own.index })?)?.marks;
+    let readings =
+        DigestReport::decode(&ask(Call::Digests { since: own.index, index: own.index })?)?.readings;
     // One that has restarted beyond this entry has no digest to compare.
-    let Some(newest) = marks.last() else { return Some(false) };
+    let Some(newest) = readings.last() else { return Some(false) };
     let agrees = state.digests.at(newest.index).and_then(|it| it.agrees_with(newest.digest));
     // A halted applier may be so far back that the other has only an earlier landmark left.
     let is_comparable = newest.index == own.index || state.damage.is_halted();
@@ -124,7 +124,7 @@ pub(super) struct Watch(BTreeMap<String, Watched>);
 #[derive(Default)]
 struct Watched {
     pending: PendingCall,
-    /// The leader's mark that the question is about.
+    /// The leader's reading that the question is about.
     asked: Option<DigestAt>,
     asked_at: Option<Instant>,
     is_metered: bool,
@@ -193,7 +193,7 @@ impl Watch {
                 watched.compare(node, id, own, &evidence);
                 // The digests began anew at a check that one of the two has missed.
                 let is_current =
-                    evidence.marks.last().is_some_and(|it| it.digest.since == own.digest.since);
+                    evidence.readings.last().is_some_and(|it| it.digest.since == own.digest.since);
                 let has_hashes = evidence.has_hash.zip(has_last_hash(node.shared()));
                 watched.is_awaited |= is_current
                     && watched.checked < own.digest.since
@@ -203,8 +203,8 @@ impl Watch {
         self.0.values().any(|watched| watched.pending.is_open())
     }
 
-    /// Takes a response about the leader's mark `own`. True: the member has computed other results
-    /// in this term.
+    /// Takes a response about the leader's reading `own`. True: the member has computed other
+    /// results in this term.
     pub fn hear(
         &mut self,
         node: &NodeHandle,
@@ -245,22 +245,24 @@ impl Watched {
         let state = node.shared();
         let term_start = node.leads_from();
         self.is_metered = evidence.is_metered || state.is_metered.load(Ordering::Relaxed);
-        for mark in &evidence.marks {
+        for reading in &evidence.readings {
             // A check or a load has dealt with the earlier digests.
-            if mark.index < self.checked.max(asked.digest.since) {
+            if reading.index < self.checked.max(asked.digest.since) {
                 continue;
             }
-            let is_asked = mark.index == asked.index;
-            let own = if is_asked { Some(asked.digest) } else { state.digests.at(mark.index) };
-            let Some(agrees) = own.and_then(|own| own.agrees_with(mark.digest)) else { continue };
+            let is_asked = reading.index == asked.index;
+            let own = if is_asked { Some(asked.digest) } else { state.digests.at(reading.index) };
+            let Some(agrees) = own.and_then(|own| own.agrees_with(reading.digest)) else {
+                continue;
+            };
             self.compared = own;
             if agrees {
-                self.has_agreed |= mark.index >= term_start && mark.digest.since < term_start;
+                self.has_agreed |= reading.index >= term_start && reading.digest.since < term_start;
                 continue;
             }
-            self.deviates |= self.was_equal_in_term(mark.digest.since, term_start);
+            self.deviates |= self.was_equal_in_term(reading.digest.since, term_start);
             if !std::mem::replace(&mut self.differs, true) {
-                state.replica_mismatch.suspect(mark.index, id);
+                state.replica_mismatch.suspect(reading.index, id);
             }
         }
         self.compare_earlier(node, id, asked.digest, evidence);
@@ -280,7 +282,7 @@ impl Watched {
         own: Digest,
         evidence: &DigestReport,
     ) {
-        let is_current = evidence.marks.last().is_some_and(|it| it.digest.since == own.since);
+        let is_current = evidence.readings.last().is_some_and(|it| it.digest.since == own.since);
         let Some(earlier) = evidence.earlier.filter(|_| is_current) else { return };
         let gap = earlier ^ own.earlier;
         let state = node.shared();

@@ -8,7 +8,7 @@ use super::inventory::{self, Inventory};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use crate::node::consensus::Skips;
 use crate::node::database::Database;
-use crate::node::history::epoch::{Cause, Epoch, Mark};
+use crate::node::history::epoch::{Cause, Epoch, LogPoint};
 use crate::node::repair::crash_note;
 use crate::node::space::Disk;
 use crate::node::upgrade::first_settings;
@@ -274,18 +274,18 @@ impl Store {
     }
 
     /// The last applied entry and the last one of the log, each with whether it is applied.
-    pub(crate) fn last_marks(&mut self) -> Result<Vec<(Mark, bool)>, OpenError> {
+    pub(crate) fn last_points(&mut self) -> Result<Vec<(LogPoint, bool)>, OpenError> {
         let applied = self.writer.applied().id.index;
-        let mut marks = Vec::new();
+        let mut points = Vec::new();
         for index in BTreeSet::from([applied, self.found.last.index]) {
             if (self.found.first.index.next()..=self.found.last.index).contains(&index) {
                 each_entry(&mut self.wal, index..=index, |entry| {
-                    marks.push((Mark::of(entry), index == applied));
+                    points.push((LogPoint::of(entry), index == applied));
                     Ok(())
                 })?;
             }
         }
-        Ok(marks)
+        Ok(points)
     }
 
     /// Reads the whole log and the whole database, and fails if either is corrupt.

@@ -10,7 +10,7 @@ use crate::backup::continuous::name::{BaseName, SegmentName};
 use crate::backup::continuous::timeline;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
-use crate::backup::history::{self, Mark};
+use crate::backup::history::{self, LogPoint};
 use crate::backup::lineage;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff};
@@ -131,7 +131,7 @@ impl Archiver {
         let begun = BaseSnapshot::begin(snapshot, self.history.now())?;
         let Some(mut base) = begun else { return Ok(false) };
         let BaseName { applied, time_us, .. } = base.name;
-        let hash = history::own_mark(node, applied.index).and_then(|mark| mark.hash);
+        let hash = history::own_point(node, applied.index).and_then(|point| point.hash);
         base.entry = hash;
         base.writer = Some(history::writer(node, &self.dir));
         if state.position.is_none() {
@@ -201,7 +201,7 @@ impl Archiver {
         let newest = found.iter().filter_map(|it| BaseName::parse(&it.name));
         let rival = newest.max_by_key(|it| it.applied).filter(|it| {
             it.applied > base.applied
-                && history::owns(&self.node, Mark::unhashed(it.applied)) == Some(false)
+                && history::owns(&self.node, LogPoint::unhashed(it.applied)) == Some(false)
         });
         Ok(rival.map_or(Ok(()), |rival| self.calls.put(&base.rival(&rival), b""))?)
     }

@@ -13,7 +13,7 @@ use crate::backup::continuous::name::BaseName;
 use crate::backup::continuous::{fork_detection, forks};
 use crate::backup::destination::Destination;
 use crate::backup::error::BackupError;
-use crate::backup::history::{self, Mark};
+use crate::backup::history::{self, LogPoint};
 use ferrolite_base::text::time::utc_us;
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::threads::applier_thread::now_us;
@@ -113,7 +113,7 @@ impl Backfill {
 
     /// Shortens the gap as far as it can. Returns whether it is closed.
     fn close(&mut self, gap: &mut Gap<'_>) -> Result<bool, BackupError> {
-        if history::owns(&self.node, Mark::unhashed(gap.last)) == Some(false) {
+        if history::owns(&self.node, LogPoint::unhashed(gap.last)) == Some(false) {
             return Ok(false);
         }
         let base = forks::description(&self.destination, gap.earlier)?;

@@ -37,7 +37,7 @@ use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
-use crate::backup::history::Mark;
+use crate::backup::history::LogPoint;
 use crate::backup::last::LastBackup;
 use crate::backup::lineage::{self, Running};
 use crate::backup::periodic::settings::mount_guard;
@@ -230,8 +230,8 @@ struct Position {
 }
 
 impl Position {
-    fn mark(&self) -> Mark {
-        Mark { id: self.last, hash: self.hash }
+    fn point(&self) -> LogPoint {
+        LogPoint { id: self.last, hash: self.hash }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
 use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::continuous::timeline;
 use crate::backup::error::BackupError;
-use crate::backup::history::{self, Mark};
+use crate::backup::history::{self, LogPoint};
 use crate::backup::schedule::{Wait, rest_of};
 use ferrolite_replica::node::history::log_read::LogReadError;
 use ferrolite_replica::node::threads::applier_thread::now_us;
@@ -77,7 +77,7 @@ impl Archiver {
         let (position, segments) = self.end_of_log(&mut bases)?;
         let is_foreign = |base: &BaseName| match position {
             Some(_) => bases.last() != Some(base),
-            None => history::owns(&self.node, Mark::unhashed(base.applied)) == Some(false),
+            None => history::owns(&self.node, LogPoint::unhashed(base.applied)) == Some(false),
         };
         let owes_fork_notice = newest_of_all.as_ref().is_some_and(is_foreign);
         let mut base_bytes = None;
@@ -168,7 +168,7 @@ impl Archiver {
         if let Some(position) = self.check(end)? {
             return Ok((Some(position), log));
         }
-        if history::owns(&self.node, end.mark()) == Some(false) {
+        if history::owns(&self.node, end.point()) == Some(false) {
             return self.last_common(&backups, bases);
         }
         // The log of another member may reach further back.

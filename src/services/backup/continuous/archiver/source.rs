@@ -9,7 +9,7 @@ use crate::backup::continuous::name::SegmentName;
 use crate::backup::continuous::segment::{self, Builder, Head, Segment, time_after};
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError;
-use crate::backup::history::{self, Mark};
+use crate::backup::history::{self, LogPoint};
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::log_read::LogReadError;
@@ -92,7 +92,7 @@ pub fn serve_log(node: &NodeHandle, request: &[u8]) -> Result<Vec<u8>, String> {
 /// A segment for an edge replica. `None`: the log of this node does not go on from there.
 pub(crate) fn segment_after(
     node: &NodeHandle,
-    after: Mark,
+    after: LogPoint,
     upto: Index,
     bytes_max: usize,
 ) -> Option<(SegmentName, Vec<u8>)> {
@@ -113,8 +113,8 @@ pub(super) fn make(
     let Request { after, bytes_max, fingerprint, writer, .. } = request;
     let first = after.last.index.next();
     let upto = request.upto.min(node.applied());
-    let own = history::own_mark(node, after.last.index);
-    if first > upto || own.is_some_and(|own| own.contradicts(after.mark())) {
+    let own = history::own_point(node, after.last.index);
+    if first > upto || own.is_some_and(|own| own.contradicts(after.point())) {
         return Ok(None);
     }
     let mut builder = Builder::new(after.time_us)?;
@@ -158,11 +158,11 @@ pub(super) fn make(
     let range = LogRange { first, last: last.index };
     // An edge replica applies whole segments, so the last digest is enough for it.
     let trail = if writer.is_empty() { Vec::new() } else { digests.trail(range) };
-    let marks = node.shared().outbox_marks.lock();
-    let within = marks.range(marks.partition_point(|it| it.0 < first)..);
+    let labels = node.shared().outbox_labels.lock();
+    let within = labels.range(labels.partition_point(|it| it.0 < first)..);
     let within = within.take_while(|it| it.0 <= last.index && !writer.is_empty());
-    let outbox_marks = within.map(|(index, mark)| (index.0, (*mark).to_owned())).collect();
-    drop(marks);
+    let outbox_labels = within.map(|(index, label)| (index.0, (*label).to_owned())).collect();
+    drop(labels);
     let head = Head {
         name: SegmentName {
             cluster: node.shared().facts.cluster,
@@ -181,7 +181,7 @@ pub(super) fn make(
         cancelled,
         digests: digests.within(range),
         trail: trail.iter().map(|digest| digest.value as u32).collect(),
-        outbox_marks,
+        outbox_labels,
         writer: Some(writer.clone()),
     };
     Ok(Some(UnsentSegment::new(&head.name, builder.bytes, builder.finish(&head)?)))
@@ -198,7 +198,7 @@ impl Request {
     fn encode(&self) -> String {
         let request = json!({
             "log_chain": self.after.log_chain.0,
-            "after": self.after.mark().to_string(),
+            "after": self.after.point().to_string(),
             "time_us": self.after.time_us,
             "upto": self.upto.0,
             "bytes_max": self.bytes_max,
@@ -211,7 +211,7 @@ impl Request {
     fn decode(bytes: &[u8]) -> Option<Request> {
         let value: Value = serde_json::from_slice(bytes).ok()?;
         let index = |key: &str| value[key].as_u64().map(Index);
-        let Mark { id: last, hash } = Mark::parse(value["after"].as_str()?)?;
+        let LogPoint { id: last, hash } = LogPoint::parse(value["after"].as_str()?)?;
         let time_us = value["time_us"].as_u64()?.try_into().ok()?;
         Some(Request {
             after: Position { log_chain: index("log_chain")?, last, hash, time_us },

@@ -4,7 +4,7 @@
 //! because two backups rarely overlap, and one name may be overwritten.
 
 use super::Uploader;
-use crate::backup::history::{self, Mark};
+use crate::backup::history::{self, LogPoint};
 use crate::backup::periodic::listing::PeriodicBackup;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -12,16 +12,16 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 #[derive(Default)]
 pub(super) struct ForkDetector {
     /// Whether the backup with this identity is of this node's history. `None`: it cannot tell.
-    verdicts: HashMap<Mark, Option<bool>>,
+    verdicts: HashMap<LogPoint, Option<bool>>,
     /// This leader's uploads, even if they seemed to fail, back to the oldest that is listed. Its
     /// log may have dropped their entries when they are listed.
-    uploads: HashSet<Mark>,
+    uploads: HashSet<LogPoint>,
     /// The backups that must be neither continued, overwritten nor deleted.
     pub foreign: BTreeSet<String>,
     /// What the next backup excludes. The first is the newest.
-    pub excluded: Vec<Mark>,
+    pub excluded: Vec<LogPoint>,
     /// The one against which a backup was last forced.
-    handled: Option<Mark>,
+    handled: Option<LogPoint>,
 }
 
 impl ForkDetector {
@@ -29,7 +29,7 @@ impl ForkDetector {
         !self.foreign.is_empty()
     }
 
-    pub fn note_upload(&mut self, entry: Option<Mark>) {
+    pub fn note_upload(&mut self, entry: Option<LogPoint>) {
         self.uploads.extend(entry);
     }
 }
@@ -61,9 +61,9 @@ impl Uploader {
                 verdict.filter(|it| it.is_some() || identity.id.index < node.leads_from());
             verdicts.insert(identity, verdict.unwrap_or_else(judge));
         }
-        let own = verdicts.keys().filter(|mark| detector.uploads.contains(mark));
-        let oldest = own.map(|mark| mark.id.index).min().unwrap_or_default();
-        detector.uploads.retain(|mark| mark.id.index >= oldest);
+        let own = verdicts.keys().filter(|point| detector.uploads.contains(point));
+        let oldest = own.map(|point| point.id.index).min().unwrap_or_default();
+        detector.uploads.retain(|point| point.id.index >= oldest);
         detector.verdicts = verdicts;
 
         let verdict = |backup: &PeriodicBackup| *detector.verdicts.get(&backup.identity()?)?;

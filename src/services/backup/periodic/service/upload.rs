@@ -47,7 +47,7 @@ impl Uploader {
         }
         let LeaderBackup { index, hash, stream } = self.snapshot()?;
         // After the snapshot, so that it stands for all that is in there.
-        let entry = history::own_mark(&self.node, self.node.applied());
+        let entry = history::own_point(&self.node, self.node.applied());
         self.leader_state.detector.note_upload(entry);
         let pins = Arc::clone(&self.node.shared().copy.pins);
         // The node must not wait for the storage when it stops or gets another database.
@@ -71,7 +71,7 @@ impl Uploader {
             .replaced
             .as_ref()
             .or(self.epoch.as_ref().map(|epoch| &epoch.ancestors));
-        metadata.extend(self.leader_state.listing.marks(self.node.term().0, replaced));
+        metadata.extend(self.leader_state.listing.metadata_of(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.leader_state.detector.excluded, writer));
         metadata.extend(recipients);

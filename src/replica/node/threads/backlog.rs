@@ -9,7 +9,7 @@ use crossbeam_channel::TrySendError;
 use std::collections::VecDeque;
 
 /// The queues need no limit, because the Raft core bounds the uncommitted and unapplied entries.
-pub struct Outbox {
+pub struct Backlog {
     wal: Lane<WalInput>,
     applier: Lane<ApplierInput>,
 }
@@ -19,9 +19,9 @@ struct Lane<T> {
     waiting: VecDeque<T>,
 }
 
-impl Outbox {
+impl Backlog {
     pub fn new(wal_tx: InboxSender<WalInput>, applier_tx: InboxSender<ApplierInput>) -> Self {
-        Outbox { wal: Lane::new(wal_tx), applier: Lane::new(applier_tx) }
+        Backlog { wal: Lane::new(wal_tx), applier: Lane::new(applier_tx) }
     }
 
     pub fn send_wal(&mut self, input: WalInput) {
