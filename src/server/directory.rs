@@ -40,6 +40,7 @@ pub(super) fn refusal(config: &Config) -> Option<String> {
         .or_else(|| denial(config))
         .or_else(|| continuous::refusal(dir))
         .or_else(|| upgrade::refusal(dir))
+        .or_else(|| upgrade::flag_refusal(dir, config.level_max))
         .or_else(|| first_start::refusal(config))
 }
 

@@ -74,9 +74,7 @@ impl EdgeServer {
             hub.attach(node.clone());
             serving.attach_node(node);
         });
-        let level_max = config.level_max.and_then(|level| u8::try_from(level).ok());
-        let level_max = level_max
-            .map_or(FeatureLevel::NEWEST, |level| FeatureLevel(level).min(FeatureLevel::NEWEST));
+        let level_max = FeatureLevel::allowed_by(config.level_max);
         let options: NodeOptions = node_options(config, false);
         let settings = (options, level_max, config.metered_link);
         let parts = (Arc::clone(&source), following.hub());

@@ -21,17 +21,12 @@ macro_rules! features {
 features! {
     /// The settings are in the log. Before, each node applies entries by its own flags.
     logs_settings: SECOND,
-    /// A node tells its peers its build and its flags.
-    reports_profiles: SECOND,
     /// The time of entries follows a clock that was set back.
     lets_time_go_back: SECOND,
     /// The change stream remembers what a receiver that is gone has got.
     pauses_delivery: SECOND,
     /// A recovery leaves out the log indexes that lost writes may have had.
     skips_lost_indexes: SECOND,
-
-    /// Interactive transactions and conditional batches.
-    has_sessions: THIRD,
 
     /// The leader alone validates a transaction, by digests that cover only the data.
     validates_on_leader: FOURTH,
@@ -56,8 +51,6 @@ features! {
 
     /// The index of the last change covers commits whose outcome is unknown.
     records_all_changes: FIFTH,
-    /// A request can have temporary tables without becoming a batch.
-    has_temporary_in_requests: FIFTH,
     /// An entry has its client's grants, and the owner of its idempotency key.
     logs_senders: FIFTH,
     /// Only the leader needs a client's password.

@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 /// A feature level: one set of entry kinds, formats and apply behaviour. A released level never
-/// changes. `docs/upgrading.md` says what each one brings.
+/// changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FeatureLevel(pub u8);
 
@@ -31,6 +31,31 @@ impl FeatureLevel {
     pub const NINTH: FeatureLevel = FeatureLevel(9);
     /// This build knows all levels from the first to this one.
     pub const NEWEST: FeatureLevel = FeatureLevel::NINTH;
+    /// The level of the previous release. Lower ones are replayed and read, but take no new writes,
+    /// and a build that does not know this one is no peer.
+    pub const SERVED_MIN: FeatureLevel = FeatureLevel::EIGHTH;
+    /// The release whose newest level is [`Self::SERVED_MIN`].
+    pub const SERVED_MIN_RELEASE: &str = "0.7.0";
+
+    pub fn is_served(self) -> bool {
+        self >= FeatureLevel::SERVED_MIN
+    }
+
+    /// The highest level that this `-feature-level-max` allows.
+    pub fn allowed_by(flag: Option<u64>) -> FeatureLevel {
+        let held = flag.and_then(|level| u8::try_from(level).ok());
+        held.map_or(Self::NEWEST, FeatureLevel).clamp(Self::SERVED_MIN, Self::NEWEST)
+    }
+
+    /// What an operator does whose nodes or data are below [`Self::SERVED_MIN`].
+    pub fn way_to_upgrade() -> String {
+        format!(
+            "stop all nodes and replace them together, or first reach feature level {} with \
+             Ferrolite {}",
+            Self::SERVED_MIN,
+            Self::SERVED_MIN_RELEASE
+        )
+    }
 }
 
 impl Default for FeatureLevel {

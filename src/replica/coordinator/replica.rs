@@ -130,6 +130,12 @@ impl LocalReplica {
         self.node.get().map_or_else(FeatureLevel::default, |node| node.level())
     }
 
+    /// Fails while the feature level is too low for writes and new transactions.
+    pub(super) fn level_hold(&self) -> Result<(), Error> {
+        let why = self.node.get().and_then(NodeHandle::level_hold);
+        why.map_or(Ok(()), |why| Err(Error::Barred(why)))
+    }
+
     /// The node as a member of its cluster, also while it serves nobody.
     pub fn member(&self) -> Option<&NodeHandle> {
         self.node.get().or(self.preparing.get())

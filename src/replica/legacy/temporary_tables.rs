@@ -1,19 +1,14 @@
-//! Converts a request that uses temporary tables into a batch, and the batch's results back.
-//! A cluster needs this at feature level 3 or 4, and later for the retries of such requests.
-//!
-//! At those levels the applier refuses temporary tables in a request: it may commit statement by
-//! statement, and a crash in between would lose the tables on one node only. A batch (a list of
-//! conditional steps, one statement each) is applied all at once, so it may use them.
+//! At feature levels 3 and 4, a request that used temporary tables was logged as a batch: a list of
+//! conditional steps, one statement each. A retry with its key may still get that batch's stored
+//! result, which this module converts into the results of the request.
 
 use crate::coordinator::{Coordinator, Error, RequestOptions, WriteDone, Written};
 use ferrolite_base::command::{
-    Action, Batch, Column, Condition, RequestId, SessionState, Statement, StatementResult, Step,
-    StepResult,
+    Action, Batch, Column, Condition, SessionState, Statement, StatementResult, Step, StepResult,
 };
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{self, Token, Tokens};
 use ferrolite_sql::session::kind::Kind;
-use raft::Index;
 use std::ops::Range;
 
 const TEXT_NOT_RUN: &str = "not run: an error has rolled back more than its own statement";
@@ -107,17 +102,7 @@ pub(crate) fn write(
         Ok(written)
     };
     let done: WriteDone = Box::new(move |written| done(written.and_then(to_request_results)));
-    if coordinator.replica.level().has_temporary_in_requests() {
-        // This feature level needs no batch, but a retry may get an old batch's stored result.
-        return coordinator.write_action(action, options, options.once, done);
-    }
-    let Some(key) = &options.idempotency_key else {
-        return coordinator.write_action(Action::Batch(batch), options, options.once, done);
-    };
-    // The id comes from the original request, which an earlier level may have applied.
-    let id =
-        RequestId::from_client(key, Index(0), &action).map(|id| id.kept_for(options.key_lifetime));
-    coordinator.write_with_id(Action::Batch(batch), id, options, done);
+    coordinator.write_action(action, options, options.once, done);
 }
 
 impl Plan {

@@ -1,11 +1,10 @@
 //! What nodes tell each other about their builds when they meet. Any thread.
 //!
-//! Release 0.1.0 demands its own fingerprint in a hello, and ignores all feature bits and the
-//! fingerprint of a welcome. So the high byte of the features holds the newest feature level of
-//! the sender, and a welcome has a [`Profile`] as a second line of its fingerprint.
+//! The high byte of the feature bits holds the newest feature level of the sender, and a welcome
+//! has a [`Profile`] as a second line of its fingerprint.
 
 use super::error::Refusal;
-use super::handshake::{Hello, Welcome, printable};
+use super::handshake::{Welcome, printable};
 use ferrolite_base::command::{FeatureLevel, Settings};
 use parking_lot::Mutex;
 use raft::{ClusterId, NodeId};
@@ -28,13 +27,13 @@ pub struct Profile {
     pub level_newest: FeatureLevel,
     /// The newest level that `-feature-level-max` allows.
     pub level_allowed: FeatureLevel,
-    /// `-fk`. Release 0.1.0 does not tell it.
+    /// `-fk`.
     pub foreign_keys: Option<bool>,
     /// `-fk` is not given, so the node asks for no change. Up to release 0.7.0, that meant "off".
     pub lacks_fk_flag: bool,
     /// `-time-zone`, and the checksum of this node's rules for it.
     pub zone: Option<(String, u32)>,
-    /// `-idempotency-keys-max`. Builds below feature level 4 do not tell it.
+    /// `-idempotency-keys-max`.
     pub keys_max: Option<u64>,
     /// `-auth`. Releases up to 0.7.0 do not tell it.
     pub has_users: Option<bool>,
@@ -48,7 +47,7 @@ pub struct Profile {
     pub run: u64,
     /// Its wall clock in microseconds since the Unix epoch, and when this node heard that.
     pub clock: Option<(i64, Instant)>,
-    /// `-raft-leader-priority`. Releases up to 0.5.0 tell neither this nor their fitness.
+    /// `-raft-leader-priority`.
     pub leader_priority: Option<u8>,
     pub fitness: Option<Fitness>,
     /// See `budget::commit_bytes_max`.
@@ -117,12 +116,6 @@ impl Profile {
     fn of(welcome: &Welcome) -> Option<Profile> {
         let level_newest = newest_level(welcome.features);
         let run = welcome.run;
-        if !level_newest.reports_profiles() {
-            let engine = printable(welcome.fingerprint.splitn(3, ' ').last()?);
-            let version = "0.1.0".to_owned();
-            let commit = "unknown".to_owned();
-            return Some(Profile { version, commit, engine, run, ..Profile::default() });
-        }
         let reported = reported_in(welcome)?;
         let text = |key: &str| reported[key].as_str().map(printable);
         Some(Profile {
@@ -156,7 +149,7 @@ fn reported_in(welcome: &Welcome) -> Option<Value> {
 }
 
 fn newest_level(features: u32) -> FeatureLevel {
-    FeatureLevel((features >> LEVEL_SHIFT) as u8).max(FeatureLevel::FIRST)
+    FeatureLevel((features >> LEVEL_SHIFT) as u8)
 }
 
 /// The profiles of this node and of the members that it has connected to.
@@ -236,9 +229,9 @@ impl Builds {
         self.others.lock().retain(|id, _| is_member(id));
     }
 
-    /// The fingerprint for the welcome that responds to `hello`.
-    pub(super) fn present(&self, fingerprint: &str, hello: &Hello) -> String {
-        match self.own().filter(|_| newest_level(hello.features).reports_profiles()) {
+    /// The fingerprint for a welcome.
+    pub(super) fn present(&self, fingerprint: &str) -> String {
+        match self.own() {
             Some(own) => {
                 let mut reported = own.to_json();
                 reported["leader_priority"] = json!(own.leader_priority);
@@ -276,11 +269,14 @@ impl Builds {
         }
     }
 
-    /// Refuses a node that could not apply the log.
-    pub(super) fn judge(&self, id: &NodeId, features: u32) -> Result<(), Refusal> {
+    /// Refuses a release before the previous one, and a member that could not apply the log.
+    pub(super) fn judge(&self, id: &NodeId, features: u32, as_member: bool) -> Result<(), Refusal> {
         let known = newest_level(features);
+        if !known.is_served() {
+            return Err(Refusal::OldRelease { node: printable(&id.0) });
+        }
         let in_force = *self.in_force.lock();
-        if known >= in_force {
+        if known >= in_force || !as_member {
             return Ok(());
         }
         Err(Refusal::OldBuild { node: printable(&id.0), known, in_force })
@@ -298,14 +294,13 @@ mod tests {
     }
 
     #[test]
-    fn profiles_of_both_releases_are_read() {
-        let old = heard(0, "ferrolite v10 sqlite 3.1 ab 64-bit".to_owned()).unwrap();
-        assert_eq!(
-            (old.engine.as_str(), old.level_allowed),
-            ("sqlite 3.1 ab 64-bit", FeatureLevel(1))
-        );
-        let (foreign_keys, keys_max) = (Some(true), Some(5000));
-        let new = Profile { level_newest: FeatureLevel::NEWEST, foreign_keys, keys_max, ..old };
+    fn profiles_are_read() {
+        let new = Profile {
+            level_newest: FeatureLevel::NEWEST,
+            foreign_keys: Some(true),
+            keys_max: Some(5000),
+            ..Profile::default()
+        };
         assert_eq!(heard(LEVEL_BITS, format!("x\n{}", new.to_json())), Some(new.clone()));
         let (zone, keys_max) = (Some(("JST-9".to_owned(), 7)), Some(Settings::KEYS_UNLIMITED));
         let new = Profile { lacks_fk_flag: true, zone, keys_max, ..new };
@@ -318,9 +313,15 @@ mod tests {
     #[test]
     fn an_old_build_is_refused_once_the_level_has_risen() {
         let (builds, id) = (Builds::default(), NodeId("a".into()));
-        assert_eq!(builds.judge(&id, 0), Ok(()));
-        builds.require(FeatureLevel::SECOND);
-        assert!(builds.judge(&id, 0).unwrap_err().to_string().contains("upgrade that node"));
-        assert_eq!(builds.judge(&id, LEVEL_BITS), Ok(()));
+        let judge = |level: u32, as_member| {
+            builds.judge(&id, level << LEVEL_SHIFT, as_member).map_err(|it| it.to_string())
+        };
+        for (level, as_member) in [(0, true), (0, false), (7, true), (7, false)] {
+            assert!(judge(level, as_member).unwrap_err().contains("replace them together"));
+        }
+        assert_eq!(judge(8, true), Ok(()));
+        builds.require(FeatureLevel::NINTH);
+        assert!(judge(8, true).unwrap_err().contains("upgrade that node"));
+        assert_eq!((judge(8, false), judge(9, true)), (Ok(()), Ok(())));
     }
 }

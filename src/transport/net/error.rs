@@ -36,6 +36,13 @@ pub(super) enum Refusal {
         env!("CARGO_PKG_VERSION")
     )]
     OldBuild { node: String, known: FeatureLevel, in_force: FeatureLevel },
+    #[error(
+        "node {node} runs a release before {}, which cannot be a peer of Ferrolite {}: {}",
+        FeatureLevel::SERVED_MIN_RELEASE,
+        env!("CARGO_PKG_VERSION"),
+        FeatureLevel::way_to_upgrade()
+    )]
+    OldRelease { node: String },
     /// Another process speaks for that node.
     #[error("{0}")]
     Clone(String),

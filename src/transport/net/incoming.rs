@@ -325,7 +325,7 @@ impl Connection {
         match verdict {
             Ok(hello) => {
                 let node_id = self.shared.own.node_id.clone();
-                let fingerprint = self.shared.builds.present(&self.shared.own.fingerprint, &hello);
+                let fingerprint = self.shared.builds.present(&self.shared.own.fingerprint);
                 let incarnation = self.shared.incarnation();
                 let run = self.shared.run;
                 let features = LEVEL_BITS | features::offered(&self.shared);
@@ -343,7 +343,9 @@ impl Connection {
                 // If the connection is already closed, nobody needs the text.
                 let _ = self.stream.write_all(&[&out], WRITE_STALL_MAX);
                 // Do not log that this node is still starting.
-                Err(own_cluster.map(|_| ConnectionError::Refused(refusal.into())))
+                let is_logged =
+                    own_cluster.is_some() || matches!(refusal, Refusal::OldRelease { .. });
+                Err(is_logged.then(|| ConnectionError::Refused(refusal.into())))
             }
         }
     }
@@ -355,9 +357,7 @@ impl Connection {
         ours: Option<ClusterId>,
     ) -> Result<(), Refusal> {
         hello.judge(theirs, &self.shared.own, ours).map_err(Refusal::Mismatch)?;
-        if hello.lane.is_for_members() {
-            self.shared.builds.judge(&hello.node_id, hello.features)?;
-        }
+        self.shared.builds.judge(&hello.node_id, hello.features, hello.lane.is_for_members())?;
         self.name(hello, theirs.is_some() && theirs == ours)
     }
 
@@ -625,7 +625,7 @@ impl Connection {
                 && let Err(refusal) = hello
                     .judge_build(&shared.own)
                     .map_err(Refusal::Mismatch)
-                    .and_then(|()| shared.builds.judge(&hello.node_id, hello.features))
+                    .and_then(|()| shared.builds.judge(&hello.node_id, hello.features, true))
             {
                 let text = refusal.to_string();
                 shared.problems.warn(&hello.node_id.0, &format!("connection rejected: {text}"));

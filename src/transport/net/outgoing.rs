@@ -116,13 +116,15 @@ pub fn connect(
         shared.problems.error(&welcome.node_id.0, &text);
         return refused(text);
     }
+    let judge = |as_member| {
+        let judged = shared.builds.judge(&welcome.node_id, welcome.features, as_member);
+        judged.map_err(|refusal| DialError::Refused(refusal.to_string()))
+    };
+    judge(false)?;
     if expected.is_some() && frame.cluster == cluster {
         shared.builds.hear(&welcome);
     }
-    if lane.is_for_members() {
-        let judged = shared.builds.judge(&welcome.node_id, welcome.features);
-        judged.map_err(|refusal| DialError::Refused(refusal.to_string()))?;
-    }
+    judge(lane.is_for_members())?;
     features::agree(shared, &stream, lane, &welcome.node_id, welcome.features, frame.tag == port);
     let round_trip = greeted.elapsed();
     Ok(Connected { stream, reader, run, round_trip, incarnation })

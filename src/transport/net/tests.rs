@@ -121,7 +121,7 @@ impl Process {
     fn greet(&self, id: &str, incarnation: u64, run: u64) -> Result<TcpStream, String> {
         let hello = Hello {
             lane: Lane::Control,
-            features: 0,
+            features: super::builds::LEVEL_BITS,
             incarnation: Incarnation(incarnation),
             run,
             node_id: NodeId(id.into()),

@@ -82,6 +82,9 @@ fn messages_calls_and_snapshots_are_delivered() {
     assert_eq!((a.handle.connections(), b.handle.connections()), (0, 0));
 }
 
+/// The feature bits of a peer that knows the newest level.
+const FEATURES: u32 = (ferrolite_base::command::FeatureLevel::NEWEST.0 as u32) << 24;
+
 /// Checks that the transport still works for other nodes, whatever a hostile connection does.
 fn assert_well(a: &TestNode, b: &TestNode) {
     assert!(a.handle.call_wait(&b.address, read_index(), SOON).is_ok());
@@ -95,7 +98,7 @@ fn hello(change: impl FnOnce(&mut Hello)) -> Vec<u8> {
 fn hello_of(cluster: Option<ClusterId>, change: impl FnOnce(&mut Hello)) -> Vec<u8> {
     let mut hello = Hello {
         lane: Lane::Control,
-        features: 0,
+        features: FEATURES,
         incarnation: Incarnation(1),
         run: 1,
         node_id: node_id("x"),
@@ -326,7 +329,7 @@ fn deaf_node(id: &'static str) -> (String, Arc<AtomicBool>) {
             if let Ok((mut stream, _)) = listener.accept() {
                 stream.set_nonblocking(false).expect("it can be set");
                 let welcome = Welcome {
-                    features: 0,
+                    features: FEATURES,
                     incarnation: Incarnation(1),
                     run: 1,
                     node_id: node_id(id),

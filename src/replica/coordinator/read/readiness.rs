@@ -60,7 +60,7 @@ impl Coordinator {
             && !self.is_too_far_behind(node)
             && !node.readers().is_unavailable(READ_WAIT_DEFAULT)
             // The first writes should wait until the feature level and extensions are agreed on.
-            && !node.shared().upgrade.is_founding()
+            && !node.shared().upgrade.is_rising()
             && !node.shared().applier.extensions_pending.load(Ordering::Acquire)
     }
 

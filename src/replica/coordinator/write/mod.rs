@@ -90,7 +90,7 @@ impl Coordinator {
         }
         request.vm_steps_max = self.settings.vm_steps_max(options);
         let action = action(request);
-        match temporary_tables::as_batch(&action).filter(|_| self.replica.level().has_sessions()) {
+        match temporary_tables::as_batch(&action) {
             Some((batch, plan)) => {
                 temporary_tables::write(self, action, batch, plan, options, done)
             }
@@ -153,12 +153,13 @@ impl Coordinator {
                 return done(Err(Error::Quarantined));
             }
             // In the common case the write is never resent, and needs no request id. It needs one
-            // if leadership may move first: in a transfer or a stop, or behind the write lock.
+            // if leadership may move first: in a transfer or a stop, or while the write waits.
             let _ahead_of_transfer = node.shared().leadership.unrepeatable_writes.read();
             let may_move = node.shared().expects_transfer()
                 || self.restart.is_draining()
                 || self.restart.stopping.is_frozen()
-                || node.is_write_lock_taken();
+                || node.is_write_lock_taken()
+                || node.shared().upgrade.is_rising();
             // A user's grants travel in the request id, so they need one too.
             let is_plain = !self.permissions.may_have_grants(&options.callers)
                 && self.permissions.guard_of(&action, &options.callers).is_none();

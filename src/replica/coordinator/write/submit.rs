@@ -7,12 +7,13 @@ use crate::activity::{Activity, Client, TEXT_WITHDRAWN};
 use crate::coordinator::machine::write::{Step, Write};
 use crate::coordinator::routing::leader::Route;
 use crate::coordinator::{Coordinator, Error, activity};
+use crate::node::upgrade::{RISING_INTERVAL, rising_deadline};
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{Action, RequestId};
 use ferrolite_base::sys::{clock, random};
 use ferrolite_transport::net::call::{Call, WriteCall};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub struct Submission {
     coordinator: Arc<Coordinator>,
@@ -22,6 +23,8 @@ pub struct Submission {
     /// Lists the write for operators, who may cancel it. `None` if the store is not open.
     activity: Option<Activity>,
     may_block: bool,
+    /// Until when it waits for the feature level to rise.
+    held_until: Instant,
     done: WriteDone,
 }
 
@@ -29,14 +32,13 @@ impl Submission {
     pub fn new(
         coordinator: Arc<Coordinator>,
         action: Action,
-        mut request: RequestId,
+        request: RequestId,
         callers: Callers,
         timeout: Duration,
         done: WriteDone,
     ) -> Box<Submission> {
         let election = coordinator.restart.election_wait();
         let applied = coordinator.replica.applied_index();
-        request.is_short_lived &= coordinator.replica.level().has_short_lived_keys();
         // The first byte only tells which kind of id this is.
         let key = request.is_from_client().then(|| &request.key()[1..]);
         let register =
@@ -46,7 +48,16 @@ impl Submission {
             activity.sent_as(&request);
         }
         let write = Write::new(clock::now(), (action, request), timeout, election, applied);
-        Box::new(Submission { coordinator, write, callers, activity, may_block: true, done })
+        let held_until = rising_deadline(clock::now(), timeout);
+        Box::new(Submission {
+            coordinator,
+            write,
+            callers,
+            activity,
+            may_block: true,
+            held_until,
+            done,
+        })
     }
 
     /// As [`Submission::attempt`], on a thread that must not block.
@@ -57,7 +68,13 @@ impl Submission {
 
     pub fn attempt(mut self: Box<Self>) {
         let coordinator = Arc::clone(&self.coordinator);
-        let route = coordinator.route().and_then(|route| match route {
+        // A follower checks this too, because a leader of the previous release would not.
+        let hold = coordinator.replica.level_hold();
+        if hold.is_err() && clock::now() < self.held_until {
+            self.may_block = false;
+            return self.carry_out(Step::RetryAt(clock::now() + RISING_INTERVAL));
+        }
+        let route = hold.and_then(|()| coordinator.route()).and_then(|route| match route {
             Route::Here(node) if node.is_quarantined() => Err(Error::Quarantined),
             route => Ok(route),
         });

@@ -20,6 +20,7 @@ use crate::activity::{TEXT_WITHDRAWN, WriteRef};
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
 use crate::node::leadership::Gate;
 use crate::node::space::log_files::{LogRoom, lack_of_log};
+use crate::node::upgrade::RISING_WAIT_MAX;
 use ferrolite_base::command::{Action, Command, Outcome, Repeat, Tag, codec};
 use ferrolite_base::sys::machine::memory;
 use ferrolite_base::telemetry::metrics;
@@ -105,6 +106,10 @@ impl Held {
         let (label, wait_max) = (codec::label(&payload), codec::wait_max(&payload));
         Held { payload, done, since, kind, label, wait_max }
     }
+}
+
+fn is_plain_barrier(payload: &[u8]) -> bool {
+    Tag::peek(payload) == Some(Tag::Barrier) && codec::request_id(payload).is_none()
 }
 
 /// Why a proposal did not get into the log.
@@ -221,9 +226,9 @@ impl Consensus {
         let Some(held) = self.reserve_from_cache(Held::new(payload, done, self.now.at)) else {
             return;
         };
-        // A skip unblocks the applier, and a founding (new) cluster awaits its first settings.
+        // A skip unblocks the applier, and a rising cluster awaits its settings.
         let goes_first = held.kind == Kind::Skip
-            || (held.kind == Kind::Configure && self.state.upgrade.is_founding());
+            || (held.kind == Kind::Configure && self.state.upgrade.is_rising());
         let lock_id = codec::lock_id(&held.payload).or(leaving);
         let holds_lock = lock_id.is_some_and(|id| self.write_lock.is_of(id));
         if goes_first {
@@ -304,9 +309,20 @@ impl Consensus {
         let is_begun = self.proposals.batch.as_ref().is_some_and(|batch| batch.sent == sent);
         self.proposals.waits_until = self.gathers_until().filter(|_| !is_begun);
         let is_crowd = self.is_crowd();
+        let is_rising = self.state.upgrade.is_rising() && self.replica.is_leader();
         let mut at = 0;
         while at < self.proposals.held.len() {
-            let Held { payload, kind, .. } = &self.proposals.held[at];
+            let Held { payload, kind, since, .. } = &self.proposals.held[at];
+            let is_urgent = matches!(kind, Kind::Skip | Kind::Configure);
+            // An old entry may need a skip before the level can rise. Reads need barriers.
+            if is_rising && !is_urgent && !is_plain_barrier(payload) {
+                if sent < *since + RISING_WAIT_MAX {
+                    at += 1;
+                } else if let Some(late) = self.proposals.held.remove(at) {
+                    self.effects.respond(late.done, Err(NodeError::EnqueueTimeout));
+                }
+                continue;
+            }
             // Validation gathers concurrent transactions by itself.
             if self.proposals.waits_until.is_some()
                 && *kind != (Kind::Commit { is_concurrent: true })
@@ -322,11 +338,7 @@ impl Consensus {
             // While an entry that crashed this node is withheld from the applier, uncommitted and
             // unapplied entries pile up. Keep the capacity for the entry that skips it.
             let waits_for_skip = self.skips.is_waiting() && held.kind != Kind::Skip;
-            let waits_for_settings = self.state.upgrade.is_founding()
-                && self.replica.is_leader()
-                && held.kind != Kind::Configure;
-            let is_urgent = matches!(held.kind, Kind::Skip | Kind::Configure);
-            if waits_for_skip || waits_for_settings || !is_urgent && !self.prepare_change_list() {
+            if waits_for_skip || !is_urgent && !is_rising && !self.prepare_change_list() {
                 self.proposals.held.insert(at, held);
                 break;
             }

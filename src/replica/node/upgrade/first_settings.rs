@@ -50,8 +50,8 @@ impl NodeHandle {
     /// from those that this node's flags choose. `dir` is the data directory.
     pub(crate) fn inherit_settings(&self, dir: &Path, source: Option<&Settings>) -> io::Result<()> {
         let deadline = Instant::now() + super::PROPOSE_TIMEOUT;
-        while self.state.upgrade.is_founding() && Instant::now() < deadline {
-            std::thread::sleep(super::FOUNDING_INTERVAL);
+        while self.state.upgrade.is_rising() && Instant::now() < deadline {
+            std::thread::sleep(super::RISING_INTERVAL);
         }
         let in_force = self.settings();
         if !in_force.level.logs_settings() {

@@ -1,10 +1,12 @@
 //! The file `last-build`: what has last run on this data directory. It is read before anything
 //! else is opened, so that a build that is too old changes nothing.
 
+use crate::node::startup::open::DATABASE_FILE;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::record_field;
 use ferrolite_base::sys::{durable, record::or_default};
 use ferrolite_sql::integrity::hash;
+use ferrolite_sql::peek_settings;
 use raft::Index;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -57,6 +59,22 @@ pub fn refusal(dir: &Path) -> Option<String> {
     })
 }
 
+/// Why this `-feature-level-max` cannot be kept: the start would raise the level beyond it.
+pub fn flag_refusal(dir: &Path, level_max: Option<u64>) -> Option<String> {
+    let least = FeatureLevel::SERVED_MIN;
+    let flag = level_max.filter(|flag| *flag < least.0.into())?;
+    let has_risen = LastBuild::read(dir).is_some_and(|it| it.level.is_served())
+        || peek_settings(&dir.join(DATABASE_FILE)).is_some_and(|it| it.level.is_served());
+    (!has_risen).then(|| {
+        format!(
+            "-feature-level-max {flag} is too low: this release raises the feature level to at least {least}, and only Ferrolite {} or \
+             later can open the data afterwards. Nothing was changed. Make a backup, and start with -feature-level-max {least} or \
+             without the flag",
+            FeatureLevel::SERVED_MIN_RELEASE
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -66,6 +84,19 @@ mod tests {
         r#"{"content_format":1,"engine":"e","engine_after":9,"format":1,"level":7,"#,
         r#""version":"0.6.0"}"#
     );
+
+    #[test]
+    fn a_low_limit_is_refused_unless_the_level_has_risen_already() {
+        let scratch = Scratch::new();
+        let refused = || {
+            [Some(7), Some(8), Some(256), None].map(|it| flag_refusal(scratch.dir(), it).is_some())
+        };
+        assert_eq!(refused(), [true, false, false, false]);
+        records::put(scratch.dir(), FILE, RELEASED);
+        assert_eq!(refused(), [true, false, false, false]);
+        records::put(scratch.dir(), FILE, &RELEASED.replace(":7,", ":8,"));
+        assert_eq!(refused(), [false; 4]);
+    }
 
     #[test]
     fn the_released_record_is_read_and_written_unchanged() {

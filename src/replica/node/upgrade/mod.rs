@@ -7,20 +7,10 @@
 //! replicas while builds are mixed, `extensions` agrees on SQLite extensions, and `last_build`
 //! keeps a build that is too old out of the data directory.
 //!
-//! What the manual leaves out about older nodes and levels:
-//!
-//! - Up to release 0.3.0, a node cannot send the entries that close a gap in continuous backups,
-//!   nor the pages that repair the only voter, and knows no pings. Up to 0.2.0, it is `missing` in
-//!   `/db/activity`, and does not keep its old database in a repair. Links of 0.1.0 have no pacing,
-//!   compression or resumed transfers.
-//! - While 0.1.0 leads nodes with another SQLite, the majority is taken as correct.
-//! - When the level rises above 1, a node whose `-fk` differs from the cluster's gets a snapshot.
-//!   At level 1, the time of writes never goes back, and a recovery does not skip ahead to a new
-//!   index.
-//! - A commit that is in flight while the level rises to 4 fails with `SQLITE_BUSY`. Below level 4,
-//!   a follower does not forward `weak` reads during a long write.
-//! - At level 4, `-db-write-timeout` applies to each statement. Below level 5, opening the database
-//!   reads the last page of every table, so damage there fails the start.
+//! A new cluster and one with old data begin below [`FeatureLevel::SERVED_MIN`]. Their members are
+//! *rising*: they hold writes and new transactions, and are not ready. The leader applies its log,
+//! and then raises the level without the members that are absent, because those can only return
+//! with a build that knows it. A node that cannot rise still reads, backs up and recovers.
 //!
 //! No flag may give replicas different results, so each one that matters travels in the log:
 //!
@@ -36,7 +26,7 @@ mod last_build;
 mod roster;
 mod transition;
 
-pub use last_build::refusal;
+pub use last_build::{flag_refusal, refusal};
 pub use roster::LACKS_USERS;
 pub(crate) use roster::Roster;
 pub(crate) use transition::Transition;
@@ -44,7 +34,7 @@ pub(crate) use transition::Transition;
 use super::repair::quarantine::Quarantine;
 use super::repair::verify;
 use super::{NodeHandle, Store};
-use ferrolite_base::command::{Action, FeatureLevel, Settings};
+use ferrolite_base::command::{Action, FeatureLevel, Settings, Zone};
 use ferrolite_base::config::{ClusterFlags, Config};
 use ferrolite_base::sys::budget;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
@@ -63,10 +53,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The poll interval while a new cluster's clients wait for its first settings.
-const FOUNDING_INTERVAL: Duration = Duration::from_millis(10);
-/// A new cluster that has had a leader for so long serves at level 1: a member is silent or old.
-const FOUNDING_TIME_MAX: Duration = Duration::from_secs(2);
+/// The poll interval while clients wait for the level to rise.
+pub(crate) const RISING_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a client waits for that.
+pub(crate) const RISING_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A cluster that has had a leader for so long rises without its silent members.
+const PROFILES_WAIT_MAX: Duration = Duration::from_secs(2);
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How old the profiles in the status of a follower may be. Read replicas may pay for each byte.
@@ -79,8 +71,8 @@ pub struct UpgradeState {
     in_force: Mutex<Settings>,
     woken: Condvar,
     flags: OnceLock<ClusterFlags>,
-    /// A new cluster waits for its first settings, so that no write is applied without them.
-    is_founding: AtomicBool,
+    /// The level has not reached [`FeatureLevel::SERVED_MIN`]. Never set on an edge replica.
+    is_rising: AtomicBool,
     /// A client has asked for the status, so a follower should refresh the members' profiles.
     pub is_watched: AtomicBool,
     /// The member that has not confirmed its profile.
@@ -109,9 +101,16 @@ impl UpgradeState {
 
     /// Publishes the settings that the applier has put in force.
     pub(super) fn show(&self, in_force: Settings) {
-        *self.in_force.lock() = in_force;
-        self.is_founding.store(false, Ordering::Release);
+        let mut shown = self.in_force.lock();
+        self.is_rising.fetch_and(!in_force.level.is_served(), Ordering::AcqRel);
+        *shown = in_force;
         self.wake();
+    }
+
+    /// Holds writes until the level is high enough. A member calls it before anybody can write.
+    pub(crate) fn require_served_level(&self) {
+        let in_force = self.in_force.lock();
+        self.is_rising.store(!in_force.level.is_served(), Ordering::Release);
     }
 
     pub(super) fn wake(&self) {
@@ -122,8 +121,8 @@ impl UpgradeState {
         self.in_force.lock().level
     }
 
-    pub fn is_founding(&self) -> bool {
-        self.is_founding.load(Ordering::Acquire)
+    pub fn is_rising(&self) -> bool {
+        self.is_rising.load(Ordering::Acquire)
     }
 }
 
@@ -142,6 +141,19 @@ impl NodeHandle {
     /// The feature level at the applied index. It never falls.
     pub fn level(&self) -> FeatureLevel {
         self.state.upgrade.level()
+    }
+
+    /// Why writes and new transactions must wait. A damaged sole voter cannot rise, and refuses
+    /// writes with its own reason.
+    pub(crate) fn level_hold(&self) -> Option<String> {
+        (self.state.upgrade.is_rising() && self.state.damage_refusal().is_none()).then(|| {
+            format!(
+                "this node is at feature level {}, and takes writes and transactions from level {} \
+                 on. That needs a leader, and no member with a lower -feature-level-max",
+                self.level(),
+                FeatureLevel::SERVED_MIN
+            )
+        })
     }
 }
 
@@ -176,12 +188,10 @@ impl Upgrade {
             _ => store.writer.applied().id.index,
         };
         let hashed = Quarantine::open(&dir)?.kept_hash()?.map_or(Index(0), |(index, _)| index);
-        let held = config.level_max.and_then(|level| u8::try_from(level).ok());
-        let level_allowed =
-            held.map_or(FeatureLevel::NEWEST, FeatureLevel).min(FeatureLevel::NEWEST);
+        let level_allowed = FeatureLevel::allowed_by(config.level_max);
         let level = store.writer.settings().level;
-        if level > level_allowed {
-            log::warn!(target: "store", "-feature-level-max {level_allowed} cannot lower the feature level, which is {level}");
+        if let Some(flag) = config.level_max.filter(|flag| *flag < level.0.into()) {
+            log::warn!(target: "store", "-feature-level-max {flag} cannot lower the feature level, which is {level}");
         }
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let flags = config.cluster_flags.clone();
@@ -225,6 +235,7 @@ impl Upgrade {
     /// Starts the thread, which ends with the node. Call it before anybody can write. A cluster of
     /// one node has the settings of its flags when this returns.
     pub fn start(mut self, node: NodeHandle) -> io::Result<()> {
+        node.state.upgrade.require_served_level();
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         let zone = node.state.upgrade.flags.get_or_init(|| self.flags.clone()).zone.clone();
         let is_due = |roster: Roster| {
@@ -237,10 +248,8 @@ impl Upgrade {
             if node.applied() >= log_end && self.lead(&node) {
                 break;
             }
-            thread::sleep(FOUNDING_INTERVAL / 10);
+            thread::sleep(RISING_INTERVAL / 10);
         }
-        let may_rise = self.net.builds().own().is_some_and(|own| own.level_allowed.logs_settings());
-        node.state.upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
         let work = move || self.run(&node);
         // The parser of zone files needs much stack in a debug build.
         Thread::new("upgrade", OnPanic::Abort).stack_size(2 * 1024 * 1024).spawn(work).map(drop)
@@ -256,21 +265,18 @@ impl Upgrade {
         while !node.state.is_stopping() {
             let seen = node.settings();
             self.follow(node);
+            led_since = node.known_leader().map(|_| led_since.unwrap_or_else(Instant::now));
+            let is_late = led_since.is_some_and(|it: Instant| it.elapsed() >= PROFILES_WAIT_MAX);
             if node.is_leader() {
-                self.lead(node);
-            } else if !state.is_founding() && state.is_watched.swap(false, Ordering::AcqRel) {
+                if !self.lead(node) && is_late && state.is_rising() {
+                    self.rise(node);
+                }
+            } else if (is_late || !state.is_rising())
+                && state.is_watched.swap(false, Ordering::AcqRel)
+            {
                 self.refresh(node);
             }
-            if state.is_founding() && node.known_leader().is_some() {
-                let is_late =
-                    led_since.get_or_insert_with(Instant::now).elapsed() >= FOUNDING_TIME_MAX;
-                let is_held =
-                    self.roster(node).profiles().any(|p| !p.level_allowed.logs_settings());
-                if is_late || is_held || !is_new(node) {
-                    state.is_founding.store(false, Ordering::Release);
-                }
-            }
-            let pause = if state.is_founding() { FOUNDING_INTERVAL } else { POLL_INTERVAL };
+            let pause = if state.is_rising() && !is_late { RISING_INTERVAL } else { POLL_INTERVAL };
             let mut in_force = state.in_force.lock();
             if *in_force == seen {
                 state.woken.wait_for(&mut in_force, pause);
@@ -288,8 +294,10 @@ impl Upgrade {
         let has_risen = self.build.level != roster.in_force.level;
         self.asked.retain(|id, _| is_member(id) && !has_risen);
         self.build.level = roster.in_force.level;
-        if self.build.level.logs_settings() && self.on_disk.as_ref() != Some(&self.build) {
-            // If it stays, it has no effect.
+        if !roster.awaits_origin() {
+            self.of_new_cluster = None;
+        }
+        if !roster.awaits_origin() && self.on_disk.as_ref() != Some(&self.build) {
             let _ = std::fs::remove_file(self.dir.join(first_settings::FILE));
         }
         // On a full disk the node must go on. The next poll tries again.
@@ -315,9 +323,7 @@ impl Upgrade {
         if !has_applied_log(node) {
             return false;
         }
-        if roster.profiles().any(|profile| !profile.level_allowed.logs_settings()) {
-            self.of_new_cluster = None;
-        } else if is_new(node) {
+        if is_new(node) {
             self.of_new_cluster.get_or_insert_with(first_settings::of_new_cluster);
         }
         // A member may just be going back to its old build. The one that was silent is asked first,
@@ -332,12 +338,42 @@ impl Upgrade {
         if !is_confirmed {
             return self.lead_voters(node);
         }
+        self.propose(node, |zone, origin| now.change(zone, origin))
+    }
+
+    /// Proposes [`FeatureLevel::SERVED_MIN`] without the members that do not respond.
+    fn rise(&mut self, node: &NodeHandle) {
+        if node.is_quarantined() || !has_applied_log(node) {
+            return;
+        }
+        // Voters choose the first `-fk`. A member that holds the level counts only while it is up.
+        for entry in self.roster(node).entries.iter().filter(|entry| !entry.is_own) {
+            let is_asked = match &entry.profile {
+                Some(profile) => !profile.level_allowed.is_served(),
+                None => entry.votes(),
+            };
+            if is_asked && !self.ask(node, entry) {
+                self.net.builds().retain(|id| *id != entry.member.id);
+            }
+        }
+        if is_new(node) {
+            self.of_new_cluster.get_or_insert_with(first_settings::of_new_cluster);
+        }
+        self.propose(node, |zone, origin| self.roster(node).rise(zone, origin));
+    }
+
+    /// Proposes what `choose` makes of this node's zone and the origin, as in [`Roster::change`].
+    fn propose(
+        &self,
+        node: &NodeHandle,
+        choose: impl FnOnce(Option<&Zone>, Option<&Settings>) -> Option<Settings>,
+    ) -> bool {
         let restored = first_settings::of_restore(&self.dir).unwrap_or_else(|error| {
             log::warn!(target: "store", "{} cannot be read: {error}", first_settings::FILE);
             None
         });
         let origin = restored.as_ref().or(self.of_new_cluster.as_ref());
-        let Some(settings) = now.change(self.flags.zone.as_ref(), origin) else { return false };
+        let Some(settings) = choose(self.flags.zone.as_ref(), origin) else { return false };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         verify::propose(node, Action::Configure(settings), deadline).is_ok()
     }
@@ -375,11 +411,15 @@ impl Upgrade {
 
     /// Asks the member for its profile, and returns whether it has responded.
     fn ask(&mut self, node: &NodeHandle, RosterEntry { member, .. }: &RosterEntry) -> bool {
-        let timeout =
-            if node.state.upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };
+        let timeout = if node.state.upgrade.is_rising() { PROFILES_WAIT_MAX } else { ASK_TIMEOUT };
         self.asked.insert(member.id.clone(), Instant::now());
         self.net.ask_profile(&member.id, &member.address, timeout).is_some()
     }
+}
+
+/// Until when a request with this `timeout` waits for the level to rise. Zero is no limit.
+pub(crate) fn rising_deadline(began: Instant, timeout: Duration) -> Instant {
+    began + if timeout.is_zero() { RISING_WAIT_MAX } else { timeout.min(RISING_WAIT_MAX) }
 }
 
 /// Waits briefly until the entries that are in the log now are applied.
@@ -387,7 +427,7 @@ fn has_applied_log(node: &NodeHandle) -> bool {
     let log_end = Index(node.state.raft_status().last_log_index);
     let deadline = Instant::now() + POLL_INTERVAL;
     while node.applied() < log_end && Instant::now() < deadline {
-        thread::sleep(FOUNDING_INTERVAL / 10);
+        thread::sleep(RISING_INTERVAL / 10);
     }
     node.applied() >= log_end
 }

@@ -70,10 +70,38 @@ impl Roster {
     /// chooses, for the first settings of a new or restored cluster.
     pub fn change(&self, own_zone: Option<&Zone>, origin: Option<&Settings>) -> Option<Settings> {
         let allowed = self.profiles().map(|profile| profile.level_allowed).min()?;
-        let level = allowed.max(self.in_force.level);
-        let origin = origin.filter(|_| !self.in_force.level.logs_settings());
+        self.change_to(allowed.max(self.in_force.level), own_zone, origin)
+    }
+
+    /// The change that needs no absent member. `None` also while a known member holds the level.
+    pub fn rise(&self, own_zone: Option<&Zone>, origin: Option<&Settings>) -> Option<Settings> {
+        let is_allowed = self.profiles().all(|profile| profile.level_allowed.is_served());
+        self.change_to(FeatureLevel::SERVED_MIN, own_zone, origin)
+            .filter(|_| is_allowed && !self.in_force.level.is_served())
+    }
+
+    /// Whether the first settings are still to come. A cluster that had to rise without a member
+    /// gets the rest of them with the level that can express them.
+    pub fn awaits_origin(&self) -> bool {
+        let level = self.in_force.level;
+        !level.logs_settings()
+            || !level.has_time_zone() && self.profiles().all(|it| it.level_allowed > level)
+    }
+
+    fn change_to(
+        &self,
+        level: FeatureLevel,
+        own_zone: Option<&Zone>,
+        origin: Option<&Settings>,
+    ) -> Option<Settings> {
+        let origin = origin.filter(|_| self.awaits_origin());
+        let is_unchosen = origin.is_some_and(Settings::asks_about_keys)
+            && !self.in_force.foreign_keys
+            && self.profiles().all(|profile| fk_choice(profile) != Some(false));
         let choice = match self.in_force.level.logs_settings() {
-            true => self.unanimous(fk_choice).or(self.in_force.fk_choice()),
+            true => {
+                self.unanimous(fk_choice).or(self.in_force.fk_choice().filter(|_| !is_unchosen))
+            }
             false => self.first_fk_choice(origin),
         };
         let zone = match origin {
@@ -88,7 +116,7 @@ impl Roster {
             requires_users: self.requires_users(),
             zone: zone.clone(),
         };
-        Some(wanted.within_level()).filter(|it| level.logs_settings() && *it != self.in_force)
+        Some(wanted.within_level()).filter(|it| level.is_served() && *it != self.in_force)
     }
 
     /// The part of [`Roster::change`] that needs only the profiles of the voters.
@@ -217,8 +245,7 @@ impl Roster {
     fn foreign_keys_warning(&self) -> Option<String> {
         if self.has_mixed_flags() {
             return Some(
-                "the nodes were started with different values of -fk, and their replicas can diverge: give all the same value. \
-                 A cluster-wide -fk needs feature level 2"
+                "the nodes were started with different values of -fk, and their replicas can diverge: give all the same value"
                     .to_owned(),
             );
         }
@@ -266,25 +293,41 @@ pub(super) mod tests {
 
     #[test]
     fn the_level_rises_with_the_last_member_and_never_falls() {
-        let held = roster(1, false, &[(2, false), (1, false)]);
+        let held = roster(8, false, &[(9, false), (8, false)]);
         assert_eq!(held.change(None, None), None);
-        assert_eq!(held.holds(None), ["node 1 has -feature-level-max 1"]);
-        let free = roster(1, false, &[(2, false), (3, false)]);
-        assert_eq!(free.change(None, None).unwrap().level, FeatureLevel(2));
+        assert_eq!(held.holds(None), ["node 1 has -feature-level-max 8"]);
+        let free = roster(1, false, &[(8, false), (9, false)]);
+        assert_eq!(free.change(None, None).unwrap().level, FeatureLevel(8));
         assert_eq!(free.holds(Some("1")), ["node 1 has not answered"]);
-        assert_eq!(roster(2, false, &[(1, false), (1, false)]).change(None, None), None);
+        assert_eq!(roster(9, false, &[(8, false), (8, false)]).change(None, None), None);
+    }
+
+    #[test]
+    fn an_old_cluster_rises_without_absent_members_but_not_against_a_present_one() {
+        let risen = |level, members: &[(u8, bool)]| {
+            let mut roster = roster(level, false, members);
+            roster.entries.last_mut().unwrap().profile = None;
+            roster.rise(None, None).map(|it| (it.level.0, it.foreign_keys))
+        };
+        let (off, on) = ((9, false), (9, true));
+        assert_eq!(risen(4, &[off, off, (4, false)]), Some((8, false)));
+        assert_eq!(risen(4, &[off, (6, false), off]), None);
+        assert_eq!(roster(4, false, &[off, (6, false)]).change(None, None), None);
+        assert_eq!(risen(8, &[off, off, off]), None, "level 9 needs every member");
+        assert_eq!(risen(1, &[off, on, on, on, off]), Some((8, true)));
+        assert_eq!(risen(1, &[off, on, on]), Some((8, false)));
     }
 
     #[test]
     fn most_voters_choose_the_first_value_and_all_members_a_later_one() {
         let chosen = |level, flags: &[bool]| {
-            let members: Vec<_> = flags.iter().map(|flag| (2, *flag)).collect();
+            let members: Vec<_> = flags.iter().map(|flag| (8, *flag)).collect();
             roster(level, false, &members).change(None, None).map(|settings| settings.foreign_keys)
         };
         assert_eq!(chosen(1, &[false, true, true]), Some(true));
         assert_eq!(chosen(1, &[false, true]), Some(false));
-        assert_eq!(chosen(2, &[true, true, false]), None);
-        assert_eq!(chosen(2, &[true, true, true]), Some(true));
+        assert_eq!(chosen(8, &[true, true, false]), None);
+        assert_eq!(chosen(8, &[true, true, true]), Some(true));
     }
 
     #[test]
@@ -300,10 +343,10 @@ pub(super) mod tests {
             )
         };
         assert_eq!(with(3, 3, [2000; 3]), (None, 0), "level 3 has no such setting");
-        assert_eq!(with(3, 4, [2000, 3000, 2000]), (Some(3000), 0));
-        assert_eq!(with(4, 4, [2000, 2000, 3000]), (None, 1));
-        assert_eq!(with(4, 4, [2000; 3]), (Some(2000), 1));
-        assert_eq!(with(4, 4, [Settings::KEYS_UNLIMITED; 3]), (None, 0));
+        assert_eq!(with(3, 8, [2000, 3000, 2000]), (Some(3000), 0));
+        assert_eq!(with(8, 8, [2000, 2000, 3000]), (None, 1));
+        assert_eq!(with(8, 8, [2000; 3]), (Some(2000), 1));
+        assert_eq!(with(8, 8, [Settings::KEYS_UNLIMITED; 3]), (None, 0));
         let unlimited = Settings::KEYS_UNLIMITED;
         assert_eq!(with(8, 9, [unlimited, 2000, 2000]), (Some(unlimited), 0));
     }
@@ -332,7 +375,11 @@ pub(super) mod tests {
             (1, off, [None, None, None], Some(&restored), on),
             (1, off, [off, off, off], Some(&restored), off),
             (1, off, [None, None, None], None, off),
-            (8, off, [None, None, None], Some(&new), off),
+            (8, off, [None, None, None], Some(&new), None),
+            (8, off, [None, None, off], Some(&new), off),
+            (8, on, [None, None, None], Some(&new), on),
+            (8, off, [None, None, None], None, off),
+            (9, off, [None, None, None], Some(&new), off),
             (8, on, [None, None, None], None, on),
             (9, on, [off, off, None], None, on),
             (9, None, [off, off, None], None, None),

@@ -54,6 +54,8 @@ pub struct Job {
 enum Need {
     /// The permission to read this node's replica, at the level of the call.
     Permit,
+    /// The feature level must rise before a transaction begins.
+    Level,
     /// This replica must reach the permit's index, and match the leader's replica there.
     Applied(Index),
     /// This replica must be fresh enough for a transaction's snapshot.

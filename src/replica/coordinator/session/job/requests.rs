@@ -6,6 +6,7 @@ use super::{Event, Job, Need, done, ending_of};
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::session::progress::Mailbox;
 use crate::coordinator::{Consistency, Error, ReadPermit, RequestOptions, Written};
+use crate::node::upgrade::rising_deadline;
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::{
     Action, Batch, BatchResult, Code, Request, RequestId, SessionState, SqlError, StatementResult,
@@ -22,6 +23,13 @@ impl Job {
         let timeout = self.options.timeout;
         if self.need == Need::Commit && !self.transaction().may_send_commit(timeout) {
             return self.pause(mailbox);
+        }
+        if self.need == Need::Level {
+            let hold = self.session.coordinator.replica.level_hold();
+            if hold.is_err() && clock::now() < rising_deadline(self.began, timeout) {
+                return self.pause(mailbox);
+            }
+            return mailbox.sender().send(Event::Responded(hold.map(|()| None)));
         }
         let mut own_options = None;
         let sender = mailbox.sender();
@@ -44,7 +52,7 @@ impl Job {
         }
         let on_response = move |response| sender.send(Event::Responded(response));
         let action = match self.need {
-            Need::Permit | Need::StatementLock { .. } => unreachable!("see above"),
+            Need::Level | Need::Permit | Need::StatementLock { .. } => unreachable!("see above"),
             Need::Applied(index) => {
                 let done =
                     Box::new(move |applied: Result<_, _>| on_response(applied.map(|()| None)));
@@ -168,6 +176,9 @@ impl Job {
             error => error,
         };
         match (self.need, response) {
+            (Need::Level, Ok(_)) => {}
+            // The steps after a failed BEGIN must not run on their own.
+            (Need::Level, Err(error)) => self.fail_until(self.steps.len(), &unavailable(error)),
             (Need::Permit | Need::Applied(_), response) => {
                 self.permit = Some(response.map(|_| ReadPermit::default()).map_err(unavailable));
             }

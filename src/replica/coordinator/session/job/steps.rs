@@ -106,25 +106,6 @@ impl Job {
             .is_ok_and(|grants| grants.is_none_or(|it| it.allow_writes()))
     }
 
-    fn check_level(&self) -> Result<(), SqlError> {
-        let level = self.session.coordinator.replica.node()?.level();
-        if level.has_sessions() {
-            return Ok(());
-        }
-        let text = format!(
-            "this needs feature level 3, and the cluster is at level {level}: upgrade all \
-             nodes, and start them without a lower -feature-level-max"
-        );
-        Err(SqlError::new(Code::UNAVAILABLE, text))
-    }
-
-    /// As [`Job::check_level`]. A node that has just started may be behind, so it catches up first.
-    fn require_level(&self) -> Result<(), Stop> {
-        let Err(error) = self.check_level() else { return Ok(()) };
-        self.require_permit()?;
-        Err(error.into())
-    }
-
     /// Succeeds once this node's replica is fresh enough for the call's reads.
     fn require_permit(&self) -> Result<(), Stop> {
         let permit = match &self.permit {
@@ -229,7 +210,6 @@ impl Job {
             // If the callers may not run all of these steps, each is checked on its own below.
             if writes && (!self.session.access.is_on() || self.may_write(operation())) {
                 self.unlogged_until = at;
-                self.require_level()?;
                 return Err(Stop::Needs(Need::Entry { end: at + end }));
             }
         }
@@ -242,16 +222,15 @@ impl Job {
             kind
         };
         match kind {
-            Kind::Write => {
-                self.require_level()?;
-                Err(Stop::Needs(Need::Entry { end: at + 1 }))
-            }
+            Kind::Write => Err(Stop::Needs(Need::Entry { end: at + 1 })),
             Kind::Vacuum => {
                 ferrolite_sql::session::statement::check_single(&statement.sql)?;
                 Err(Stop::Needs(Need::Vacuum))
             }
             Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))) => {
-                self.require_level()?;
+                if coordinator.replica.level_hold().is_err() {
+                    return Err(Stop::Needs(Need::Level));
+                }
                 let mode = self.session.mode_of(&control, &statement.sql, &self.options.callers);
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
                 let registry = &coordinator.replica.node()?.shared().activity;
@@ -277,14 +256,7 @@ impl Job {
                 if self.steps.len() == 1 && self.options.idempotency_key.is_some() =>
             {
                 self.check_permitted(Operation::Execute)?;
-                match self.require_level() {
-                    Ok(()) => Err(Stop::Needs(Need::CommitOutcome)),
-                    // This failure says nothing about the earlier COMMIT.
-                    Err(Stop::Fails(error)) => {
-                        Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.message).into())
-                    }
-                    Err(need) => Err(need),
-                }
+                Err(Stop::Needs(Need::CommitOutcome))
             }
             Kind::Control(control) => Err(no_transaction(&control).into()),
             Kind::Read if !depends_on_pragmas(&statement.sql, &self.session.state) => {

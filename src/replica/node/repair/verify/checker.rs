@@ -5,7 +5,7 @@ use super::check::{Check, SILENCE_MAX};
 use super::repair::Repair;
 use super::report::log_report;
 use super::watch::Watch;
-use super::{CheckDone, CheckError, Peers, PendingCall, Report};
+use super::{CheckDone, CheckError, Peers, Report};
 use crate::node::NodeHandle;
 use crate::node::repair::check_schedule::CheckSchedule;
 use crate::node::repair::quarantine::Hash;
@@ -13,9 +13,7 @@ use crate::node::repair::replica_mismatch::Comparison;
 use crate::node::repair::result_mismatch::FollowUp;
 use crate::node::upgrade::{Roster, Transition};
 use ferrolite_base::sys::clock;
-use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::transfer::swap::dir_of;
-use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use raft::{Index, Member, Term};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -89,8 +87,6 @@ pub(crate) struct Checker {
     repair: Option<Repair>,
     comparison: Comparison,
     follow_up: FollowUp,
-    /// To a leader of release 0.1.0, and when it was asked.
-    prompt: (PendingCall, Instant),
 }
 
 impl Checker {
@@ -113,7 +109,6 @@ impl Checker {
             repair: None,
             comparison: Comparison::default(),
             follow_up: FollowUp::default(),
-            prompt: (PendingCall::default(), now),
             cx: Context { node, peers, own_id, transition, watch },
         }
     }
@@ -175,7 +170,6 @@ impl Checker {
 
     fn round(&mut self, now: Instant) {
         let roster = self.cx.roster();
-        self.prompt_old_leader(&roster, now);
         let reachable = self.cx.reachable();
         let Context { node, peers, transition, watch, .. } = &mut self.cx;
         // Followers keep the time too, because any of them may lead next.
@@ -235,44 +229,5 @@ impl Checker {
         if follows_mismatch {
             self.follow_up.back_off(began, now);
         }
-    }
-
-    /// A leader of release 0.1.0 does not know that this node has another SQLite.
-    fn prompt_old_leader(&mut self, roster: &Roster, now: Instant) {
-        let Context { node, peers, transition, .. } = &mut self.cx;
-        let (pending, asked_at) = &mut self.prompt;
-        if let Some(response) = pending.take() {
-            transition.pause(now - *asked_at);
-            if let Some(text) = response.ok().as_ref().and_then(alarm_of_old_leader) {
-                node.shared().alarms.raise(Alarm::UpgradeCheck, "", text);
-            }
-        }
-        let Some((id, address)) = node.known_leader() else { return };
-        let leader = roster.entries.iter().find(|entry| *entry.member.id.0 == *id && !entry.is_own);
-        let profile = leader.and_then(|entry| entry.profile.as_ref());
-        if !pending.is_open()
-            && roster.has_mixed_engines()
-            && profile.is_some_and(|profile| !profile.level_newest.reports_profiles())
-            && transition.is_due(roster, |_| false)
-        {
-            let call = Call::Verify { timeout: CHECK_TIMEOUT };
-            self.prompt = (PendingCall::ask_within(&**peers, &address, call, CHECK_TIMEOUT), now);
-        }
-    }
-}
-
-fn alarm_of_old_leader(response: &CallAnswer) -> Option<&'static str> {
-    let differed = |report: &str| {
-        serde_json::from_str(report).is_ok_and(|it: serde_json::Value| it["equal"] == false)
-    };
-    match response {
-        CallAnswer::Verified { report } if differed(report) => Some(
-            "replicas differed while nodes ran with different SQLite versions: see the log of the leader",
-        ),
-        CallAnswer::Failed(failure) if failure.kind == FailureKind::Unauthorized => Some(
-            "this node has a different SQLite version than a leader of release 0.1.0, and may not \
-             ask it to compare the replicas: call POST /verify",
-        ),
-        _ => None,
     }
 }

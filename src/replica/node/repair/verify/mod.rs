@@ -78,12 +78,8 @@ pub(in crate::node) struct PendingCall(Option<Receiver<Result<CallAnswer, CallEr
 
 impl PendingCall {
     pub fn ask(peers: &dyn Peers, address: &str, call: Call) -> PendingCall {
-        PendingCall::ask_within(peers, address, call, ASK_TIMEOUT)
-    }
-
-    fn ask_within(peers: &dyn Peers, address: &str, call: Call, timeout: Duration) -> PendingCall {
         let (done, response) = oneshot::channel();
-        peers.call(address, call.into(), timeout, done);
+        peers.call(address, call.into(), ASK_TIMEOUT, done);
         PendingCall(Some(response))
     }
 
