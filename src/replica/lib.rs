@@ -15,7 +15,7 @@
 //! | [`node`] | one replica: the state machines `consensus` and `applier`, and their threads |
 //! | [`activity`] | the registry of running reads, writes and transactions |
 //!
-//! `legacy` has what only old feature levels need.
+//! `legacy` has what only the results of old feature levels need.
 //!
 //! # Invariants
 //!
@@ -45,17 +45,14 @@
 //! | `diverged-*/` | none | `node::repair::diverged_database` |
 //! | `snapshot-sender` | none | `node::repair::verify::origin` |
 //!
-//! These calls between nodes have their own formats. A call with a feature level (the version of
-//! behaviour that all members support) is made only from that level on.
-//! `coordinator::messages` tells apart those that share a kind of call.
+//! These calls between nodes have their own formats. `coordinator::messages` tells apart those that
+//! share a kind of call.
 //!
-//! - `cluster::histories::neighbours` and `coordinator::activity`: JSON. Release 0.2.0 refuses
-//!   them.
-//! - `coordinator::backup::backup_now`: text and JSON. Release 0.4.0 refuses them.
-//! - `coordinator::read::delegated_read`: feature level 4.
-//! - `node::repair::verify::watch`: feature level 5.
-//! - `node::repair::verify::agreement`, `coordinator::space::free_space`, and the reservation in
-//!   `coordinator::session::claim`: feature level 6.
+//! - `cluster::histories::neighbours`, `coordinator::activity` and
+//!   `coordinator::backup::backup_now`
+//! - `coordinator::read::delegated_read`, `coordinator::space::free_space`, and the reservation in
+//!   `coordinator::session::claim`
+//! - `node::repair::verify::watch` and `node::repair::verify::agreement`
 
 pub mod activity;
 pub mod cluster;

@@ -17,7 +17,7 @@
 //!
 //! - This crate knows neither SQLite nor a replica's state. Higher crates implement its traits.
 //! - Frames and queues have limits, so a slow or faulty peer cannot exhaust the memory.
-//! - Nodes of different releases understand each other.
+//! - Nodes of this release and of the previous one understand each other.
 //!
 //! # Formats
 //!
@@ -26,14 +26,9 @@
 //! - `frame`: version 1.
 //! - `handshake`, and with it a full snapshot (`transfer`): version 3. The high byte of its feature
 //!   bits is the sender's newest feature level, and `features` lists the others. Every build sends
-//!   the fingerprint of release 0.1.0, because that release accepts no other.
+//!   the fingerprint of release 0.1.0, because later releases compare it.
 //! - `builds`: JSON that may only gain keys.
-//! - `codec`: calls, their responses and fetched backups, version 3. Calls about the write lock
-//!   need feature level 3. The deadline in a renewal, and the request for a missing decision, need
-//!   level 4.
-//! - Feature bits, used only if both nodes announce them: `PACED` (`chunks`, `packed_call`),
-//!   `STREAMS` (forwarded requests of a stream), `RENEWS` (`renewal`), `DELTA` (snapshots of the
-//!   pages that differ) and `PINGS` (`liveness`).
+//! - `codec`: calls, their responses and fetched backups, version 3.
 
 pub mod client;
 pub mod net;

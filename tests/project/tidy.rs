@@ -387,7 +387,10 @@ fn the_server_starts_its_threads_in_one_place() {
 
 fn names_an_ordinal(line: &str) -> bool {
     let ordinal = |rest: &str| match rest.strip_prefix("::") {
-        Some(name) => name.starts_with(char::is_uppercase) && !name.starts_with("NEWEST"),
+        Some(name) => {
+            name.starts_with(char::is_uppercase)
+                && !["NEWEST", "SERVED_MIN"].iter().any(|it| name.starts_with(it))
+        }
         None => rest.strip_prefix('(').is_some_and(|it| it.starts_with(char::is_numeric)),
     };
     line.split("FeatureLevel").skip(1).any(ordinal)

@@ -195,17 +195,11 @@ impl LocalReplica {
 
     /// Whether this replica has yet to be matched against the leader's digest up to `index`.
     pub(super) fn is_unverified(&self, index: Index) -> bool {
-        self.level().stamps_reads() && !self.reading_node().shared().agreement.covers(index)
+        self.opened().is_some_and(|it| it.stamps_reads() && !it.shared().agreement.covers(index))
     }
 
     pub(super) fn is_under_repair(&self) -> bool {
         self.node.get().is_some_and(NodeHandle::is_quarantined)
-    }
-
-    /// Whether a client's password is sent only to the leader. Release 0.3.0 demands the password
-    /// on every node, and feature level 5 proves that no member runs that release.
-    pub fn withholds_passwords(&self) -> bool {
-        self.node.get().is_none_or(|node| node.level().withholds_passwords())
     }
 
     /// Makes this node an edge replica. Call it before the first request.

@@ -9,7 +9,6 @@ use super::consensus::ReceivedSnapshot;
 use super::state::shared::SharedState;
 use super::threads::inbox::InboxSender;
 use super::threads::raft_thread::RaftInput;
-use crate::legacy;
 use crate::node::space::DiskState;
 use crate::node::space::log_files::{LogRoom, lack_of_log};
 use crossbeam_channel::{Receiver, SendTimeoutError};
@@ -177,9 +176,7 @@ impl NodeHandle {
     /// Refuses a write for lack of room, but gives the retry of a committed write its stored
     /// result. A barrier with the same request id fetches that result, if the logs have room.
     fn refuse_unless_repeated(&self, request: Option<RequestId>, why: NodeError, done: ApplyDone) {
-        let can_ask = self.level().looks_up_by_barrier()
-            && self.state.space.stall().is_none()
-            && self.state.space_of_quorum() > 0;
+        let can_ask = self.state.space.stall().is_none() && self.state.space_of_quorum() > 0;
         let Some(request) = request.filter(RequestId::is_from_client) else {
             return done(Err(why));
         };
@@ -233,12 +230,6 @@ impl NodeHandle {
             && let Some(reserved) = self.state.reserve_at_once(&payload, clock::now())
         {
             return done(Ok(reserved));
-        }
-        if !self.level().checks_space_when_applying()
-            && legacy::begins_with_vacuum(&payload)
-            && let Err(why) = self.check_space_for_vacuum()
-        {
-            return done(Err(NodeError::NoSpace(why)));
         }
         if payload.len() > PAYLOAD_BYTES_MAX {
             let error = NodeError::TooLarge { bytes: payload.len(), bytes_max: PAYLOAD_BYTES_MAX };

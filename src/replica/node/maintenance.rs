@@ -170,7 +170,7 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop: &Cancel) 
         Some(wanted) if wanted != limits => Action::KeepChanges(wanted),
         _ if wait && options.receiver == ReceiverOfChanges::Gone => {
             // If a receiver comes back, it must learn what it has missed.
-            let sent = kept.and_then(|kept| kept.sent).filter(|_| node.level().pauses_delivery());
+            let sent = kept.and_then(|kept| kept.sent);
             Action::ChangesSent(sent.map_or(Index(u64::MAX), Delivery::stop_after))
         }
         // The backlog stays for a receiver that may come back, until the disks need its space.

@@ -10,7 +10,6 @@ use super::world::{Setup, World};
 use super::{ms, secs};
 use crate::coordinator::Consistency;
 use crate::rng::Rng;
-use ferrolite_base::command;
 use ferrolite_base::config::SnapshotConfig;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -112,19 +111,14 @@ pub struct Report {
 /// # Errors
 /// The property that did not hold, or the assertion that failed in a node.
 pub fn run(seed: u64) -> Result<Report, String> {
-    run_at(command::FeatureLevel::NEWEST, seed)
-}
-
-pub fn run_at(level: command::FeatureLevel, seed: u64) -> Result<Report, String> {
-    catch_unwind(AssertUnwindSafe(|| simulate(level, seed))).map_err(|panic| {
+    catch_unwind(AssertUnwindSafe(|| simulate(seed))).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
     })
 }
 
-fn simulate(level: command::FeatureLevel, seed: u64) -> Report {
-    let mut plan = Plan::of(seed);
-    plan.setup.level = level;
+fn simulate(seed: u64) -> Report {
+    let plan = Plan::of(seed);
     let mut world = World::empty(seed, plan.setup.clone());
     world.note(format!("{:?} {:?} {:?}", plan.kind, plan.faults, plan.setup));
     form(&mut world, &plan);

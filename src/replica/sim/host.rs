@@ -61,7 +61,7 @@ pub struct Host {
     pub address: String,
     /// Those about its cluster, for the next start.
     pub flags: Vec<String>,
-    /// Without a priority, the node tells as little as release 0.5.0.
+    /// With a fitness, the node tells that instead of its own judgement.
     pub profile: Profile,
     /// Known once the node has opened its store.
     pub incarnation: Incarnation,

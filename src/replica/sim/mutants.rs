@@ -2,18 +2,13 @@
 //! each, by the property that it breaks.
 
 use super::campaign::{self, Kind, SEEDS};
-use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::mutant::CHOSEN;
 
 /// Only the runs of one kind are tried, to save time.
 fn is_found(mutant: &'static str, kind: Kind, property: &str) {
-    is_found_at(FeatureLevel::NEWEST, mutant, kind, property);
-}
-
-fn is_found_at(level: FeatureLevel, mutant: &'static str, kind: Kind, property: &str) {
     CHOSEN.set(mutant);
     let mut seeds = SEEDS.filter(|seed| Kind::of(*seed) == kind);
-    let found = seeds.find_map(|seed| Some((seed, campaign::run_at(level, seed).err()?)));
+    let found = seeds.find_map(|seed| Some((seed, campaign::run(seed).err()?)));
     CHOSEN.set("");
     let (seed, violation) = found.unwrap_or_else(|| panic!("no seed finds {mutant}"));
     println!("seed {seed} finds {mutant}");
@@ -22,21 +17,13 @@ fn is_found_at(level: FeatureLevel, mutant: &'static str, kind: Kind, property: 
 
 #[test]
 fn a_read_index_that_misses_what_a_sole_voter_applied_early() {
-    // From level 6 on, a follower also waits for the entry whose digest it must compare.
-    let mutant = "read_index_without_early_entries";
-    is_found_at(FeatureLevel::FIFTH, mutant, Kind::Growing, "linearizability");
-}
-
-#[test]
-fn a_replica_that_decides_a_commit() {
-    // It shows only through a read that differs between replicas, and later levels have none.
-    is_found_at(FeatureLevel::FOURTH, "replica_decides_a_commit", Kind::Faulty, "equal replicas");
+    is_found("read_index_without_early_entries", Kind::Growing, "linearizability");
 }
 
 #[test]
 fn a_commit_that_nobody_validates() {
-    is_found_at(FeatureLevel::FIFTH, "commit_without_validation", Kind::Calm, "serializability");
-    // From level 6 on, its row hash fails it first.
+    is_found("commit_without_any_check", Kind::Calm, "serializability");
+    // Here its row hash fails it first.
     is_found("commit_without_validation", Kind::Calm, "availability");
 }
 

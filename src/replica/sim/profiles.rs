@@ -37,7 +37,7 @@ impl Profiles for View {
         handshakes.count += 1;
         let (profile, leadership) = handshakes.nodes.get(&member.id)?.clone();
         let fitness = leadership.upgrade()?.fitness();
-        Some(Profile { fitness: profile.leader_priority.map(|_| fitness), ..profile })
+        Some(Profile { fitness: profile.fitness.clone().or(Some(fitness)), ..profile })
     }
 }
 

@@ -24,7 +24,7 @@ pub const LONG_WRITES: &str = "CREATE TRIGGER long AFTER INSERT ON items WHEN ne
 pub const ALL_ITEMS: &str = "SELECT list, value FROM items ORDER BY seq";
 pub const ALL_IDS: &str = "SELECT id, value FROM ids";
 pub const PROBE: &str = "SELECT * FROM items ORDER BY seq DESC LIMIT 1";
-/// Up to feature level 4 it counts the queries of the connection, and differs between replicas.
+/// In stock SQLite it counts the queries of the connection, and would differ between replicas.
 const UNSTABLE_READ: &str = "SELECT docs % 2 FROM docs WHERE docs MATCH 'hello'";
 const LISTS: u64 = 6;
 const ATTEMPTS_MAX: u32 = 4;

@@ -49,7 +49,7 @@ pub fn steps_may_grow(steps: StepsView<'_>) -> bool {
 }
 
 /// Whether the first thing that the action does is a VACUUM.
-pub fn begins_with_vacuum(action: &Action) -> bool {
+fn begins_with_vacuum(action: &Action) -> bool {
     let first = match action {
         Action::Batch(batch) => batch.steps.first().map(|step| &step.statement),
         _ => action.request().and_then(|request| request.statements.first()),

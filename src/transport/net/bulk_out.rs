@@ -1,4 +1,4 @@
-//! Sends Appends as chunks (feature `PACED`). Runs on the thread of the bulk lane.
+//! Sends Appends as chunks. Runs on the thread of the bulk lane.
 //!
 //! ```text
 //! batch       = one chunk: (length u32, message)...

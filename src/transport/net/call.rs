@@ -68,7 +68,7 @@ pub enum Call {
     /// Asks for the result digests at the entry `since`, and at or before `index`. From feature
     /// level 5 on. The response is a `Stream` with JSON; see `node::repair::verify`.
     Digests { since: Index, index: Index },
-    /// The verdict about this index is against the caller. For the leader, from feature level 5 on.
+    /// The verdict about this index is against the caller. For the leader.
     Outvoted { index: Index },
     /// Asks whether the node has applied this entry of the log.
     Fate { entry: Index },
@@ -80,22 +80,21 @@ pub enum Call {
     Extensions,
     /// A client's request for a stream or a transaction that the node holds (`api::streams`).
     Stream(Vec<u8>),
-    /// About the write lock of an interactive transaction. For the leader, from feature level 3 on.
+    /// About the write lock of an interactive transaction. For the leader.
     /// With the id 0, `End` ends the write lock of any transaction if writes wait for it.
     Turn { id: u64, step: WriteLockStep },
     /// Renews the write lock of a migration, which gives way to no write until its next renewal.
-    /// From feature level 4 on.
     HoldWriteLock { id: u64 },
-    /// About the locks of a transaction's hot statements. For the leader, from feature level 5 on.
+    /// About the locks of a transaction's hot statements. For the leader.
     StatementLock { id: u64, step: StatementLockStep },
     /// Asks which history the node has. Both texts are JSON; see `coordinator::messages`.
     History(String),
     /// Carries several requests, such as what the node runs; see `coordinator::messages`.
     Activity(String),
-    /// Runs a read for a follower. For the leader, from feature level 4 on. The response is a
+    /// Runs a read for a follower. For the leader. The response is a
     /// `Stream` with an encoded `sql::Outcome`.
     Read(ReadCall),
-    /// As `Remove`, even if that ends the quorum. Releases up to 0.5.0 refuse this call.
+    /// As `Remove`, even if that ends the quorum.
     ForceRemove { id: String },
 }
 
@@ -208,7 +207,7 @@ pub enum CallAnswer {
     Extensions(Extensions),
     /// The response for the client of a stream.
     Stream(Vec<u8>),
-    /// To the renewal of the write lock, from feature level 4 on: writes wait for the lock,
+    /// To the renewal of the write lock: writes wait for the lock,
     /// and can do so for this time.
     WritesWait {
         left: Duration,

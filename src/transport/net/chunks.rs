@@ -1,10 +1,8 @@
-//! Bulk data as chunks, for entries, snapshots and fetches. With the feature `PACED`, chunks are
-//! paced, and compressed unless the link is fast. Each is compressed by itself, and its size after
-//! unpacking is bounded.
+//! Bulk data as chunks, for entries, snapshots and fetches. Chunks are paced, and compressed
+//! unless the link is fast. Each is compressed by itself, and its size after unpacking is bounded.
 
-use super::features::PACED;
 use super::frame::{self, Frame, FrameError, FrameKind, FrameReader};
-use super::limits::{RECEIPT_WAIT_MAX, SNAPSHOT_HEADER_BYTES_MAX};
+use super::limits::SNAPSHOT_HEADER_BYTES_MAX;
 use super::pacer::Pacer;
 use super::stream::Stream;
 use raft::ClusterId;
@@ -88,7 +86,7 @@ impl ChunkSender {
 
     /// Takes a chunk. Nothing else may be written while `is_busy`.
     pub(super) fn begin(&mut self, tag: u64, chunk: &[u8]) {
-        let pays = self.stream.has(PACED) && self.pacer.begin(&self.stream);
+        let pays = self.pacer.begin(&self.stream);
         let packed = if pays || self.always_compresses { pack(chunk) } else { None };
         let (kind, payload) = match &packed {
             Some(packed) => (FrameKind::SnapshotChunkZstd, &packed[..]),
@@ -107,10 +105,6 @@ impl ChunkSender {
     pub(super) fn advance(&mut self, reader: &mut FrameReader) -> io::Result<()> {
         let stream = &*self.stream;
         let rest = &self.frame[self.written..];
-        if !stream.has(PACED) {
-            self.written = self.frame.len();
-            return stream.write_all(&[rest], RECEIPT_WAIT_MAX).map_err(|(_, error)| error);
-        }
         let replies = &mut self.replies;
         let mut receipts = |may_wait: bool| {
             while may_wait || reader.has_bytes() || stream.is_readable() {

@@ -1,26 +1,15 @@
-//! The feature bits of the handshake, and what they change on a connection. A node that sends none
-//! gets the protocol of the first release.
+//! The feature bits of the handshake, and what they change on a connection.
 
 use super::handshake::Lane;
 use super::shared::NetState;
 use super::stream::Stream;
 use raft::NodeId;
 
-/// Large frames are paced by receipts and may be compressed (`chunks`, `bulk_out`, `packed_call`).
-pub(super) const PACED: u32 = 1 << 1;
-/// The receiver of a snapshot can tell which pages it needs.
-pub(super) const DELTA: u32 = 1 << 2;
-/// The tags of control frames carry times (`traffic`).
-pub(super) const TIMED: u32 = 1 << 3;
-/// The node pays for every byte. Unlike the others, this holds if either end says it.
+/// Every peer has these six features, but release 0.7.0 uses each only if it is announced: paced
+/// frames, snapshots of differences, times in tags, streams, pings and renewals.
+const ANNOUNCED: u32 = (1 << 1) | (1 << 2) | (1 << 3) | (1 << 8) | (1 << 10) | (1 << 11);
+/// The node pays for every byte. This holds for a connection if either end says it.
 pub(super) const METERED: u32 = 1 << 4;
-
-/// The node takes requests for the streams and transactions that it holds (`Call::Stream`).
-pub(super) const STREAMS: u32 = 1 << 8;
-/// The node returns pings, and sends them while it prepares a fetch (`liveness`).
-pub(super) const PINGS: u32 = 1 << 10;
-/// A caller changes to a new connection when it is asked to (`renewal`).
-pub(super) const RENEWS: u32 = 1 << 11;
 
 /// Not sent, but concluded: no proxy or tunnel ends TCP between the nodes. The tags of hello and
 /// welcome hold the port of the caller as each end sees it, and they are equal.
@@ -29,7 +18,7 @@ pub(super) const DIRECT: u32 = 1 << 5;
 /// The bits that this node sends.
 pub(super) fn offered(shared: &NetState) -> u32 {
     let metered = if shared.traffic.is_metered() { METERED } else { 0 };
-    RENEWS | PINGS | STREAMS | PACED | DELTA | TIMED | metered
+    ANNOUNCED | metered
 }
 
 /// Sets up a connection after the handshake with `peer`, which has sent the bits `theirs`.
@@ -50,7 +39,7 @@ pub(super) fn agree(
         traffic.forget_route();
     }
     let direct = if is_direct { DIRECT } else { 0 };
-    stream.agree(direct | (ours & theirs) | ((ours | theirs) & METERED), traffic);
+    stream.agree(direct | ((ours | theirs) & METERED), traffic);
     if stream.has(METERED) {
         stream.probe_rarely();
     }

@@ -4,7 +4,7 @@
 //! ```text
 //! requester                       sender
 //! SnapshotOpen (request)  ->
-//!                         <-      KeepAlive... while it prepares the stream (feature `PINGS`)
+//!                         <-      KeepAlive... while it prepares the stream
 //!                         <-      SnapshotResume when it starts, or SnapshotFailed (text)
 //!                         <-      SnapshotChunk...
 //! SnapshotAck (tag: bytes taken) ->
@@ -19,7 +19,6 @@
 use super::chunks::ChunkSender;
 use super::codec::decode_fetch;
 use super::error::ConnectionError;
-use super::features::PINGS;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::limits::{
     FETCH_ACK_WAIT_MAX, FETCH_CHUNK_BYTES, FETCH_WINDOW_BYTES, HANDSHAKE_MAX, IO_TICK,
@@ -84,7 +83,7 @@ pub fn serve(
         sent_bytes: 0,
         acknowledged_bytes: 0,
         waits_since: None,
-        stop_pings: if stream.has(PINGS) { start_pings(shared, stream) } else { None },
+        stop_pings: start_pings(shared, stream),
     };
     let asked =
         decode_fetch(&request).map_err(|error| format!("the request cannot be decoded: {error}"));

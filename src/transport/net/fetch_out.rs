@@ -7,7 +7,6 @@
 
 use super::call::UNAUTHORIZED;
 use super::chunks::unpack;
-use super::features::PINGS;
 use super::frame::{Frame, FrameKind, FrameReader};
 use super::handshake::{Lane, refusal};
 use super::limits::{
@@ -93,7 +92,7 @@ fn read(
     pieces_tx: &Sender<Result<Piece, NetError>>,
 ) {
     reader.stall = FETCH_SILENCE_MAX;
-    let mut wait_max = if stream.has(PINGS) { FETCH_SILENCE_MAX } else { FETCH_PREPARE_MAX };
+    let mut wait_max = FETCH_SILENCE_MAX;
     loop {
         let deadline = Instant::now() + wait_max;
         let frame = receive(&mut reader, stream, deadline, |_| FETCH_CHUNK_BYTES, |_| true);

@@ -7,7 +7,7 @@ use super::bulk_in::BulkReceiver;
 use super::call::{Call, CallAnswer, CallFailure, FailureKind, refused};
 use super::codec::{decode_call, decode_owned_call};
 use super::error::{Cause, ConnectionError, Refusal};
-use super::features::{self, PACED, PINGS, TIMED};
+use super::features;
 use super::fetch_in;
 use super::frame::{self, Frame, FrameError, FrameKind, FrameReader, Header};
 use super::handshake::{Hello, Lane, Welcome, clone_text};
@@ -504,7 +504,6 @@ impl Connection {
         let is_chunked = |kind| {
             use FrameKind::{SnapshotChunk, SnapshotChunkZstd, SnapshotOpen};
             hello.lane == Lane::Bulk
-                && stream.has(PACED)
                 && matches!(kind, SnapshotOpen | SnapshotChunk | SnapshotChunkZstd)
         };
         let max = |header: &Header| match header.kind {
@@ -525,7 +524,7 @@ impl Connection {
         loop {
             let deadline = Instant::now() + IDLE_IN_MAX;
             let frame = match receive(&mut self.reader, stream, deadline, max, |_| true) {
-                Ok(frame) if frame.kind == FrameKind::KeepAlive && stream.has(PINGS) => {
+                Ok(frame) if frame.kind == FrameKind::KeepAlive => {
                     ping(stream);
                     continue;
                 }
@@ -538,7 +537,7 @@ impl Connection {
                 return Err(closed("a frame of another kind or cluster on a Raft lane"));
             }
             if hello.lane == Lane::Control {
-                traffic.hear(if stream.has(TIMED) { frame.tag } else { 0 }, tag_time());
+                traffic.hear(frame.tag, tag_time());
             }
             if frame.kind == FrameKind::Message {
                 deliver(raft::wire::decode(frame.payload).map_err(closed)?)?;
@@ -573,8 +572,7 @@ impl Connection {
             |header: &Header| header.cluster.is_some() && header.cluster == shared.cluster();
         let stream = &*self.stream;
         let max = |header: &Header| match header.kind {
-            FrameKind::Call if is_member(header) => CALL_FRAME_BYTES_MAX,
-            FrameKind::SnapshotChunkZstd if is_member(header) && stream.has(PACED) => {
+            FrameKind::Call | FrameKind::SnapshotChunkZstd if is_member(header) => {
                 CALL_FRAME_BYTES_MAX
             }
             FrameKind::Call => STRANGER_CALL_BYTES_MAX,
@@ -583,7 +581,7 @@ impl Connection {
         loop {
             let deadline = Instant::now() + IDLE_IN_MAX;
             let frame = match receive(&mut self.reader, stream, deadline, max, is_member) {
-                Ok(frame) if frame.kind == FrameKind::KeepAlive && stream.has(PINGS) => {
+                Ok(frame) if frame.kind == FrameKind::KeepAlive => {
                     ping(stream);
                     continue;
                 }

@@ -9,7 +9,6 @@
 
 use super::call::CallAnswer;
 use super::codec::decode_answer;
-use super::features::{PACED, STREAMS};
 use super::frame::{FrameError, FrameKind, FrameReader, HEADER_BYTES, Header};
 use super::handshake::Lane;
 use super::limits::{
@@ -256,15 +255,12 @@ impl Link {
                 continue;
             }
             self.take_batch(&mut batch);
-            if !stream.has(STREAMS) {
-                self.refuse_streams(&mut batch);
-            }
             if paced_generation != generation {
                 pacer = Pacer::default();
                 paced_generation = generation;
             }
             let written = match &batch[..] {
-                [call] if is_paced(call) && stream.has(PACED) => self
+                [call] if is_paced(call) => self
                     .write_paced(&stream, generation, &mut pacer, call)
                     .map_err(|error| (0, error)),
                 batch => write(&stream, batch, &mut out),
@@ -450,17 +446,6 @@ impl Link {
         }
         drop(state);
         run_continuations(finished);
-    }
-
-    /// Ends the calls that an older release would not understand.
-    fn refuse_streams(&self, batch: &mut Vec<Outgoing>) {
-        for outgoing in batch.extract_if(.., |outgoing| outgoing.is_stream) {
-            let waiting = self.state.lock().calls.remove(&outgoing.tag);
-            if let Some(waiting) = waiting {
-                let text = format!("{} runs a release without transactions", self.address);
-                waiting.done.finish(Err(CallError::NotSent(text)));
-            }
-        }
     }
 
     /// Takes as many queued calls as fit into one write. A paced call is written alone.

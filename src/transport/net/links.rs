@@ -54,8 +54,6 @@ pub struct Outgoing {
     pub command_bytes: usize,
     /// Its timeout is a constant of this program and not chosen by a client.
     pub is_internal: bool,
-    /// Only a node with the feature `STREAMS` understands it.
-    pub is_stream: bool,
 }
 
 #[derive(Default)]
@@ -113,13 +111,11 @@ pub fn call(
             | Call::Remind { .. }
             | Call::Extensions
     );
-    let is_stream = matches!(call.call, Call::Stream(_));
     drop(call);
     let tag = shared.links.next_tag.fetch_add(1, Ordering::Relaxed);
     frame::finish(&mut bytes, at, frame::FrameKind::Call, shared.cluster(), tag);
     let is_large = bytes.len() >= LARGE_CALL_BYTES;
-    let mut outgoing =
-        Outgoing { tag, bytes, is_retried: false, command_bytes, is_internal, is_stream };
+    let mut outgoing = Outgoing { tag, bytes, is_retried: false, command_bytes, is_internal };
     loop {
         let link = match shared.links.link(shared, address, is_large) {
             Ok(link) => link,

@@ -1,11 +1,11 @@
-//! Finds connections that stay open but carry nothing (feature `PINGS`). The kernel cannot see that
+//! Finds connections that stay open but carry nothing. The kernel cannot see that
 //! if a tunnel or a proxy acknowledges the bytes and then loses them.
 //!
 //! The end that has opened a connection sends a ping, and the other end returns it. Both are
 //! `KeepAlive` frames with the tag 0. Silence alone proves nothing: the link may be slow, or the
 //! peer paused. So a connection is given up only after a new one has overtaken its ping.
 
-use super::features::{METERED, PINGS};
+use super::features::METERED;
 use super::frame::{self, FrameKind};
 use super::handshake::Lane;
 use super::limits::{RAFT_CONNECT_MAX, WRITE_STALL_MAX};
@@ -85,7 +85,7 @@ impl Liveness {
         if std::mem::replace(&mut self.received_bytes, received_bytes) != received_bytes {
             self.next = (Action::Ping, now + PING_INTERVAL);
         }
-        if now < self.next.1 || !stream.has(PINGS) {
+        if now < self.next.1 {
             return false;
         }
         let (action, wait) = match self.next.0 {

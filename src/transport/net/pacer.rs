@@ -1,10 +1,10 @@
-//! Writes large frames only as fast as the peer confirms them (feature `PACED`; see `window`).
+//! Writes large frames only as fast as the peer confirms them (see `window`).
 //!
 //! While a paced frame arrives, the receiver sends *receipts*: `KeepAlive` frames whose tag counts
 //! all bytes that the connection has brought. They come from the node and not from its kernel, so
 //! they also work through tunnels and proxies.
 
-use super::features::{DIRECT, METERED, PACED};
+use super::features::{DIRECT, METERED};
 use super::frame::{self, Frame, FrameError, FrameKind, FrameReader, Header};
 use super::limits::{PACED_CALL_BYTES, RECEIPT_WAIT_MAX, WRITE_STALL_MAX};
 use super::stream::Stream;
@@ -103,7 +103,7 @@ pub(super) fn receive<'a>(
             FrameKind::Call => header.length >= PACED_CALL_BYTES,
             _ => false,
         };
-        input.is_paced.set(is_large && stream.has(PACED));
+        input.is_paced.set(is_large);
         max(header)
     };
     let frame = reader.next_on_slow_link(&input, deadline, seen, is_member)?;

@@ -1,4 +1,4 @@
-//! A forwarded write whose command is compressed (feature `PACED`).
+//! A forwarded write whose command is compressed.
 //!
 //! ```text
 //! SnapshotChunkZstd (tag: number of the call) = length u32, so many bytes of the call, the rest in zstd

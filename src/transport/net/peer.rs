@@ -16,7 +16,6 @@
 
 use super::batch_queue::{BatchQueue, Taken};
 use super::bulk_out::BulkSender;
-use super::features::{PACED, PINGS, TIMED};
 use super::frame::{self, FrameError, FrameKind};
 use super::handshake::Lane;
 use super::limits::{
@@ -225,8 +224,8 @@ impl LaneOut {
         bytes > DIRECT_BYTES_MAX || (may_queue && self.direct.lock().fast_until < Instant::now())
     }
 
-    fn tag(&self, shared: &NetState, stream: &Stream) -> u64 {
-        match self.lane == Lane::Control && stream.has(TIMED) {
+    fn tag(&self, shared: &NetState) -> u64 {
+        match self.lane == Lane::Control {
             true => self.traffic.tag(shared.traffic.pause(), tag_time()),
             false => 0,
         }
@@ -248,7 +247,7 @@ impl LaneOut {
             return false;
         }
         direct.out.clear();
-        encode(self, cluster, self.tag(shared, &stream), envelope, &mut direct.out);
+        encode(self, cluster, self.tag(shared), envelope, &mut direct.out);
         match stream.write_some(&direct.out) {
             Err(_) => return false,
             Ok(count) if count < direct.out.len() => {
@@ -393,17 +392,16 @@ impl Sender<'_> {
         if self.connected.is_none() && !self.connect() {
             return false;
         }
-        let Some(Connected { stream, .. }) = &self.connected else { return false };
         let bytes = batch.iter().map(|out| match out {
             Out::Message(envelope) => payload_bytes(envelope),
             Out::Remainder(_) => 0,
         });
-        if stream.has(PACED) && self.lane.needs_pacing(bytes.sum()) {
+        if self.lane.needs_pacing(bytes.sum()) {
             // After a failure, Raft finds out where to go on.
             let sent = self.send_paced(cluster, batch);
             return sent.map_err(|error| self.disconnect(Some(error.to_string()))).is_ok();
         }
-        let tag = self.lane.tag(self.shared, stream);
+        let tag = self.lane.tag(self.shared);
         out.clear();
         while out.len() < WRITE_BATCH_BYTES
             && let Some(Out::Message(envelope)) = batch.front()
@@ -424,8 +422,7 @@ impl Sender<'_> {
         }
         direct.check_at = now + CHECK_INTERVAL;
         drop(direct);
-        let Connected { stream, reader, .. } =
-            self.connected.as_mut().filter(|it| it.stream.has(PINGS))?;
+        let Connected { stream, reader, .. } = self.connected.as_mut()?;
         while reader.has_bytes() || stream.is_readable() {
             match (reader.next(&**stream, now, |_| 0), &mut self.bulk) {
                 (Ok(frame), Some(bulk)) if frame.tag > 0 => bulk.receipt(frame.tag),

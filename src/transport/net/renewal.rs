@@ -6,7 +6,6 @@
 //! has moved all traffic before the old key is removed. A connection whose key or CA is gone is cut
 //! after [`GRACE`], whatever the other end does.
 
-use super::features::RENEWS;
 use super::frame::{self, FrameKind};
 use super::handshake::Lane;
 use super::limits::WRITE_STALL_MAX;
@@ -48,7 +47,7 @@ fn renew(shared: &Arc<NetState>) {
 
 /// Raft repeats what a cut has lost, so only the callers need to be asked.
 fn ask_caller(stream: &Stream) {
-    if stream.served_lane() == Some(Lane::Calls) && stream.has(RENEWS) {
+    if stream.served_lane() == Some(Lane::Calls) {
         let frame = frame::header_of(FrameKind::KeepAlive, None, RENEW_TAG, &[]);
         if stream.write_all(&[&frame], WRITE_STALL_MAX).is_err() {
             stream.shutdown();

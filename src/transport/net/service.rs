@@ -130,11 +130,6 @@ pub trait SnapshotSource {
     /// snapshot is not being read. More frequent calls are cheap.
     fn keep_alive(&mut self);
 
-    /// Whether the sender waits to hear which pages are needed.
-    fn takes_replies(&self) -> bool {
-        false
-    }
-
     /// Responds to the sender between two chunks.
     ///
     /// # Errors

@@ -2,7 +2,6 @@
 
 use super::chunks::unpack;
 use super::error::ConnectionError;
-use super::features::DELTA;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::limits::{
     LINGER_MAX, SNAPSHOT_ACK_BYTES, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_FRAME_BYTES_MAX,
@@ -126,10 +125,6 @@ impl SnapshotSource for IncomingChunks<'_> {
             self.write(FrameKind::SnapshotAck, self.taken_bytes, &[])?;
         }
         Ok(Some(chunk))
-    }
-
-    fn takes_replies(&self) -> bool {
-        self.stream.has(DELTA)
     }
 
     fn reply(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -6,7 +6,7 @@
 //!                         <-      SnapshotResume (tag: from which byte on), or SnapshotFailed
 //! SnapshotChunk... (Zstd) ->
 //!                         <-      SnapshotAck (tag: bytes taken of this connection), KeepAlive,
-//!                                 `Answer` (with the feature DELTA: which pages it needs)
+//!                                 `Answer` (which pages it needs)
 //! SnapshotEnd             ->
 //!                         <-      KeepAlive..., then SnapshotDone (result) or SnapshotFailed (text)
 //! ```
@@ -14,7 +14,6 @@
 //! At most `SNAPSHOT_WINDOW_BYTES` are unacknowledged. So a receiver that hangs is noticed.
 
 use super::chunks::ChunkSender;
-use super::features::DELTA;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::handshake::{Lane, refusal};
 use super::limits::{
@@ -131,11 +130,6 @@ impl SnapshotSender {
             return Err(unexpected_frame());
         };
         Ok(response)
-    }
-
-    /// Whether the receiver tells which pages it needs.
-    pub fn gets_replies(&self) -> bool {
-        self.stream.has(DELTA)
     }
 
     /// Waits for what the receiver passes to `SnapshotSource::reply`.

@@ -1,7 +1,7 @@
 //! What is known of the link to each peer, over all its connections: bytes, round-trip time, and
 //! how often the peer wants a heartbeat.
 //!
-//! With the feature `TIMED`, the last two travel in the tag of each control frame and cost no byte:
+//! The last two travel in the tag of each control frame and cost no byte:
 //!
 //! ```text
 //! tag = wanted pause between heartbeats (high 16 bits, in 10 ms), time (24 bits), echo (24 bits)
@@ -173,7 +173,7 @@ mod tests {
             assert_eq!(a.figures().round_trip, Some(Duration::from_millis(150)));
             assert_eq!((a.figures().pause, b.figures().pause), (PAUSE_METERED, PAUSE));
             a.hear(0, here);
-            assert_eq!(a.figures().pause, Duration::ZERO, "the peer went back to an old release");
+            assert_eq!(a.figures().pause, Duration::ZERO, "the peer asks for none any more");
         }
     }
 

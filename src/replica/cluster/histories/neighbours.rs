@@ -1,7 +1,5 @@
 //! Asks other nodes which history they have, and responds to that question. `histories` judges the
 //! responses.
-//!
-//! Earlier releases refuse the call. Of them, only `Call::Meta` is known.
 
 use super::watch::{Suspects, own_history};
 use crate::cluster::runtime::step::{Context, Step, ask_all, read_entry};
@@ -10,7 +8,7 @@ use crate::coordinator::messages::{HistoryQuestion, PeerRequest};
 use crate::node::history::epoch::{Epoch, LogPoint, parse_cluster};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::integrity::checksums;
-use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, NodeInfo};
+use ferrolite_transport::net::call::{Call, CallAnswer, NodeInfo};
 use ferrolite_transport::net::handshake::{clone_text, printable};
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use std::collections::BTreeSet;
@@ -31,8 +29,6 @@ pub(in crate::cluster) struct Neighbour {
     /// The members of its cluster; learners count as voters. Empty while it starts or stops.
     pub voters: Vec<String>,
     pub replicas: Vec<String>,
-    /// Its release does not know the question, so it never names its members.
-    pub is_early_release: bool,
     /// It would give up its unused cluster for one that it finds.
     pub seeks: bool,
     /// Its database holds no write yet.
@@ -55,10 +51,6 @@ impl Neighbour {
             epoch: epoch.filter(|epoch| info.cluster.is_none_or(|it| it == epoch.cluster)),
             voters: report.voters,
             replicas: report.replicas,
-            is_early_release: matches!(
-                history,
-                Some(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, .. }))
-            ),
             seeks: report.seeks,
             is_blank: report.blank,
             is_damaged: report.damaged,

@@ -23,12 +23,10 @@ const TEXT_LOCKED: &str = "a transaction holds the write lock";
 
 #[derive(Default)]
 pub(in crate::cluster) struct PriorityWatch {
-    /// A voter waits here after a failed transfer, and if its release has no wait of its own.
+    /// A voter waits here after a failed transfer.
     backoffs: BTreeMap<NodeId, Backoff>,
     /// The holder of the write lock at the last check, or 0.
     holder: u64,
-    /// The term at the last check.
-    term: u64,
 }
 
 impl PriorityWatch {
@@ -51,7 +49,6 @@ impl PriorityWatch {
         let holder = watched(cx).node.shared().write_lock.holder.load(Ordering::Relaxed);
         let is_held_long = std::mem::replace(&mut self.holder, holder) == holder && holder != 0;
         let objections: Vec<_> = candidates.iter().map(|it| self.objection(cx, it)).collect();
-        self.term = cx.node().term();
         let eligible = candidates.into_iter().zip(&objections).filter(|(_, it)| it.is_none());
         let eligible: Vec<_> = eligible.map(|(candidate, _)| candidate).collect();
         let Some(best) = eligible.first() else {
@@ -70,7 +67,7 @@ impl PriorityWatch {
 
     fn attempt(mut self, cx: &Context, best: Candidate) -> Step<()> {
         yield_to(cx, best.id.clone()).then(cx, move |cx, attempt| {
-            if attempt.as_ref().is_ok_and(|new| best.is_old || new.as_ref() != Some(&best.id)) {
+            if attempt.as_ref().is_ok_and(|new| new.as_ref() != Some(&best.id)) {
                 self.backoffs.entry(best.id.clone()).or_default().fail(cx.now);
             }
             let reason = attempt.err().map(|why| format!("node {} is fit, but {why}", best.id));
@@ -80,18 +77,12 @@ impl PriorityWatch {
 
     /// Says why the candidate is not to lead yet.
     fn objection(&mut self, cx: &Context, candidate: &Candidate) -> Option<String> {
-        let Candidate { id, fitness, is_old, .. } = candidate;
+        let Candidate { id, fitness, .. } = candidate;
         let backoff = self.backoffs.entry(id.clone()).or_default();
         let wait = match fitness {
             Fitness::Fit => backoff.left(cx.now),
             Fitness::Waiting(wait) => backoff.left(cx.now).max(*wait),
-            Fitness::Unfit(why) => {
-                // Right after an election, no voter has responded yet.
-                if *is_old && self.term == cx.node().term() {
-                    backoff.restart(cx.now);
-                }
-                return Some(format!("node {id} {why}"));
-            }
+            Fitness::Unfit(why) => return Some(format!("node {id} {why}")),
         };
         let seconds = wait.as_millis().div_ceil(1000);
         (seconds > 0).then(|| format!("node {id} must stay fit for another {seconds}s"))

@@ -165,7 +165,7 @@ impl ClaimChecker {
             let is_confirmed = responses.first().is_some_and(|other| {
                 *other.info.id == *claim.by.0
                     && other.info.cluster == Some(claim.cluster)
-                    && (other.is_early_release || !other.voters.is_empty())
+                    && !other.voters.is_empty()
                     && !other.succeeds(cx.node().cluster())
                     && !replaces_only_voter(cx, other, cx.holds_writes())
             });

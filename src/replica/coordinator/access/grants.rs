@@ -61,7 +61,7 @@ impl Permissions {
         Restriction::to(self.grants(callers, Operation::Query).unwrap_or_else(nothing).as_ref())
     }
 
-    /// The grants of a write, which only replicas at feature level 5 can enforce.
+    /// The grants of a write, which the replicas enforce.
     pub(in crate::coordinator) fn grants_to_log(
         &self,
         callers: &Callers,
@@ -72,13 +72,7 @@ impl Permissions {
         if !grants.allow_writes() {
             return Err(Error::Unauthorized(operation));
         }
-        match self.replica.node()?.level() {
-            level if level.logs_senders() => Ok(Some(grants)),
-            level => Err(Error::Request(format!(
-                "a user with grants on tables can write from feature level 5 on, and this node \
-                 is at level {level}: upgrade all nodes, without a lower -feature-level-max"
-            ))),
-        }
+        Ok(Some(grants))
     }
 
     /// What the log entry of this action must say about its client.
@@ -97,8 +91,7 @@ impl Permissions {
             }
             _ => None,
         };
-        let knows_owners = has_key && self.replica.node()?.level().logs_senders();
-        let owner = if knows_owners { access.key_owner(callers) } else { None };
+        let owner = if has_key { access.key_owner(callers) } else { None };
         Ok(Sender { grants, owner })
     }
 

@@ -57,7 +57,6 @@ pub(super) fn needs(
         PeerRequest::Removable(_) => Needs::Operation(Operation::RemoveNode),
         // The transport takes these only from nodes of this cluster.
         PeerRequest::Fleet(_)
-        | PeerRequest::InGrace
         | PeerRequest::Stop(None)
         | PeerRequest::Space(_)
         | PeerRequest::SpaceForLoad { .. }
@@ -107,7 +106,6 @@ fn plain_needs(call: &Call, is_voter: impl Fn(&str) -> bool) -> Result<Needs, Ba
 /// Who may make a fetch.
 #[derive(Debug, PartialEq)]
 pub(super) enum Fetcher {
-    AnyNode,
     Voter,
     Leader,
     User(Operation),
@@ -120,7 +118,6 @@ pub(super) fn fetcher(request: FetchRequest<'_>) -> Fetcher {
         FetchRequest::Log(_) => Fetcher::Leader,
         // A stop has no user, and gets no data.
         FetchRequest::LastBackup(_) => Fetcher::Voter,
-        FetchRequest::GoesOn => Fetcher::AnyNode,
     }
 }
 
@@ -245,7 +242,6 @@ mod tests {
             ("backup-now\n1", Fetcher::User(Operation::Backup)),
             ("backup-last\n1", Fetcher::Voter),
             ("log-segment\n", Fetcher::Leader),
-            ("goes-on\n", Fetcher::AnyNode),
         ] {
             assert_eq!(fetcher(FetchRequest::decode(text.as_bytes())), expected);
         }

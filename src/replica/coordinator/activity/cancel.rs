@@ -50,7 +50,8 @@ const TEXT_SHORT: &str = "the write cannot be cancelled: it is being applied, an
                           statements that end too quickly";
 const TEXT_FEW_STEPS: &str = "the statement cannot be cancelled: that takes a million steps, and \
                               work such as VACUUM or the load of a database file counts none";
-const TEXT_LEVEL: &str = "writes can be cancelled from feature level 4 on: upgrade all nodes";
+const TEXT_LEVEL: &str =
+    "the write is replayed at a feature level below 4, and cannot be cancelled";
 const TEXT_UNDECIDED: &str = "outcome unknown: the cancellation is not committed yet; the cluster may lack a quorum, or the \
      write has not reached a point at which it can be cancelled";
 
@@ -106,11 +107,7 @@ impl CancelOutcome {
 pub(super) fn cancel_write(node: &NodeHandle, name: &str) -> CancelOutcome {
     let verdict = cancel_applying(node, name);
     let lock = &node.shared().write_lock;
-    // Below level 6, the barrier that replaces the write would be stored as its success.
-    if verdict != CancelOutcome::NotRunning
-        || lock.holder.load(Ordering::Relaxed) == 0
-        || !node.level().looks_up_by_barrier()
-    {
+    if verdict != CancelOutcome::NotRunning || lock.holder.load(Ordering::Relaxed) == 0 {
         return verdict;
     }
     let (tx, cancelled) = bounded(1);

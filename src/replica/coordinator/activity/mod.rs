@@ -80,7 +80,7 @@ enum NoReport {
     Stopping,
     #[error("no answer within {0:?}")]
     Timeout(Duration),
-    #[error("it rejects the request, as releases before 0.3.0 do: {0}")]
+    #[error("it rejects the request: {0}")]
     Refused(String),
     #[error("{0}")]
     Failed(String),
@@ -118,8 +118,8 @@ fn ask_node<T: DeserializeOwned>(
             Err(error) => Err(NoReport::Failed(CallError::into_text(error))),
         });
     });
-    let is_for_leader = matches!(request, ActivityRequest::CancelWrite(_));
-    let is_vouched = !is_for_leader && coordinator.replica.withholds_passwords();
+    // Only the leader needs a client's password.
+    let is_vouched = !matches!(request, ActivityRequest::CancelWrite(_));
     let callers = match callers.as_slice().first() {
         Some(caller) if is_vouched => caller.without_password().into(),
         _ => callers.clone(),

@@ -15,7 +15,6 @@ use ferrolite_base::sys::oneshot;
 use ferrolite_base::telemetry::vars;
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
-use raft::NodeId;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -125,14 +124,6 @@ fn make_snapshot(node: &NodeHandle, trailing_logs: u64) -> Result<bool, Error> {
     }
 }
 
-/// Whether the leader's build knows `Call::ForceRemove`. The cluster's level may be held lower.
-fn knows_force(coordinator: &Coordinator) -> bool {
-    let profile = coordinator
-        .leader()
-        .and_then(|(id, _)| coordinator.parts.net.get()?.builds().of(&NodeId(id.into())));
-    profile.is_none_or(|profile| profile.level_newest.removes_by_force())
-}
-
 /// A removal or leadership transfer on its way to the leader. It is retried until `deadline` if
 /// there is no leader, for example because the last one has just stopped.
 #[derive(Clone)]
@@ -211,11 +202,6 @@ impl MembershipChange {
             _ if is_question => {}
             _ => vars::proxy::REMOTE_REMOVE_NODE.add(1),
         }
-        // An older leader does not know the forced call, and forces every removal.
-        let call = match call {
-            Call::ForceRemove { id } if !knows_force(&coordinator) => Call::Remove { id },
-            call => call,
-        };
         let address = leader.address.clone();
         let on_response = Box::new(move |response| {
             done(match response {

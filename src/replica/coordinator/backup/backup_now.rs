@@ -12,7 +12,6 @@ use ferrolite_base::sys::admission::BACKUP_DEMANDS;
 use ferrolite_base::sys::clock;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_transport::net::{Feed, NetError};
-use raft::Member;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -157,16 +156,6 @@ impl Coordinator {
     }
 }
 
-/// Asks a member of release 0.6.0 or earlier whether it keeps running. `None`: it is unreachable.
-pub(in crate::coordinator) fn goes_on(coordinator: &Coordinator, member: &Member) -> Option<bool> {
-    match coordinator.ask_node(&member.address, &Callers::default(), FetchRequest::GoesOn) {
-        Ok(response) => Some(response == b"true"),
-        // The earliest releases refuse the question.
-        Err(NetError::Unauthorized | NetError::Failed(_)) => Some(true),
-        Err(_) => None,
-    }
-}
-
 /// Responds to [`FetchRequest::BackupNow`] and [`FetchRequest::LastBackup`].
 pub(in crate::coordinator) fn serve(
     coordinator: &Coordinator,
@@ -177,14 +166,4 @@ pub(in crate::coordinator) fn serve(
     let done =
         coordinator.back_up_here(timeout, || feed.write_all(b" ").and_then(|()| feed.flush()));
     feed.write_all(&serde_json::to_vec(&done.map_err(|error| error.to_string()))?)
-}
-
-/// Responds to [`FetchRequest::GoesOn`]: whether this node is a member that keeps running.
-pub(in crate::coordinator) fn serve_goes_on(
-    coordinator: &Coordinator,
-    feed: &mut dyn Feed,
-) -> io::Result<()> {
-    let stays = coordinator.restart.stopping.phase().stays();
-    feed.begin()?;
-    write!(feed, "{}", stays && coordinator.replica.member().is_some())
 }

@@ -107,11 +107,6 @@ impl Coordinator {
 }
 
 impl Coordinator {
-    /// Whether [`Self::load_script`] works. Otherwise SQL must fit into one log entry.
-    pub fn stages_scripts(&self) -> bool {
-        self.replica.level().stages_scripts()
-    }
-
     /// `/db/load` with SQL of any size, which is not compressed.
     pub fn load_script(&self, source: LoadSource, options: RequestOptions, done: LoadDone) {
         let redirect = options.redirect.then_some(options.timeout);

@@ -1,8 +1,8 @@
 //! Serves the locks of hot statements, which are those that recently caused conflicts. It adds a
 //! mutex and a timer to `machine::lock_table`. Sessions and other nodes call `step`, on any thread.
 //!
-//! The leader keeps the locks for all nodes. Below feature level 5 it may not support that, so each
-//! node locks for its own transactions. Nothing is stored or replicated: a new term has no locks.
+//! The leader keeps the locks for all nodes. Nothing is stored or replicated: a new term has no
+//! locks.
 
 use crate::coordinator::machine::lock_table::{LockTable, Pass};
 use crate::coordinator::replica::LocalReplica;

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-/// Far shorter than a lease, even than the 1.2 s that a leader of release 0.2.0 grants.
+/// Far shorter than a lease.
 pub const RENEW_INTERVAL: Duration = Duration::from_millis(400);
 /// Caps the margin on the time that applying a commit will take. The applier first tries an entry
 /// inside a batch, for about 2 s at most. The rest covers the time until the next renewal.

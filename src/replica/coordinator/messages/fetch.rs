@@ -6,7 +6,6 @@ use std::time::Duration;
 const LOG: &[u8] = b"log-segment\n";
 const BACKUP_NOW: &[u8] = b"backup-now\n";
 const LAST_BACKUP: &[u8] = b"backup-last\n";
-const GOES_ON: &[u8] = b"goes-on\n";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum FetchRequest<'a> {
@@ -18,8 +17,6 @@ pub(crate) enum FetchRequest<'a> {
     BackupNow(Duration),
     /// The same for a voter that stops.
     LastBackup(Duration),
-    /// Asks whether the member keeps running.
-    GoesOn,
 }
 
 impl FetchRequest<'_> {
@@ -30,7 +27,6 @@ impl FetchRequest<'_> {
             FetchRequest::Log(request) => [LOG, request].concat(),
             FetchRequest::BackupNow(time) => [BACKUP_NOW, millis(time).as_bytes()].concat(),
             FetchRequest::LastBackup(time) => [LAST_BACKUP, millis(time).as_bytes()].concat(),
-            FetchRequest::GoesOn => GOES_ON.to_vec(),
         }
     }
 
@@ -41,7 +37,6 @@ impl FetchRequest<'_> {
             (LOG, _) => FetchRequest::Log(rest),
             (BACKUP_NOW, Ok(time)) => FetchRequest::BackupNow(time),
             (LAST_BACKUP, Ok(time)) => FetchRequest::LastBackup(time),
-            (GOES_ON, _) if rest.is_empty() => FetchRequest::GoesOn,
             _ => FetchRequest::Backup(bytes),
         }
     }

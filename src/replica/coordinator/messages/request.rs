@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 const FLEET: &str = r#"["edges",""]"#;
 const RETRY_PREFIX: &str = "retry-edges ";
-const IN_GRACE: &str = "in-grace";
 const STOP: &str = "stop";
 const FREEZE_QUEUE: &str = "freeze-queue";
 const FREEZE_WRITES: &str = "freeze-writes";
@@ -26,8 +25,6 @@ pub(crate) enum PeerRequest {
     Activity { request: ActivityRequest, is_vouched: bool },
     /// Asks for the edge replicas that follow the node, and may carry an order to retry for them.
     Fleet(Option<String>),
-    /// Asks whether the node is stopping, and still needs a quorum for its clients.
-    InGrace,
     /// Asks how far the node is with its stop, after it has taken this step of a freeze.
     Stop(Option<Freeze>),
     /// Tells the leader the free space of a voter.
@@ -42,7 +39,7 @@ pub(crate) enum PeerRequest {
     History(HistoryQuestion),
     /// Asks which voters the node cannot reach or has not heard.
     Links,
-    /// Asks which of these members the node cannot reach now. Release 0.6.0 responds as to `Links`.
+    /// Asks which of these members the node cannot reach now.
     Probe(Vec<String>),
     /// Asks for the members that were removed for their silence.
     Reaped(ReapedQuestion),
@@ -88,7 +85,6 @@ impl PeerRequest {
             Self::Activity { request, is_vouched } => encode_activity(request, is_vouched),
             Self::Fleet(None) => Call::Activity(FLEET.to_owned()),
             Self::Fleet(Some(order)) => Call::Activity(format!("{RETRY_PREFIX}{order}")),
-            Self::InGrace => Call::Activity(IN_GRACE.to_owned()),
             Self::Stop(None) => Call::Activity(STOP.to_owned()),
             Self::Stop(Some(Freeze::Queue)) => Call::Activity(FREEZE_QUEUE.to_owned()),
             Self::Stop(Some(Freeze::Writes)) => Call::Activity(FREEZE_WRITES.to_owned()),
@@ -108,7 +104,7 @@ impl PeerRequest {
             Self::Probe(members) => Call::History(json!({"probe": members}).to_string()),
             Self::Reaped(question) => Call::History(json!({"reaped": question}).to_string()),
             Self::Removable(id) => Call::History(json!({"removable": id}).to_string()),
-            // No entry has this index, so early releases respond with a `Fate` that means nothing.
+            // No entry has this index.
             Self::Readiness => Call::Fate { entry: Index(0) },
         }
     }
@@ -120,7 +116,6 @@ impl PeerRequest {
             Call::Activity(ref text) if let Some(order) = text.strip_prefix(RETRY_PREFIX) => {
                 Self::Fleet(Some(order.to_owned()))
             }
-            Call::Activity(text) if text == IN_GRACE => Self::InGrace,
             Call::Activity(text) if text == STOP => Self::Stop(None),
             Call::Activity(text) if text == FREEZE_QUEUE => Self::Stop(Some(Freeze::Queue)),
             Call::Activity(text) if text == FREEZE_WRITES => Self::Stop(Some(Freeze::Writes)),
@@ -200,7 +195,7 @@ fn decode_space(text: &str) -> Option<PeerRequest> {
     })
 }
 
-/// Never fails, because the caller takes a refusal for the sign of an early release.
+/// Never fails, because release 0.7.0 takes a refusal for the sign of an early release.
 fn decode_history(text: &str) -> PeerRequest {
     let question: Value = serde_json::from_str(text).unwrap_or_default();
     if let Ok(members) = Vec::deserialize(&question["probe"]) {

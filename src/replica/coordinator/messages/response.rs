@@ -11,10 +11,6 @@ pub(crate) fn json(document: &impl Serialize) -> CallAnswer {
     CallAnswer::Stream(json!(document).to_string().into_bytes())
 }
 
-pub(crate) fn yes_or_no(is_yes: bool) -> CallAnswer {
-    if is_yes { CallAnswer::Done } else { CallAnswer::Stream(Vec::new()) }
-}
-
 /// The response to a request for the write lock. `index` is committed, as known in `term`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct LockDecision {
@@ -49,10 +45,10 @@ pub(crate) struct HistoryReport {
     pub damaged: bool,
     pub outlived_by: Vec<Value>,
     pub entry: Option<String>,
-    /// How long a leader has not heard each voter. Releases up to 0.5.0 name none.
+    /// How long a leader has not heard each voter.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub silent_ms: BTreeMap<String, u64>,
-    /// The voters to which a follower cannot connect. Releases up to 0.5.0 name none.
+    /// The voters to which a follower cannot connect.
     pub blocked: Vec<String>,
     /// Whether a starting node has `-auto-restore`. Releases up to 0.7.0 do not tell.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,6 @@
-//! The bytes of release 0.6.0. A mixed cluster depends on each of them.
+//! The bytes of the previous release. A mixed cluster depends on each of them.
 
-use super::response::{self, HistoryReport, LockDecision};
+use super::response::{HistoryReport, LockDecision};
 use super::*;
 use crate::coordinator::activity::CancelTarget;
 use crate::coordinator::stop::Freeze;
@@ -51,7 +51,6 @@ fn requests_keep_their_bytes() {
         (activity(write, false), ACTIVITY, r#"["cancel write","w"]"#),
         (PeerRequest::Fleet(None), ACTIVITY, r#"["edges",""]"#),
         (PeerRequest::Fleet(Some("1f van".into())), ACTIVITY, "retry-edges 1f van"),
-        (PeerRequest::InGrace, ACTIVITY, "in-grace"),
         (PeerRequest::Stop(None), ACTIVITY, "stop"),
         (PeerRequest::Stop(Some(Freeze::Queue)), ACTIVITY, "freeze-queue"),
         (PeerRequest::Stop(Some(Freeze::Writes)), ACTIVITY, "freeze-writes"),
@@ -101,7 +100,6 @@ fn fetches_keep_their_bytes() {
         (FetchRequest::Log(b"a\nb"), "log-segment\na\nb"),
         (FetchRequest::BackupNow(time), "backup-now\n1500"),
         (FetchRequest::LastBackup(time), "backup-last\n1500"),
-        (FetchRequest::GoesOn, "goes-on\n"),
         // Anything else needs the permission for a backup, which then checks its options.
         (FetchRequest::Backup(b""), ""),
         (FetchRequest::Backup(b"goes-on\nx"), "goes-on\nx"),
@@ -114,8 +112,6 @@ fn fetches_keep_their_bytes() {
 
 #[test]
 fn responses_keep_their_form() {
-    assert_eq!(response::yes_or_no(true), CallAnswer::Done);
-    assert_eq!(response::yes_or_no(false), CallAnswer::Stream(Vec::new()));
     let (term, index) = (Term(2), Index(7));
     for (is_granted, logged) in [(true, None), (false, Some(index))] {
         let decision = LockDecision { term, index, is_granted };

@@ -35,7 +35,7 @@ pub(crate) type Workers = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 impl Coordinator {
     pub(in crate::coordinator) fn may_delegate(&self) -> bool {
-        self.parts.workers.get().is_some() && self.replica.level().delegates_reads()
+        self.parts.workers.get().is_some()
     }
 }
 

@@ -125,9 +125,7 @@ impl Coordinator {
         let done = self.behind_min_index(options, done);
         let node = match self.replica.readable_node() {
             // The leader can run the reads of a replica that is under repair.
-            Err(_) if self.replica.is_under_repair() && self.replica.level().delegates_reads() => {
-                self.replica.reading_node()
-            }
+            Err(_) if self.replica.is_under_repair() => self.replica.reading_node(),
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };

@@ -11,7 +11,7 @@ use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::NodeHandle;
 use ferrolite_base::sys::clock;
 use ferrolite_transport::net::CallError;
-use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
+use ferrolite_transport::net::call::{CallAnswer, FailureKind};
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::Arc;
@@ -102,9 +102,6 @@ impl LeaderProbe {
                     self.coordinator.lag.note(&node, index);
                     return done(Ok(index));
                 }
-                Ok(CallAnswer::Fate(_)) => {
-                    return ask_earlier_release(&self.coordinator, time_left, done);
-                }
                 Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,
                 Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => {
                     Error::Request(failure.text)
@@ -127,19 +124,6 @@ impl LeaderProbe {
             LeaderProbe { retries: self.retries - 1, ..self }.ask(done)
         });
     }
-}
-
-/// Asks a leader that does not know the probe for its commit index, which it may not have applied.
-fn ask_earlier_release(coordinator: &Coordinator, timeout: Duration, done: Done<Index>) {
-    let Ok(Route::Leader(leader)) = coordinator.route() else { return done(Err(Error::NotLeader)) };
-    let on_response = Box::new(move |response| {
-        done(match response {
-            Ok(CallAnswer::Meta(meta)) => Ok(meta.commit_index),
-            Ok(_) => Err(Error::unexpected_answer()),
-            Err(error) => Err(Error::Request(CallError::into_text(error))),
-        });
-    });
-    leader.call(Call::Meta, timeout, on_response);
 }
 
 /// Waits until this node has applied `index`. When `timeout` is over, a follower passes too if

@@ -125,11 +125,6 @@ impl Service for Inbound {
             PeerRequest::Fleet(order) => {
                 reply.send(response::json(&fleet::own(coordinator, order.as_deref())))
             }
-            PeerRequest::InGrace => {
-                // The caller waits even if it is not needed, so a delay must not hold it up.
-                let phase = coordinator.restart.stopping.phase();
-                reply.send(response::yes_or_no(phase.has_work() && phase != stop::Phase::Draining))
-            }
             PeerRequest::Stop(freeze) => reply.send(
                 self.as_member(|node| response::json(&stop::report(coordinator, node, freeze))),
             ),
@@ -186,7 +181,6 @@ impl Service for Inbound {
         let coordinator = &self.coordinator;
         let request = FetchRequest::decode(wanted);
         match access::fetcher(request) {
-            Fetcher::AnyNode => {}
             Fetcher::Voter if self.is_voter(&from.0) => {}
             Fetcher::User(operation) if peer_users::permits(&self.access, callers, operation) => {}
             Fetcher::Voter | Fetcher::User(_) => return Err(UNAUTHORIZED.to_owned()),
@@ -207,7 +201,6 @@ impl Service for Inbound {
             FetchRequest::BackupNow(timeout) | FetchRequest::LastBackup(timeout) => {
                 backup_now::serve(coordinator, timeout, feed).map_err(text)
             }
-            FetchRequest::GoesOn => backup_now::serve_goes_on(coordinator, feed).map_err(text),
         }
     }
 }
@@ -377,8 +370,8 @@ impl Inbound {
         // The lease comes first, so that `leads_from` is not of an earlier term.
         let has_lease = level == ReadLevel::Weak && node.shared().has_lease();
         // A stamp must cover what earlier leaders have acknowledged.
-        let needs_applied = level == ReadLevel::Weak
-            || level == ReadLevel::Linearizable && node.level().stamps_reads();
+        let needs_applied =
+            level == ReadLevel::Weak || level == ReadLevel::Linearizable && node.stamps_reads();
         match level {
             // This new leader has not applied those entries yet. The follower retries.
             _ if needs_applied && node.applied() < node.leads_from() => {
@@ -411,7 +404,7 @@ impl Inbound {
         let Some((node, reply)) = self.leading(reply) else { return };
         if step != WriteLockStep::Take {
             node.keep_write_lock(id, step == WriteLockStep::Renew);
-            let left = node.writes_can_wait().filter(|_| node.level().reports_waiting_writes());
+            let left = node.writes_can_wait();
             return reply
                 .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
         }

@@ -3,10 +3,10 @@
 //! `machine::lease` decides, and gives them back. Without its locks a transaction can still commit,
 //! but may conflict. The timer renews the lease, so a busy node does not lose a lock.
 //!
-//! A client is silent if it sends no request for `-write-lock-idle`. From feature level 6 on, its
-//! transaction still keeps the write lock until another write waits, and then yields: it gives the
-//! lock up and, ahead of all waiting writes, reserves the rowids of its new rows so that none of
-//! those writes takes them. It also yields to a new leader, which knows nothing of its lock.
+//! A client is silent if it sends no request for `-write-lock-idle`. Its transaction still keeps
+//! the write lock until another write waits, and then yields: it gives the lock up and, ahead of
+//! all waiting writes, reserves the rowids of its new rows so that none of those writes takes them.
+//! It also yields to a new leader, which knows nothing of its lock.
 
 use crate::coordinator::access::error_of;
 use crate::coordinator::contention::statement_locks::Passed;
@@ -370,9 +370,7 @@ impl Shared {
         // How long applying the commit may take. `None`: the time for the lock is over.
         let needed = state.lease.renew(clock::now(), admission::overloads());
         let is_silent = state.lease.is_silent(clock::now());
-        // Older leaders neither report every waiting write, nor let a reservation go first.
-        let can_yield =
-            self.locks == Locks::Write && self.coordinator.replica.level().yields_write_lock();
+        let can_yield = self.locks == Locks::Write;
         if needed.is_none() && !(is_silent && can_yield) {
             drop(state);
             return self.end();
@@ -385,7 +383,7 @@ impl Shared {
         if self.locks == Locks::Statements {
             return self.notify(StatementLockStep::Renew);
         }
-        if insists && self.coordinator.replica.level().reports_waiting_writes() {
+        if insists {
             return self.hold();
         }
         let claim = Arc::clone(self);
@@ -469,9 +467,7 @@ impl Shared {
         let coordinator = &self.coordinator;
         let id = self.id;
         let (leader, node) = match (coordinator.route(), coordinator.replica.node()) {
-            (Ok(Route::Leader(leader)), Ok(node)) if node.level().shares_statement_locks() => {
-                (leader, node.clone())
-            }
+            (Ok(Route::Leader(leader)), Ok(node)) => (leader, node.clone()),
             _ => return coordinator.contention.statement_locks.step(id, step, passed),
         };
         let on_response = Box::new(move |response| match response {

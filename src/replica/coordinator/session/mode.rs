@@ -5,7 +5,6 @@
 
 use super::Session;
 use ferrolite_base::auth::Callers;
-use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::TransactionMode;
 use ferrolite_sql::language::tokens::Tokens;
 use ferrolite_sql::session::kind::{Control, Mode};
@@ -14,8 +13,7 @@ impl Session {
     /// The mode of the transaction that `sql` opens. `opener` is its BEGIN or SAVEPOINT.
     pub(super) fn mode_of(&self, opener: &Control, sql: &str, callers: &Callers) -> Mode {
         let written = if let Control::Begin(mode) = opener { *mode } else { Mode::Deferred };
-        self.setting(callers)
-            .map_or(written, |setting| resolve(setting, self.level(), written, sql))
+        self.setting(callers).map_or(written, |setting| resolve(setting, written, sql))
     }
 
     /// `None`: neither the flag nor the user's mode applies to this session.
@@ -27,7 +25,7 @@ impl Session {
 }
 
 /// Combines the setting with the mode `written` in `sql`. CONCURRENT, EXCLUSIVE and READONLY win.
-fn resolve(setting: TransactionMode, level: FeatureLevel, written: Mode, sql: &str) -> Mode {
+fn resolve(setting: TransactionMode, written: Mode, sql: &str) -> Mode {
     // The parser's `Mode` does not tell EXCLUSIVE from IMMEDIATE, nor READONLY from DEFERRED.
     let is_begin_with = |word| {
         let has = |word| Tokens::new(sql).any(|token| token.is(word));
@@ -38,8 +36,6 @@ fn resolve(setting: TransactionMode, level: FeatureLevel, written: Mode, sql: &s
         (_, Mode::Deferred) if is_begin_with("readonly") => written,
         (_, Mode::Immediate) if is_begin_with("exclusive") => written,
         (TransactionMode::Exclusive, _) => Mode::Immediate,
-        // Without reserved rowids, nearly all transactions that insert would conflict.
-        (TransactionMode::Concurrent, _) if !level.has_concurrent_transactions() => written,
         (TransactionMode::Concurrent, _) => Mode::Concurrent,
     }
 }
@@ -67,14 +63,12 @@ mod tests {
                 Kind::Control(Control::Begin(mode)) => mode,
                 _ => Deferred,
             };
-            for (setting, level, expected) in [
-                (TransactionMode::Standard, FeatureLevel::FOURTH, standard),
-                (TransactionMode::Concurrent, FeatureLevel::FOURTH, concurrent),
-                (TransactionMode::Exclusive, FeatureLevel::FOURTH, exclusive),
-                (TransactionMode::Concurrent, FeatureLevel::THIRD, standard),
-                (TransactionMode::Exclusive, FeatureLevel::THIRD, exclusive),
+            for (setting, expected) in [
+                (TransactionMode::Standard, standard),
+                (TransactionMode::Concurrent, concurrent),
+                (TransactionMode::Exclusive, exclusive),
             ] {
-                assert_eq!(resolve(setting, level, written, sql), expected, "{sql}, {setting:?}");
+                assert_eq!(resolve(setting, written, sql), expected, "{sql}, {setting:?}");
             }
         }
     }

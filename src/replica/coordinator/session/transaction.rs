@@ -23,13 +23,12 @@ use crate::activity::Activity;
 use crate::coordinator::Coordinator;
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::TimerHandle;
-use crate::legacy;
 use crate::node::NodeHandle;
 use crate::node::threads::applier_thread::now_us;
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{
-    Action, Code, Commit, CommitStep, FeatureLevel, Observed, Rejection, SessionState, SqlError,
-    Statement, StepResult, StepRows,
+    Action, Code, Commit, CommitStep, Observed, Rejection, SessionState, SqlError, Statement,
+    StepResult, StepRows,
 };
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::sys::{cancel, clock, random};
@@ -325,9 +324,7 @@ impl Transaction {
 
     /// Whether new rows get reserved rowids. The holder of the write lock needs none.
     fn reserves_rowids(&self) -> bool {
-        self.mode == Mode::Concurrent
-            && self.write_lock.is_none()
-            && self.base.level.has_concurrent_transactions()
+        self.mode == Mode::Concurrent && self.write_lock.is_none()
     }
 
     /// Runs a step, the first of `steps_left` in its request. An error ends the transaction.
@@ -401,8 +398,7 @@ impl Transaction {
     ) -> Result<Option<StepResult>, SqlError> {
         self.prepare_overlay(coordinator, callers, kind)?;
         self.can_keep_rowids &= !kind.writes() || changes_only_rows(&statement.sql);
-        let keeps_rowids =
-            *kind == Kind::Write && self.can_keep_rowids && self.base.level.yields_write_lock();
+        let keeps_rowids = *kind == Kind::Write && self.can_keep_rowids;
         let _assigning = self.write_lock.as_ref().filter(|_| keeps_rowids).map(Claim::assigning);
         // A supply is the pool of reserved rowids from which the step takes those of new rows.
         let needs_supply = *kind == Kind::Write && self.reserves_rowids()
@@ -551,20 +547,17 @@ impl Transaction {
     }
 
     /// What is sent to the leader, after the COMMIT has run on the overlay.
-    pub fn commit(&self, level: FeatureLevel) -> Result<Action, SqlError> {
+    pub fn commit(&self) -> Result<Action, SqlError> {
         let has_yielded = self.write_lock.as_ref().is_some_and(Claim::has_yielded_before_commit);
         let steps = self.steps.load(if has_yielded { usize::MAX } else { self.locked_from })?;
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
-        if !level.validates_on_leader() || mutant!("replica_decides_a_commit") {
-            return Ok(legacy::commit_as_batch(&steps, self.start));
-        }
         Ok(Action::Commit(Commit {
             seed,
             time_us,
             base: if self.needs_validation || has_yielded { Index(0) } else { self.base.index },
             has_asked_for_lock: self.write_lock.is_some(),
             is_concurrent: self.reserves_rowids(),
-            row_hash: self.row_hash,
+            row_hash: self.row_hash.filter(|_| !mutant!("commit_without_any_check")),
             witnesses: self.rowids.witnesses.clone(),
             state,
             vm_steps_max,

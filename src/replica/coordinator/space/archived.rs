@@ -35,7 +35,6 @@ impl ArchiveWatch {
             on_question(node, hurry);
         } else if let Some((_, leader)) = node.known_leader() {
             let node = node.clone();
-            // A leader of an earlier release refuses, and so its uploads seem to have stalled.
             let learn = move |answer| {
                 if let Ok(CallAnswer::Stream(text)) = answer
                     && let Ok(told) = serde_json::from_slice::<ArchiveProgress>(&text)

@@ -1,6 +1,4 @@
 //! What nodes tell and ask each other about the space on their disks (`node::space::free_space`).
-//!
-//! The requests go only to builds that know feature level 6, which the handshake tells.
 
 use super::write_limits::WriteLimits;
 use crate::coordinator::messages::{PeerRequest, response};
@@ -22,11 +20,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const CONFIRM_ATTEMPTS: u32 = 3;
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(200);
 
-fn understands(net: &NetHandle, id: &str) -> bool {
-    let profile = net.builds().of(&NodeId(id.into()));
-    profile.is_some_and(|it| it.level_newest.reports_space())
-}
-
 /// Tells the leader the space of this voter. Thread `disk`.
 #[derive(Default)]
 pub(in crate::coordinator) struct Reporter {
@@ -37,7 +30,7 @@ impl Reporter {
     pub fn report(&mut self, node: &NodeHandle, net: &NetHandle) {
         let state = node.shared();
         let term = node.term();
-        let Some(((id, address), now)) = node.known_leader().zip(state.space.report()) else {
+        let Some(((_, address), now)) = node.known_leader().zip(state.space.report()) else {
             return;
         };
         let is_near = |told: u64, now: u64| told.abs_diff(now) <= told / 16;
@@ -48,7 +41,7 @@ impl Reporter {
                 && told.database_bytes.abs_diff(now.database_bytes) <= told.bytes / 16
                 && at.elapsed() < REPORT_INTERVAL
         });
-        if !is_known && state.raft.status.lock().voter && understands(net, &id) {
+        if !is_known && state.raft.status.lock().voter {
             self.last = Some((term, now, Instant::now()));
             let node = node.clone();
             // A lost report is followed by the next one.
@@ -113,12 +106,11 @@ pub(in crate::coordinator) fn check_load(
 
 fn ask_leader(coordinator: &Coordinator, request: PeerRequest) -> Option<CallAnswer> {
     let net = coordinator.parts.net.get()?;
-    let (_, address) = coordinator.leader().filter(|(id, _)| understands(net, id))?;
+    let (_, address) = coordinator.leader()?;
     net.call_wait(&address, request, CALL_TIMEOUT).ok()
 }
 
 /// Whether a quorum of other voters is healthy and has the entries up to `index`. Blocks.
-/// An earlier release refuses the question, and so does not count.
 pub(in crate::coordinator) fn others_have(
     coordinator: &Coordinator,
     snapshot: &SnapshotHeader,

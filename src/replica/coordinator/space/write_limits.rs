@@ -24,7 +24,7 @@ impl WriteLimits {
     }
 }
 
-/// `None`: they are unknown, as under a leader of an earlier release.
+/// `None`: they are unknown.
 pub(in crate::coordinator) fn status(node: &NodeHandle, steps: Option<u64>) -> Option<Value> {
     let mut limits = WriteLimits::own(node)?;
     if !node.is_leader() {

@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -94,11 +93,6 @@ fn since_us(write_us: i64) -> Option<i64> {
 }
 
 impl Watch {
-    /// The time since the last entry.
-    fn idle_us(&self) -> Option<i64> {
-        since_us(self.node.shared().applier.last_entry_time_us.load(Ordering::Relaxed))
-    }
-
     fn note_jump(&mut self, text: String) {
         log::warn!(target: "clock", "{text}");
         self.jump = Some((text, Instant::now()));
@@ -120,13 +114,6 @@ impl Watch {
                 "the clock is not set: while this node leads, writes keep the time of the last one"
                     .to_owned(),
             );
-        } else if let Some(idle_us) = self.idle_us().filter(|us| *us < -SMOOTHED_US)
-            && !self.node.level().lets_time_go_back()
-        {
-            alarms.push(format!(
-                "the clock is {} the last write, and at feature level 1 later writes keep that time",
-                relation(idle_us)
-            ));
         }
         alarms
     }

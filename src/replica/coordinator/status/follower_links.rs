@@ -92,7 +92,7 @@ impl Watch {
         }
     }
 
-    /// How long the leader has not heard the peer. Releases up to 0.5.0 do not tell that.
+    /// How long the leader has not heard the peer.
     fn silence_at_leader(&self, peer: &Member) -> Option<Duration> {
         let (_, leader) = self.node.known_leader()?;
         let response = self.net.call_wait(&leader, PeerRequest::Links, ASK_TIMEOUT);

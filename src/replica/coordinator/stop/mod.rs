@@ -102,9 +102,6 @@ pub(in crate::coordinator) struct StopReport {
     is_flushing: bool,
     /// As a leader, the member would refuse all writes.
     refuses_writes: bool,
-    /// The member runs release 0.6.0 or earlier, and cannot freeze.
-    #[serde(skip)]
-    is_old: bool,
 }
 
 /// Begins or continues the freeze, if one is given, and reports.
@@ -118,6 +115,5 @@ pub(in crate::coordinator) fn report(
         is_replicating: coordinator.leader().is_some() && node.shared().space.stall().is_none(),
         is_flushing: freeze.is_some_and(|freeze| !freeze.apply(coordinator, node)),
         refuses_writes: node.shared().leadership.write_gate.lock().state == Gate::Closed,
-        is_old: false,
     }
 }

@@ -5,11 +5,8 @@
 
 use super::{Freeze, Phase, StopReport, report};
 use crate::coordinator::Coordinator;
-use crate::coordinator::backup::backup_now;
 use crate::coordinator::messages::PeerRequest;
-use ferrolite_base::sys::oneshot;
-use ferrolite_transport::net::NetHandle;
-use ferrolite_transport::net::call::{CallAnswer, FailureKind};
+use ferrolite_transport::net::call::CallAnswer;
 use parking_lot::Mutex;
 use raft::{Member, NodeId, Suffrage};
 use std::collections::BTreeSet;
@@ -83,11 +80,8 @@ impl Peers {
                 break;
             };
             awaited.remove(&member.id);
-            let report = match response {
+            let report: Option<StopReport> = match response {
                 Ok(CallAnswer::Stream(json)) => serde_json::from_slice(&json).ok(),
-                Ok(CallAnswer::Failed(failure)) if failure.kind != FailureKind::NotReady => {
-                    self.ask_old(net, &member)
-                }
                 _ => None,
             };
             if report.is_some_and(|it| it.phase != Phase::Running) {
@@ -96,23 +90,6 @@ impl Peers {
             survey.others.extend(report.map(|it| (member, it)));
         }
         survey
-    }
-
-    /// Releases up to 0.6.0 have two other questions, which tell less.
-    fn ask_old(&self, net: &NetHandle, member: &Member) -> Option<StopReport> {
-        let (done, response_rx) = oneshot::channel();
-        net.call(&member.address, PeerRequest::InGrace, self.patience, done);
-        let phase = match response_rx.recv().ok()?.ok()? {
-            CallAnswer::Done => Phase::Finishing,
-            _ if backup_now::goes_on(&self.coordinator, member)? => Phase::Running,
-            _ => Phase::Finished,
-        };
-        Some(StopReport {
-            phase,
-            is_replicating: phase == Phase::Running,
-            is_old: true,
-            ..StopReport::default()
-        })
     }
 }
 
@@ -158,10 +135,9 @@ impl Survey {
         self.others.iter().any(|(member, it)| it.phase != Phase::Running && ran(member.id.clone()))
     }
 
-    /// Whether other members can still write, and all can freeze. An old one cannot close its
-    /// queue, and would lose what the leader refuses.
+    /// Whether other members can still write.
     pub fn needs_freeze(&self) -> bool {
-        self.has_quorum() && !self.others.is_empty() && self.all().all(|(_, it)| !it.is_old)
+        self.has_quorum() && !self.others.is_empty()
     }
 
     /// Whether no voter would take a write if it led.

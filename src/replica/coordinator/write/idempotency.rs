@@ -38,13 +38,9 @@ impl Service for IdempotencyReport {
         if !retention.is_cut_short(now_us) {
             return Vec::new();
         }
-        let advice = match self.0.level().has_key_budget() {
-            true => "Raise -idempotency-keys-max on all nodes",
-            false => "A larger budget needs feature level 4",
-        };
         vec![format!(
             "keys are kept for {} s instead of 24 hours, because the budget of {} keys is used up: a later retry is applied again. \
-             {advice}",
+             Raise -idempotency-keys-max on all nodes",
             retention.at(now_us).as_secs(),
             retention.keys_max
         )]

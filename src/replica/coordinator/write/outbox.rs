@@ -4,7 +4,7 @@
 
 use super::submit::Submission;
 use super::{WriteDone, Written};
-use crate::coordinator::{Coordinator, Done, Error, RequestOptions};
+use crate::coordinator::{Coordinator, Done, RequestOptions};
 use ferrolite_base::command::outbox::OutboxId;
 use ferrolite_base::command::{Action, Request, RequestId, Statement, StatementResult};
 
@@ -24,11 +24,6 @@ pub fn submit(
     options: &RequestOptions,
     done: Done<Settled>,
 ) {
-    if !coordinator.replica.level().has_outboxes() {
-        let text = "an outbox needs feature level 7: upgrade all members, without a lower \
-                    -feature-level-max";
-        return done(Err(Error::Request(text.to_owned())));
-    }
     let vm_steps_max = coordinator.settings.vm_steps_max(options);
     let request = Request { statements, transaction: true, vm_steps_max, ..Request::default() };
     let action = Action::Execute(request);

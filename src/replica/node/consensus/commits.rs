@@ -188,7 +188,8 @@ impl Consensus {
         // A restricted user's grants may have changed since the statements ran, so always validate.
         let is_restricted = candidate.request.as_ref().is_some_and(|id| id.sender.grants.is_some());
         let holds = current.contains(&candidate.commit.base) && !is_restricted
-            || mutant!("commit_without_validation");
+            || mutant!("commit_without_validation")
+            || mutant!("commit_without_any_check");
         if self.commits.is_window_open() || !holds || !self.has_witnesses(&candidate.commit) {
             return self.commits.waiting.push_back(candidate);
         }

@@ -401,9 +401,7 @@ impl Consensus {
     /// Whether the waiting writes would need more than two rounds without marks.
     fn is_crowd(&self) -> bool {
         let room = self.state.space.unmarked_max();
-        room >= CROWD_ROOM_MIN
-            && room < self.proposals.held.len() as u64 / 2
-            && self.state.upgrade.level().marks_writes()
+        room >= CROWD_ROOM_MIN && room < self.proposals.held.len() as u64 / 2
     }
 
     /// Whether a write that may not fit goes ahead: the disk is measured, or the wait is over.
@@ -482,7 +480,7 @@ impl Consensus {
 
     /// Writes the time and the random seed into a command. The seed also carries the mark.
     pub(super) fn stamp(&mut self, payload: &mut [u8]) {
-        let time_us = self.clock.next_time_at(self.state.upgrade.level(), self.now.wall_us);
+        let time_us = self.clock.next_time(self.now.wall_us);
         let has_mark = codec::is_write(payload) && !self.fits(payload);
         codec::stamp(payload, time_us, codec::marked_seed(self.clock.next_seed(), has_mark));
     }

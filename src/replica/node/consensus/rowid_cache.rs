@@ -7,8 +7,8 @@
 //! above its spare rowids. All runs end with the term, with a change of the schema, and when
 //! somebody gets the write lock. What is left after a run is a gap.
 //!
-//! A deposed leader's rowids are unique, but its successor may have given out larger ones. From
-//! feature level 7 on, the leader responds at once nevertheless, and names a *witness*: its next
+//! A deposed leader's rowids are unique, but its successor may have given out larger ones.
+//! The leader responds at once nevertheless, and names a *witness*: its next
 //! log entry, which it has not sent yet. If that entry is ever committed, all that later leaders
 //! have committed follows it, so the rowids were in order. Otherwise the transaction conflicts. At
 //! lower levels, the response waits for a quorum like a linearizable read.
@@ -17,9 +17,7 @@ use super::Consensus;
 use super::proposals::Held;
 use crate::node::handle::{AppliedEntry, ApplyDone};
 use crate::node::state::shared::SharedState;
-use ferrolite_base::command::{
-    Action, Command, Commit, FeatureLevel, Reservation, RowidRange, Tag, codec,
-};
+use ferrolite_base::command::{Action, Command, Commit, Reservation, RowidRange, Tag, codec};
 use ferrolite_base::sys::mutant::mutant;
 use raft::{Index, LogId, Term};
 use std::collections::BTreeMap;
@@ -168,30 +166,25 @@ impl RowidCache {
     }
 }
 
-impl SharedState {
-    /// The ranges that a reservation asks for. `None` for other payloads, and at a feature level
-    /// that `allows` rejects.
-    fn wanted_rowids(
-        &self,
-        payload: &[u8],
-        allows: fn(FeatureLevel) -> bool,
-    ) -> Option<Vec<RowidRange>> {
-        if !codec::is_reservation(payload) || !allows(self.upgrade.level()) {
-            return None;
-        }
-        match Command::decode(payload).ok()?.action {
-            Action::Reserve(reservation) => Some(reservation.wanted),
-            _ => None,
-        }
+/// The ranges that a reservation asks for. `None` for other payloads.
+fn wanted_rowids(payload: &[u8]) -> Option<Vec<RowidRange>> {
+    if !codec::is_reservation(payload) {
+        return None;
     }
+    match Command::decode(payload).ok()?.action {
+        Action::Reserve(reservation) => Some(reservation.wanted),
+        _ => None,
+    }
+}
 
+impl SharedState {
     /// The response to a proposal, if it is a reservation that need not wait for a quorum.
     pub(in crate::node) fn reserve_at_once(
         &self,
         payload: &[u8],
         now: Instant,
     ) -> Option<AppliedEntry> {
-        let wanted = self.wanted_rowids(payload, FeatureLevel::reserves_at_once)?;
+        let wanted = wanted_rowids(payload)?;
         // An empty reservation asks for a read index. A leader that was paused is likely deposed.
         if wanted.is_empty() || self.unconfirmed_lead_age().is_some() {
             return None;
@@ -269,8 +262,7 @@ impl Consensus {
     /// Returns `None` after serving a reservation from the cache. Otherwise returns what to
     /// propose: an enlarged reservation that refills the cache, or any other proposal unchanged.
     pub(super) fn reserve_from_cache(&mut self, held: Held) -> Option<Held> {
-        let Some(wanted) = self.state.wanted_rowids(&held.payload, FeatureLevel::caches_rowids)
-        else {
+        let Some(wanted) = wanted_rowids(&held.payload) else {
             return Some(held);
         };
         let done = held.done;

@@ -345,3 +345,25 @@ fn no_peer_replaces_an_entry_that_was_applied_early() {
     bench.round([RaftInput::Message(envelope, "b:1".into())]);
     assert_eq!(bench.consensus.replica.last(), early);
 }
+
+#[test]
+fn below_the_served_level_only_skips_settings_and_barriers_are_logged() {
+    let mut bench = Bench::new();
+    let old = Settings::new(FeatureLevel::FOURTH, false);
+    bench.consensus.state.upgrade.show(old.clone());
+    bench.consensus.state.upgrade.require_served_level();
+    // As after an old snapshot.
+    bench.consensus.state.upgrade.show(old);
+    let write = bench.propose(&Action::Vacuum);
+    let skip = Action::Skip { entry: bench.consensus.replica.last() };
+    let risen = Action::Configure(Settings::new(FeatureLevel::SERVED_MIN, false));
+    let passing = [skip, Action::Barrier, risen];
+    for action in &passing {
+        bench.propose(action);
+        bench.sync();
+    }
+    assert!(bench.logged.iter().map(|(_, action)| action).eq(&passing));
+    assert!(write.try_recv().is_err());
+    bench.wait(10_000);
+    assert!(matches!(write.try_recv(), Ok(Err(NodeError::EnqueueTimeout))));
+}

@@ -118,15 +118,10 @@ impl Consensus {
     pub(super) fn holder_yields_at(&self) -> Option<Instant> {
         let grant = self.write_lock.current.as_ref().filter(|grant| !grant.insists)?;
         // A leader that hands over has a deadline of its own.
-        let waits = |it: &&Asked| it.id < URGENT_LOCK_IDS && !self.is_gone(it.lease_ends);
+        let waits = |it: &&Asked| it.id < URGENT_LOCK_IDS && self.now.at < it.lease_ends;
         let first = self.write_lock.queue.iter().filter(waits).map(|it| it.waits_until).min();
         let for_queue = first.zip(grant.turn_ends).map(|(first, turn_ends)| first.max(turn_ends));
         for_queue.into_iter().chain(self.proposals.needs_lock_at()).min()
-    }
-
-    /// Below feature level 4, a waiter may run a release that does not renew its lease.
-    fn is_gone(&self, lease_ends: Instant) -> bool {
-        self.now.at >= lease_ends && self.state.upgrade.level().renews_lock_waits()
     }
 
     /// Queues a transaction for the lock. `done` gets the index that its snapshot must have.
@@ -179,7 +174,7 @@ impl Consensus {
         }
         self.proposals.release_blocked_writes();
         while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
-            if self.is_gone(lease_ends) {
+            if self.now.at >= lease_ends {
                 self.begin_without_lock(done);
                 continue;
             }

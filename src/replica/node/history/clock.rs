@@ -3,7 +3,7 @@
 //! The time follows the leader's clock when that jumps forward, or back by more than 5 s. After a
 //! smaller step back, or with a date before 2025, it stays at the time of the last write.
 
-use ferrolite_base::command::{FeatureLevel, time};
+use ferrolite_base::command::time;
 
 /// Belongs to the consensus machine.
 pub struct EntryClock {
@@ -20,13 +20,8 @@ impl EntryClock {
     }
 
     /// The stamp of the next entry, if the wall clock shows `now_us`. Small steps back of the clock
-    /// are smoothed. At the first level, stamps never go back: release 0.1.0 must be able to read
-    /// backups of that level.
-    pub(crate) fn next_time_at(&mut self, level: FeatureLevel, now_us: i64) -> i64 {
-        if !level.lets_time_go_back() {
-            self.last_us = self.last_us.max(now_us);
-            return self.last_us;
-        }
+    /// are smoothed.
+    pub(crate) fn next_time(&mut self, now_us: i64) -> i64 {
         if now_us < time::PLAUSIBLE_FROM_US {
             // The replicas then keep the time of the entry before, which may be another leader's.
             return now_us;
@@ -53,10 +48,10 @@ mod tests {
     fn a_corrected_clock_gives_the_right_time_again() {
         let future_us = now_us() + 3_600_000_000;
         let mut clock = EntryClock::new(future_us, 1);
-        assert!(clock.next_time_at(FeatureLevel::NEWEST, now_us()) <= now_us());
+        assert!(clock.next_time(now_us()) <= now_us());
         let mut clock = EntryClock::new(0, 1);
-        let first_us = clock.next_time_at(FeatureLevel::NEWEST, now_us());
-        assert!(first_us > 0 && clock.next_time_at(FeatureLevel::NEWEST, now_us()) >= first_us);
+        let first_us = clock.next_time(now_us());
+        assert!(first_us > 0 && clock.next_time(now_us()) >= first_us);
     }
 
     #[test]

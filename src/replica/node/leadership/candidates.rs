@@ -59,8 +59,6 @@ pub struct Candidate {
     pub id: NodeId,
     pub priority: u8,
     pub fitness: Fitness,
-    /// The voter runs a release that does not judge its own fitness.
-    pub is_old: bool,
 }
 
 impl Candidate {
@@ -105,7 +103,6 @@ pub(crate) fn survey(node: &NodeHandle, profiles: &dyn Profiles, among: Among) -
     let candidates = voters.into_iter().map(|(profile, contact, member)| Candidate {
         priority: priority(&profile),
         fitness: fitness(node, profiles, &member, contact, is_hurried),
-        is_old: profile.leader_priority.is_none(),
         id: member.id,
     });
     candidates.collect()

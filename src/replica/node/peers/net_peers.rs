@@ -135,16 +135,13 @@ impl Transfer {
         with(source, |_| Ok(()))?;
         let mut stream = self.net.open_snapshot(&self.peer, &self.address, &meta.encode())?;
         let mut page = stream.resume_from() / u64::from(meta.page_bytes);
-        if stream.gets_replies() {
-            // The peer may have some of the pages before this one.
-            let comparable = u64::from_le_bytes(
-                stream.reply()?.try_into().map_err(|_| TransferError::BadReply)?,
-            );
-            while page < comparable.min(meta.pages) {
-                let segment = delta::segment_at(meta, page);
-                page = segment.end;
-                send_differences(source, meta, segment, &mut stream)?;
-            }
+        // The peer may have some of the pages before this one.
+        let comparable =
+            u64::from_le_bytes(stream.reply()?.try_into().map_err(|_| TransferError::BadReply)?);
+        while page < comparable.min(meta.pages) {
+            let segment = delta::segment_at(meta, page);
+            page = segment.end;
+            send_differences(source, meta, segment, &mut stream)?;
         }
         let mut chunk = Vec::new();
         while page < meta.pages {

@@ -160,9 +160,6 @@ fn receive_differences(
     target: &mut SnapshotWriter,
     own: Option<(Arc<Lent>, u64)>,
 ) -> io::Result<()> {
-    if !arriving.source.takes_replies() {
-        return Ok(());
-    }
     let meta = target.meta().clone();
     let page_bytes = meta.page_bytes as usize;
     let comparable = target.pages_in_file()?.max(own.as_ref().map_or(0, |(_, pages)| *pages));

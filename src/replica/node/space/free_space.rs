@@ -1,7 +1,7 @@
 //! What the leader knows of the space on the disks of the voters
 //! (`coordinator::space::free_space`). Any thread.
 //!
-//! A voter that has not reported, such as one of an earlier release, counts as having space.
+//! A voter that has not reported counts as having space.
 
 use crate::node::NodeHandle;
 use crate::node::state::shared::SharedState;

@@ -37,6 +37,7 @@ use super::{NodeHandle, Store};
 use ferrolite_base::command::{Action, FeatureLevel, Settings, Zone};
 use ferrolite_base::config::{ClusterFlags, Config};
 use ferrolite_base::sys::budget;
+use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::build_check;
 use ferrolite_transport::net::{NetHandle, Profile};
@@ -141,6 +142,11 @@ impl NodeHandle {
     /// The feature level at the applied index. It never falls.
     pub fn level(&self) -> FeatureLevel {
         self.state.upgrade.level()
+    }
+
+    /// Whether a read index comes with the leader's digest. The mutant would hide behind that.
+    pub(crate) fn stamps_reads(&self) -> bool {
+        self.level().stamps_reads() && !mutant!("read_index_without_early_entries")
     }
 
     /// Why writes and new transactions must wait. A damaged sole voter cannot rise, and refuses

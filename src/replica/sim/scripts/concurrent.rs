@@ -6,7 +6,7 @@ use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::history::{Operation, Outcome, check_rowids};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
-use ferrolite_base::command::{FeatureLevel, StepResult};
+use ferrolite_base::command::StepResult;
 use ferrolite_base::sys::mutant::CHOSEN;
 
 const BEGIN: &str = "BEGIN CONCURRENT";
@@ -213,18 +213,14 @@ fn a_reservation_waits_for_the_write_lock_and_a_change_of_the_schema_takes_it() 
 
 #[test]
 fn a_transaction_that_has_lost_the_lock_does_not_commit_a_rowid_that_was_reserved_since() {
-    // From level 6 on, it has reserved its own rowid first.
-    for (level, expected) in
-        [(FeatureLevel::FIFTH, (1, Some(true))), (FeatureLevel::SIXTH, (2, None))]
-    {
-        let (mut world, leader, follower) = cluster(Setup { level, ..Setup::voters(3) });
-        let silent = world.open_stream(leader);
-        world.run_all(silent, &["BEGIN IMMEDIATE", INSERT]);
-        let (concurrent, id) = world.begin_with(follower, INSERT);
-        let conflicts = world.run(silent, "COMMIT").map_err(|error| is_conflict(&error)).err();
-        assert_eq!((id, conflicts), expected);
-        world.run_all(concurrent, &["COMMIT"]);
-    }
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let silent = world.open_stream(leader);
+    world.run_all(silent, &["BEGIN IMMEDIATE", INSERT]);
+    // It reserves its own rowid before it yields.
+    let (concurrent, id) = world.begin_with(follower, INSERT);
+    assert_eq!(id, 2);
+    world.run_all(silent, &["COMMIT"]);
+    world.run_all(concurrent, &["COMMIT"]);
 }
 
 #[test]
@@ -293,24 +289,19 @@ fn an_insert_on_an_old_snapshot_gets_a_rowid_above_one_that_another_client_has_c
 }
 
 #[test]
-fn from_level_7_on_an_insert_waits_for_no_quorum() {
-    for (level, expected) in [
-        (FeatureLevel::SIXTH, [[1, 1, 1, 1], [2, 2, 2, 2]]),
-        (FeatureLevel::SEVENTH, [[1, 0, 0, 1], [2, 1, 1, 2]]),
-    ] {
-        let (mut world, leader, follower) = busy_cluster(Setup { level, ..Setup::voters(3) });
-        (0..3).for_each(|at| world.set_link(at, (at + 1) % 3, None, ms(100)));
-        let round_trips = [leader, follower].map(|at| {
-            let stream = world.open_stream(at);
-            world.run_all(stream, &[BEGIN]);
-            ["SELECT 1", INSERT, INSERT, "COMMIT"].map(|sql| {
-                let began = world.now;
-                world.run_all(stream, &[sql]);
-                (world.now - began).as_millis() / 200
-            })
-        });
-        assert_eq!(round_trips, expected);
-    }
+fn an_insert_waits_for_no_quorum() {
+    let (mut world, leader, follower) = busy_cluster(Setup::voters(3));
+    (0..3).for_each(|at| world.set_link(at, (at + 1) % 3, None, ms(100)));
+    let round_trips = [leader, follower].map(|at| {
+        let stream = world.open_stream(at);
+        world.run_all(stream, &[BEGIN]);
+        ["SELECT 1", INSERT, INSERT, "COMMIT"].map(|sql| {
+            let began = world.now;
+            world.run_all(stream, &[sql]);
+            (world.now - began).as_millis() / 200
+        })
+    });
+    assert_eq!(round_trips, [[1, 0, 0, 1], [2, 1, 1, 2]]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::sim::client::{integers, options};
 use crate::sim::files::Image;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
-use ferrolite_base::command::{Action, Code, FeatureLevel};
+use ferrolite_base::command::{Action, Code};
 use ferrolite_base::sys::mutant::CHOSEN;
 use ferrolite_sql::sqlite::{Access, Connection};
 use raft::Index;
@@ -603,18 +603,4 @@ fn a_transaction_fails_rather_than_read_a_replica_that_differs() {
     let stream = world.open_stream(3 - leader - wrong);
     world.run_all(stream, &["BEGIN IMMEDIATE"]);
     assert_eq!(integers(&world.run(stream, ROWS).unwrap().rows, 0), [11]);
-}
-
-/// Release 0.4.0 would not understand a stamp.
-#[test]
-fn below_level_6_the_leader_stamps_no_response() {
-    let (mut world, leader, wrong) =
-        cluster(Setup { level: FeatureLevel::FIFTH, ..Setup::voters(3) });
-    world.write(leader, "INSERT INTO t VALUES(1)");
-    world.falsify(wrong);
-    world.write(leader, REVEAL);
-    world.reads_are_local(wrong, &[11, 12]);
-    world.setup.level = FeatureLevel::SIXTH;
-    world.configure();
-    world.reads_give(wrong, &[11], ms(1));
 }

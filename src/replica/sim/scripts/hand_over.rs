@@ -167,7 +167,6 @@ fn a_stopping_leader_passes_over_stopping_voters_and_stays_if_all_are() {
         let (mut world, leader) = settled();
         for offset in stopping {
             let at = (leader + offset) % 3;
-            world.hosts[at].profile.leader_priority = Some(50);
             world.introduce(at);
             world.process(at).cluster.is_cancelled = true;
         }

@@ -64,7 +64,7 @@ impl World {
 
 #[test]
 fn clients_of_all_nodes_take_turns_on_one_row_and_none_starves() {
-    for level in [FeatureLevel::FOURTH, FeatureLevel::NEWEST] {
+    for level in [FeatureLevel::SERVED_MIN, FeatureLevel::NEWEST] {
         let (mut world, _, follower) = two_rows(Setup { level, ..Setup::voters(3) });
         let transaction = [BEGIN, READ[0], WRITE[0], "COMMIT"];
         let client = |n: usize| Client::new(world.open_stream(n % 3), 20, &transaction);

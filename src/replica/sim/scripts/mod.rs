@@ -21,6 +21,7 @@ mod readiness;
 mod reads;
 mod reaping;
 mod recovery;
+mod rising;
 mod slow_disks;
 mod space;
 mod validation;

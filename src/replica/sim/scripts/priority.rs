@@ -72,18 +72,14 @@ fn a_distant_third_leads_for_three_seconds_at_most() {
 
 #[test]
 fn the_third_leads_if_only_it_has_the_last_entry() {
-    // The second server may also run a release without priorities.
-    for priority in [Some(50), None] {
-        let mut world = with_priorities([100, 50, 0]);
-        world.stop(1);
-        world.write(0, INSERT);
-        world.kill(0);
-        world.hosts[1].profile.leader_priority = priority;
-        world.start(1);
-        assert!(world.time_until_leads(2) < secs(5));
-        world.time_until_leads(1);
-        assert_eq!(world.read(1, Consistency::Strong, "SELECT n FROM t"), [1]);
-    }
+    let mut world = with_priorities([100, 50, 0]);
+    world.stop(1);
+    world.write(0, INSERT);
+    world.kill(0);
+    world.start(1);
+    assert!(world.time_until_leads(2) < secs(5));
+    world.time_until_leads(1);
+    assert_eq!(world.read(1, Consistency::Strong, "SELECT n FROM t"), [1]);
 }
 
 #[test]
@@ -99,19 +95,15 @@ fn the_wait_doubles_when_the_favourite_loses_the_leadership_again() {
 
 #[test]
 fn a_favourite_that_crashes_again_and_again_does_not_lead() {
-    for priority in [Some(50), None] {
-        let mut world = with_priorities([50, 10, 0]);
-        world.hosts[0].profile.leader_priority = priority;
-        world.introduce(0);
-        for _ in 0..5 {
-            world.kill(0);
-            world.time_until_leads(1);
-            world.assert_leader_stays(secs(4));
-            world.start(0);
-            world.assert_leader_stays(secs(20));
-        }
-        world.time_until_leads(0);
+    let mut world = with_priorities([50, 10, 0]);
+    for _ in 0..5 {
+        world.kill(0);
+        world.time_until_leads(1);
+        world.assert_leader_stays(secs(4));
+        world.start(0);
+        world.assert_leader_stays(secs(20));
     }
+    world.time_until_leads(0);
 }
 
 #[test]
@@ -127,9 +119,9 @@ fn the_leader_stays_and_says_why() {
         }),
         ("a long write", |it| {
             drop(it.begin_long_write(1));
-            // A favourite of an old release does not say that it runs the write too.
-            it.hosts[0].profile.leader_priority = None;
-            it.hosts[1].profile.leader_priority = Some(10);
+            it.run_for(secs(1));
+            // The favourite has not noticed yet that it is falling behind.
+            it.hosts[0].profile.fitness = Some(ferrolite_transport::net::Fitness::Fit);
         }),
         ("a load", |it| {
             let part = Staging::new(1).chunk(vec![0]);

@@ -1,11 +1,10 @@
 //! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed.
 
-use super::kit::{Client, cluster, is_conflict, run_clients, within};
+use super::kit::{Client, cluster, run_clients, within};
 use crate::coordinator::Consistency;
 use crate::sim::client::{Stream, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
-use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::WriteLockTimes;
 use std::time::Duration;
 
@@ -38,18 +37,15 @@ fn the_lock_outlasts_silences_that_are_longer_than_its_lease() {
 }
 
 #[test]
-fn a_silent_holder_loses_the_lock_after_five_seconds_and_keeps_its_rowids_from_level_6_on() {
-    for level in [FeatureLevel::FIFTH, FeatureLevel::SIXTH] {
-        let (mut world, leader, follower) = cluster(Setup { level, ..Setup::voters(3) });
-        let holder = hold(&mut world, follower);
-        let began = world.now;
-        let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
-        let rowid = world.rowid(plain);
-        assert!((ms(4950)..ms(5050)).contains(&(world.now - began)), "{:?}", world.now - began);
-        let conflicts = world.run(holder, "COMMIT").map_err(|error| is_conflict(&error)).err();
-        let expected = if level == FeatureLevel::SIXTH { (2, None) } else { (1, Some(true)) };
-        assert_eq!((rowid, conflicts), expected);
-    }
+fn a_silent_holder_loses_the_lock_after_five_seconds_and_keeps_its_rowids() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let holder = hold(&mut world, follower);
+    let began = world.now;
+    let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
+    let rowid = world.rowid(plain);
+    assert!((ms(4950)..ms(5050)).contains(&(world.now - began)), "{:?}", world.now - began);
+    assert_eq!(rowid, 2);
+    world.run_all(holder, &["COMMIT"]);
 }
 
 #[test]

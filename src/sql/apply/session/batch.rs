@@ -10,7 +10,6 @@ use crate::session::statement::conflict;
 use ferrolite_base::command::{
     Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult,
 };
-use ferrolite_base::sys::mutant::mutant;
 use raft::Index;
 
 const TEXT_NOT_COMMITTED: &str =
@@ -52,7 +51,7 @@ impl SessionRun {
         if batch.is_outcome_query() {
             return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));
         }
-        if db.rules.leader_decides && !mutant!("replica_decides_a_commit") {
+        if db.rules.leader_decides {
             // The proposer had not heard of level 4 yet, from which on only the leader validates.
             return Ok(Some(Err(conflict())));
         }

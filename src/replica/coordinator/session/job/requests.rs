@@ -64,10 +64,7 @@ impl Job {
                 if self.options.level == Consistency::None {
                     return coordinator.permit_read(&self.options, done);
                 }
-                if self.session.level().permits_writers_to_begin()
-                    && self.session.access.is_on()
-                    && self.check_permitted(Operation::Query).is_err()
-                {
+                if self.session.access.is_on() && self.check_permitted(Operation::Query).is_err() {
                     return coordinator.permit_writer(&self.options, done);
                 }
                 let options =
@@ -111,12 +108,11 @@ impl Job {
                 {
                     return on_response(Err(Error::NoSpace(why)));
                 }
-                let level = self.session.level();
                 let timeout = self.options.timeout.saturating_add(self.transaction().commit_time());
                 // A timeout of zero stays zero: it allows a long wait for the write lock.
                 own_options = (!self.options.timeout.is_zero())
                     .then(|| RequestOptions { timeout, ..self.options.clone() });
-                match self.transaction().commit(level) {
+                match self.transaction().commit() {
                     Ok(action) => action,
                     Err(error) => return on_response(Err(Error::Request(error.message))),
                 }
@@ -163,8 +159,7 @@ impl Job {
             statement: statement.clone(),
         };
         let steps = self.steps[self.results.len()..end].iter().map(step).collect();
-        let ignores_rows = self.ignores_rows && self.session.level().ignores_rows();
-        let state = SessionState { ignores_rows, ..self.session.state };
+        let state = SessionState { ignores_rows: self.ignores_rows, ..self.session.state };
         Batch { steps, state, vm_steps_max: self.vm_steps_max(), told: None }
     }
 

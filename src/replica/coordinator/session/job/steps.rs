@@ -145,10 +145,7 @@ impl Job {
 
     /// Runs a step. If the session has a spool, a large read puts its rows into that file.
     fn step_with_spool(&mut self, at: usize) -> Result<StepRows, Stop> {
-        // An older leader could not validate a read that is larger than a result.
-        let may_spool = self.session.spool.is_some()
-            && self.kinds[at].reads()
-            && (self.session.is_autocommit() || self.session.level().validates_large_reads());
+        let may_spool = self.kinds[at].reads();
         let Some(spool) = self.session.spool.take_if(|_| may_spool) else { return self.step(at) };
         let (spool, result) = spool.taking_rows(|| self.step(at));
         self.session.spool = Some(spool);

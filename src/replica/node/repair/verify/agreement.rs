@@ -46,7 +46,7 @@ impl Stamp {
     /// older than the stamp's entry.
     pub fn attach(node: &NodeHandle, make_response: impl FnOnce() -> CallAnswer) -> CallAnswer {
         let state = node.shared();
-        let reading = state.digests.newest().filter(|_| node.level().stamps_reads());
+        let reading = state.digests.newest().filter(|_| node.stamps_reads());
         let Some(reading) = reading else { return make_response() };
         Stamp { reading, content: content(state, reading.digest) }.wrap(make_response())
     }

@@ -99,7 +99,7 @@ impl Repair {
             return;
         };
         self.attempt_at = now + ATTEMPT_INTERVAL;
-        if let Some(index) = outvoted_at.filter(|_| cx.node.level().reports_outvoting()) {
+        if let Some(index) = outvoted_at {
             PendingCall::ask(&*cx.peers, &leader, Call::Outvoted { index });
         }
         self.request =
