@@ -1,7 +1,8 @@
 //! What each feature level allows, by name. The table of how statements are applied is
 //! `src/sql/apply/rules.rs`. Only these two tables and the codecs may name a level by its ordinal.
 //!
-//! A row of a released level never changes: older nodes and stored data rely on it.
+//! A row of a released level never changes. Up to [`FeatureLevel::SERVED_MIN`], it stays only if
+//! replay, recovery or reads at an old level ask for it.
 
 use super::FeatureLevel;
 
