@@ -1,11 +1,12 @@
-//! Feature levels and cluster-wide settings. `jepsen/` mixes this build with a released one.
+//! Feature levels and cluster-wide settings. `jepsen/` mixes this build with a released one,
+//! and `tests/long/durability/released_clusters.rs` starts the clusters of older releases.
 
 use crate::support::group::{Group, LIMIT, execute_until_done, query, status};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, TempDir, poll};
 use serde_json::{Value, json};
 
-const HOLD: &str = "-feature-level-max=1";
+const HOLD: &str = "-feature-level-max=8";
 
 fn get(node: &Node, path: &str) -> String {
     node.client().get(path).expect("an answer").text()
@@ -50,14 +51,6 @@ fn assert_enforced(group: &Group, is_enforced: bool) {
     }
 }
 
-/// A node that is being repaired refuses reads for a moment.
-fn wait_repaired(node: &Node) {
-    poll("the repaired replica", LIMIT, || {
-        let count = get(node, "/db/query?level=linearizable&q=SELECT+count(*)+FROM+child");
-        count.contains("[[0]]").then_some(())
-    });
-}
-
 #[test]
 fn a_node_with_another_flag_follows_the_cluster_until_all_have_changed() {
     let mut group = Group::start("upgrade-fk", 2, &["-fk"]);
@@ -99,10 +92,10 @@ fn the_level_rises_when_no_member_holds_it_or_is_away() {
     let replica = group.add(&["-raft-non-voter"]);
     group.wait_voters(3);
     wait_status(group.node(1), "upgrade.nodes.n4.version", json!(env!("CARGO_PKG_VERSION")));
-    wait_status(group.node(1), "upgrade.held_by", json!(["node n1 has -feature-level-max 1"]));
+    wait_status(group.node(1), "upgrade.held_by", json!(["node n1 has -feature-level-max 8"]));
     let metrics = get(group.node(1), "/metrics");
-    assert!(metrics.contains("\nferrolite_feature_level 1\n"), "{metrics}");
-    assert!(metrics.contains("_held{reason=\"node n1 has -feature-level-max 1\"} 1"), "{metrics}");
+    assert!(metrics.contains("\nferrolite_feature_level 8\n"), "{metrics}");
+    assert!(metrics.contains("_held{reason=\"node n1 has -feature-level-max 8\"} 1"), "{metrics}");
     group.stop(replica);
     restart_with(&mut group, 0, &[]);
     wait_status(group.node(group.leader()), "upgrade.held_by", json!(["node n4 has not answered"]));
@@ -111,25 +104,6 @@ fn the_level_rises_when_no_member_holds_it_or_is_away() {
     wait_status(group.node(0), "upgrade.level", newest.clone());
     restart_with(&mut group, 0, &[HOLD]);
     assert_eq!(status(group.node(0), "upgrade.level"), newest);
-}
-
-#[test]
-fn different_flags_at_level_1_raise_an_alarm_and_the_replica_is_repaired() {
-    let mut group = Group::start("upgrade-mixed-flags", 2, &[HOLD, "-fk"]);
-    write_family(group.node(0));
-    group.add(&[]);
-    wait_repaired(group.node(2));
-    group.node(group.leader()).wait_for_alarms("needs feature level 2");
-    group.node(group.leader()).wait_raised("upgrade_check");
-}
-
-#[test]
-fn a_new_node_does_not_keep_what_it_replayed_at_level_1_with_another_flag() {
-    let mut group = Group::start("upgrade-replay", 1, &[HOLD, "-fk"]);
-    write_family(group.node(0));
-    restart_with(&mut group, 0, &["-fk"]);
-    group.add(&[]);
-    wait_repaired(group.node(1));
 }
 
 #[test]

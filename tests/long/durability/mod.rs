@@ -2,6 +2,8 @@
 
 mod destinations;
 mod disk_faults;
+mod frozen;
 mod loads;
+mod released_clusters;
 mod releases;
 mod restore_space;

@@ -1,9 +1,8 @@
 //! What earlier releases stored opens whole in this build, and their logs still give the same
 //! content. `tests/fixtures/releases/README.md` describes the archives.
 
-use crate::support::fault::shift_clock;
-use crate::support::{Launch, Node, TempDir, poll};
-use base64::prelude::{BASE64_STANDARD, Engine};
+use super::frozen::{Frozen, list, text};
+use crate::support::{Node, TempDir, poll};
 use ferrolite_base::command::{self, DecodeError};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_services::backup::continuous::catalog::{BadObjects, Catalog, Moment};
@@ -12,16 +11,13 @@ use ferrolite_services::backup::destination::Destination;
 use ferrolite_services::backup::storage::Location;
 use ferrolite_sql::integrity::hash;
 use raft::Index;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
-use std::str::Utf8Chunk;
-use std::time::{Duration, UNIX_EPOCH};
+use std::path::Path;
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
@@ -34,78 +30,6 @@ const SINCE_LEVEL_5: [&str; 5] = ["level-5", "ed90ac11", "9125ac51", "ec1be476",
 /// Only the archives from level 5 on have these.
 const ENCRYPTED_BACKUPS: [&str; 2] = ["encrypted-backup.json", "encrypted-continuous.json"];
 
-/// An unpacked archive.
-struct Frozen {
-    dir: TempDir,
-    expected: Value,
-}
-
-impl Frozen {
-    fn unpack(name: &str) -> Frozen {
-        let path = format!("{}/tests/fixtures/releases/{name}.tar.zst", env!("CARGO_MANIFEST_DIR"));
-        let dir = TempDir::new(name);
-        let stream = zstd::Decoder::new(File::open(path).unwrap()).unwrap();
-        tar::Archive::new(stream).unpack(dir.path()).unwrap();
-        let expected = fs::read(dir.path().join("expected.json")).unwrap();
-        Frozen { dir, expected: serde_json::from_slice(&expected).unwrap() }
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    fn flag(&self, flag: &str, file: &str) -> String {
-        format!("{flag}={}", self.path(file).display())
-    }
-
-    /// The node's clock shows a minute after the recording, because idempotency keys expire.
-    fn launch(&self, data: &str, flags: &[&str]) -> Launch {
-        let now = UNIX_EPOCH.elapsed().unwrap().as_secs() as i64;
-        let launch = Launch::new(&self.path(data), flags).env("FIXTURE", self.dir.path());
-        shift_clock(launch, self.expected["time"].as_i64().unwrap() + 60 - now)
-    }
-
-    fn run(&self, words: &[&str]) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
-        command.args(words).current_dir(self.dir.path()).env("FIXTURE", self.dir.path());
-        command.output().unwrap()
-    }
-
-    fn succeed(&self, words: &[&str]) {
-        let output = self.run(words);
-        assert!(output.status.success(), "{words:?}: {output:?}");
-    }
-
-    fn assert_content(&self, node: &Node, name: &str) {
-        self.assert_read(node, "level=strong&", name);
-    }
-
-    fn assert_read(&self, node: &Node, level: &str, name: &str) {
-        let path = format!("/db/query?{level}blob_array");
-        for (sql, recorded) in self.expected[name]["content"].as_object().unwrap() {
-            let mut answer = node.client().post(&path, &json!([sql]).to_string()).unwrap().json();
-            assert!(answer["results"][0]["columns"].is_array(), "{sql}: {answer}");
-            let rows = answer["results"][0]["values"].take();
-            let mut rows: Vec<Vec<Value>> = Option::deserialize(rows).unwrap().unwrap_or_default();
-            for (row, recorded) in rows.iter_mut().zip(list(recorded)) {
-                row.iter_mut().zip(list(recorded)).for_each(spell_as_recorded);
-            }
-            assert_eq!(json!(rows), *recorded, "{name}: {sql}");
-        }
-    }
-}
-
-/// Up to 0.7.0, a BLOB was in base64 only in some columns. In others it was text, with U+FFFD for
-/// each invalid byte.
-fn spell_as_recorded((value, recorded): (&mut Value, &Value)) {
-    let Ok(bytes) = Vec::<u8>::deserialize(&*value) else { return };
-    *value = json!(BASE64_STANDARD.encode(&bytes));
-    if value != recorded {
-        let spell = |it: Utf8Chunk| it.valid().to_owned() + &"\u{fffd}".repeat(it.invalid().len());
-        *value = json!(bytes.utf8_chunks().map(spell).collect::<String>());
-    }
-}
-
 /// Up to 0.7.0, the error of a whole request did not stand in each result too.
 fn without_repeated_error(mut answer: Value) -> Value {
     if let Some(error) = answer.get("error").cloned() {
@@ -113,14 +37,6 @@ fn without_repeated_error(mut answer: Value) -> Value {
         results.retain(|result| result["error"] != error);
     }
     answer
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap()
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().unwrap()
 }
 
 /// The events of `/db/changes` after a position. HTTP/1.0 has no chunks.
@@ -150,17 +66,7 @@ fn assert_directories_open(release: &str) {
         // The second start opens what this build has made of the directory.
         node.kill9();
         let node = launch.start();
-        for request in list(&expected["keyed"]) {
-            let key = [("Idempotency-Key", text(&request["key"]))];
-            let body = text(&request["body"]).as_bytes();
-            let reply = node.client().call("POST", text(&request["path"]), &key, body).unwrap();
-            let mut answer = request["answer"].clone();
-            if request["key"] == "rowid-probe" {
-                // It is a new write, whose DELETE no longer repeats the rowid of the INSERT.
-                answer["results"][1] = json!({"rows_affected": 1});
-            }
-            assert_eq!(reply.json(), answer, "{name}: {key:?}");
-        }
+        frozen.assert_keys_repeat(&node, name);
         frozen.assert_content(&node, name);
 
         let orphan = r#"["INSERT INTO child (parent, n) VALUES (4800, 1)"]"#;
