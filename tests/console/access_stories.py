@@ -101,7 +101,8 @@ def the_password_dialog_of_the_browser_comes_once(browser, server, folder):
             while subprocess.run(["xdotool", "search", "--name", "Ferrolite"], env=variables, capture_output=True, check=False).returncode:
                 assert time.monotonic() < end, "the dialog has not taken the password"
                 page.wait_for_timeout(2000)
-                subprocess.run(["xdotool", "mousemove", "640", "200", "key", "ctrl+a", "type", f"reader\t{PASSWORD}\n"], env=variables, check=True)
+                subprocess.run(["xdotool", "mousemove", "640", "200", "key", "ctrl+a", "type", f"reader\t{PASSWORD}"], env=variables, check=True)
+                subprocess.run(["xdotool", "key", "Return"], env=variables, check=True)
                 page.wait_for_timeout(1000)
             expect(page.locator("#user")).to_have_text("Signed in as reader")
             visit_all_pages(page)
