@@ -35,14 +35,16 @@ pub(crate) fn refusal(call: &ApiCall, statements: &[Statement]) -> Option<&'stat
 
 /// What must be kept of a request to tell its fates.
 pub(crate) struct Outline {
-    kinds: Vec<Kind>,
+    /// `None` for a string that is empty or only a comment.
+    kinds: Vec<Option<Kind>>,
     is_transaction: bool,
 }
 
 impl Outline {
     pub fn of(request: &Request) -> Outline {
         let own = &request.statements[usize::from(strict::has_header(&request.statements))..];
-        let kinds = own.iter().map(|it| Kind::of(&it.sql)).collect();
+        let kind = |it: &Statement| split::each(&it.sql).next().map(|_| Kind::of(&it.sql));
+        let kinds = own.iter().map(kind).collect();
         Outline { kinds, is_transaction: request.transaction }
     }
 
@@ -63,12 +65,15 @@ impl Outline {
                     ROLLED_BACK
                 }
                 (StatementResult::Error { .. }, _) => FAILED,
-                (_, Kind::Control(control)) => {
+                (_, None) => DONE,
+                (_, Some(Kind::Control(control))) => {
                     let from = savepoints.follow(control, fates.len());
                     roll_back(&mut fates[from..]);
                     DONE
                 }
-                (StatementResult::Write { .. }, _) | (_, Kind::Write | Kind::Vacuum) => STORED,
+                (StatementResult::Write { .. }, _) | (_, Some(Kind::Write | Kind::Vacuum)) => {
+                    STORED
+                }
                 _ => DONE,
             };
             fates.push(fate);

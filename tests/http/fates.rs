@@ -43,6 +43,7 @@ fn each_statement_has_the_fate_of_its_rows() {
     let (node, _dir) = start(&["-fk"]);
     for (script, whole, stopping) in [
         ("+; SELECT 1; !; +", "rdfn", "sdfn"),
+        ("+; ; -- c; +", "sdds", "sdds"),
         ("+; nonsense; +", "rfn", "sfn"),
         ("+; INSERT OR ROLLBACK INTO t VALUES(0); +", "rfn", "sfn"),
         ("+; VACUUM; +", "rfn", "sss"),
