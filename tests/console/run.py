@@ -6,7 +6,8 @@
 Needs Debian's `chromium`, `xvfb` and `xdotool`. The packages come from PyPI into --work (default target/console), which the next
 run reuses. Exit status 0 if all stories ended well. With --pictures, it takes the pictures of the documentation instead.
 
---firefox uses Debian's `firefox-esr`. There, Playwright cannot tap, report a download or repeat a request, so such stories fail.
+--firefox uses Debian's `firefox-esr`. There, Playwright cannot tap, report a download or repeat a request, and it closes
+the password dialog by itself, so such stories fail.
 """
 import os
 import shutil

@@ -882,7 +882,10 @@ def an_alarm_is_shown_until_it_ends(browser, server, folder):
 def first_load(page, address):
     """The bytes that a new visitor gets."""
     requests = []
-    listen = requests.append
+
+    def listen(request):
+        requests.append(request)
+
     page.on("requestfinished", listen)
     page.goto(address)
     wait_for(page, "performance.getEntriesByName('ready').length > 0")

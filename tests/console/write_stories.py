@@ -300,7 +300,8 @@ def a_cell_is_edited_in_place(page: Page, node: Node) -> None:
     cell.nth(1).dblclick()
     expect(field).to_be_focused()
     assert Axe().run(page).violations_count == 0
-    page.keyboard.type("9223372036854775807\n")
+    page.keyboard.type("9223372036854775807")
+    page.keyboard.press("Enter")
     expect(page.locator("#messages")).to_contain_text("ferrolite undo SOURCE")
     expect(cell.nth(1)).to_have_text("9223372036854775807")
     expect(cell.nth(1)).to_be_focused()
@@ -318,7 +319,8 @@ def a_cell_is_edited_in_place(page: Page, node: Node) -> None:
     page.keyboard.press("F2")
     expect(field).to_have_value("0" * 4000)
     page.keyboard.press("Control+End")
-    page.keyboard.type("1\n")
+    page.keyboard.type("1")
+    page.keyboard.press("Enter")
     expect(field).to_have_count(0)
     assert node.query("SELECT n, word, long FROM t") == [[9223372036854775807, "other", "0" * 4000 + "1"]]
     expect(page.locator(".rows[aria-busy]")).to_have_count(0)
