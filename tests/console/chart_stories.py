@@ -39,13 +39,21 @@ def a_chart_shows_exact_figures_at_a_tap(page: Page, site: Site) -> None:
     expect(page.locator(".bars .number")).to_have_text("9,007,199,254,740,993")
 
 
-@story(user="reader", sql=[SALES, "INSERT INTO sales VALUES (NULL, 'gain', 100), (NULL, 'loss', -300), (NULL, NULL, 5), (NULL, 'gain', 'n/a')"])
+@story(user="reader", sql=[SALES, "INSERT INTO sales VALUES (NULL, 'gain', 100), (NULL, 'loss', -300), (NULL, NULL, 5), (NULL, 'gain', 'n/a')",
+                           "CREATE TABLE net (shop, amount)", "CREATE TABLE ids (id INTEGER PRIMARY KEY)",
+                           "INSERT INTO net VALUES ('a', 1501766.49), ('a', -1501766.40), ('b', 0.1), ('b', 0.2), ('b', -0.3), ('c', 1e-20)",
+                           f"{NUMBERS % 300} INSERT INTO ids SELECT 1500000000000000000 + i FROM n"])
 def a_chart_draws_a_loss_to_the_left(page: Page, site: Site) -> None:
     chart(page, site, "show=max&of=amount&by=shop")
     expect(page.locator(".bars tr")).to_have_text(["gain100", "NULL5", "loss-300"])
     gain, _, loss = (bar.bounding_box() for bar in page.locator(".bars .fill").all())
     assert abs(loss["x"] + loss["width"] - gain["x"]) < 1 and abs(loss["width"] - 3 * gain["width"]) < 2, (gain, loss)
     expect(page.locator(".chart .note")).to_have_text("Values of amount that are no numbers are left out: 1.")
+    chart(page, site, "show=sum&of=amount&by=shop", "net")
+    expect(page.locator(".bars tr")).to_have_text(["a0.09", "b0", "c1e-20"])
+    chart(page, site, "show=count&by=id", "ids")
+    point_at(page, 0)
+    expect(page.locator("figcaption")).to_have_text("1500000000000000000: 1")
 
 
 @story(user="reader", sql=[

@@ -6,6 +6,7 @@ from urllib.parse import quote
 from kit import EVERYBODY, PASSWORD, STORIES, USERS, Site, press, story
 from playwright.sync_api import Browser, Page, expect
 from pynode import Node, users
+from pyscript import wait
 
 ORDERS = ["CREATE TABLE orders (id)", "CREATE TABLE orders_archive (id)"]
 
@@ -42,6 +43,11 @@ def the_editor_keeps_a_draft(page: Page, site: Site) -> None:
     other = page.context.new_page()
     other.goto(f"{site.node.url}/console/#/query")
     expect(other.get_by_role("textbox", name="SQL")).to_have_value("SELECT 56")
+    other.get_by_role("textbox", name="SQL").fill("SELECT 'other'")
+    page.get_by_role("link", name="Data").click()
+    expect(page.locator("h1")).to_have_text("Tables")
+    page.get_by_role("link", name="Query").click()
+    expect(text).to_have_value("SELECT 56")
 
 
 def the_editor_forgets_a_user_who_signs_out(browser: Browser, server: str, folder: str) -> None:
@@ -69,7 +75,7 @@ def the_editor_forgets_a_user_who_signs_out(browser: Browser, server: str, folde
         sign_in(page, "writer")
         expect(text).to_have_value("")
         page.go_back()
-        expect(page).to_have_url(f"{node.url}/console/#/query")
+        wait("the address is emptied", lambda: page.evaluate("location.href") == f"{node.url}/console/#/query")
         expect(text).to_have_value("")
         assert "private" not in json.dumps(page.evaluate("[{...localStorage}, {...sessionStorage}]"))
 
@@ -91,7 +97,8 @@ def the_editor_copies_a_link_or_shows_it(page: Page, site: Site) -> None:
     expect(page.locator("#messages")).to_be_empty()
 
 
-@story(user="reader", address="#/query?run=&sql=" + quote("SELECT typeof(:v) || ' ' || quote(:v)"))
+@story(user="reader", sql=["CREATE TABLE ev (id, d DATE)", "INSERT INTO ev VALUES (2024, '2023-05-01')"],
+       address="#/query?run=&sql=" + quote("SELECT typeof(:v) || ' ' || quote(:v)"))
 def the_editor_understands_or_refuses_a_parameter(page: Page, site: Site) -> None:
     field, results = page.get_by_label(":v"), page.locator(".results")
     expect(results).to_contain_text(":v needs a value")
@@ -99,7 +106,15 @@ def the_editor_understands_or_refuses_a_parameter(page: Page, site: Site) -> Non
     for typed, shown in ((".5", "real 0.5"), ("1e3", "real 1000.0"), (" +5 ", "integer 5"), ("-2.", "real -2.0"), ("''", "text ''"),
                          ("2024-01-31", "text '2024-01-31'"), ("x'00ff'", "blob X'00FF'"), ("'1,000'", "text '1,000'"), ("1.2.3", "text '1.2.3'"),
                          ("1,000", "or '1,000' for"), ("$100", "or '$100' for"), ("99,50", "as 1234.5"), ("02/01/2024", "as 2024-01-31"),
+                         ("2024/01/31", "as 2024-01-31, or"), ("2024-2-1", "as 2024-02-01"), ("2024-03-01 ", "text '2024-03-01'"),
+                         ("+4930123", "text '+4930123'"), ("2024", "integer 2024"),
                          ("true", "1 or 0"), ("1e999", "a smaller number"), ("", "or NULL")):
         field.fill(typed)
         field.press("Enter")
         expect(results).to_contain_text(shown)
+    field.fill("2024")
+    for where in ("d >= :v", ":v <= ev.d", "d BETWEEN '2020-01-01' AND :v", "date(d) > :v"):
+        for condition, shown in ((where, "such as 2024-01-01"), ("id = :v", "2023-05-01")):
+            page.get_by_role("textbox", name="SQL").fill(f"SELECT d FROM ev WHERE {condition}")
+            field.press("Enter")
+            expect(results).to_contain_text(shown)

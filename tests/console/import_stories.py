@@ -80,6 +80,17 @@ def a_second_import_keeps_the_form_of_each_column(page, site):
     expect(page.locator("main").get_by_text("2 rows")).to_be_visible()
     expect(page.locator("#tables small")).to_have_text("2")
     assert site.node.query("SELECT * FROM sales") == [[10, "2024-01-15"], [3.5, "2024-02-03"]]
+    # Another client makes one table before the preview, and one during it.
+    site.node.execute(["CREATE TABLE late (a)"])
+    drop(page, "late.csv", b"a\n1\n")
+    title = page.get_by_label("Name of the new table")
+    expect(start(page)).to_be_enabled()
+    expect(title).to_have_value("late_2")
+    expect(page.get_by_label("Into").locator("option")).to_have_text(["a new table", "late", "sales"])
+    site.node.execute(["CREATE TABLE LATE_2 (a)"])
+    start(page).click()
+    expect(title).to_have_js_property("validationMessage", "A table with this name already exists.")
+    assert site.node.query("SELECT count(*) FROM late_2") == [[0]]
 
 
 @story("writer")

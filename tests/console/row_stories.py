@@ -30,7 +30,8 @@ def a_row_that_took_over_a_rowid_is_another_row(page, site):
     press(page, "Cancel")
     replace("b", "c")
     page.locator("td").nth(3).dblclick()
-    page.keyboard.type("2\n")
+    page.keyboard.type("2")
+    page.keyboard.press("Enter")
     expect(page.get_by_role("alert")).to_contain_text(CONFLICT)
     page.keyboard.press("Escape")
     replace("c", "d")
@@ -69,9 +70,10 @@ def the_smallest_change_of_a_row_is_a_conflict(page, site):
 
 @story("admin", [f"CREATE TABLE wide ({', '.join(f'c{at}' for at in range(300))})", "INSERT INTO wide (c0) VALUES ('x')",
                  "CREATE VIEW seen AS SELECT c0, hex(zeroblob(3000)) AS long FROM wide", "CREATE VIRTUAL TABLE words USING fts5(word)",
-                 "INSERT INTO words VALUES ('x')"], "#/table/wide")
+                 "INSERT INTO words VALUES ('x')", "CREATE VIEW dice AS SELECT random(), * FROM seen",
+                 "CREATE TABLE nul (k TEXT PRIMARY KEY, v, w) WITHOUT ROWID", "INSERT INTO nul VALUES (char(97, 0, 233), 'x', NULL)"], "#/table/wide")
 def a_row_of_any_table_opens_whole(page, site):
-    for table, column in (("wide", "c299"), ("words", "word")):
+    for table, column in (("wide", "c299"), ("words", "word"), ("nul", "w")):
         page.goto(f"{site.node.url}/console/#/table/{table}")
         expect(page.locator("h1")).to_have_text(table)
         cell(page, "x").click()
@@ -80,8 +82,37 @@ def a_row_of_any_table_opens_whole(page, site):
         settled(page)
         assert site.node.query(f"SELECT {column} FROM {table}") == [["y"]]
     page.goto(f"{site.node.url}/console/#/table/seen")
+    expect(page.locator("h1")).to_have_text("seen")
     cell(page, "x").click()
     expect(page.locator("#field-long")).to_have_value("0" * 6000)
+    press(page, "Close")
+    page.goto(f"{site.node.url}/console/#/table/dice")
+    expect(page.locator("h1")).to_have_text("dice")
+    cell(page, "x").click()
+    expect(page.locator("#messages")).to_contain_text("A second reading does not give this row again.")
+
+
+@story("writer", ["CREATE TABLE soft (v, del)", "INSERT INTO soft VALUES (5, 0), (6, 0), ('007', 0)", "CREATE TABLE log (v)",
+                  "CREATE TRIGGER d BEFORE DELETE ON soft BEGIN UPDATE soft SET del = 1 WHERE rowid = old.rowid; SELECT RAISE(IGNORE); END",
+                  "CREATE TRIGGER i BEFORE INSERT ON soft BEGIN INSERT INTO log SELECT new.v WHERE new.v > 0; SELECT RAISE(IGNORE); END"], "#/table/soft")
+def a_text_stays_a_text_and_a_trigger_is_no_conflict(page, site):
+    cell(page, "007").click()
+    page.locator("#field-v").fill("008")
+    press(page, "Save")
+    expect(cell(page, "008")).to_be_visible()
+    page.get_by_label("Select all rows").check()
+    press(page, "Delete 3 rows")
+    press(page, "Delete")
+    expect(page.locator("#messages")).to_contain_text("Written, but a trigger")
+    expect(cell(page, "1")).to_have_count(3)
+    press(page, "New row")
+    page.locator("#field-v").fill("0")
+    press(page, "Add row")
+    expect(page.get_by_role("alert")).to_contain_text("No row was changed")
+    page.locator("#field-v").fill("9")
+    press(page, "Add row")
+    settled(page)
+    assert site.node.query("SELECT * FROM soft, log") == [[5, 1, 9], [6, 1, 9], ["008", 1, 9]]
 
 
 @story("reader", ["CREATE TABLE cu (code TEXT COLLATE NOCASE PRIMARY KEY, name)", "INSERT INTO cu VALUES ('3', 'Ada'), ('x', 'Bo'), ('y', 'Cy')",
@@ -133,10 +164,11 @@ def a_click_beside_a_form_loses_nothing(page, site):
 @story("reader", NOTES, "#/table/notes")
 def a_reader_is_told_that_a_row_cannot_be_saved(page, site):
     cell(page, "first").click()
-    page.locator("#field-text").fill("mine")
-    press(page, "Save")
-    expect(page.get_by_role("alert")).to_contain_text("permission")
-    assert site.node.query("SELECT text FROM notes") == [["first"], ["mcdonald"]]
+    expect(page.locator("dialog")).to_contain_text("This needs the permission execute.")
+    expect(page.locator("#field-text")).not_to_be_editable()
+    expect(page.locator("dialog button")).to_have_text(["Close"])
+    press(page, "Close")
+    expect(page.get_by_role("button", name="New row").or_(page.get_by_role("checkbox"))).to_have_count(0)
 
 
 @story("writer", NOTES, nodes=3)
@@ -153,7 +185,7 @@ def an_edit_outlasts_a_change_of_leader(_, site):
             leader.kill()
             route.abort()
 
-        page.route("**/db/execute?*", lose_with_the_leader, times=1)
+        page.route("**/db/request?*", lose_with_the_leader, times=1)
         press(page, "Save")
         expect(page.locator("#messages")).to_contain_text("Row saved.")
         expect(cell(page, "edited")).to_be_visible()

@@ -30,6 +30,7 @@ def total(site: Site) -> int:
 def a_run_says_what_became_of_each_statement(page: Page, site: Site) -> None:
     for sql, shown, added in (
         (f"{ADD}; PRAGMA user_version = 9; {BAD}; {ADD}; SELECT 1", [UNDONE, UNDONE, "failed", SKIPPED, SKIPPED], 0),
+        (f"BEGIN; {ADD}; COMMIT; {BAD}", ["Done", UNDONE, UNDONE, "failed"], 0),
         (f"BEGIN; {ADD}; ROLLBACK", ["Done", UNDONE, "Done"], 0),
         (f"{ADD}; BEGIN; {ADD}; SAVEPOINT s; {ADD}; ROLLBACK TO s; {ADD}; COMMIT; BEGIN; {ADD} RETURNING n; ROLLBACK; {ADD}",
          [STORED, "Done", STORED, "Done", UNDONE, "Done", STORED, "Done", "Done", "1 row · rolled back", "Done", STORED], 400),
@@ -70,6 +71,8 @@ def a_run_can_stop_at_its_first_error_and_that_choice_lasts(page: Page, site: Si
         run(page, sql)
         assert (notes(page), total(site) - before) == (shown, added), (sql, notes(page), total(site) - before)
         expect(page.get_by_text("What was stored before stays.")).to_have_count(int("failed" in shown))
+    run(page, "SELECT nope; SELECT 2")
+    assert notes(page) == ["failed", SKIPPED], notes(page)
     with losing(page):
         run(page, f"{ADD}; {BAD}; {ADD}")
         assert (notes(page), total(site)) == ([STORED, "failed", SKIPPED], 500), notes(page)
@@ -128,10 +131,13 @@ def a_run_happens_once(page: Page, site: Site) -> None:
     assert total(site) == 500
 
 
-@story(sql=USERS, address="#/query")
-def a_run_offers_no_undo_without_backups(page: Page, site: Site) -> None:
+@story(sql=USERS, address="#/query", flags=["-feature-level-max=8"])
+def a_run_offers_no_undo_without_backups_and_no_steps_at_level_8(page: Page, site: Site) -> None:
     with page.expect_response("**/status?key=continuous_backups") as asked:
         run(page, ADD)
     asked.value.finished()
     expect(page.locator(".results")).to_contain_text("Log index")
     expect(page.locator(".results")).not_to_contain_text("undo")
+    page.get_by_label("All or nothing").uncheck()
+    run(page, ADD)
+    expect(page.locator(".results")).to_contain_text('Tick "All or nothing" again.')

@@ -9,15 +9,23 @@ ORDERS = ["CREATE TABLE orders (id TEXT, amount REAL, placed DATETIME, day TEXT,
           """INSERT INTO orders VALUES ('a', 0.5, '2024-01-31 10:00:00', '2024-01-31', 1706695200, 1, '99', 5),
              ('b', 150, '2024-02-01T09:00:30', '2024-02-01', 1706778030, 0, '100', 50), ('c', 2000, '2026-07-01', '2026-07-01', 1782864000, 0, '1000', 500),
              ('d  d', 'n/a', '', NULL, NULL, NULL, NULL, NULL)"""]
+TEXTS = {"price": "'$99.00', '$150.00'", "us": "'01/15/2025', '03/01/2023'", "slashed": "'2024/01/05', '2024/03/01'", "mixed": "'5', '100', 'n/a', '20'",
+         "bytes": "x'00ff', x'1234'", "word": "'pear', 'apple'"}
+for label, values in TEXTS.items():
+    ORDERS += [f"ALTER TABLE orders ADD {label} {'BLOB' if label == 'bytes' else 'TEXT'}",
+               *(f"UPDATE orders SET {label} = {value} WHERE rowid = {at}" for at, value in enumerate(values.split(", "), 1))]
 UNDERSTOOD = [
     ("amount", "<", "1e3", "ab"), ("amount", ">", " .5 ", "bc"), ("amount", "=", "n/a", "d"), ("amount", "≠", "+150", "acd"), ("paid", "=", "true", "a"),
     ("placed", "<", "2026", "ab"), ("placed", ">", "2024", "c"), ("placed", "≤", "2024-01-31", "a"), ("placed", ">", "2024-01-31", "bc"),
     ("placed", "=", "2024-2", "b"), ("placed", "≠", "2024", "cd"), ("placed", "<", "2024-02-01 9:01", "ab"), ("placed", "≥", "2026-07-01 00:00", "c"),
     ("day", "≥", "2024-02-01 ", "bc"), ("day", "=", "2024/01/31", "a"), ("day", "contains", "-02-", "b"), ("code", ">", "99", "bc"), ("loose", "<", "60", "ab"),
+    ("slashed", "≥", "2024-02-01", "b"), ("mixed", ">", "50", "b"), ("mixed", "<", "50", "ad"), ("bytes", "=", "00FF", "a"), ("bytes", "contains", "23", "b"),
+    ("word", ">", "b", "a"), ("placed", "≤", "2024-02-01 09:00", "ab"), ("placed", ">", "2024-02-01 09:00:29", "bc"),
 ]
 REFUSED = [
     ("amount", "<", "1,000"), ("amount", ">", "$100"), ("amount", ">", "99,50"), ("amount", "=", ""), ("amount", "contains", "2,000"), ("loose", ">", "1,000"),
     ("placed", "≥", "02/01/2024"), ("day", "≥", "02/01/2024"), ("day", "=", "2024-02-30"), ("epoch", "<", "2026"), ("epoch", "<", "2026-01-01"),
+    ("price", ">", "$100"), ("us", "≥", "02/01/2024"), ("slashed", "≥", "02/01/2024"), ("us", "≥", "2024-02-01"), ("bytes", "=", "0FF"),
 ]
 
 

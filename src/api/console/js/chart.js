@@ -225,10 +225,11 @@ function steps(low, high, wanted) {
   const rough = (high - low || 1) / wanted;
   const power = 10 ** Math.floor(Math.log10(rough));
   const step = [1, 2, 5, 10].find((factor) => factor * power >= rough) * power;
-  const found = [];
-  for (let at = Math.ceil(low / step); at * step <= high + step * 0.01; at += 1)
-    found.push(Number((at * step).toPrecision(12)));
-  return found;
+  // Beyond 2^53, adding 1 changes nothing, so the steps are counted from zero.
+  const found = Array.from({ length: wanted + 2 }, (_, at) => (Math.ceil(low / step) + at) * step)
+    .filter((tick, at) => at === 0 || tick <= high + step * 0.01)
+    .map((tick) => Number(tick.toPrecision(12)));
+  return [...new Set(found)];
 }
 
 const compact = numberFormat({ notation: "compact", maximumSignificantDigits: 12 });

@@ -38,7 +38,8 @@ function keep(storage, key, text) {
 
 /**
  * The text with which the editor opens, and a function that keeps its changes. Each entry of the
- * browser's history has its own text. A new one starts with that of its link, or the last one typed.
+ * browser's history has its own text. A new one starts with that of its link, or the last one typed,
+ * in this tab if there is one.
  * @param {string | null} linked
  */
 export async function openDraft(linked) {
@@ -49,12 +50,15 @@ export async function openDraft(linked) {
   if (history.state?.visit !== visit)
     history.replaceState({ visit, entry: `draft ${random()}` }, "", isForeign ? "#/query" : null);
   const { entry } = history.state;
-  const last = localStorage.getItem(await keyOf("draft"));
+  const key = await keyOf("draft");
+  const last = sessionStorage.getItem(key) ?? localStorage.getItem(key);
+  if (last) keep(sessionStorage, key, last);
   return {
     text: sessionStorage.getItem(entry) ?? (isForeign ? null : linked) ?? last ?? "",
     save: async (/** @type {string} */ text) => {
       keep(sessionStorage, entry, text);
-      keep(localStorage, await keyOf("draft"), text);
+      const own = await keyOf("draft");
+      for (const storage of [sessionStorage, localStorage]) keep(storage, own, text);
     },
   };
 }

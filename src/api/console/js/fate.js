@@ -20,6 +20,7 @@ export const [STORED, UNDONE, SKIPPED] = ["stored", "rolled back", "not run"];
  */
 function fateAfter(error, isTransaction) {
   if (!error.status) return null;
+  // If a part had been stored, the status would be 200.
   if (error.status === 507) return UNDONE;
   const hasWaited = isEarly(error) || error.message.endsWith("cancelled while it waited");
   if (error.status !== 200 || hasWaited) return SKIPPED;
@@ -42,9 +43,12 @@ export async function runWrites(statements, bind, isWhole, options) {
   const parameters = { ...options.parameters, fates: "", [mode]: "" };
   try {
     const results = await writeSql("request", statements.map(bind), { ...options, parameters });
-    const answers = statements.map((_, at) => {
+    const isUndone = isTransaction && results.fates?.includes("failed");
+    const answers = statements.map((sql, at) => {
       // A request that has only read has no fates.
       const fate = results.fates?.[at] ?? (results[at] ? "done" : SKIPPED);
+      if (isUndone && fate === "done" && /^(COMMIT|END|RELEASE)$/.test(verbOf(sql)))
+        return { fate: UNDONE };
       if (![STORED, UNDONE, SKIPPED].includes(fate)) return results[at];
       // Such an error only repeats that of the statement that has failed.
       return fate !== STORED && results[at]?.error ? { fate } : { ...results[at], fate };
@@ -55,8 +59,18 @@ export async function runWrites(statements, bind, isWhole, options) {
     const fate = fateAfter(error, isTransaction);
     if (!fate) throw error;
     const answers = statements.map(() => ({ fate }));
-    return Object.assign(answers, { error: error.message });
+    const advice = /cannot stop at its first/.test(error.message) ? '. Tick "All or nothing" again.' : "";
+    return Object.assign(answers, { error: error.message + advice });
   }
+}
+
+/**
+ * The node answers reads after an error too, but a run ends there.
+ * @param {Answer[]} answers
+ */
+export function untilError(answers) {
+  const failed = answers.findIndex(({ error }) => error);
+  return answers.map((answer, at) => (failed >= 0 && at > failed ? { fate: SKIPPED } : answer));
 }
 
 /** @param {Answer} answer */

@@ -1,7 +1,7 @@
 // The input for one value of a row: a text, and what kind of value it is.
 
 import { h, select } from "./dom.js";
-import { isTooLong, NotUnderstood, natureOf, understand } from "./typed.js";
+import { isTooLong, isUntyped, NotUnderstood, natureOf, understand } from "./typed.js";
 import { kindOf, quote, textOf } from "./values.js";
 
 /**
@@ -48,7 +48,8 @@ export function field(column, value, isNew, isFixed) {
     first,
   );
   // Who types means what the column holds, unless they have chosen another kind.
-  let isChosen = false;
+  // Where no type would convert it, a text such as 007 is a text on purpose.
+  let isChosen = kind === "text" && usual === "number" && isUntyped(column.type);
   input.addEventListener("input", () => {
     if (choice.value === "null" || (choice.value === "text" && !isChosen)) choice.value = usual;
   });

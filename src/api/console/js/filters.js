@@ -2,8 +2,18 @@
 
 import { rowsOf } from "./api.js";
 import { REFERS, referringCondition } from "./links.js";
-import { isDateType, NotUnderstood, natureOf, numberOf, understand } from "./typed.js";
-import { isLiteral, name, quote, textOf } from "./values.js";
+import {
+  dateOf,
+  isDateType,
+  isUntyped,
+  NotUnderstood,
+  natureOf,
+  numberOf,
+  ODD_DATE,
+  ODD_NUMBER,
+  understand,
+} from "./typed.js";
+import { isLiteral, kindOf, name, quote, textOf } from "./values.js";
 
 /** @typedef {import("./seen.js").Table} Table */
 
@@ -13,6 +23,9 @@ const OPERATORS = { "=": "=", "≠": "IS NOT", "<": "<", "≤": "<=", ">": ">", 
 export const COMPARISONS = ["contains", ...Object.keys(OPERATORS), "is NULL", "is not NULL"];
 /** What `contains` can find in such values. */
 const FRAGMENTS = { number: /^-?\d*\.?\d*$/, date: /^[\d: TZ+-]*$/, time: /^[\d:]*$/ };
+/** Further amounts and dates that do not sort as texts: `5%`, `2024-2-1`, `5 Jan 2024`, `Jan 5, 2024`. */
+const UNSORTED =
+  /^-?[\d.]+ ?%$|^\d{4}([-/.])(\d\1\d|\d\d\1\d\b)|^(\d\d?[ -]\p{L}{3,9}|\p{L}{3,9} \d\d?,)[ -]\d{4}\b/u;
 
 export const needsValue = (/** @type {string} */ comparison) => !comparison.endsWith("NULL");
 const isOrder = (/** @type {string} */ comparison) => "<≤>≥".includes(comparison);
@@ -32,7 +45,7 @@ export async function conditionOf(table, [label, comparison, value]) {
   if (!needsValue(comparison)) return `${it} ${comparison.toUpperCase()}`;
   // A literal tells `5` from `'5'`.
   if (comparison === "is" && isLiteral(value)) return `${it} IS ${value}`;
-  const start = `iif(octet_length(${it}) > 100, '…', ${it})`;
+  const start = `iif(octet_length(${it}) > 100, iif(typeof(${it}) = 'blob', X'', '…'), ${it})`;
   const found = await rowsOf(`SELECT ${start} ${from} WHERE ${it} <> '' LIMIT ${SAMPLE_ROWS}`, {});
   try {
     return typedCondition(column, comparison, value, found.flat());
@@ -53,8 +66,16 @@ function textCondition(it, comparison, text) {
 
 /** @type {(column: Table["columns"][0], comparison: string, text: string, sample: string[]) => string} */
 function typedCondition(column, comparison, text, sample) {
-  const [it, operator] = [name(column.name), OPERATORS[comparison]];
-  const nature = natureOf(column.type, sample);
+  if (sample.some(isBlob)) {
+    const found = blobCondition(column, comparison, text, sample);
+    if (found) return found;
+  }
+  const dashed = sample.map((one) => one.replace(/^('\d{4})\/(\d\d)\/(?=\d\d)/, "$1-$2-"));
+  const isSlashed = comparison !== "contains" && dashed.some((one, at) => one !== sample[at]);
+  const nature = natureOf(column.type, isSlashed ? dashed : sample);
+  const own = name(column.name);
+  const it = isSlashed && nature === "date" ? `replace(${own}, '/', '-')` : own;
+  const operator = OPERATORS[comparison];
   if (nature === "text") return looseCondition(column, comparison, text, sample);
   if (comparison === "contains") {
     if (!FRAGMENTS[nature].test(text.trim())) throw new NotUnderstood(column.name, text, nature);
@@ -74,7 +95,26 @@ function typedCondition(column, comparison, text, sample) {
   const hasOffset = (/** @type {string} */ moment) => /:.*[+-]\d\d:\d\d'?$/.test(moment);
   const isLocal = sample.some(hasOffset) && !hasOffset(value) && !value.endsWith("Z");
   const stored = isLocal ? `substr(${it}, 1, 19)` : it;
-  return `julianday(${stored}) ${operator} julianday(${quote(value)})`;
+  // A minute or a second stands for all of its moments, too.
+  const seconds = value.includes(".") ? ":%f" : /^[^:]*:\d\d:/.test(value) ? ":%S" : "";
+  const cut = (/** @type {string} */ moment) => `strftime('%F %R${seconds}', ${moment})`;
+  return `${cut(stored)} ${operator} ${cut(quote(value))}`;
+}
+
+const isBlob = (/** @type {string} */ literal) => kindOf(literal) === "blob";
+
+/** A BLOB is typed as it is shown. Empty if the text can only mean another value. @type {typeof typedCondition} */
+function blobCondition(column, comparison, text, sample) {
+  const [it, others] = [name(column.name), sample.filter((one) => !isBlob(one))];
+  const hex = /^(?:x')?([\da-f]+)'?$/i.exec(text.trim())?.[1].toUpperCase();
+  if (!hex || (hex.length % 2 && comparison !== "contains")) {
+    if (others.length > 0) return "";
+    throw new Error(`${column.name}: a BLOB is written as pairs of hexadecimal digits.`);
+  }
+  const own =
+    comparison === "contains" ? `instr(hex(${it}), '${hex}')` : `${it} ${OPERATORS[comparison]} X'${hex}'`;
+  if (others.length === 0) return own;
+  return `iif(typeof(${it}) = 'blob', ${own}, ${looseCondition(column, comparison, text, others)})`;
 }
 
 /** For a column of texts. @type {typeof typedCondition} */
@@ -82,11 +122,22 @@ function looseCondition(column, comparison, text, sample) {
   const [it, operator] = [name(column.name), OPERATORS[comparison]];
   if (isOrder(comparison) && isDateType(column.type))
     throw new Error(`${column.name} has no order, because its dates are not like 2024-01-31.`);
-  // As a text, 99 would be greater than 100.
-  if (isOrder(comparison) && sample.length > 0 && sample.every((one) => numberOf(textOf(one))))
-    return `CAST(${it} AS NUMERIC) ${operator} ${understand(column, "number", text)} AND ${it} GLOB '*[0-9]*'`;
-  // A column without a type converts nothing, so it may hold both `5` and `'5'`.
-  const number = /^$|^ANY$|BLOB/i.test(column.type) && comparison !== "contains" && numberOf(text);
+  if (isOrder(comparison)) {
+    const texts = sample.map((one) => textOf(one).trim());
+    const isOdd = (/** @type {string} */ one) =>
+      [ODD_DATE, ODD_NUMBER, UNSORTED].some((form) => form.test(one));
+    const isFigure = numberOf(text) || dateOf(text) || isOdd(text.trim());
+    // Who types a figure means the figures of the column, however few they are.
+    const least = isFigure ? 0 : texts.length / 2;
+    const odd = texts.filter(isOdd);
+    if (odd.length > least)
+      throw new Error(`${column.name} has no order, because ${odd[0]} is not like 1234.5 or 2024-01-31.`);
+    // As a text, 99 would be greater than 100. Only a number is equal to its cast.
+    const cast = `CAST(${it} AS NUMERIC)`;
+    if (texts.filter(numberOf).length > least)
+      return `${cast} ${operator} ${understand(column, "number", text)} AND ${cast} = ${it}`;
+  }
+  const number = isUntyped(column.type) && comparison !== "contains" && numberOf(text);
   if (!number) return textCondition(it, comparison, text);
   if (isOrder(comparison)) return `${it} ${operator} ${number} AND ${it} < ''`;
   return `(${it} IN (${number}, ${quote(text)}))${comparison === "≠" ? " IS NOT 1" : ""}`;

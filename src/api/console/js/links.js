@@ -4,7 +4,7 @@ import { tableAddress } from "./address.js";
 import { h } from "./dom.js";
 import { countExactly, describe, referencesTo } from "./schema.js";
 import { isCut } from "./seen.js";
-import { isLiteral, name, rows as rowsText } from "./values.js";
+import { isLiteral, name, rows as rowsText, sqlOf } from "./values.js";
 
 /** @typedef {import("./seen.js").Table} Table @typedef {import("./seen.js").Row} Row */
 
@@ -28,7 +28,7 @@ export function parentLinks(table, row, at) {
       .filter((part) => part.id === id)
       .map(({ from, to }) => {
         const place = placeOf(table, from);
-        return [to, "is", isCut(row, place) ? null : row.values[place]];
+        return [to, "is", isCut(row, place) ? null : sqlOf(row.values[place])];
       });
     if (filters.some(([to, , value]) => !to || !value)) return [];
     const [href, title] = [tableAddress(parent, "", Object({ filters })), `Open in ${parent}`];
@@ -66,7 +66,7 @@ export async function childLinks(table, row, onclick) {
   /** @type {import("./impact.js").Key[]} */
   const keys = await referencesTo(table.name);
   const links = keys.map(async (key) => {
-    const wanted = key.to.map((column) => row.values[placeOf(table, column)]);
+    const wanted = key.to.map((column) => sqlOf(row.values[placeOf(table, column)]));
     if (wanted.some((value) => !value)) return null;
     const values = key.to.map((to, at) => `${table.name}.${to} = ${wanted[at]}`);
     const filters = key.from.map((column, at) => [column, REFERS, values[at]]);

@@ -3,7 +3,7 @@
 import { ApiError, query } from "./api.js";
 import { COLUMNS_MAX } from "./grid.js";
 import { stampOf, VALUE_BYTES_MAX } from "./seen.js";
-import { name } from "./values.js";
+import { name, sqlOf } from "./values.js";
 
 const PAGE_ROWS = 100;
 
@@ -52,8 +52,8 @@ export function pager(about, state, where) {
     ]);
     if (result.error) throw new ApiError(result.error);
     return (result.values ?? []).map((values) => ({
-      cursor: values.slice(0, keys.length),
-      key: values.slice(keys.length - about.key.length, keys.length),
+      cursor: values.slice(0, keys.length).map(sqlOf),
+      key: values.slice(keys.length - about.key.length, keys.length).map(sqlOf),
       values: values.slice(keys.length, keys.length + columns.length),
       sizes: values.slice(keys.length + columns.length, -1),
       stamp: values.at(-1),

@@ -1,15 +1,45 @@
 // Input fields for the named parameters of a query, such as `:name`.
 
+import { query } from "./api.js";
 import { h } from "./dom.js";
+import { tables } from "./schema.js";
 import { tokens } from "./sql.js";
-import { isTooLong, numberOf } from "./typed.js";
-import { quote, textOf } from "./values.js";
+import { dateOf, isTooLong, natureOf, numberOf, ODD_DATE, ODD_NUMBER } from "./typed.js";
+import { name as nameOf, quote, textOf } from "./values.js";
 
 /** @param {string} sql */
 function namesIn(sql) {
   if (!/[:@$]/.test(sql)) return [];
   const found = [...tokens(sql)].filter(({ kind }) => kind === "parameter");
   return [...new Set(found.map(({ text }) => text))];
+}
+
+/**
+ * Whether a parameter stands in a comparison with dates.
+ * @param {string} sql
+ * @param {string} parameter
+ */
+async function meetsDates(sql, parameter) {
+  const words = [...tokens(sql)]
+    .filter(({ kind, text }) => kind !== "comment" && text.trim() !== "")
+    .map(({ kind, text }) =>
+      text === parameter ? "?" : kind === "name" ? text.slice(1, -1) : kind === "text" ? "''" : text,
+    )
+    .map((word) => word.toLowerCase().replaceAll(" ", "\0"));
+  const comparisons =
+    /(\bdate(?:time)? \([^()]*\)|\S+) (?:[<>=!] )*(?:[<>=]|(?:not )?between(?: \S+ and)?) \?|\? (?:[<>=!] )+(?:\S+ \. )?(\S+)/g;
+  const columns = [...words.join(" ").matchAll(comparisons)].map((found) => found[1] ?? found[2]);
+  if (columns.some((column) => column.includes(" "))) return true;
+  /** @type {{ name: string }[]} */
+  const all = await tables();
+  const samples = all
+    .filter(({ name }) => words.includes(name.toLowerCase().replaceAll(" ", "\0")))
+    .flatMap(({ name }) =>
+      columns.map((it) => `SELECT t.${nameOf(it.replaceAll("\0", " "))} FROM ${nameOf(name)} t LIMIT 100`),
+    );
+  /** @type {{ values?: string[][] }[]} */
+  const results = samples.length > 0 ? await query(samples, {}) : [];
+  return results.some(({ values = [] }) => natureOf("", values.flat()) === "date");
 }
 
 /**
@@ -32,12 +62,16 @@ function readingOf(typed) {
     const bytes = text.slice(2).match(/\w\w/g) ?? [];
     return { meaning: "a BLOB", json: `[${bytes.map((byte) => Number.parseInt(byte, 16))}]` };
   }
-  if (/^\d\d?([./-])\d\d?\1\d{4}\b|^\d\d?\/\d\d?\/\d\d$/.test(text))
-    return refusal("Write a date as 2024-01-31");
-  if (/^[-+]?(\p{Sc} ?-?\d[\d.,]*|\d[\d.,]* ?\p{Sc}|\d[\d.]*,[\d.,]*\d)$/u.test(text))
-    return refusal("Write a number as 1234.5");
-  // A leading zero marks a code, such as 007.
-  const number = /^[-+]?0\d/.test(text) ? null : numberOf(text);
+  if (ODD_DATE.test(text)) return refusal("Write a date as 2024-01-31");
+  if (ODD_NUMBER.test(text)) return refusal("Write a number as 1234.5");
+  const date = /^(19|20)\d\d[-/]/.test(text) && dateOf(text);
+  if (date) {
+    // Only the spelling of its zone may differ.
+    const isUsual = date === text.replace(/ (?=[Z+-])/, "");
+    return isUsual ? asText(text) : refusal(`Write a date as ${date}`);
+  }
+  // A leading zero marks a code, such as 007, and a plus a telephone number.
+  const number = /^[-+]?0\d|^\+\d{6,}$/.test(text) ? null : numberOf(text);
   if (!number) return asText(typed);
   if (isTooLong(number)) return asText(text);
   if (!Number.isFinite(Number(number))) return refusal("Write a smaller number");
@@ -87,6 +121,20 @@ export function parameterFields() {
         if (json) continue;
         input.focus();
         return `${name} needs a value. ${meaning}`;
+      }
+      return "";
+    },
+    /**
+     * The same for a year among dates. For SQLite, a number is less than every date.
+     * @param {string} sql
+     */
+    async questionOfYears(sql) {
+      for (const name of namesIn(sql)) {
+        const { input } = fieldOf(name);
+        const year = input.value.trim();
+        if (!/^(19|20)\d\d$/.test(year) || !(await meetsDates(sql, name))) continue;
+        input.focus();
+        return `${name} is compared with dates. Write a whole one, such as ${year}-01-01.`;
       }
       return "";
     },

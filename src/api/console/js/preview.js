@@ -5,9 +5,9 @@ import { dialog, failure, h, select } from "./dom.js";
 import { ENCODINGS, encodingQuestion } from "./encodings.js";
 import { COLUMNS_MAX, grid } from "./grid.js";
 import { answers, messages, waiting } from "./questions.js";
-import { tables } from "./schema.js";
+import { schemaChanged, tables } from "./schema.js";
 import { runImport, upload } from "./upload.js";
-import { name, rows } from "./values.js";
+import { name, rows, textOf } from "./values.js";
 import { once } from "./write.js";
 
 /**
@@ -68,6 +68,10 @@ function freeName(path, taken) {
   return free;
 }
 
+/** As they are now, and also those that the user may not read. @returns {Promise<string[]>} */
+const takenNames = async () =>
+  (await rowsOf("SELECT name FROM pragma_table_list", {})).flat().map(textOf);
+
 /** @param {string} table */
 const isEmpty = (table) =>
   rowsOf(`SELECT 1 FROM ${name(table)} LIMIT 1`).then(
@@ -80,9 +84,11 @@ const isEmpty = (table) =>
  * @param {string} [shown] The table on the screen. If it is empty, the file is for it.
  */
 export async function previewImport(file, shown = "") {
+  // Another client may have made a table.
+  schemaChanged();
   /** @type {{ name: string, kind: string }[]} */
   const all = await tables();
-  const taken = all.map((table) => table.name);
+  let taken = await takenNames();
   const existing = all.filter((table) => table.kind === "table").map((table) => table.name);
   const options = new URLSearchParams();
   let asking = new AbortController();
@@ -94,10 +100,11 @@ export async function previewImport(file, shown = "") {
   const into = select({ "aria-label": "Into", onchange }, targets, target);
   const title = h("input", { required: true, "aria-label": "Name of the new table" });
   title.defaultValue = freeName(file.name, taken);
-  title.addEventListener("input", () => {
+  const checkTitle = () => {
     const isTaken = taken.some((text) => text.toLowerCase() === title.value.toLowerCase());
     title.setCustomValidity(isTaken ? "A table with this name already exists." : "");
-  });
+  };
+  title.addEventListener("input", checkTitle);
   const total = h("span", { class: "note end", role: "status" });
   const bar = h("progress", { "aria-label": "Read" });
   const result = h("div", { class: "decisions" });
@@ -139,6 +146,7 @@ export async function previewImport(file, shown = "") {
     bar.hidden = false;
     bar.removeAttribute("value");
     try {
+      taken = await takenNames();
       const query = `dry_run&${queryFor(into.value || freeName(file.name, taken))}`;
       const report = await upload(file, query, signal, (progress) => {
         Object.assign(bar, { max: progress.total, value: progress.done });
@@ -148,6 +156,7 @@ export async function previewImport(file, shown = "") {
       // A name that somebody has typed, or is about to replace, stays.
       if (document.activeElement !== title)
         title.defaultValue = freeName(report.decisions?.member ?? file.name, taken);
+      checkTitle();
       total.textContent = report.rows_in_file === undefined ? "" : rows(report.rows_in_file);
       const isFirst = !result.firstChild && document.activeElement === into;
       const focused = document.activeElement?.getAttribute("aria-label");
@@ -170,7 +179,16 @@ export async function previewImport(file, shown = "") {
     bar.hidden = true;
   }
 
-  const begin = once(() => {
+  const begin = once(async () => {
+    if (into.value === "") {
+      try {
+        taken = await takenNames();
+      } catch (error) {
+        return result.prepend(failure(error));
+      }
+      checkTitle();
+      if (!box.open || !title.reportValidity()) return;
+    }
     box.close();
     const table = into.value || title.value;
     return runImport(file, table, queryFor(table));

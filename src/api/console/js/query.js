@@ -8,7 +8,7 @@ import { dialog, failure, h, menu, say, select } from "./dom.js";
 import { keyOf, openDraft } from "./draft.js";
 import { editor } from "./editor.js";
 import { EXPORTS, saveAll, saveRows } from "./export.js";
-import { SKIPPED, STORED, isStored, runWrites } from "./fate.js";
+import { SKIPPED, STORED, isStored, runWrites, untilError } from "./fate.js";
 import { grid } from "./grid.js";
 import { remember, showHistory } from "./history.js";
 import { parameterFields } from "./parameters.js";
@@ -106,6 +106,8 @@ export async function showQuery(container, _, parameters) {
   async function perform(own, sql, isPlan, isOnlyRead) {
     const { signal } = own.abort;
     const [bind, isWhole] = [fields.binder(), whole.checked];
+    const question = !isPlan && (await fields.questionOfYears(sql));
+    if (question) return [remark(question)];
     const statements = await split(sql);
     if (statements.length === 0) return [h("p", { class: "note" }, "There is no statement.")];
     // The default of an edge replica is not that of a member.
@@ -125,7 +127,8 @@ export async function showQuery(container, _, parameters) {
     if (!isWrite) {
       const answers = await query(sent.map(bind), { ...options, headers: key });
       // The node knows which PRAGMAs write.
-      if (isOnlyRead || !answers.some(({ error }) => error === NO_READ)) return answers.map(show);
+      if (isOnlyRead || !answers.some(({ error }) => error === NO_READ))
+        return (isWhole ? answers : untilError(answers)).map(show);
     }
 
     [own.isWrite, writing] = [true, page];

@@ -1,5 +1,6 @@
 // The form of a row: it shows all values, and lets people change, add and delete rows.
 
+import { needs } from "./access.js";
 import { dialog, failure, h, say } from "./dom.js";
 import { field } from "./field.js";
 import { childLinks } from "./links.js";
@@ -18,7 +19,10 @@ export const newRow = (table, changed) => edit(table, null, changed);
 /** `kept` has the fields that an earlier form hands over. */
 function edit(table, row, changed, kept = []) {
   const isNew = row === null;
-  const isFixed = table.key.length === 0;
+  const isFixed = table.key.length === 0 || table.isReadOnly;
+  const obstacle = table.isReadOnly
+    ? `You cannot change this row. ${needs("execute")}`
+    : "These rows have no key, so they cannot be changed here.";
   const fields = table.columns.map(
     (column, at) => kept[at] ?? field(column, isNew ? null : row.values[at], isNew, isFixed),
   );
@@ -66,9 +70,7 @@ function edit(table, row, changed, kept = []) {
         "form",
         { onsubmit: submit },
         h("h2", {}, isNew ? `New row in ${table.name}` : table.name),
-        isFixed
-          ? h("p", { class: "note" }, "These rows have no key, so they cannot be changed here.")
-          : null,
+        isFixed ? h("p", { class: "note" }, obstacle) : null,
         h(
           "div",
           { class: "fields" },

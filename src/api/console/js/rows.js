@@ -1,6 +1,7 @@
 // The rows of a table, with sorting and filters. All of that is in the address of the page, so that
 // a link shows the same rows.
 
+import { may, user } from "./access.js";
 import { queryAddress, tableAddress } from "./address.js";
 import { editCell } from "./cell.js";
 import { empty, failure, h, menu, say } from "./dom.js";
@@ -18,6 +19,9 @@ import { UnknownOutcome } from "./write.js";
 
 /** `total` is the container for the number of rows. */
 export async function showRows(container, about, parameters, { filters, conditions, bar }, total) {
+  // Who has not signed in yet is asked for a password by the first write.
+  about.isReadOnly = !(await may("execute")) && (await user()).name !== "";
+  const isEditable = about.key.length > 0 && !about.isReadOnly;
   const state = { sort: parameters.get("sort"), isDown: parameters.has("down"), filters };
   const where = conditions.length > 0 ? `WHERE ${conditions.join(" AND ")}` : "";
   const go = (change) => (location.hash = tableAddress(about.name, "", { ...state, ...change }));
@@ -75,7 +79,7 @@ export async function showRows(container, about, parameters, { filters, conditio
           : empty(
               "No rows yet",
               "Add one here, or drop a CSV, JSON or xlsx file to fill the table.",
-              about.key.length > 0
+              isEditable
                 ? h("button", { class: "main", onclick: () => newRow(about, changed) }, "New row")
                 : null,
             ),
@@ -96,11 +100,11 @@ export async function showRows(container, about, parameters, { filters, conditio
         rows: page.rows.map((row) => row.values),
         sizes: page.rows.map((row) => row.sizes),
         open: (at, column) => open(page.rows[at], column),
-        edit: hasKey ? (cell) => edit(cell, page.rows[cell.parentNode.sectionRowIndex]) : null,
+        edit: isEditable ? (cell) => edit(cell, page.rows[cell.parentNode.sectionRowIndex]) : null,
         decorate: (cell, at, column) => cell.append(...parentLinks(about, page.rows[at], column)),
       }),
     );
-    if (hasKey) selection.reset(page.rows, results);
+    if (isEditable) selection.reset(page.rows, results);
   }
 
   const showTotal = async () => {
@@ -118,7 +122,6 @@ export async function showRows(container, about, parameters, { filters, conditio
     results.querySelector(".grid")?.scrollTo(scrollLeft, scrollTop);
     if (cell) results.querySelector("tbody")?.rows[row]?.cells[column].focus();
   }
-  const hasKey = about.key.length > 0;
   const report = (error) => {
     say(error.message, 30);
     if (error instanceof Conflict || error instanceof UnknownOutcome) changed();
@@ -135,9 +138,7 @@ export async function showRows(container, about, parameters, { filters, conditio
       { class: "bar" },
       bar,
       h("span", { class: "space" }),
-      about.key.length > 0
-        ? h("button", { onclick: () => newRow(about, changed) }, "New row")
-        : null,
+      isEditable ? h("button", { onclick: () => newRow(about, changed) }, "New row") : null,
       menu(
         "Export",
         EXPORTS.map((format) => [format, () => saveAll(about.name, format, statement, known)]),

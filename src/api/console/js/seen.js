@@ -11,6 +11,8 @@ import { transaction } from "./write.js";
  * @property {string} name
  * @property {string[]} key
  * @property {import("./field.js").Column[]} columns
+ * @property {object[]} triggers
+ * @property {boolean} [isReadOnly] The user may not write.
  * @property {{ id: number, table: string, from: string, to: string }[]} references
  *
  * @typedef {object} Row All of it is literals.
@@ -26,6 +28,8 @@ import { transaction } from "./write.js";
 export const VALUE_BYTES_MAX = 2000;
 /** SQLite limits the arguments of a function. */
 const ARGUMENTS_MAX = 100;
+const TAKEN_OVER = "Written, but a trigger of the table has decided what is stored.";
+const GONE = 'A second reading does not give this row again. Use "Edit as SQL" to see whole values.';
 
 /** A write has changed nothing, because a row is no longer the one that was shown. */
 export class Conflict extends Error {
@@ -33,6 +37,9 @@ export class Conflict extends Error {
     super(`Someone else has changed ${what} meanwhile, or deleted it. Nothing was written.`);
   }
 }
+
+/** A view may differ at each reading, without any writer. @param {Table} table */
+const lossOf = (table) => (table.key.length > 0 ? new Conflict() : new Error(GONE));
 
 /** @type {(row: Row, at: number) => boolean} */
 export const isCut = (row, at) => Number(row.sizes?.[at]) > VALUE_BYTES_MAX;
@@ -74,7 +81,7 @@ async function read(table, { key }, where) {
   if (!stamp) return null;
   const seen = whereSeen(table, [{ key, stamp, values: [] }]);
   const [values] = await rowsOf(`SELECT ${columns} FROM ${name(table.name)} ${seen} LIMIT 1`, {});
-  if (!values) throw new Conflict();
+  if (!values) throw lossOf(table);
   return { key, stamp, values };
 }
 
@@ -91,7 +98,7 @@ export const present = (table, row) => read(table, row, `WHERE ${hasKey(table, r
 export async function whole(table, row) {
   if (table.columns.every((_, at) => at < row.values.length && !isCut(row, at))) return row;
   const found = await read(table, row, whereSeen(table, [row]));
-  if (!found) throw new Conflict();
+  if (!found) throw lossOf(table);
   return found;
 }
 
@@ -101,8 +108,11 @@ const countSeen = (table, rows) =>
 
 /** @type {(table: Table, rows: Row[], sql: string, done: string) => Promise<void>} */
 async function change(table, rows, sql, done) {
-  const results = await transaction([sql]);
-  if (results[0].rows_affected) return sayWritten(done, results);
+  // Only the second count includes what triggers write.
+  const results = await transaction([sql, "SELECT total_changes()"], "request");
+  const [{ rows_affected: own = 0 }, { values }] = results;
+  const isTakenOver = own < (rows.length || 1) && table.triggers.length > 0;
+  if (own || Number(values)) return sayWritten(isTakenOver ? TAKEN_OVER : done, results);
   if (rows.length > 0 && Number(await rowsOf(countSeen(table, rows), {})) !== rows.length)
     throw new Conflict(rows.length > 1 ? "one of these rows" : undefined);
   throw new Error("No row was changed: a trigger or a constraint of the table ignores this write.");

@@ -95,7 +95,9 @@ export async function showSummary(container, about, parameters, { filters, condi
     const from = `FROM ${name(about.name)}${where}\nGROUP BY 1`;
     const order = kind === "text" ? "2 DESC" : "1";
     sqlLink.href = queryAddress(`SELECT ${columns}\n${from}\nORDER BY ${order};`, true);
-    const sql = `SELECT ${columns}, count(*) OVER (), sum(${others}) OVER () ${from}
+    const [isComputed, column] = [["sum", "avg"].includes(measure.value), of.value];
+    const size = isComputed ? `${measure.value}(abs(${it} + 0.0)) FILTER (WHERE ${isNumber})` : "0";
+    const sql = `SELECT ${columns}, count(*) OVER (), sum(${others}) OVER (), ${size} ${from}
       ORDER BY ${kind === "date" ? "1 DESC" : order} LIMIT ${POINTS_MAX}`;
     const chosen = {
       show: measure.value,
@@ -109,7 +111,6 @@ export async function showSummary(container, about, parameters, { filters, condi
     const shown = measure.selectedOptions[0].textContent;
     const title = `${shown}${ofLabel.hidden ? "" : ` of ${of.value}`} by ${by.value}`;
     result.setAttribute("aria-busy", "true");
-    const [isComputed, column] = [["sum", "avg"].includes(measure.value), of.value];
     const drawn = (rows) => {
       if (rows.length === 0) return empty("Nothing to draw", "No row matches all filters.");
       const [, , total, texts] = rows[0].map(Number);
@@ -138,8 +139,13 @@ async function samplesOf(table, columns) {
   return results.map((result) => result.values ?? []);
 }
 
-/** Beyond 15 digits, a sum of fractions has only the errors of binary arithmetic. */
-function withoutNoise([group, value]) {
-  const isFraction = kindOf(value) === "real" && Math.abs(value) < 1e13;
-  return [group, isFraction ? String(Number(Number(value).toPrecision(15))) : value];
+/**
+ * The shortest number within the error of binary fractions. That error grows with the `size` of
+ * the terms, even if they cancel each other. It is never taken for as much as a cent.
+ */
+function withoutNoise([group, value, , , size]) {
+  if (kindOf(value) !== "real" || !(Math.abs(value) < 1e13)) return [group, value];
+  const error = Math.min(size * Number.EPSILON, 0.004);
+  const rounded = Array.from({ length: 15 }, (_, at) => Number(Number(value).toPrecision(at + 1)));
+  return [group, String([0, ...rounded].find((it) => Math.abs(it - value) <= error) ?? rounded[14])];
 }

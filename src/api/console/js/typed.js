@@ -9,6 +9,11 @@ const CLOCK =
 const STORED_DATE = /^\d{4}-(0\d|1[0-2])(-\d\d([ T]\d\d:\d\d.*)?)?$/;
 const STORED_TIME = /^([01]\d|2[0-3]):[0-5]\d(:\d\d(\.\d+)?)?$/;
 
+/** A date whose year does not come first. */
+export const ODD_DATE = /^\d\d?([./-])\d\d?\1\d{4}\b|^\d\d?\/\d\d?\/\d\d$/;
+/** A number with a currency or a comma. */
+export const ODD_NUMBER = /^[-+]?(\p{Sc} ?-?\d[\d.,]*|\d[\d.,]* ?\p{Sc}|\d[\d.]*,[\d.,]*\d)$/u;
+
 const EXAMPLES = {
   number: "Write it like 1234.5, without a unit or separators.",
   date: "Write it like 2024-01-31 or 2024-01-31 14:30.",
@@ -71,6 +76,9 @@ export function dateOf(text) {
 
 /** @param {string} type */
 export const isDateType = (type) => /DATE|TIME/i.test(type);
+
+/** Such a column converts nothing, so it may hold both `5` and `'5'`. @param {string} type */
+export const isUntyped = (type) => /^$|^ANY$|BLOB/i.test(type);
 
 /**
  * SQLite has no type for dates and lets most columns hold anything, so the values have a say.

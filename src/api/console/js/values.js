@@ -1,6 +1,6 @@
 // Values of the database. The server sends them as SQL literals (`exact` in the query string):
 // `1`, `1.0`, `'it''s'`, `X'00FF'`, and null. So nothing is rounded or guessed, and a value can be
-// put into a statement as it is. Text that is not UTF-8 is `CAST(X'E9' AS TEXT)`, and is shown so.
+// put into a statement by `sqlOf`. Text that is not UTF-8 is `CAST(X'E9' AS TEXT)`, and is shown so.
 
 import { KEYWORDS } from "./sql.js";
 
@@ -27,8 +27,14 @@ export function textOf(literal) {
 
 /** A text as an SQL literal. */
 export function quote(text) {
-  return `'${text.replaceAll("'", "''")}'`;
+  if (!text.includes("\0")) return `'${text.replaceAll("'", "''")}'`;
+  // A NUL would end the statement.
+  const hex = Array.from(new TextEncoder().encode(text), (it) => it.toString(16).padStart(2, "0"));
+  return `CAST(X'${hex.join("")}' AS TEXT)`;
 }
+
+/** A value of the server as a part of a statement. */
+export const sqlOf = (literal) => (literal?.includes("\0") ? quote(textOf(literal)) : literal);
 
 /** The name of a table or column as SQL, in quotation marks if it needs them. */
 export function name(text) {

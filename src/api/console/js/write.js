@@ -175,9 +175,10 @@ export function writeSql(endpoint, statements, { parameters = {}, hasRows, ...op
 /**
  * Writes all statements or none, and returns their results. Throws if one fails.
  * @param {string[]} statements
+ * @param {"execute" | "request"} endpoint The second one also returns rows.
  */
-export async function transaction(statements) {
-  const results = await writeSql("execute", statements, { parameters: { transaction: "" } });
+export async function transaction(statements, endpoint = "execute") {
+  const results = await writeSql(endpoint, statements, { parameters: { transaction: "" } });
   const failed = results.find((/** @type {{ error?: string }} */ result) => result.error);
   if (failed) throw new ApiError(failed.error, 200);
   return results;
