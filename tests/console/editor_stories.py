@@ -6,7 +6,6 @@ from urllib.parse import quote
 from kit import EVERYBODY, PASSWORD, STORIES, USERS, Site, press, story
 from playwright.sync_api import Browser, Page, expect
 from pynode import Node, users
-from pyscript import wait
 
 ORDERS = ["CREATE TABLE orders (id)", "CREATE TABLE orders_archive (id)"]
 
@@ -75,7 +74,7 @@ def the_editor_forgets_a_user_who_signs_out(browser: Browser, server: str, folde
         sign_in(page, "writer")
         expect(text).to_have_value("")
         page.go_back()
-        wait("the address is emptied", lambda: page.evaluate("location.href") == f"{node.url}/console/#/query")
+        expect(page).to_have_url(f"{node.url}/console/#/query")
         expect(text).to_have_value("")
         assert "private" not in json.dumps(page.evaluate("[{...localStorage}, {...sessionStorage}]"))
 

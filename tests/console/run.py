@@ -6,7 +6,7 @@
 Needs Debian's `chromium`, `xvfb` and `xdotool`. The packages come from PyPI into --work (default target/console), which the next
 run reuses. Exit status 0 if all stories ended well. With --pictures, it takes the pictures of the documentation instead.
 
---firefox uses Debian's `firefox-esr`. There, Playwright cannot tap, report a download or repeat a request, and it closes
+--firefox uses Debian's `firefox-esr`. There, Playwright cannot tap, double-click, report a download or repeat a request, and it closes
 the password dialog by itself, so such stories fail.
 """
 import os

@@ -16,7 +16,34 @@ export async function keyOf(what) {
   return name ? `${what} of ${name}` : what;
 }
 
+/**
+ * Firefox may lose the state of an earlier entry at a reload, so the tab also keeps checksums of
+ * the addresses that it has left: in this visit, and in those that have ended.
+ */
+const [LEFT, ENDED] = ["draft addresses", "ended addresses"];
+const listOf = (/** @type {string} */ key) => sessionStorage.getItem(key) ?? "";
+const markOf = (/** @type {string} */ address) =>
+  `(${[...address].reduce((sum, it) => (Math.imul(sum, 31) + it.charCodeAt(0)) | 0, 0)})`;
+
+addEventListener("hashchange", ({ oldURL }) => {
+  if (oldURL.includes("sql=")) keep(sessionStorage, LEFT, listOf(LEFT) + markOf(oldURL));
+});
+
+/** Whether an earlier visit has left this address. Each time counts once. @param {string} address */
+function takeEnded(address) {
+  const [ended, mark] = [listOf(ENDED), markOf(address)];
+  if (ended.includes(mark)) keep(sessionStorage, ENDED, ended.replace(mark, ""));
+  return ended.includes(mark);
+}
+
+// A link of the page does not lead back.
+addEventListener("click", ({ target }) => {
+  const link = target instanceof Element && target.closest("a");
+  if (link) while (takeEnded(link.href));
+});
+
 addEventListener("signout", () => {
+  keep(sessionStorage, ENDED, listOf(ENDED) + listOf(LEFT));
   for (const storage of [localStorage, sessionStorage])
     for (const key of Object.keys(storage))
       if (/^(draft|history)\b/.test(key)) storage.removeItem(key);
@@ -46,8 +73,9 @@ export async function openDraft(linked) {
   const visit = sessionStorage.getItem(VISIT) ?? random();
   keep(sessionStorage, VISIT, visit);
   // The address of an earlier visit may hold the SQL of a user who has signed out.
-  const isForeign = Boolean(history.state?.visit) && history.state.visit !== visit;
-  if (history.state?.visit !== visit)
+  const known = history.state?.visit;
+  const isForeign = known !== visit && (takeEnded(location.href) || Boolean(known));
+  if (known !== visit)
     history.replaceState({ visit, entry: `draft ${random()}` }, "", isForeign ? "#/query" : null);
   const { entry } = history.state;
   const key = await keyOf("draft");
