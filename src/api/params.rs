@@ -439,6 +439,16 @@ mod tests {
     }
 
     #[test]
+    fn the_freshness_reaches_the_coordinator() {
+        for (query, is_strict) in [("freshness=1s", false), ("freshness=1s&freshness_strict", true)]
+        {
+            let options = Params::parse(query).expect(query).read_options();
+            let expected = (Duration::from_secs(1), is_strict);
+            assert_eq!((options.freshness, options.freshness_strict), expected, "{query}");
+        }
+    }
+
+    #[test]
     fn only_the_first_mistake_is_reported() {
         assert_eq!(error("retries=x&timeout=y"), "timeout is not a valid duration");
         assert_eq!(error("q=&trailing_logs=x&retries=y"), "retries is not a valid integer");
