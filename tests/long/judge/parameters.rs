@@ -97,7 +97,7 @@ fn send(cluster: &mut Cluster, sql: &str, values: &Values, route: u64) -> Result
 }
 
 fn cluster_with_tables() -> Cluster {
-    let mut cluster = Cluster::start(Settings::named("defaults"), None);
+    let mut cluster = Cluster::start(Settings::named("defaults"), None, "");
     let tables = "CREATE TABLE t AS WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 60)
                       SELECT n, n % 8 AS x, n % 7 AS y, max(n - 52, 1) AS skewed FROM s;
                   CREATE TABLE p AS SELECT * FROM t; CREATE INDEX a ON p(n) WHERE x = 5 AND y = 6;
