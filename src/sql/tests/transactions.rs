@@ -7,6 +7,7 @@ use crate::apply::request::transactions::{
 };
 use crate::apply::statement::TEXT_FOREIGN_KEY;
 use crate::rng::Rng;
+use ferrolite_base::command::{FeatureLevel, Settings, StatementResult, strict};
 
 fn node_with_rows(rows: i64) -> Node {
     let mut node = Node::new();
@@ -536,13 +537,14 @@ fn a_failed_statement_on_a_virtual_table_commits_nothing() {
 
 #[test]
 fn a_request_that_stops_at_its_error_does_so_after_a_crash_too() {
-    let (add, id) = ("INSERT INTO t VALUES(random())", LogId { term: Term(1), index: Index(2) });
+    let (add, id) = ("INSERT INTO t VALUES(random())", LogId { term: Term(1), index: Index(3) });
     for failing in ["INSERT OR FAIL INTO t VALUES(1), (1)", "VACUUM nowhere"] {
         for crash_after in 0..=3 {
             let mut node = Node::new();
+            node.one(Action::Configure(Settings::new(FeatureLevel::NINTH, false)));
             node.execute(&["CREATE TABLE t(x UNIQUE)"]);
             let mut request = request_of(&[add, add, failing, add]);
-            ferrolite_base::command::strict::set_stopping(&mut request);
+            strict::set_stopping(&mut request);
             let action = Action::Request(request);
             let command = Command { unix_time_us: 2, seed: 14, action, request: None };
             let entries = [(id, Item::Command(command))];
@@ -553,9 +555,7 @@ fn a_request_that_stops_at_its_error_does_so_after_a_crash_too() {
                     node.writer.apply_batch(&entries).unwrap()
                 }
             };
-            let failed = Vec::from_iter(
-                outcomes[0].results.iter().map(ferrolite_base::command::StatementResult::is_error),
-            );
+            let failed = Vec::from_iter(outcomes[0].results.iter().map(StatementResult::is_error));
             assert_eq!(failed, [false, false, true], "{failing} after {crash_after}");
             assert_eq!(node.integer("SELECT count(*) FROM t"), 2, "{failing} after {crash_after}");
         }

@@ -270,7 +270,7 @@ mod tests {
             (history(json!({"address": address})), false),
             (Err(CallError::Unknown("it has exited".to_owned())), false),
             (failed(FailureKind::NotReady), false),
-            (failed(FailureKind::Refused), true),
+            (failed(FailureKind::Refused), false),
         ] {
             let (dir, peers) = (TempDir::new("claim-closed"), Arc::new(FakePeers::default()));
             let id = by.0.to_string();
@@ -318,6 +318,8 @@ mod tests {
             node.set_age(age);
             if let Some(meta) = &response {
                 fake_peers.open("127.0.0.1:2", meta.clone());
+                let history = json!({"address": "127.0.0.1:2", "voters": ["a", meta.id]});
+                *fake_peers.history.lock() = Some(Ok(CallAnswer::History(history.to_string())));
             }
             let cluster = cluster_among(fake_peers, "a", dir.path(), Some(node));
             let count = Arc::new(AtomicUsize::new(0));

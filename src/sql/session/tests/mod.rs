@@ -518,7 +518,7 @@ fn a_transaction_that_exceeds_a_limit_is_rolled_back() {
     };
     let parameters = vec![Parameter { name: None, value: Value::Blob(vec![0; 1 << 20]) }];
     let long = Statement { parameters, ..statement("SELECT length(?)") };
-    assert!(end_of(&mut db.begin(), &long).contains("or 12 MiB of them (split it into"));
+    assert!(end_of(&mut db.begin(), &long).contains("32 MiB of SQL and parameters (split it into"));
 
     let (mut idle, select) = (db.begin(), statement("SELECT 1"));
     assert!(db.readers.overlays().enforce_limits(Instant::now() + Duration::from_secs(30)));

@@ -240,10 +240,10 @@ fn only_the_time_between_statements_counts_towards_the_duration() {
 }
 
 #[test]
-fn short_pauses_do_not_count_towards_the_duration_from_level_7() {
-    for (level, pause_ms, lasts) in [(7, 200, true), (7, 1000, false), (6, 200, false)] {
+fn short_pauses_do_not_count_towards_the_duration() {
+    for (pause_ms, lasts) in [(200, true), (1000, false)] {
         let mut db = Db::new(&[TABLE]);
-        db.node.one(Action::Configure(Settings::new(FeatureLevel(level), false)));
+        db.node.one(Action::Configure(Settings::new(FeatureLevel::SERVED_MIN, false)));
         let mut open = db.begin();
         let mut now = Instant::now();
         for _ in 0..310_000 / pause_ms {
@@ -253,6 +253,6 @@ fn short_pauses_do_not_count_towards_the_duration_from_level_7() {
         }
         simulated::set(None);
         db.readers.overlays().enforce_limits(now);
-        assert_eq!(open.overlay.ended().is_none(), lasts, "level {level}, {pause_ms} ms");
+        assert_eq!(open.overlay.ended().is_none(), lasts, "{pause_ms} ms");
     }
 }
