@@ -24,7 +24,7 @@ enum Form<'a> {
 
 fn form(error: &Error) -> Form<'_> {
     match error {
-        Error::LeaderNotFound | Error::Barred(_) => Form::Text(503),
+        Error::LeaderNotFound | Error::Barred(_) | Error::Rising(_) => Form::Text(503),
         Error::Unauthorized(_) => Form::Text(401),
         Error::Redirect { leader_url } => Form::Redirect(leader_url),
         Error::QueueWaitTimeout => Form::Text(408),
@@ -88,7 +88,7 @@ fn limit_behind(error: &Error) -> Option<&'static str> {
 /// The response of the other endpoints to an error: a line of text that begins with `what`.
 pub fn admin_endpoint(call: &ApiCall, error: &Error, what: &str) -> Response {
     match error {
-        Error::LeaderNotFound | Error::Barred(_) => text(call, 503, error),
+        Error::LeaderNotFound | Error::Barred(_) | Error::Rising(_) => text(call, 503, error),
         Error::Unauthorized(_) => text(call, 401, error),
         Error::NoSpace(_) => text(call, 507, error),
         Error::Redirect { leader_url } => redirect(call, leader_url),

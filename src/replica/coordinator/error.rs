@@ -25,6 +25,9 @@ pub enum Error {
     /// The store is open, but cannot serve yet: for example, it still applies its log.
     #[error("store not ready")]
     StoreNotReady,
+    /// The feature level is too low for writes and new transactions. The text says what is missing.
+    #[error("store not ready: {0}")]
+    Rising(String),
     /// This node's replica differs from the others and is being replaced.
     #[error("store not ready: this node's replica differs from the others and is being replaced")]
     Quarantined,

@@ -281,11 +281,13 @@ impl Coordinator {
     /// because of them, the statements of other clients would be lost too.
     ///
     /// # Errors
-    /// The store stays closed, a statement is never allowed, or the disk is nearly full.
+    /// The store stays closed, the feature level is too low, a statement is never allowed, or the
+    /// disk is nearly full.
     pub fn check_queued(&self, statements: &[Statement]) -> Result<(), Error> {
         if let Err(barred @ Error::Barred(_)) = self.replica.node() {
             return Err(barred);
         }
+        self.replica.level_hold()?;
         Self::check_statements(statements)?;
         let refusal = self.replica.opened().and_then(|node| node.shared().space.refusal());
         match refusal.filter(|_| ferrolite_sql::statements_may_grow(statements)) {

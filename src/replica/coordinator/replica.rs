@@ -133,7 +133,7 @@ impl LocalReplica {
     /// Fails while the feature level is too low for writes and new transactions.
     pub(super) fn level_hold(&self) -> Result<(), Error> {
         let why = self.node.get().and_then(NodeHandle::level_hold);
-        why.map_or(Ok(()), |why| Err(Error::Barred(why)))
+        why.map_or(Ok(()), |why| Err(Error::Rising(why)))
     }
 
     /// The node as a member of its cluster, also while it serves nobody.

@@ -37,9 +37,8 @@ pub(super) enum Refusal {
     )]
     OldBuild { node: String, known: FeatureLevel, in_force: FeatureLevel },
     #[error(
-        "node {node} runs a release before {}, which cannot be a peer of Ferrolite {}: {}",
+        "node {node} runs a release before {}, which is too old to be a peer: {}",
         FeatureLevel::SERVED_MIN_RELEASE,
-        env!("CARGO_PKG_VERSION"),
         FeatureLevel::way_to_upgrade()
     )]
     OldRelease { node: String },

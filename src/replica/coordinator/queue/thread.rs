@@ -476,7 +476,7 @@ fn may_pass(error: &Error) -> bool {
         Error::LeaderNotFound
             | Error::NotLeader
             | Error::StoreNotOpen
-            | Error::Barred(_)
+            | Error::Rising(_)
             | Error::StoreNotReady
             | Error::Quarantined
             | Error::EnqueueTimeout

@@ -75,6 +75,8 @@ impl Consensus {
             Some("has a replica that differs")
         } else if state.space.level() >= DiskState::Low || state.space.stall().is_some() {
             Some("is short of disk space")
+        } else if state.upgrade.is_rising() {
+            Some("takes no writes at this feature level")
         } else if self.blockage.is_suspected(now.at) {
             Some("could not send its entries when it last led")
         } else if fitness.leader_known_at.is_none_or(|at| now.at > at + ABSENCE_MAX) {

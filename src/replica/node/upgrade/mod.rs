@@ -155,7 +155,7 @@ impl NodeHandle {
         (self.state.upgrade.is_rising() && self.state.damage_refusal().is_none()).then(|| {
             format!(
                 "this node is at feature level {}, and takes writes and transactions from level {} \
-                 on. That needs a leader, and no member with a lower -feature-level-max",
+                 on. That needs a leader. If this lasts, `ferrolite status` says why",
                 self.level(),
                 FeatureLevel::SERVED_MIN
             )
@@ -300,10 +300,8 @@ impl Upgrade {
         let has_risen = self.build.level != roster.in_force.level;
         self.asked.retain(|id, _| is_member(id) && !has_risen);
         self.build.level = roster.in_force.level;
-        if !roster.awaits_origin() {
-            self.of_new_cluster = None;
-        }
-        if !roster.awaits_origin() && self.on_disk.as_ref() != Some(&self.build) {
+        if self.build.level.logs_settings() && self.on_disk.as_ref() != Some(&self.build) {
+            // If it stays, it has no effect.
             let _ = std::fs::remove_file(self.dir.join(first_settings::FILE));
         }
         // On a full disk the node must go on. The next poll tries again.
@@ -362,10 +360,26 @@ impl Upgrade {
                 self.net.builds().retain(|id| *id != entry.member.id);
             }
         }
+        let roster = self.roster(node);
+        if roster.holder().is_some() {
+            return self.hand_over(node, &roster);
+        }
         if is_new(node) {
             self.of_new_cluster.get_or_insert_with(first_settings::of_new_cluster);
         }
-        self.propose(node, |zone, origin| self.roster(node).rise(zone, origin));
+        self.propose(node, |zone, origin| roster.rise(zone, origin));
+    }
+
+    /// Lets a voter of the previous release lead, which serves at the level that is held.
+    fn hand_over(&mut self, node: &NodeHandle, roster: &Roster) {
+        let is_older = |it: &Profile| it.level_newest < FeatureLevel::NEWEST;
+        let mut older = roster
+            .entries
+            .iter()
+            .filter(|entry| entry.votes() && entry.profile.as_ref().is_some_and(is_older));
+        if let Some(entry) = older.find(|entry| self.ask(node, entry)) {
+            node.transfer(Some(entry.member.id.clone()), Box::new(drop));
+        }
     }
 
     /// Proposes what `choose` makes of this node's zone and the origin, as in [`Roster::change`].

@@ -73,19 +73,54 @@ impl Roster {
         self.change_to(allowed.max(self.in_force.level), own_zone, origin)
     }
 
-    /// The change that needs no absent member. `None` also while a known member holds the level.
+    /// The change that needs no absent member. A new or restored cluster has no rollback to keep
+    /// possible, so it gets all its first settings at once.
     pub fn rise(&self, own_zone: Option<&Zone>, origin: Option<&Settings>) -> Option<Settings> {
-        let is_allowed = self.profiles().all(|profile| profile.level_allowed.is_served());
-        self.change_to(FeatureLevel::SERVED_MIN, own_zone, origin)
-            .filter(|_| is_allowed && !self.in_force.level.is_served())
+        if self.in_force.level.is_served() || self.holder().is_some() {
+            None
+        } else if origin.is_some() && !self.in_force.level.logs_settings() {
+            self.change(own_zone, origin)
+        } else {
+            let change = self.change_to(FeatureLevel::SERVED_MIN, own_zone, None);
+            change.filter(|_| self.deciding_absentee().is_none())
+        }
     }
 
-    /// Whether the first settings are still to come. A cluster that had to rise without a member
-    /// gets the rest of them with the level that can express them.
-    pub fn awaits_origin(&self) -> bool {
-        let level = self.in_force.level;
-        !level.logs_settings()
-            || !level.has_time_zone() && self.profiles().all(|it| it.level_allowed > level)
+    /// A member of the previous release that keeps the cluster below the levels of this one.
+    pub fn holder(&self) -> Option<&RosterEntry> {
+        let holds = |it: &Profile| !it.level_allowed.is_served();
+        let holder = self.entries.iter().find(|it| it.profile.as_ref().is_some_and(holds));
+        holder.filter(|_| !self.in_force.level.is_served())
+    }
+
+    /// An absent voter whose `-fk` decides which of the replicas of level 1 are kept.
+    fn deciding_absentee(&self) -> Option<&RosterEntry> {
+        let voters = || self.entries.iter().filter(|entry| entry.votes());
+        let count = |value| voters().filter(|entry| entry.foreign_keys() == Some(value)).count();
+        let is_open =
+            [false, true].into_iter().all(|it| (1..=voters().count() / 2).contains(&count(it)));
+        let absent = voters().find(|entry| entry.profile.is_none());
+        absent.filter(|_| is_open && !self.in_force.level.logs_settings())
+    }
+
+    /// Why the cluster cannot reach a level at which this node takes writes.
+    fn level_warning(&self) -> Option<String> {
+        let held = self.holder().map(|entry| {
+            format!(
+                "this node takes no writes, because node {} holds the feature level at {}. Put \
+                 the old program back, or {}",
+                entry.member.id,
+                self.in_force.level,
+                FeatureLevel::way_to_upgrade()
+            )
+        });
+        held.or_else(|| {
+            Some(format!(
+                "the cluster takes no writes, because its voters have applied the log with \
+                 different values of -fk, and that of node {} decides. Start that node, or remove it",
+                self.deciding_absentee()?.member.id
+            ))
+        })
     }
 
     fn change_to(
@@ -94,14 +129,9 @@ impl Roster {
         own_zone: Option<&Zone>,
         origin: Option<&Settings>,
     ) -> Option<Settings> {
-        let origin = origin.filter(|_| self.awaits_origin());
-        let is_unchosen = origin.is_some_and(Settings::asks_about_keys)
-            && !self.in_force.foreign_keys
-            && self.profiles().all(|profile| fk_choice(profile) != Some(false));
+        let origin = origin.filter(|_| !self.in_force.level.logs_settings());
         let choice = match self.in_force.level.logs_settings() {
-            true => {
-                self.unanimous(fk_choice).or(self.in_force.fk_choice().filter(|_| !is_unchosen))
-            }
+            true => self.unanimous(fk_choice).or(self.in_force.fk_choice()),
             false => self.first_fk_choice(origin),
         };
         let zone = match origin {
@@ -202,7 +232,12 @@ impl Roster {
 
     /// What the operator of this node must know about the flags that are settings of the cluster.
     pub fn flag_warnings(&self) -> Vec<String> {
-        let warnings = [self.foreign_keys_warning(), self.keys_max_warning(), self.zone_warning()];
+        let warnings = [
+            self.level_warning(),
+            self.foreign_keys_warning(),
+            self.keys_max_warning(),
+            self.zone_warning(),
+        ];
         warnings.into_iter().flatten().chain(self.users_warnings()).collect()
     }
 
@@ -315,7 +350,32 @@ pub(super) mod tests {
         assert_eq!(roster(4, false, &[off, (6, false)]).change(None, None), None);
         assert_eq!(risen(8, &[off, off, off]), None, "level 9 needs every member");
         assert_eq!(risen(1, &[off, on, on, on, off]), Some((8, true)));
-        assert_eq!(risen(1, &[off, on, on]), Some((8, false)));
+        assert_eq!(risen(1, &[off, off, on]), Some((8, false)));
+        assert_eq!(risen(1, &[off, on, on]), None, "the absent voter decides whose rows stay");
+        assert_eq!(risen(1, &[on, off, off]), None);
+    }
+
+    #[test]
+    fn a_new_cluster_gets_all_its_first_settings_without_a_silent_member() {
+        let new = Settings { lacks_fk_choice: true, ..Settings::new(FeatureLevel::NEWEST, false) };
+        let first = |members: &[(u8, bool)]| {
+            let mut roster = roster(1, false, members);
+            roster.entries.last_mut().unwrap().profile = None;
+            roster.rise(None, Some(&new)).map(|it| it.level.0)
+        };
+        assert_eq!(first(&[(9, false), (9, true), (9, true)]), Some(9));
+        assert_eq!(first(&[(9, false), (8, false), (9, false)]), Some(8));
+        assert_eq!(first(&[(9, false), (7, false), (9, false)]), None);
+    }
+
+    #[test]
+    fn a_cluster_that_cannot_rise_names_the_member_and_the_remedy() {
+        let held = roster(7, false, &[(9, false), (7, false)]).level_warning().unwrap();
+        assert!(held.contains("node 1 holds") && held.contains("replace them together"), "{held}");
+        let mut split = roster(1, false, &[(9, false), (9, true), (9, true)]);
+        assert_eq!(split.level_warning(), None);
+        split.entries[2].profile = None;
+        assert!(split.level_warning().unwrap().contains("that of node 2 decides"));
     }
 
     #[test]
@@ -375,7 +435,7 @@ pub(super) mod tests {
             (1, off, [None, None, None], Some(&restored), on),
             (1, off, [off, off, off], Some(&restored), off),
             (1, off, [None, None, None], None, off),
-            (8, off, [None, None, None], Some(&new), None),
+            (8, off, [None, None, None], Some(&new), off),
             (8, off, [None, None, off], Some(&new), off),
             (8, on, [None, None, None], Some(&new), on),
             (8, off, [None, None, None], None, off),

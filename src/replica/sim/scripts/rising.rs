@@ -57,11 +57,13 @@ fn a_follower_sends_nothing_to_a_leader_that_is_held_lower() {
     world.raise_level(FeatureLevel::SEVENTH);
     let (before, options) = (world.last_log_index(leader), within(secs(30), Consistency::Weak));
     let write = world.execute(follower, &[INSERT], options.clone());
-    assert!(matches!(world.wait(write), Err(Error::Barred(why)) if why.contains("level 7")));
+    assert!(matches!(world.wait(write), Err(Error::Rising(why)) if why.contains("level 7")));
     let stream = world.open_stream(follower);
     let steps = world.pipeline(stream, &["BEGIN", INSERT], options);
     let codes: Vec<_> = world.wait(steps).into_iter().map(|it| it.unwrap_err().code).collect();
     assert_eq!(codes, [Code::UNAVAILABLE; 2]);
+    let queued = world.process(follower).coordinator.check_queued(&[]);
+    assert!(matches!(queued, Err(Error::Rising(_))), "a queued write would be lost");
     assert_eq!(world.last_log_index(leader), before);
     assert!(!world.process(follower).coordinator.is_ready());
 }
