@@ -122,7 +122,7 @@ pub(crate) struct Rules {
 impl Rules {
     pub fn of(level: FeatureLevel) -> Rules {
         let fourth = level >= FeatureLevel::FOURTH;
-        let fifth = level >= FeatureLevel::FIFTH;
+        let fifth = level >= FeatureLevel::FIFTH && !mutant!("effects_are_guessed");
         let sixth = level >= FeatureLevel::SIXTH;
         let seventh = level >= FeatureLevel::SEVENTH;
         let eighth = level >= FeatureLevel::EIGHTH;
@@ -138,7 +138,7 @@ impl Rules {
             explains_scripts: fourth,
             refuses_leftovers: fourth,
             allows_rebuilds: fourth,
-            knows_effects: fifth && !mutant!("effects_are_guessed"),
+            knows_effects: fifth,
             is_reproducible: fifth,
             commits_whole: fifth,
             continues_batches: fifth,
@@ -147,8 +147,10 @@ impl Rules {
             cancels_all_work: fifth,
             accepts_early_triggers: fifth,
             explains_savepoint_limit: fifth,
-            digests_values: sixth,
-            resets_connection: sixth && !mutant!("connection_remembers"),
+            digests_values: sixth && !mutant!("changes_are_unchecked"),
+            resets_connection: sixth
+                && !mutant!("connection_remembers")
+                && !mutant!("changes_are_unchecked"),
             has_second_builtins: sixth,
             corrects_secure_delete: sixth && !mutant!("secure_delete_corrupts"),
             asks_for_space: sixth,

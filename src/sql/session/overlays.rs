@@ -506,7 +506,8 @@ impl OpenOverlay {
         let result = self.run(&statement)?;
         let digest = digest_of_data(&statement.sql, &result);
         let has_failed = result.is_err();
-        let taints = taints_schema(&statement.sql);
+        let taints =
+            taints_schema(&statement.sql) && !ferrolite_base::mutant!("changes_are_unchecked");
         let described = self.described.take();
         self.has_unlogged_taint |= described.is_some_and(|sql| sql != statement.sql);
         self.has_unlogged_taint |= taints && result.as_ref().is_err_and(is_refusal);

@@ -9,12 +9,14 @@ use serde_json::json;
 
 const GUESSES: &str = "effects_are_guessed";
 const REMEMBERS: &str = "connection_remembers";
+/// As `REMEMBERS`, without the checks by which the nodes would notice it first.
+const UNCHECKED: &str = "changes_are_unchecked";
 
 /// Searches for a program with a finding that has all these `words`. It must then pass without the
 /// mutant.
 ///
 /// The search keeps the theme of `first_seed`, which otherwise only saves time.
-/// After a change of the grammar, set it to the seed that is printed.
+/// After a change of the grammar, set it to the last seed that is printed.
 fn finds(mutant: &'static str, check: Check, words: &[&str], first_seed: u64) {
     finds_with("no-backups,standard", mutant, check, words, first_seed);
 }
@@ -29,10 +31,10 @@ fn finds_with(setup: &str, mutant: &'static str, check: Check, words: &[&str], f
     let mut seeds = (first_seed..).step_by(THEMES.len()).take(500);
     let found = seeds.find_map(|seed| {
         let text = text(run(&mut faulty, seed).err()?);
-        words.iter().all(|word| text.contains(word)).then_some((seed, text))
+        println!("seed {seed}: {text}");
+        words.iter().all(|word| text.contains(word)).then_some(seed)
     });
-    let (seed, text) = found.expect("a program with the symptom");
-    println!("seed {seed}: {text}");
+    let seed = found.expect("a program with the symptom");
     run(&mut start(""), seed).expect("no fault without the mutant");
 }
 
@@ -43,7 +45,7 @@ fn a_failed_write_that_is_applied_twice_is_found() {
 
 #[test]
 fn replicas_that_disagree_are_found() {
-    finds(GUESSES, Check::Replays, &["another outcome"], 182);
+    finds(GUESSES, Check::Replays, &["another digest"], 182);
 }
 
 #[test]
@@ -58,12 +60,12 @@ fn a_join_order_that_depends_on_grouping_is_found() {
 
 #[test]
 fn a_join_order_that_depends_on_a_restart_is_found() {
-    finds(REMEMBERS, Check::Replays, &["other content as it came", "in pairs"], 239);
+    finds(UNCHECKED, Check::Replays, &["other content", "as it came", "in pairs"], 239);
 }
 
 #[test]
 fn a_commit_of_rows_that_its_client_never_saw_is_found() {
-    finds(REMEMBERS, Check::Commit, &["it leaves other rows"], 81);
+    finds(UNCHECKED, Check::Commit, &["it leaves other rows"], 81);
 }
 
 #[test]
