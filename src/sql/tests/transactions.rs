@@ -7,7 +7,7 @@ use crate::apply::request::transactions::{
 };
 use crate::apply::statement::TEXT_FOREIGN_KEY;
 use crate::rng::Rng;
-use ferrolite_base::command::{FeatureLevel, Settings, StatementResult, strict};
+use ferrolite_base::command::{FeatureLevel, RequestId, Settings, StatementResult, strict};
 
 fn node_with_rows(rows: i64) -> Node {
     let mut node = Node::new();
@@ -546,7 +546,9 @@ fn a_request_that_stops_at_its_error_does_so_after_a_crash_too() {
             let mut request = request_of(&[add, add, failing, add]);
             strict::set_stopping(&mut request);
             let action = Action::Request(request);
-            let command = Command { unix_time_us: 2, seed: 14, action, request: None };
+            // Only an entry with an id keeps its results through a crash.
+            let request = RequestId::from_client(b"key", Index(0), &action).ok();
+            let command = Command { unix_time_us: 2, seed: 14, action, request };
             let entries = [(id, Item::Command(command))];
             let outcomes = match node.crash_after(crash_after, &entries) {
                 Ok(outcomes) => outcomes,

@@ -18,6 +18,8 @@ const OF_0_3_0: &str = "unequal-05fca375";
 const OF_0_6_0: &str = "unequal-ec1be476";
 const UNEQUAL: [&str; 3] = [OF_0_1_0, OF_0_3_0, OF_0_6_0];
 const ALL: [usize; 3] = [0, 1, 2];
+/// Two nodes, and the third.
+const PAIRS: [([usize; 2], usize); 3] = [([0, 1], 2), ([0, 2], 1), ([1, 2], 0)];
 /// The level of release 0.7.0.
 const SERVED: u64 = 8;
 const CONTENT: &str = "acknowledged";
@@ -109,8 +111,8 @@ fn assert_opens(archive: &str) {
 }
 
 /// The absent node does not hold the others below the served level, and catches up later.
-fn assert_opens_with_two(archive: &str) {
-    for (pair, absent) in [([0, 1], 2), ([0, 2], 1), ([1, 2], 0)] {
+fn assert_opens_with_two(archive: &str, cases: &[([usize; 2], usize)]) {
+    for &(pair, absent) in cases {
         let mut cluster = Released::unpack(archive, &[]);
         cluster.spawn(&pair);
         cluster.assert_serves();
@@ -163,18 +165,45 @@ fn a_cluster_of_0_6_0_opens() {
 }
 
 #[test]
-fn any_two_nodes_of_0_1_0_serve() {
-    assert_opens_with_two(OF_0_1_0);
+fn two_nodes_of_0_1_0_with_equal_flags_serve() {
+    assert_opens_with_two(OF_0_1_0, &PAIRS[..1]);
+}
+
+/// Either replica may lack acknowledged effects, so a guess could lose them.
+#[test]
+fn two_nodes_of_0_1_0_with_different_flags_wait_for_the_third_or_its_removal() {
+    for (pair, absent) in PAIRS.into_iter().skip(1) {
+        let mut cluster = Released::unpack(OF_0_1_0, &[]);
+        cluster.spawn(&pair);
+        let (id, node) = (format!("n{}", absent + 1), cluster.group.node(pair[0]));
+        poll("the alarm", LIMIT, || {
+            let alarms = early_status(node, "alarms")?.to_string();
+            alarms.contains(&format!("that of node {id} decides")).then_some(())
+        });
+        let write = node.client().post("/db/execute?timeout=3s", r#"["CREATE TABLE late(x)"]"#);
+        assert_eq!((write.unwrap().status, level(node)), (503, 1));
+        // With the longest log, n1 leads, and its flag is that of the old leader.
+        if pair.contains(&0) {
+            let body = json!({"id": id}).to_string();
+            poll("the removal", LIMIT, || {
+                let reply = node.client().call("DELETE", "/remove", &[], body.as_bytes()).ok()?;
+                (reply.status == 200).then_some(())
+            });
+        } else {
+            cluster.spawn(&[absent]);
+        }
+        cluster.assert_serves();
+    }
 }
 
 #[test]
 fn any_two_nodes_of_0_3_0_serve() {
-    assert_opens_with_two(OF_0_3_0);
+    assert_opens_with_two(OF_0_3_0, &PAIRS);
 }
 
 #[test]
 fn any_two_nodes_of_0_6_0_serve() {
-    assert_opens_with_two(OF_0_6_0);
+    assert_opens_with_two(OF_0_6_0, &PAIRS);
 }
 
 #[test]

@@ -117,7 +117,8 @@ impl Roster {
         held.or_else(|| {
             Some(format!(
                 "the cluster takes no writes, because its voters have applied the log with \
-                 different values of -fk, and that of node {} decides. Start that node, or remove it",
+                 different values of -fk, and that of node {} decides. Start that node. If it is \
+                 lost, remove it, and the leader's value holds",
                 self.deciding_absentee()?.member.id
             ))
         })
@@ -402,7 +403,7 @@ pub(super) mod tests {
                 roster.flag_warnings().len(),
             )
         };
-        assert_eq!(with(3, 3, [2000; 3]), (None, 0), "level 3 has no such setting");
+        assert_eq!(with(3, 3, [2000; 3]), (None, 1), "only the hold at level 3 is reported");
         assert_eq!(with(3, 8, [2000, 3000, 2000]), (Some(3000), 0));
         assert_eq!(with(8, 8, [2000, 2000, 3000]), (None, 1));
         assert_eq!(with(8, 8, [2000; 3]), (Some(2000), 1));
