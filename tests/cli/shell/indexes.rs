@@ -163,7 +163,8 @@ fn a_user_who_may_not_read_the_status_gets_the_indexes_first() {
 
 #[test]
 fn a_repeated_import_prints_the_sql_of_a_missing_index_and_drops_none() {
-    let place = Place::new();
+    // Without its index, a check of the foreign key would scan the table for each deleted row.
+    let place = Place::with_flags(&["-fk=false"]);
     place.write("dump.sql", dump(10_000, 0));
     place.print(&[".import dump.sql"], "");
     let said = |commands: &[&str]| {
