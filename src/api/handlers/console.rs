@@ -77,7 +77,6 @@ const MODULES: &[(&str, &str)] = modules![
     "parameters",
     "plan",
     "points",
-    "profile",
     "query",
     "row",
     "rows",
@@ -88,8 +87,6 @@ const MODULES: &[(&str, &str)] = modules![
     "sql",
     "statements",
     "stop",
-    "structure",
-    "summary",
     "table",
     "tables",
     "typed",
@@ -99,9 +96,20 @@ const MODULES: &[(&str, &str)] = modules![
     "write",
 ];
 
-/// Those that are loaded when a file is chosen or dropped.
-const IMPORT_MODULES: &[(&str, &str)] =
-    modules!["dump", "encodings", "opening", "preview", "questions", "restore", "unpack", "upload"];
+/// Those that are loaded on demand: for a file, or for a further tab of a table.
+const LATER_MODULES: &[(&str, &str)] = modules![
+    "dump",
+    "encodings",
+    "opening",
+    "preview",
+    "profile",
+    "questions",
+    "restore",
+    "structure",
+    "summary",
+    "unpack",
+    "upload"
+];
 
 /// The page may run only its own scripts and connect only to the node that served it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -128,7 +136,7 @@ struct File {
 static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
     // Modules import each other by relative paths. So in a directory that is named after their
     // content, those of two builds cannot meet, even if a node is upgraded while a page loads.
-    let modules = [MODULES, IMPORT_MODULES].concat();
+    let modules = [MODULES, LATER_MODULES].concat();
     let version = fingerprint(modules.iter().map(|(_, text)| *text));
     let directory = format!("static/js/{version}");
     let mut files = vec![

@@ -154,3 +154,8 @@ document.addEventListener("click", (event) => {
     if (!open.contains(event.target)) open.removeAttribute("open");
   }
 });
+
+/** For a module that is loaded on demand, and has not arrived. @returns {never} */
+export function notLoaded() {
+  throw new Error("The node does not answer, or has been upgraded. Reload the page.");
+}

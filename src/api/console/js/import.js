@@ -1,9 +1,7 @@
 // Takes a file that somebody drops on the page or chooses. What imports it is loaded only then.
 
 import { currentAddress } from "./address.js";
-import { h, say } from "./dom.js";
-
-const NOT_LOADED = "The node does not answer, or has been upgraded. Reload the page to import.";
+import { h, notLoaded, say } from "./dom.js";
 
 /** Lets people drop files anywhere on the page. */
 export function prepareImport() {
@@ -43,7 +41,7 @@ export function importButton(text, attributes = {}) {
 
 async function importFile(file) {
   const address = currentAddress();
-  const opening = await import("./opening.js").catch(() => null);
-  if (!opening) return say(NOT_LOADED, 15);
-  await opening.offerImport(file, address).catch((error) => say(error.message, 15));
+  await import("./opening.js")
+    .then(({ offerImport }) => offerImport(file, address), notLoaded)
+    .catch((error) => say(error.message, 15));
 }

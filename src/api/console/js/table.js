@@ -1,13 +1,10 @@
 // One table: its rows, its structure, a profile and a chart of it.
 
 import { tableAddress } from "./address.js";
-import { failure, h } from "./dom.js";
+import { failure, h, notLoaded } from "./dom.js";
 import { filteringOf } from "./filterbar.js";
-import { showProfile } from "./profile.js";
 import { showRows } from "./rows.js";
 import { describe } from "./schema.js";
-import { showStructure } from "./structure.js";
-import { showSummary } from "./summary.js";
 
 /** Shows a table. `part` is empty for its rows, or `structure`, `profile` or `chart`. */
 export async function showTable(container, [table, part = ""], parameters) {
@@ -35,10 +32,15 @@ export async function showTable(container, [table, part = ""], parameters) {
     ),
     content,
   );
-  if (part === "structure") return showStructure(content, about);
+  if (part === "structure")
+    return (await import("./structure.js").catch(notLoaded)).showStructure(content, about);
   if (filtering.refusal)
     return content.append(h("div", { class: "bar" }, filtering.bar), failure(filtering.refusal));
-  if (part === "profile") return showProfile(content, about, filtering);
-  if (part === "chart") return showSummary(content, about, parameters, filtering);
+  if (part === "profile")
+    return (await import("./profile.js").catch(notLoaded)).showProfile(content, about, filtering);
+  if (part === "chart") {
+    const { showSummary } = await import("./summary.js").catch(notLoaded);
+    return showSummary(content, about, parameters, filtering);
+  }
   return showRows(content, about, parameters, filtering, total);
 }
