@@ -26,13 +26,17 @@ ferrolite() {
     start "$address" env ferrolite serve "${patience[@]}" "${@:2}"
 }
 
-# A node that ends instead ends the page.
+# If a node of the old program ends instead, the page ends. With the new one, the next examples differ.
 wait_for_nodes() {
     local node url
     for node in "${starting[@]}"; do
         url=${node%=*}/readyz
         until curl -f "http://$url" || curl -fk "https://$url" || curl -fk --cert client.pem --key client.key "https://$url"; do
-            kill -0 "${node#*=}" || { cat "node-${node%=*}.log" >>page.log && exit 1; }
+            if ! kill -0 "${node#*=}"; then
+                [ -z "${NODES_MAY_END-}" ] || break
+                cat "node-${node%=*}.log" >>page.log
+                exit 1
+            fi
             sleep 0.05
         done >/dev/null 2>&1
     done

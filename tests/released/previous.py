@@ -77,7 +77,7 @@ def labelled(file: Path) -> str:
     return "".join(f"{file.suffix[1:]}: {line}\n" for line in lines + [f"{rest} (no line end)"] * bool(rest))
 
 
-def play(server: str, release: Path, examples: list[Example]) -> Transcript:
+def play(server: str, release: Path, examples: list[Example], *, nodes_may_end: bool = False) -> Transcript:
     script = [(HERE / "prelude.sh").read_text()]
     for number, (_, command) in enumerate(examples):
         if command.startswith("ferrolite serve"):
@@ -93,6 +93,7 @@ def play(server: str, release: Path, examples: list[Example]) -> Transcript:
             (folder / alias).symlink_to(server)
         (folder / "page.sh").write_text("\n".join(script))
         variables = {"PATH": f"{folder}:{os.environ['PATH']}", "HOME": str(home), "LANG": "C.UTF-8", "TZ": "UTC", "CORPUS": str(CORPUS)}
+        variables["NODES_MAY_END"] = "yes" * nodes_may_end
         with (home / "page.log").open("a") as log, contextlib.suppress(subprocess.TimeoutExpired):
             subprocess.run([*ISOLATED, "bash", folder / "page.sh"], cwd=home, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                            timeout=PAGE_MAX_S, check=False)
@@ -135,7 +136,7 @@ def compare(old: str, new: str, release: Path, examples: list[Example], reviewed
     for _ in range(ROUNDS):
         try:
             olds.append(play(old, release, examples))
-            news.append(play(new, release, examples))
+            news.append(play(new, release, examples, nodes_may_end=True))
         except Failed as failure:
             return [str(failure)]
         unsettled = [it for it in unsettled
