@@ -149,8 +149,13 @@ fn best_separator(
 ) -> Result<Option<u8>, Message> {
     let mut scores = Vec::new();
     let mut exceeded = None;
+    let mut present = None;
     for separator in SEPARATORS {
+        if present.as_ref().is_some_and(|present: &Vec<u8>| !present.contains(&separator)) {
+            continue;
+        }
         let sample = try_separator(reader, options, Some(separator));
+        present = present.or_else(|| other_separators(&sample).filter(|_| separator == b','));
         if separator == b',' && names_only_column(&sample, table) {
             return Ok(None);
         }
@@ -170,6 +175,18 @@ fn best_separator(
         }
         (best, _) => Ok(best.map(|(separator, ..)| separator)),
     }
+}
+
+/// The separators in the fields of a sample. `None`: quotes or escapes may end its rows elsewhere.
+fn other_separators(sample: &Sample) -> Option<Vec<u8>> {
+    let mut is_seen = [false; 256];
+    for cell in sample.records.iter().flat_map(Record::cells) {
+        is_seen[usize::from(b'"')] |= cell.kind == Kind::Quoted;
+        cell.text.bytes().for_each(|byte| is_seen[usize::from(byte)] = true);
+    }
+    let has = |byte: &u8| is_seen[usize::from(*byte)];
+    let is_plain = sample.error.is_none() && !b"\"'\\".iter().any(has);
+    is_plain.then(|| SEPARATORS.into_iter().filter(has).collect())
 }
 
 /// Whether the first line names a single column, whose values may have commas as `Smith, John` has.
