@@ -11,6 +11,7 @@ use crate::node::space::DiskState;
 use crate::node::space::snapshot_space::{Confirm, check_room_to_install, make_room};
 use crate::node::startup::open::DATABASE_FILE;
 use crossbeam_channel::RecvTimeoutError;
+use ferrolite_base::sys::machine::threads::work_in_background;
 use ferrolite_base::sys::oneshot;
 use ferrolite_sql::delta::{self, HASH_BYTES, Needed};
 use ferrolite_sql::transfer::swap::dir_of;
@@ -81,8 +82,6 @@ pub(crate) fn receive_confirming(
     source: &mut dyn SnapshotSource,
     confirm: Confirm<'_>,
 ) -> Result<Vec<u8>, String> {
-    // This thread ends with the connection.
-    ferrolite_base::sys::machine::threads::work_in_background();
     let Some(_one) = RECEIVING.try_lock_for(KEEP_ALIVE_INTERVAL) else {
         return Err("another snapshot is being received".to_owned());
     };
@@ -100,6 +99,13 @@ pub(crate) fn receive_confirming(
     make_room(node, data_dir, (&meta, &snapshot), source, confirm)?;
     let io = |error: io::Error| error.to_string();
     let mut target = SnapshotWriter::over_leftovers(data_dir, &meta).map_err(io)?;
+    if node.shared().copy.quarantine.is_vacated() {
+        // The node has no requests to give way to, and the cluster has one copy less meanwhile.
+        target = target.without_pauses();
+    } else {
+        // This thread ends with the connection.
+        work_in_background();
+    }
     let here_bytes = target.pages() * u64::from(meta.page_bytes);
     log::info!(
         target: "store",
