@@ -93,13 +93,19 @@ impl Roster {
         holder.filter(|_| !self.in_force.level.is_served())
     }
 
+    fn voters(&self) -> impl Iterator<Item = &RosterEntry> {
+        self.entries.iter().filter(|entry| entry.votes())
+    }
+
+    fn voters_with_fk(&self, value: bool) -> usize {
+        self.voters().filter(|entry| entry.foreign_keys() == Some(value)).count()
+    }
+
     /// An absent voter whose `-fk` decides which of the replicas of level 1 are kept.
     fn deciding_absentee(&self) -> Option<&RosterEntry> {
-        let voters = || self.entries.iter().filter(|entry| entry.votes());
-        let count = |value| voters().filter(|entry| entry.foreign_keys() == Some(value)).count();
-        let is_open =
-            [false, true].into_iter().all(|it| (1..=voters().count() / 2).contains(&count(it)));
-        let absent = voters().find(|entry| entry.profile.is_none());
+        let minority = 1..=self.voters().count() / 2;
+        let is_open = [false, true].iter().all(|it| minority.contains(&self.voters_with_fk(*it)));
+        let absent = self.voters().find(|entry| entry.profile.is_none());
         absent.filter(|_| is_open && !self.in_force.level.logs_settings())
     }
 
@@ -158,7 +164,7 @@ impl Roster {
 
     fn requires_users(&self) -> bool {
         let all_voters = |has: fn(&Profile) -> bool| {
-            let mut voters = self.entries.iter().filter(|entry| entry.votes());
+            let mut voters = self.voters();
             voters.all(|entry| entry.profile.as_ref().is_some_and(has))
         };
         !all_voters(|it| it.trusts_network)
@@ -175,9 +181,7 @@ impl Roster {
     /// At level 1, each node applies its own flag, so most voters decide. In a tie this node does.
     fn first_fk_choice(&self, origin: Option<&Settings>) -> Option<bool> {
         let own = self.in_force.foreign_keys;
-        let voters = || self.entries.iter().filter(|entry| entry.votes());
-        let against = voters().filter(|entry| entry.foreign_keys() == Some(!own)).count();
-        let value = own != (2 * against > voters().count());
+        let value = own != (2 * self.voters_with_fk(!own) > self.voters().count());
         let is_given = self.profiles().any(|profile| fk_choice(profile) == Some(value));
         origin.filter(|_| !is_given).map_or(Some(value), Settings::fk_choice)
     }
