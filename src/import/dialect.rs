@@ -147,18 +147,16 @@ fn best_separator(
     options: &Options,
     table: &[TableColumn],
 ) -> Result<Option<u8>, Message> {
+    let by_comma = try_separator(reader, options, Some(b','));
+    if names_only_column(&by_comma, table) {
+        return Ok(None);
+    }
+    let present = other_separators(&by_comma).unwrap_or_else(|| SEPARATORS.to_vec());
+    let others = present.into_iter().filter(|separator| *separator != b',');
+    let others = others.map(|it| (it, try_separator(reader, options, Some(it))));
     let mut scores = Vec::new();
     let mut exceeded = None;
-    let mut present = None;
-    for separator in SEPARATORS {
-        if present.as_ref().is_some_and(|present: &Vec<u8>| !present.contains(&separator)) {
-            continue;
-        }
-        let sample = try_separator(reader, options, Some(separator));
-        present = present.or_else(|| other_separators(&sample).filter(|_| separator == b','));
-        if separator == b',' && names_only_column(&sample, table) {
-            return Ok(None);
-        }
+    for (separator, sample) in std::iter::once((b',', by_comma)).chain(others) {
         match score(&sample) {
             Some(score) => scores.push((separator, score, faults(&sample) == 0)),
             None => exceeded = exceeded.or(sample.error.filter(|error| error.is_limit)),
