@@ -23,6 +23,7 @@ use crate::node::NodeHandle;
 use crate::node::leadership::candidates::{Among, successor, survey};
 use crate::node::snapshots::snapshot_in;
 use crate::node::space::DiskState;
+use crate::node::space::admission::Shortage;
 use archived::ArchiveWatch;
 use ferrolite_base::command::{Action, KeepChanges};
 use ferrolite_base::sys::cancel::Cancel;
@@ -37,7 +38,6 @@ use raft::{NodeId, Suffrage, Term};
 use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How often a follower that is short of space tells the leader.
@@ -170,14 +170,15 @@ impl Watcher {
         let silent = self.node.shared().silent_voters();
         let verdict = verdict(&self.own_id, is_short, &voters, &short, &silent);
         let deletes_grow = verdict == GrowthDecision::Refuse && !self.limit_changes();
-        space.deletes_grow.store(deletes_grow, Ordering::Relaxed);
+        let quorum_bytes = self.node.shared().space_of_quorum();
+        let refuse = |why| space.refuse(Some((Shortage { deletes_grow, quorum_bytes }, why)));
         match verdict {
             GrowthDecision::Accept => space.refuse(None),
             GrowthDecision::Refuse => {
-                space.refuse(Some(match deletes_grow {
+                refuse(match deletes_grow {
                     true => TEXT_BACKLOG.to_owned(),
                     false => refusal(&self.node, is_short, &short),
-                }));
+                });
                 // Any voter that still applies the log can at least serve deletes.
                 if space.stall().is_some() {
                     let free_space = &self.node.shared().free_space;
@@ -188,7 +189,7 @@ impl Watcher {
                 }
             }
             GrowthDecision::HandOver => {
-                space.refuse(Some(refusal(&self.node, true, &[])));
+                refuse(refusal(&self.node, true, &[]));
                 self.hand_over(&short);
             }
         }

@@ -144,8 +144,10 @@ impl Consensus {
         if self.state.space_of_voters().len() + 1 >= quorum || self.now.at >= deadline {
             *until = None;
             self.state.space.note_free_space(self.applied_seen, self.state.small_writes_after(0));
+            self.read_measurement();
+            return true;
         }
-        until.is_none()
+        false
     }
 
     /// Logs whether a transaction fits on the disks, unless this leader must wait or hand over.

@@ -3,19 +3,14 @@
 
 use super::{Consensus, Effect};
 use crate::node::applier::ApplierInput;
+use crate::node::space::admission::{Backlog, Measurement};
 use crate::node::space::log_files::{LogRoom, grows, record_bytes};
 use crate::node::threads::wal_thread::{LOG_BYTES_KEPT, WalInput};
-use ferrolite_base::command::{Command, codec};
+use ferrolite_base::command::codec;
 use ferrolite_base::sys::mutant::mutant;
-use ferrolite_sql::{REFUSABLE_BYTES, is_one_transaction};
 use raft::{Append, Entry, EntryKind, Index, Term};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
-
-/// To count transactions takes time. So with room for this many writes, or beyond this size, a
-/// write is charged as if it had several.
-const AMPLE_WRITES: u64 = 1024;
-const INSPECTED_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct LogSpace {
@@ -24,7 +19,9 @@ pub(super) struct LogSpace {
     /// The bytes of those, and of the entries of this round.
     unwritten: u64,
     of_round: u64,
-    /// What this leader's writes since the last measurement may take beyond [`REFUSABLE_BYTES`].
+    /// The disks, as this round sees them.
+    pub measured: Measurement,
+    /// See [`Backlog::surcharged`].
     surcharges: VecDeque<(Index, u64)>,
     surcharged: u64,
 }
@@ -94,36 +91,30 @@ impl Consensus {
         self.state.space.log_room_for(payload, self.log_space.unwritten)
     }
 
-    /// Whether this write is known to fit at its largest as the next entry, without a mark.
-    pub(super) fn fits(&mut self, payload: &[u8]) -> bool {
-        let measured_at = self.state.space.measured_at();
-        let LogSpace { surcharges, surcharged, .. } = &mut self.log_space;
-        while let Some((_, bytes)) = surcharges.pop_front_if(|it| it.0 <= measured_at) {
+    /// Takes over what the thread `disk` has published.
+    pub(super) fn read_measurement(&mut self) {
+        let LogSpace { measured, surcharges, surcharged, .. } = &mut self.log_space;
+        *measured = self.state.space.measured();
+        while let Some((_, bytes)) = surcharges.pop_front_if(|it| it.0 <= measured.at) {
             *surcharged -= bytes;
         }
-        let next = self.replica.last().index.next();
-        let fits = |own: u64| {
-            let extra_writes = (self.log_space.surcharged + own) / REFUSABLE_BYTES;
-            self.state.space.fits(Index(next.0 + extra_writes))
-        };
-        // Only a write at the limit is worth an inspection.
-        fits(payload.len() as u64 + REFUSABLE_BYTES) || fits(0) && fits(self.surcharge(payload))
     }
 
-    /// Beyond [`REFUSABLE_BYTES`], a write may take its entry and a second transaction. After that
-    /// it marks itself (`sql::apply::limits::marks`).
-    fn surcharge(&self, payload: &[u8]) -> u64 {
-        let is_one = self.state.space.unmarked_max() < AMPLE_WRITES
-            && payload.len() <= INSPECTED_BYTES_MAX
-            && Command::decode_apart(payload).is_ok_and(|it| is_one_transaction(&it.0.action));
-        payload.len() as u64 + if is_one { 0 } else { REFUSABLE_BYTES }
+    /// The entries that are in the log.
+    pub(super) fn backlog(&self) -> Backlog {
+        Backlog {
+            last: self.replica.last().index,
+            applied: self.replica.applied_index(),
+            surcharged: self.log_space.surcharged,
+            ..Backlog::default()
+        }
     }
 
     /// Counts an entry that this leader has proposed.
     pub(super) fn charge(&mut self, index: Index, payload: &[u8]) {
         self.log_space.add(record_bytes(payload));
         if self.state.space.room().is_some() && codec::is_write(payload) {
-            let bytes = self.surcharge(payload);
+            let bytes = self.log_space.measured.surcharge(payload);
             self.log_space.surcharges.push_back((index, bytes));
             self.log_space.surcharged += bytes;
         }

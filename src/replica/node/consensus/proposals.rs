@@ -9,17 +9,14 @@
 //! load that is most of the cost of a write. A client that writes alone never waits, and no client
 //! waits longer than `GATHER_MAX`.
 //!
-//! A small write cannot be refused for lack of disk space once it is in the log. So only as many
-//! are proposed as would fit at their largest, and the others wait until the disk is measured
-//! again. If none would fit, they go one by one with a *mark*, which makes replicas await the
-//! leader's decision whether the write fits. A *crowd*, a queue too long for two measurements, gets
-//! marks instead of waiting.
+//! Whether the disks have room for a proposal is decided in `space::admission`.
 
 use super::{Consensus, Effects};
 use crate::activity::{TEXT_WITHDRAWN, WriteRef};
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
 use crate::node::leadership::Gate;
-use crate::node::space::log_files::{LogRoom, lack_of_log};
+use crate::node::space::admission::{Backlog, Lack, Verdict, admit};
+use crate::node::space::log_files::lack_of_log;
 use crate::node::upgrade::RISING_WAIT_MAX;
 use ferrolite_base::command::{Action, Command, Outcome, Repeat, Tag, codec};
 use ferrolite_base::sys::machine::memory;
@@ -51,13 +48,6 @@ pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// If the disk is not measured, because reads hold all connections, writes go on at this interval.
 const MEASURE_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// A crowd is admitted only if the disk has room for this many unmarked writes.
-const CROWD_ROOM_MIN: u64 = 4;
-/// The largest write that is admitted with a crowd, because the log needs disk space too.
-const CROWD_BYTES_MAX: usize = 16 << 10;
-/// No crowd is admitted while this many entries are unapplied.
-const CROWD_ENTRIES_MAX: u64 = 1024;
 
 #[derive(Default)]
 pub(super) struct Proposals {
@@ -293,6 +283,7 @@ impl Consensus {
 
     /// Proposes validated transactions, then other writes, and then starts the next validation.
     pub(super) fn propose_held(&mut self) {
+        self.read_measurement();
         self.finish_validation();
         self.propose_in_order();
         self.begin_validation();
@@ -308,7 +299,7 @@ impl Consensus {
         // If validated transactions have begun a batch in this round, the held writes join it.
         let is_begun = self.proposals.batch.as_ref().is_some_and(|batch| batch.sent == sent);
         self.proposals.waits_until = self.gathers_until().filter(|_| !is_begun);
-        let is_crowd = self.is_crowd();
+        let waiting = self.proposals.held.len() as u64;
         let is_rising = self.state.upgrade.is_rising() && self.replica.is_leader();
         let mut at = 0;
         while at < self.proposals.held.len() {
@@ -343,13 +334,18 @@ impl Consensus {
                 break;
             }
             if self.replica.is_leader() && !is_urgent {
-                match self.has_disk_space_for(&held.payload, is_crowd) {
-                    Ok(true) => {}
-                    Ok(false) => {
+                match self.verdict_on(&held.payload, waiting) {
+                    // `stamp` sets the mark, because other entries may still get ahead of this one.
+                    Verdict::Propose | Verdict::Mark => {}
+                    Verdict::Wait => {
                         self.proposals.held.insert(at, held);
                         break;
                     }
-                    Err(why) => {
+                    Verdict::Refuse(lack) => {
+                        let why = match lack {
+                            Lack::OfDatabase => self.state.space.text_of_shortage(),
+                            Lack::OfLog(needed) => lack_of_log(needed),
+                        };
                         let request = codec::request_id(&held.payload);
                         let error = match request.is_some_and(|id| id.is_from_client()) {
                             true => NodeError::RetryToLookUp,
@@ -371,47 +367,21 @@ impl Consensus {
         }
     }
 
-    /// False: the proposal must wait. The error says why it is refused.
-    fn has_disk_space_for(&mut self, payload: &[u8], is_crowd: bool) -> Result<bool, String> {
-        if codec::is_write(payload) {
-            let is_of_crowd = is_crowd && payload.len() <= CROWD_BYTES_MAX;
-            // Read the capacity before the refusal: they are published in the opposite order.
-            let has_room =
-                self.knows_room() && (self.fits(payload) || self.admits_marked_write(is_of_crowd));
-            // The disks may have got short of space while the write has waited.
-            if let Some((why, _)) = self.state.refusal_of(payload) {
-                return Err(why);
-            }
-            if !has_room {
-                return Ok(false);
-            }
+    /// Asks whether the disks have room for one of so many `waiting` proposals.
+    fn verdict_on(&mut self, payload: &[u8], waiting: u64) -> Verdict {
+        let awaits_reports = codec::is_write(payload) && !self.knows_room();
+        // A batch of this round saves the arithmetic of times.
+        let is_late =
+            |it: &Batch| it.sent != self.now.at && self.now.at >= it.sent + MEASURE_WAIT_MAX;
+        let is_overdue = self.proposals.batch.as_ref().is_none_or(is_late);
+        let backlog = Backlog { waiting, awaits_reports, is_overdue, ..self.backlog() };
+        let measured = &self.log_space.measured;
+        let verdict = admit(measured, &backlog, payload, || self.log_room_for(payload));
+        let is_in_doubt = matches!(verdict, Verdict::Mark | Verdict::Wait) && !awaits_reports;
+        if is_in_doubt && measured.at < backlog.last {
+            self.state.space.poll_soon();
         }
-        match self.log_room_for(payload) {
-            // The entries before it will become caches.
-            LogRoom::Lacking(needed)
-                if self.state.space.measured_at() >= self.replica.last().index
-                    || self.state.space.stall().is_some() =>
-            {
-                Err(lack_of_log(needed))
-            }
-            room => Ok(room == LogRoom::Free),
-        }
-    }
-
-    /// Whether the waiting writes would need more than two rounds without marks.
-    fn is_crowd(&self) -> bool {
-        let room = self.state.space.unmarked_max();
-        room >= CROWD_ROOM_MIN && room < self.proposals.held.len() as u64 / 2
-    }
-
-    /// Whether a write that may not fit goes ahead: the disk is measured, or the wait is over.
-    fn admits_marked_write(&self, is_of_crowd: bool) -> bool {
-        let last = self.replica.last().index;
-        let is_overdue = |batch: &Batch| self.now.at >= batch.sent + MEASURE_WAIT_MAX;
-        self.state.space.is_measured_after(last)
-            || is_of_crowd && last.0 < self.replica.applied_index().0 + CROWD_ENTRIES_MAX
-            || self.replica.applied_index() >= last
-                && self.proposals.batch.as_ref().is_none_or(is_overdue)
+        verdict
     }
 
     /// Appends the proposal to the log, and returns its index. A round's entries form one batch.
@@ -481,7 +451,8 @@ impl Consensus {
     /// Writes the time and the random seed into a command. The seed also carries the mark.
     pub(super) fn stamp(&mut self, payload: &mut [u8]) {
         let time_us = self.clock.next_time(self.now.wall_us);
-        let has_mark = codec::is_write(payload) && !self.fits(payload);
+        let has_mark =
+            codec::is_write(payload) && !self.log_space.measured.fits(&self.backlog(), payload);
         codec::stamp(payload, time_us, codec::marked_seed(self.clock.next_seed(), has_mark));
     }
 

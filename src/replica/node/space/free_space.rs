@@ -5,16 +5,13 @@
 
 use crate::node::NodeHandle;
 use crate::node::state::shared::SharedState;
-use ferrolite_base::command::{Command, RequestId, Tag};
+use ferrolite_base::command::{RequestId, codec};
 use ferrolite_base::sys::clock;
-use ferrolite_sql::{
-    DiskSpace, REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES, is_only_vacuum, may_grow, steps_may_grow,
-};
+use ferrolite_sql::{DiskSpace, REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES};
 use parking_lot::Mutex;
 use raft::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 const REPORT_VALID: Duration = Duration::from_secs(30);
@@ -149,12 +146,7 @@ impl SharedState {
         payload: &[u8],
     ) -> Option<(String, Option<RequestId>)> {
         let why = self.space.refusal()?;
-        let (Command { action, request, .. }, steps) = Command::decode_apart(payload).ok()?;
-        let grows = may_grow(&action) || steps_may_grow(steps);
-        let refuses_all = self.space.deletes_grow.load(Relaxed) || self.space.stall().is_some();
-        // A VACUUM gives space back. One that needs more than this can still be refused.
-        let shrinks = || is_only_vacuum(&action) && self.space_of_quorum() > REFUSABLE_BYTES;
-        (grows && !shrinks() || refuses_all && Tag::of(&action).has_sql()).then_some((why, request))
+        self.space.measured().refuses(payload).then(|| (why, codec::request_id(payload)))
     }
 
     /// How many writes that are too small to be refused fit at their largest, after so many bytes.

@@ -3,7 +3,7 @@
 //! they are dropped, and *loans* fail one job. Everything else is data.
 //!
 //! The thread `disk` measures the disk into [`Space`] and has both dropped (`reclaim`). The raft
-//! thread asks before it appends (`log_files`), and the applier before it writes
+//! thread asks before it appends (`admission`, `log_files`), and the applier before it writes
 //! (`sql::DiskSpace`). `free_space` tracks the voters' disks, `snapshot_space` makes room for a
 //! snapshot, and `bypass` asks for one in place of entries that do not fit.
 //!
@@ -24,6 +24,7 @@
 //! log on a disk of its own has these levels too, and the worse one counts. If a write finds the
 //! disk full nevertheless, `restart` takes over.
 
+pub(crate) mod admission;
 pub(super) mod bypass;
 mod disk;
 pub(crate) mod disk_state;
@@ -36,6 +37,7 @@ pub(crate) mod snapshot_space;
 pub(crate) mod unarchived;
 
 use super::startup::open::DATABASE_FILE;
+use admission::{Measurement, Shortage};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::sys::machine::loans;
 use ferrolite_sql::DiskSpace;
@@ -85,14 +87,11 @@ pub struct Space {
     short: Mutex<BTreeMap<NodeId, Instant>>,
     /// Wakes the thread `disk` when this node or another gets short of space.
     heard: (Sender<()>, Receiver<()>),
+    measured: Mutex<Measurement>,
+    /// Whether `measured` has a shortage. It spares the threads of clients the lock.
     refuses: AtomicBool,
+    /// The error of the last shortage.
     refusal: Mutex<String>,
-    /// Deletes are refused too, because the change stream would have to keep their rows.
-    pub(crate) deletes_grow: AtomicBool,
-    /// The entries up to this index fit unless they are large.
-    fits_to: AtomicU64,
-    /// The applied index when `fits_to` was measured.
-    measured_at: AtomicU64,
 }
 
 /// A disk that is never short.
@@ -129,9 +128,7 @@ impl Space {
             heard,
             refuses: AtomicBool::default(),
             refusal: Mutex::default(),
-            deletes_grow: AtomicBool::default(),
-            fits_to: AtomicU64::new(u64::MAX),
-            measured_at: AtomicU64::default(),
+            measured: Mutex::default(),
         }
     }
 
@@ -183,6 +180,7 @@ impl Space {
         let is_stalled = why.is_some();
         let was_stalled = std::mem::replace(&mut *self.stall.lock(), why).is_some();
         if was_stalled != is_stalled {
+            self.measured.lock().is_stalled = is_stalled;
             self.poll_soon();
         }
     }
@@ -236,58 +234,44 @@ impl Space {
         short.keys().cloned().collect()
     }
 
-    /// Sets the error with which this leader refuses growing writes. `None` accepts them again.
-    pub fn refuse(&self, why: Option<String>) {
-        let refuses = why.is_some();
+    /// Has this leader refuse growing writes with this error. `None` accepts them again.
+    pub(crate) fn refuse(&self, refusal: Option<(Shortage, String)>) {
+        let (shortage, why) = refusal.unzip();
         if let Some(why) = why {
             *self.refusal.lock() = why;
         }
-        self.refuses.store(refuses, Ordering::Release);
+        self.measured.lock().shortage = shortage;
+        self.refuses.store(shortage.is_some(), Ordering::Release);
     }
 
     /// Records that `writes` small writes fit after `applied`. Returns whether more are admitted.
     pub(crate) fn note_free_space(&self, applied: Index, writes: u64) -> bool {
-        let fits_to = applied.0.saturating_add(writes);
-        let fitted_to = self.fits_to.swap(fits_to, Ordering::AcqRel);
-        let measured_before = self.measured_at.swap(applied.0, Ordering::AcqRel);
-        fitted_to < fits_to || measured_before < applied.0
+        let mut measured = self.measured.lock();
+        let before = *measured;
+        (measured.at, measured.writes) = (applied, writes);
+        before.fits_to() < measured.fits_to() || before.at < applied
     }
 
-    /// Whether a small write is known to fit at this index. If not, it needs a mark.
-    pub(crate) fn fits(&self, index: Index) -> bool {
-        index.0 <= self.fits_to.load(Ordering::Acquire)
-    }
-
-    /// The applied index at the last measurement.
-    pub(crate) fn measured_at(&self) -> Index {
-        Index(self.measured_at.load(Ordering::Acquire))
-    }
-
-    /// How many writes may be under way without a mark.
-    pub(crate) fn unmarked_max(&self) -> u64 {
-        let measured_at = self.measured_at.load(Ordering::Acquire);
-        self.fits_to.load(Ordering::Acquire).saturating_sub(measured_at)
+    pub(crate) fn measured(&self) -> Measurement {
+        *self.measured.lock()
     }
 
     /// Polls the disk once half of the admitted writes are applied, so that none waits for a poll.
     pub(crate) fn measure_ahead(&self, applied: Index) {
-        if !self.fits(Index(applied.0 + self.unmarked_max() / 2)) {
+        let measured = self.measured();
+        if applied.0.saturating_add(measured.writes / 2) > measured.fits_to() {
             self.poll_soon();
         }
     }
 
-    /// Whether the disk was measured after this entry was applied. If not, this requests a poll.
-    pub(crate) fn is_measured_after(&self, index: Index) -> bool {
-        let is_measured = index <= self.measured_at();
-        if !is_measured {
-            self.poll_soon();
-        }
-        is_measured
+    /// The error of a write that a shortage keeps out of the log.
+    pub(in crate::node) fn text_of_shortage(&self) -> String {
+        self.refusal.lock().clone()
     }
 
     /// Why this leader refuses what makes the database larger. Costs a load of an atomic while
     /// there is space.
     pub fn refusal(&self) -> Option<String> {
-        self.refuses.load(Ordering::Acquire).then(|| self.refusal.lock().clone())
+        self.refuses.load(Ordering::Acquire).then(|| self.text_of_shortage())
     }
 }
