@@ -8,7 +8,8 @@ use crate::fatal::Fatal;
 use crate::integrity::checksums;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, Record};
-use crate::sqlite::{Access, Connection, checking_vfs};
+use crate::sqlite::{Access, Connection, PreparedStatement, SqliteError, Step, checking_vfs, code};
+use ferrolite_base::command::ValueRef;
 use ferrolite_base::sys::machine::loans::Loan;
 use ferrolite_base::sys::machine::threads::give_way;
 use raft::Index;
@@ -77,6 +78,30 @@ fn check(connection: &Connection, path: &Path) -> Result<(), Fatal> {
     match found.as_slice() {
         [ok] if ok == "ok" => Ok(()),
         _ => Err(Fatal::damaged(&found.join("; ")).within(path)),
+    }
+}
+
+/// Reads the pages of the snapshot that a connection holds.
+pub(crate) struct SqlPages(PreparedStatement);
+
+impl SqlPages {
+    pub fn new(connection: &Connection) -> Result<SqlPages, Fatal> {
+        let sql = "SELECT data FROM sqlite_dbpage WHERE pgno = ?1";
+        crate::own_table::prepare(connection, sql).map(SqlPages)
+    }
+
+    /// Pages are counted from 1. After an error, other pages can still be read.
+    pub fn read(&mut self, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
+        self.0.bind(1, ValueRef::Integer(page.into()))?;
+        let is_there = self.0.step().inspect_err(|_| self.0.reset())? == Step::Row;
+        let bytes = if is_there { self.0.column_bytes(0) } else { &[] };
+        let is_whole = bytes.len() == out.len();
+        if is_whole {
+            out.copy_from_slice(bytes);
+        }
+        self.0.reset();
+        let text = || format!("page {page} is missing");
+        if is_whole { Ok(()) } else { Err(SqliteError { code: code::SQLITE_ERROR, text: text() }) }
     }
 }
 

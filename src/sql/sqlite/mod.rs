@@ -7,11 +7,13 @@
 //! client's SQL error or a failure of this machine.
 
 mod additions;
+pub(crate) mod btree;
 mod cache;
 pub(crate) mod checksums;
 mod connection;
 mod error;
 pub(crate) mod files;
+pub(crate) mod freelist;
 mod functions;
 mod hooks;
 pub mod memory;

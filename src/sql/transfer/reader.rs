@@ -7,9 +7,9 @@
 use crate::fatal::Fatal;
 use crate::integrity::hash::{self, LogicalHash, Pace};
 use crate::own_table::{self, record};
-use crate::snapshot;
-use crate::sqlite::{Connection, PreparedStatement, Step};
-use ferrolite_base::command::ValueRef;
+use crate::snapshot::{self, SqlPages};
+use crate::sqlite::Connection;
+use crate::sqlite::freelist::FreePages;
 use ferrolite_base::sys::random;
 use raft::bytes::Reader;
 use raft::{ClusterId, Index, LogId, Term};
@@ -135,9 +135,10 @@ impl SnapshotChecksum {
     }
 }
 
-/// The sending side of a snapshot transfer.
+/// The sending side of a snapshot transfer. Free pages read as zeros.
 pub struct SnapshotReader {
-    pages: PreparedStatement,
+    pages: SqlPages,
+    free: Option<FreePages>,
     meta: SnapshotHeader,
     hash: SnapshotChecksum,
     /// Pages that the checksum covers.
@@ -166,12 +167,20 @@ impl SnapshotReader {
             page_bytes,
             pages: number("PRAGMA page_count")?,
         };
-        let pages =
-            own_table::prepare(&connection, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;
+        let pages = SqlPages::new(&connection)?;
         let hash = SnapshotChecksum::new(&meta);
         let is_half_applied = record.progress.statements > 0;
         let time_us = record.time_us;
-        Ok(SnapshotReader { pages, meta, hash, hashed: 0, is_half_applied, time_us, connection })
+        Ok(SnapshotReader {
+            pages,
+            free: None,
+            meta,
+            hash,
+            hashed: 0,
+            is_half_applied,
+            time_us,
+            connection,
+        })
     }
 
     pub fn meta(&self) -> &SnapshotHeader {
@@ -221,17 +230,30 @@ impl SnapshotReader {
 
     /// Appends one page to `out`. The checksum does not see it.
     pub fn read_page(&mut self, page: u64, out: &mut Vec<u8>) -> Result<(), Fatal> {
-        let failed = |error| Fatal::sqlite("reading a page", &error);
-        let number = i64::try_from(page + 1).expect("pages are numbered with 32 bits");
-        self.pages.bind(1, ValueRef::Integer(number)).map_err(failed)?;
-        // The receiver of a snapshot goes on after a page that it cannot read.
-        let step = self.pages.step().inspect_err(|_| self.pages.reset());
-        let is_there = step.map_err(failed)? == Step::Row;
-        let bytes = if is_there { self.pages.column_bytes(0) } else { &[] };
-        let is_whole = bytes.len() == self.meta.page_bytes as usize;
-        out.extend_from_slice(bytes);
-        self.pages.reset();
-        if is_whole { Ok(()) } else { Err(Fatal::new(format!("page {number} is missing"))) }
+        let number = u32::try_from(page + 1).unwrap_or(0);
+        let start = out.len();
+        out.resize(start + self.meta.page_bytes as usize, 0);
+        let (free, pages) = self.free_pages();
+        let read = free.copy(number, &mut out[start..], &mut |page, out| pages.read(page, out));
+        read.map_err(|error| {
+            out.truncate(start);
+            Fatal::sqlite("reading a page", &error)
+        })
+    }
+
+    /// The room that a sparse copy needs: the size of the snapshot without its free pages.
+    pub fn data_bytes(&mut self) -> u64 {
+        self.meta.bytes() - self.free_pages().0.hole_bytes()
+    }
+
+    /// The list is read at its first use, so that opening a snapshot stays quick.
+    fn free_pages(&mut self) -> (&FreePages, &mut SqlPages) {
+        let SnapshotReader { free, pages, meta, .. } = self;
+        let free = free.get_or_insert_with(|| {
+            let source = &mut |page, out: &mut [u8]| pages.read(page, out);
+            FreePages::for_copy(meta.page_bytes as usize, meta.pages as u32, source)
+        });
+        (free, pages)
     }
 
     /// The hash of the content, by which nodes compare their databases. SQLite reads everything

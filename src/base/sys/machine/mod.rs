@@ -1,7 +1,7 @@
 //! Thin wrappers around the operating system, for any thread: free space (`disk`, `loans`), large
-//! files (`unnamed`, `writeback`), the allocator (`memory`), cgroups (`memory_limit`), resource
-//! usage (`process`), held ports and locks (`in_use`), priorities (`threads`) and readiness
-//! (`systemd`).
+//! files (`sparse`, `unnamed`, `writeback`), the allocator (`memory`), cgroups (`memory_limit`),
+//! resource usage (`process`), held ports and locks (`in_use`), priorities (`threads`) and
+//! readiness (`systemd`).
 //!
 //! This module names no other module of this crate, so that every module can use it.
 
@@ -11,6 +11,7 @@ pub mod loans;
 pub mod memory;
 pub(crate) mod memory_limit;
 pub mod process;
+pub mod sparse;
 pub mod systemd;
 pub mod threads;
 pub mod unnamed;

@@ -88,15 +88,13 @@ pub fn next_portion(bytes: u64, took: Duration) -> u64 {
 ///
 /// If the file system does not support it, the space is freed with the file.
 pub fn free(file: &File, offset: u64, bytes: u64) {
-    use rustix::fs::{FallocateFlags, fallocate};
     let portion = (bytes / FREED_PORTIONS_MAX).max(FREED_BYTES_MIN);
     for start in (offset..offset + bytes).step_by(usize::try_from(portion).unwrap_or(usize::MAX)) {
         let now = Instant::now();
         let portion = portion.min(offset + bytes - start);
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         // The disk is informed at the next commit of the file system. The sync is one, so that this
         // portion does not wait for others.
-        if fallocate(file, flags, start, portion).is_err() || file.sync_all().is_err() {
+        if super::sparse::punch(file, start, portion).is_err() || file.sync_all().is_err() {
             return;
         }
         rest(now.elapsed());
