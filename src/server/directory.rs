@@ -19,6 +19,7 @@
 
 use ferrolite_base::config::Config;
 use ferrolite_base::sys::access;
+use ferrolite_base::sys::machine::disk::{TEXT_NO_MAPPINGS, lacks_shared_mappings};
 use ferrolite_replica::cluster::identity::IDENTITY_FILE;
 use ferrolite_replica::cluster::recovery::peers_json::RECOVERY_DIR;
 use ferrolite_replica::node::repair::crash_note;
@@ -38,6 +39,9 @@ pub(super) fn refusal(config: &Config) -> Option<String> {
     let dir = &config.data_dir;
     foreign::refusal(dir)
         .or_else(|| denial(config))
+        .or_else(|| {
+            lacks_shared_mappings(dir).then(|| format!("{}: {TEXT_NO_MAPPINGS}", dir.display()))
+        })
         .or_else(|| continuous::refusal(dir))
         .or_else(|| upgrade::refusal(dir))
         .or_else(|| upgrade::flag_refusal(dir, config.level_max))

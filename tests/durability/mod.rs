@@ -3,6 +3,7 @@
 mod backups;
 mod crash;
 mod destinations;
+mod file_systems;
 mod foreign_keys;
 mod load_keys;
 mod restore;

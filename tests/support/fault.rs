@@ -115,6 +115,12 @@ pub fn kill_while_squashing(launch: Launch) -> Launch {
     launch.env("LD_PRELOAD", shim.as_os_str()).env("DEADLY_PATH", "/db.sqlite-wal")
 }
 
+/// A value for `LD_PRELOAD` with which no file can be mapped for sharing.
+pub fn unmappable() -> &'static Path {
+    static SHIM: OnceLock<PathBuf> = OnceLock::new();
+    SHIM.get_or_init(|| compiled("unmappable"))
+}
+
 fn shim() -> &'static Path {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| compiled("iofault"))

@@ -391,7 +391,9 @@ fn sizes(text: &mut Text, status: &StoreStatus) {
         db.wal_bytes,
     );
     text.gauge("ferrolite_log_size_bytes", "Size of the Raft log.", status.raft.log_bytes);
-    text.gauge("ferrolite_disk_free_bytes", "Free space on the disk.", status.disk.free_bytes);
+    if let Some(free) = ferrolite_base::sys::machine::disk::known(status.disk.free_bytes) {
+        text.gauge("ferrolite_disk_free_bytes", "Free space on the disk.", free);
+    }
     text.gauge(
         "ferrolite_disk_min_free_bytes",
         "Below this much free space, only reads and deletes are accepted (-disk-min-free).",

@@ -1,7 +1,10 @@
 //! An error of SQLite: its code and its message.
 
+use ferrolite_base::sys::machine::disk::{TEXT_NO_MAPPINGS, lacks_shared_mappings};
 use rusqlite::ffi;
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, OsStr, c_int};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// Longest message in bytes. SQLite repeats names and pieces of the SQL, and these may be long.
 const TEXT_BYTES_MAX: usize = 4096;
@@ -43,6 +46,9 @@ impl SqliteError {
             let code = if extended & 0xff == code & 0xff { extended } else { code };
             match code {
                 ffi::SQLITE_IOERR_DATA => SqliteError::from_code(code),
+                ffi::SQLITE_IOERR_SHMMAP if cannot_map(db) => {
+                    SqliteError { code, text: TEXT_NO_MAPPINGS.to_owned() }
+                }
                 _ => SqliteError { code, text },
             }
         }
@@ -57,6 +63,19 @@ impl SqliteError {
             unsafe { CStr::from_ptr(ffi::sqlite3_errstr(code)) }.to_string_lossy().into_owned();
         SqliteError { code, text }
     }
+}
+
+/// Whether the file system of the database has no shared mappings.
+///
+/// # Safety
+/// `db` is open and belongs to this thread.
+unsafe fn cannot_map(db: *mut ffi::sqlite3) -> bool {
+    // SAFETY: the name is NULL, or a string that lives as long as the connection.
+    let name = unsafe {
+        let name = ffi::sqlite3_db_filename(db, c"main".as_ptr());
+        (!name.is_null()).then(|| CStr::from_ptr(name))
+    };
+    name.is_some_and(|name| lacks_shared_mappings(Path::new(OsStr::from_bytes(name.to_bytes()))))
 }
 
 /// The message. If it is too long, its end is cut off.

@@ -1,17 +1,56 @@
-//! How much free space a disk has, files without a name, and how the program starts again when
-//! there is enough. Any thread.
+//! How much free space a disk has and what its file system can do, files without a name, and how
+//! the program starts again when there is enough space. Any thread.
 
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags};
+use rustix::io::Errno;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
+use std::ptr;
 
-/// Bytes that programs without privileges may still write on the disk of a directory.
+/// The free space of a file system that reports no size. Sums of it do not overflow.
+const UNLIMITED_BYTES: u64 = 1 << 60;
+
+/// Why SQLite cannot work on a file system for which [`lacks_shared_mappings`] is true.
+pub const TEXT_NO_MAPPINGS: &str = "the file system has no shared memory mappings of files \
+    (mmap), which SQLite needs: use another file system, or turn on the page cache of a FUSE mount";
+
+/// Bytes that programs without privileges may still write on the disk of a directory. A file system
+/// that reports no size, such as ramfs, is not full until a write fails.
 pub fn free_bytes(dir: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(dir)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    match rustix::fs::statvfs(dir) {
+        Ok(disk) if disk.f_blocks > 0 && disk.f_frsize > 0 => {
+            Ok(disk.f_bavail.saturating_mul(disk.f_frsize).min(UNLIMITED_BYTES))
+        }
+        Ok(_) | Err(Errno::NOSYS | Errno::OPNOTSUPP) => Ok(UNLIMITED_BYTES),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Free space for a report. `None`: it comes from a file system without a size.
+pub fn known(bytes: u64) -> Option<u64> {
+    (bytes < UNLIMITED_BYTES / 2).then_some(bytes)
+}
+
+/// Whether the file system on which `path` is or would be refuses to map a file for writing.
+pub fn lacks_shared_mappings(path: &Path) -> bool {
+    const BYTES: usize = 4096;
+    let dir = path.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("."));
+    let Ok(file) = unnamed_file(dir) else { return false };
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    // SAFETY: the system chooses the address, and the mapping is removed without being touched.
+    let error = unsafe {
+        let at = libc::mmap(ptr::null_mut(), BYTES, access, libc::MAP_SHARED, file.as_raw_fd(), 0);
+        if at != libc::MAP_FAILED {
+            libc::munmap(at, BYTES);
+            return false;
+        }
+        io::Error::last_os_error().raw_os_error()
+    };
+    matches!(error, Some(libc::ENODEV | libc::ENOSYS | libc::EOPNOTSUPP | libc::EINVAL))
 }
 
 /// Whether the error says that a disk or a quota is used up.
@@ -51,6 +90,14 @@ mod tests {
     use super::*;
     use std::fs;
     use std::io::{Read, Seek, Write};
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        let free = |dir: &Path| free_bytes(dir).expect("it is mounted");
+        assert!(free(Path::new("/proc")) > 1 << 50);
+        assert_eq!(known(free(Path::new("/proc"))), None);
+        assert!(known(free(&std::env::temp_dir())).is_some());
+    }
 
     #[test]
     fn unnamed_files_leave_nothing_in_the_directory() {
