@@ -9,6 +9,7 @@ use super::{NodeError, NodeHandle};
 use crossbeam_channel::select;
 use ferrolite_base::command::{Action, KeepChanges, time};
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::machine::loans;
 use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
@@ -142,7 +143,9 @@ fn needs_trimming(node: &NodeHandle) -> bool {
             && has_expired_ids(readers, node.applied(), time_us) == Ok(true)
     };
     let has_changes = || match (changes::kept(readers), changes::kept_bytes(readers)) {
-        (Ok(Some(kept)), Ok(bytes)) => kept.sent.is_none() && bytes > kept.limits.bytes_max,
+        (Ok(Some(kept)), Ok(bytes)) => {
+            bytes > kept.limits.bytes_max && changes::has_removable(readers) == Ok(true)
+        }
         _ => false,
     };
     if state.space.refusal().is_some() {
@@ -151,6 +154,15 @@ fn needs_trimming(node: &NodeHandle) -> bool {
     // The alarm of the limit lasts until keys are removed.
     let is_at_limit = state.key_retention.lock().is_full;
     is_at_limit && node.level().keeps_all_keys() && has_ids()
+}
+
+/// Whether the list of changes can grow without bringing a shortage back at once.
+fn has_room_for_history(node: &NodeHandle) -> bool {
+    let state = node.shared();
+    let min = state.space.disk().min_bytes();
+    let reusable = node.readers().file_space().map_or(0, |file| file.reusable);
+    // The space of the quorum is what it has beyond half of the minimum.
+    state.space_of_quorum().saturating_add(reusable + min / 2) >= loans::ample(min)
 }
 
 /// Whether the list of changes is as the flags want it. If not, and if this node leads, proposes
@@ -163,7 +175,10 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop: &Cancel) 
     node.shared().changes_stuck.store(is_stuck, Ordering::Relaxed);
     // While the disks are short of space, the list has a lower limit (`coordinator::space`).
     let is_short = kept.is_some() && node.shared().space.refusal().is_some();
-    let bytes_max = if is_short { limits.bytes_max } else { u64::MAX };
+    let would_rise =
+        kept.is_some() && options.changes.is_some_and(|it| it.bytes_max > limits.bytes_max);
+    let stays_low = is_short || would_rise && !has_room_for_history(node);
+    let bytes_max = if stays_low { limits.bytes_max } else { u64::MAX };
     let wanted =
         options.changes.map(|it| KeepChanges { bytes_max: it.bytes_max.min(bytes_max), ..it });
     let missing = match wanted.map(|it| if is_stuck { for_receiver(it) } else { it }) {

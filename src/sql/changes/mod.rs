@@ -8,7 +8,9 @@
 pub(crate) mod cursor;
 pub mod tables;
 
-use crate::own_table::changes::{Chunks, ROW_CHUNK_BEHIND, Setting, index_of, row_of, unreadable};
+use crate::own_table::changes::{
+    Chunks, ROW_CHUNK_BEHIND, ROW_CHUNK_FIRST, Setting, index_of, row_of, unreadable,
+};
 use crate::own_table::lost_indexes;
 use crate::own_table::record;
 use crate::read::pool::ReadError;
@@ -143,6 +145,15 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
 /// The size of the changes that are kept.
 pub fn kept_bytes(readers: &Readers) -> Result<u64, ReadError> {
     Ok(readers.ask(Setting::read)?.map_or(0, |setting| setting.bytes))
+}
+
+/// Whether the list has changes that may be removed: those that no receiver waits for.
+pub fn has_removable(readers: &Readers) -> Result<bool, ReadError> {
+    readers.ask(|connection| {
+        let Some(setting) = Setting::read(connection)? else { return Ok(false) };
+        let mut chunks = Chunks::between(connection, ROW_CHUNK_FIRST, ROW_CHUNK_BEHIND)?;
+        Ok(chunks.next()?.is_some_and(|(row, _)| index_of(row) <= setting.sent))
+    })
 }
 
 /// The tables whose rows `VACUUM` may renumber. With a primary key, they keep their rowids.

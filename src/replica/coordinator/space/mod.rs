@@ -9,9 +9,9 @@
 //! gets full nevertheless, it stops taking entries until it has space (`node::space`).
 //! A node whose applier waits for space counts as short.
 //!
-//! The change stream stores deleted rows, so it must stop growing too. Changes that wait for the
-//! webhook cannot be dropped. So even deletes are refused before they use up the space that the log
-//! needs to record the delivery of those changes.
+//! The change stream stores deleted rows, so it must stop growing too, and is then shortened step
+//! by step until the shortage ends. Changes that wait for the webhook cannot be dropped. So even
+//! deletes are refused before they use up the space that the log needs to record their delivery.
 
 pub(super) mod archived;
 pub(super) mod free_space;
@@ -22,11 +22,12 @@ use super::status::Service;
 use crate::node::NodeHandle;
 use crate::node::leadership::candidates::{Among, successor, survey};
 use crate::node::snapshots::snapshot_in;
-use crate::node::space::DiskState;
 use crate::node::space::admission::Shortage;
+use crate::node::space::{DiskState, REPORT_VALID};
 use archived::ArchiveWatch;
 use ferrolite_base::command::{Action, KeepChanges};
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::machine::disk::known;
 use ferrolite_base::sys::thread::{OnPanic, Periodic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::text::size::friendly;
@@ -47,6 +48,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
 /// A voter that has responded in this time may become the leader.
 const CONTACT_MS_MAX: u64 = 1000;
+
+/// A shortage that passes within this time, as after a large write, costs no change history.
+const HISTORY_GRACE: Duration = Duration::from_secs(2);
+/// Between two cuts of that history, so that the leader sees what the last one has freed.
+const CUT_INTERVAL: Duration = Duration::from_millis(500);
+/// So much of it always stays, for the subscribers that keep up.
+const HISTORY_BYTES_MIN: u64 = 1 << 20;
 
 const TEXT_BACKLOG: &str = "the disk is nearly full of changes that wait for the webhook: even \
                             deletes are refused until it accepts them, or -cdc-config is off";
@@ -79,6 +87,7 @@ impl SpaceWatch {
             archive: ArchiveWatch::default(),
             stays_until: (Term(0), Instant::now()),
             limiting: Arc::default(),
+            cuts_at: Instant::now() + HISTORY_GRACE,
             before: DiskState::Ample,
         };
         let thread = Thread::new("disk", OnPanic::Abort).stack_size(256 * 1024);
@@ -109,6 +118,8 @@ struct Watcher {
     stays_until: (Term, Instant),
     /// A pending proposal to limit the change stream holds a clone, which prevents a second one.
     limiting: Arc<()>,
+    /// When the change history may next be shortened.
+    cuts_at: Instant,
     /// The state of the disk at the previous poll.
     before: DiskState,
 }
@@ -158,8 +169,7 @@ impl Watcher {
             // Until the voters have reported to a new leader, all of them seem to have space.
             self.stays_until = (self.node.term(), until.max(Instant::now() + 2 * REPORT_INTERVAL));
         }
-        let space = &self.node.shared().space;
-        let short = space.short_peers();
+        let short = self.node.shared().space.short_peers();
         let voters: Vec<NodeId> = self
             .node
             .members()
@@ -169,7 +179,11 @@ impl Watcher {
             .collect();
         let silent = self.node.shared().silent_voters();
         let verdict = verdict(&self.own_id, is_short, &voters, &short, &silent);
-        let deletes_grow = verdict == GrowthDecision::Refuse && !self.limit_changes();
+        if self.node.shared().space.refusal().is_none() {
+            self.cuts_at = Instant::now() + HISTORY_GRACE;
+        }
+        let deletes_grow = verdict == GrowthDecision::Refuse && !self.limit_changes(is_short);
+        let space = &self.node.shared().space;
         let quorum_bytes = self.node.shared().space_of_quorum();
         let refuse = |why| space.refuse(Some((Shortage { deletes_grow, quorum_bytes }, why)));
         match verdict {
@@ -195,16 +209,34 @@ impl Watcher {
         }
     }
 
-    /// Caps the change stream at about its current size. Returns false if undelivered changes make
-    /// it grow anyway, and there is no room for them.
-    fn limit_changes(&self) -> bool {
+    /// Caps the change stream at about its current size, and then shortens it. Returns false if
+    /// undelivered changes make it grow anyway, and there is no room for them.
+    fn limit_changes(&mut self, is_short: bool) -> bool {
         let state = self.node.shared();
         let readers = self.node.readers();
         let Ok(Some(kept)) = changes::kept(readers) else { return true };
         let Ok(bytes) = changes::kept_bytes(readers) else { return true };
         let slack = state.space.disk().min_bytes() / 8;
-        if kept.limits.bytes_max > bytes + slack && Arc::strong_count(&self.limiting) == 1 {
-            let limits = KeepChanges { bytes_max: bytes + slack / 2, ..kept.limits };
+        let now = Instant::now();
+        let is_idle = Arc::strong_count(&self.limiting) == 1;
+        // A follower's shortage counts until its last report has expired.
+        let pause = CUT_INTERVAL + if is_short { Duration::ZERO } else { REPORT_VALID };
+        let cut = bytes.saturating_sub(slack).max(HISTORY_BYTES_MIN);
+        let may_cut = cut < bytes
+            && state.space.short_log_disk().is_none()
+            && changes::has_removable(readers) == Ok(true);
+        if !is_idle || may_cut && bytes > kept.limits.bytes_max {
+            // The last cut is still under way.
+            self.cuts_at = self.cuts_at.max(now + pause);
+        }
+        let bytes_max = if may_cut && now >= self.cuts_at {
+            self.cuts_at = now + pause;
+            Some(cut)
+        } else {
+            (is_idle && kept.limits.bytes_max > bytes + slack).then_some(bytes + slack / 2)
+        };
+        if let Some(bytes_max) = bytes_max {
+            let limits = KeepChanges { bytes_max, ..kept.limits };
             let size = friendly(limits.bytes_max);
             log::warn!(target: "store", "the disk is nearly full: the change stream keeps only {size}");
             let limiting = Arc::clone(&self.limiting);
@@ -336,10 +368,10 @@ impl Service for DiskService {
     fn status(&self) -> Value {
         let space = &self.0.shared().space;
         json!({
-            "free": space.free_bytes(),
+            "free": known(space.free_bytes()),
             "min_free": space.disk().min_bytes(),
             "refuses": space.refusal(),
-            "room": space.room().map(|room| room.bytes()),
+            "room": space.room().and_then(|room| known(room.bytes())),
             "room_of_voters": self.0.shared().space_of_voters(),
             "state": space.level().name(),
         })

@@ -58,7 +58,7 @@ pub(crate) use restart::restart;
 pub use restart::{is_used_up, is_watched, restart_when_space_is_free, watch_for_end};
 
 /// A follower that is short of space says so every second. The leader believes it for this time.
-const REPORT_VALID: Duration = Duration::from_secs(4);
+pub(crate) const REPORT_VALID: Duration = Duration::from_secs(4);
 
 /// What the threads of the node know of the disk. The thread `disk` writes it.
 pub struct Space {
