@@ -16,7 +16,7 @@ use crate::table_info;
 /// The tables that the statements of a string read. The connection holds a snapshot.
 pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, SqliteError> {
     let mut script = Script::new(sql);
-    let (prepared, Dependencies { tables, is_unclear }) = policy::noting_dependencies(|| {
+    let (prepared, Dependencies { tables, is_unclear, .. }) = policy::noting_dependencies(|| {
         // Without a cache, because the authorizer is asked only when a statement is compiled.
         while StatementCache::new(0).next(connection, &mut script, |_| ())?.is_some() {}
         Ok(())

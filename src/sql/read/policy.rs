@@ -17,6 +17,7 @@ use crate::sqlite::{
     Arguments, AuthRequest, AuthResponse, Connection, SqliteError, Volatility, code,
 };
 use std::cell::{Cell, RefCell};
+use std::ffi::c_int;
 use std::hash::{BuildHasher, RandomState};
 
 /// Raw pages would show what the rest of the policy hides. `dbstat`, which only counts pages, is
@@ -75,6 +76,8 @@ fn note_fact(change: impl FnOnce(&mut StatementFacts)) {
 pub struct Dependencies {
     /// Tables, views and table-valued functions, and perhaps names of a WITH.
     pub tables: Vec<String>,
+    /// The tables that are written, also by triggers, each with the authorizer's action.
+    pub written: Vec<(c_int, String)>,
     /// A pragma or function in the statement may read further tables.
     pub is_unclear: bool,
 }
@@ -94,6 +97,9 @@ fn note_dependency(request: &AuthRequest<'_>) {
                 if !dependencies.tables.iter().any(|known| known == table) =>
             {
                 dependencies.tables.push(table.to_owned());
+            }
+            (code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE, Some(table)) => {
+                dependencies.written.push((request.action, table.to_owned()));
             }
             (code::SQLITE_PRAGMA, _) => dependencies.is_unclear = true,
             (code::SQLITE_FUNCTION, _) => {

@@ -20,6 +20,7 @@ use crate::policy::pragma::is_disallowed_pragma;
 use crate::read::reader::{ConnectionOptions, Reader};
 use crate::read::slow_reads::SlowReads;
 use crate::session::overlays::Overlays;
+use crate::space::overtaking::Obstacle;
 use crate::sqlite::files::disk_space::DiskSpace;
 use crate::sqlite::files::read_files;
 use crate::sqlite::{Connection, Interrupter, SqliteError};
@@ -378,6 +379,16 @@ impl Readers {
     pub fn tables_read(&self, request: &Request) -> TableSet {
         let lease = self.acquire(self.deadline(None));
         lease.map_or(TableSet::ALL, |mut lease| lease.reader().tables_read(request))
+    }
+
+    /// Whether a queued delete may run ahead of these earlier writes. Blocks for a connection.
+    pub fn may_overtake(
+        &self,
+        delete: &[Statement],
+        earlier: &[&Statement],
+    ) -> Result<(), Obstacle> {
+        let mut lease = self.acquire(self.deadline(None)).map_err(|_| Obstacle::Unknown)?;
+        lease.reader().may_overtake(delete, earlier)
     }
 
     /// When each table was last written.

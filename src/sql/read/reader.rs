@@ -22,6 +22,7 @@ use crate::read::step::StepSink;
 use crate::read::{dependencies, policy};
 use crate::scoped::Scoped;
 use crate::session::statement as of_session;
+use crate::space::overtaking::{self, Obstacle};
 use crate::sqlite::files::read_files;
 use crate::sqlite::memory::{self, Budget};
 use crate::sqlite::{
@@ -29,8 +30,8 @@ use crate::sqlite::{
     checksums, code, pages,
 };
 use ferrolite_base::command::{
-    self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, StepResult,
-    ValueRef, Zone,
+    self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, Statement,
+    StepResult, ValueRef, Zone,
 };
 use ferrolite_base::sys::admission::{LARGE_READS, PERMIT_WAIT_MAX, Permit};
 use ferrolite_base::sys::cancel;
@@ -420,6 +421,21 @@ impl Reader {
         });
         self.end();
         tables.unwrap_or(TableSet::ALL)
+    }
+
+    /// See [`overtaking`].
+    pub fn may_overtake(
+        &mut self,
+        delete: &[Statement],
+        earlier: &[&Statement],
+    ) -> Result<(), Obstacle> {
+        let _budget = self.small_budget();
+        let verdict = match self.begin() {
+            Ok(()) => overtaking::check(&self.connection, delete, earlier),
+            Err(error) => Err(error.into()),
+        };
+        self.end();
+        verdict
     }
 
     /// Holds a snapshot until [`Reader::end`]. Everything prepared after this uses the schema of

@@ -5,12 +5,15 @@
 //! agree.
 
 use crate::language::split;
-use crate::language::tokens::{Token, verb};
+use crate::language::tokens::{Token, begins_with, verb};
 use ferrolite_base::command::{Action, Statement, StepsView};
 
 /// The verbs of statements that need space.
 const GROWING: [&str; 8] =
     ["insert", "replace", "update", "create", "alter", "vacuum", "reindex", "analyze"];
+
+/// Advice for the client of a delete that the disks have no room for.
+pub const TEXT_USE_BATCHES: &str = "delete the rows in smaller batches";
 
 /// Whether the action may need more space than a delete.
 pub fn may_grow(action: &Action) -> bool {
@@ -46,6 +49,38 @@ pub fn statements_may_grow(statements: &[Statement]) -> bool {
 /// Like `may_grow`, for the steps of a commit.
 pub fn steps_may_grow(steps: StepsView<'_>) -> bool {
     steps.texts().any(|step| split::each(step.sql).any(grows))
+}
+
+/// Whether the statements delete or drop something, and none of them grows.
+pub fn frees_space(statements: &[Statement]) -> bool {
+    // The first word spares most requests the search for their statements.
+    !statements.first().is_some_and(|it| begins_with(&it.sql, &GROWING))
+        && !statements_may_grow(statements)
+        && statements.iter().any(|it| has_verb(it, &["delete", "drop"]))
+}
+
+/// Whether the action has a DELETE.
+pub fn has_delete(action: &Action) -> bool {
+    let deletes = |string: &Statement| has_verb(string, &["delete"]);
+    match action {
+        Action::Batch(batch) => batch.steps.iter().any(|step| deletes(&step.statement)),
+        _ => action.request().is_some_and(|it| it.statements.iter().any(deletes)),
+    }
+}
+
+fn has_verb(string: &Statement, verbs: &[&str]) -> bool {
+    split::each(&string.sql).filter_map(verb).any(|verb| verbs.iter().any(|it| verb.is(it)))
+}
+
+/// Tells the leader that a delete waits behind these statements, in a queue or an outbox. The sign
+/// is an empty string at their end, which no client can send and every release skips.
+pub fn announce_delete(statements: &mut Vec<Statement>) {
+    statements.push(Statement { sql: String::new(), parameters: Vec::new() });
+}
+
+/// See [`announce_delete`].
+pub fn announces_delete(action: &Action) -> bool {
+    action.request().and_then(|it| it.statements.last()).is_some_and(|last| last.sql.is_empty())
 }
 
 /// Whether the first thing that the action does is a VACUUM.

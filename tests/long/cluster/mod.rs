@@ -7,6 +7,7 @@ mod loads;
 mod rebuilt;
 mod space;
 mod space_bypass;
+mod space_queue;
 mod space_reclaim;
 mod space_small_writes;
 mod space_writes;

@@ -15,6 +15,7 @@ use ferrolite_replica::coordinator::{Coordinator, Error, RequestOptions};
 use ferrolite_replica::node::history::epoch::LogPoint;
 use ferrolite_services::edge::Source;
 use ferrolite_services::edge::outbox::batch::{BATCH_BYTES_MAX, Batch, Receipt, Rejection};
+use ferrolite_sql::{announce_delete, frees_space};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -36,7 +37,7 @@ pub(crate) fn handle(mut call: ApiCall, reply: ApiReply) {
         Ok(batch) => batch,
         Err(response) => return reply.send(response),
     };
-    Delivery { coordinator, source, call, batch, receipt: Receipt::default() }
+    Delivery { coordinator, source, call, batch, receipt: Receipt::default(), before_delete: 0 }
         .begin_round(1, reply);
 }
 
@@ -95,6 +96,8 @@ struct Delivery {
     /// It has only the records that are not settled.
     batch: Batch,
     receipt: Receipt,
+    /// After a refusal for lack of space: the number of the last record that frees some.
+    before_delete: u64,
 }
 
 /// Collects the outcomes of a round, which may arrive in any order and on any thread.
@@ -118,8 +121,12 @@ impl Delivery {
             let id = OutboxId { stream, number: record.number, after, time_us: record.time_us };
             // A bad body is logged without statements. Only the applier may reject it, because a
             // member of another release may have run it.
-            let statements = body::statements(&record.body, self.call.feature_level);
-            writes.push((id, statements.unwrap_or_default()));
+            let mut statements =
+                body::statements(&record.body, self.call.feature_level).unwrap_or_default();
+            if record.number < self.before_delete && !statements.is_empty() {
+                announce_delete(&mut statements);
+            }
+            writes.push((id, statements));
             after = record.number;
         }
         IN_FLIGHT.fetch_add(writes.len(), Ordering::Relaxed);
@@ -135,6 +142,14 @@ impl Delivery {
 
     fn end_round(mut self, outcomes: Vec<Result<Settled, Error>>, reply: ApiReply) {
         if let Some(Err(error)) = outcomes.first() {
+            // The leader gives writes more room if they hold up a delete.
+            if matches!(error, Error::NoSpace(_))
+                && self.before_delete == 0
+                && let Some(number) = self.last_delete()
+            {
+                self.before_delete = number;
+                return self.begin_round(1, reply);
+            }
             return self.stop(error, reply);
         }
         // A record behind the first may only have come too early, so it gets another round.
@@ -153,6 +168,13 @@ impl Delivery {
         }
         // Rounds grow only with success, because all entries behind a refused one are wasted.
         self.begin_round(2 * count, reply);
+    }
+
+    /// The number of the last record that frees space, unless that is the first.
+    fn last_delete(&self) -> Option<u64> {
+        let level = self.call.feature_level;
+        let frees = |body: &[u8]| body::statements(body, level).is_ok_and(|it| frees_space(&it));
+        self.batch.records.iter().skip(1).rfind(|it| frees(&it.body)).map(|it| it.number)
     }
 
     /// A receipt goes before the error, which the device's next batch will meet again.

@@ -109,6 +109,10 @@ alarms! {
     QueueDropped("queue_dropped", "queue", DAY)
         "Queued writes were accepted and then failed or were dropped, or their outcome is unknown."
         => "Remove the cause that the alarm names, check the data, and send the writes again.";
+    QueueHeld("queue_held", "queue", None)
+        "Queued writes wait for disk space. They are only in the memory of this node."
+        => "[Free or add space](troubleshooting.md#the-disk-is-full), and do not restart the node \
+            before they are written.";
     CopiedName("copied_name", "store", DAY)
         "An `INSERT ... SELECT` has filled a column with its own name, because its source has no \
          such column and SQLite then takes a double-quoted name for a string."

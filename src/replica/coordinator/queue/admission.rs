@@ -1,4 +1,5 @@
-//! The way into the queue, for any thread. Requests that find it full wait here, in order.
+//! The way into the queue, for any thread. Requests that find it full wait here, in order. Only
+//! a delete passes them, if the queue waits for disk space.
 //!
 //! They hold no HTTP worker meanwhile. The queue may be waiting for the write lock, whose holder
 //! needs a worker to finish. And if a client is about to give up, the holder is asked to yield.
@@ -12,7 +13,7 @@ use ferrolite_base::sys::admission::Capacity;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// How often deadlines are checked while any client waits.
@@ -25,6 +26,10 @@ pub(super) struct Admission {
     urgencies: Mutex<Urgencies>,
     /// The memory of the requests that are not written yet.
     pub capacity: Arc<Capacity>,
+    /// The same for deletes that have found no such memory.
+    pub of_deletes: Arc<Capacity>,
+    /// Only deletes enter a channel that holds so many requests.
+    pub inbox_max: AtomicUsize,
     /// False: no request waits for a full batch.
     pub collects: AtomicBool,
 }
@@ -88,6 +93,8 @@ impl Admission {
             line,
             urgencies: Mutex::default(),
             capacity: Arc::default(),
+            of_deletes: Arc::default(),
+            inbox_max: AtomicUsize::new(usize::MAX),
             collects: AtomicBool::new(true),
         })
     }
@@ -95,7 +102,7 @@ impl Admission {
     /// Whether no request waits or is being written.
     pub fn is_empty(&self) -> bool {
         // A limit of zero admits a request only if no other has taken any bytes.
-        self.capacity.take(0, 0, Instant::now()).is_some()
+        [&self.capacity, &self.of_deletes].iter().all(|it| it.take(0, 0, Instant::now()).is_some())
     }
 
     /// Has the queue thread check whether its batch is due. It does so anyway after each input.
@@ -120,7 +127,7 @@ impl Admission {
     /// `lock_wait_max` counts if the queue is full.
     pub fn enter(self: &Arc<Self>, mut arrival: Arrival, lock_wait_max: Duration) {
         let mut line = self.line.lock();
-        if !line.waiting.is_empty() || self.queue_tx.is_full() {
+        if !line.waiting.is_empty() || self.queue_tx.is_full() || self.takes_only_deletes() {
             arrival.urgency = Some(self.urge(&arrival.queued.caller, lock_wait_max));
         }
         line.waiting.push_back(arrival);
@@ -128,11 +135,19 @@ impl Admission {
         self.admit();
     }
 
+    fn takes_only_deletes(&self) -> bool {
+        let most = self.inbox_max.load(Ordering::Relaxed);
+        most < usize::MAX && self.queue_tx.len() >= most
+    }
+
     /// Moves requests into the queue while it has capacity. Refuses them if it is closed.
     pub fn admit(&self) {
         loop {
             let mut line = self.line.lock();
-            let Some(mut arrival) = line.waiting.pop_front() else { return };
+            let only_deletes = self.takes_only_deletes();
+            let next = line.waiting.iter().position(|it| !only_deletes || it.queued.frees_space);
+            let Some(at) = next else { return };
+            let mut arrival = line.waiting.remove(at).expect("it is there");
             debug_assert!(
                 arrival.done.is_some() != arrival.queued.waiter.is_some(),
                 "a request gets exactly one response"
@@ -148,7 +163,7 @@ impl Admission {
                 }
                 Err(TrySendError::Full(QueueInput::Push(queued))) => {
                     arrival.queued = queued;
-                    return line.waiting.push_front(arrival);
+                    return line.waiting.insert(at, arrival);
                 }
                 Err(TrySendError::Disconnected(QueueInput::Push(queued))) => {
                     drop(line);

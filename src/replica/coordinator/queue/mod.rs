@@ -37,6 +37,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thread::{QueueInput, QueueThread};
 use waiter::Waiter;
 
+/// The memory for deletes that find the queue full. They may be what it is waiting for.
+const DELETES_BYTES_MAX: usize = 256 << 10;
+
 /// The response to a queued request.
 pub struct Receipt {
     pub sequence: u64,
@@ -72,6 +75,10 @@ struct Queued {
     caller: Credentials,
     statements: Vec<Statement>,
     company: Company,
+    /// It only deletes.
+    frees_space: bool,
+    /// It has run, and the disks had no room for it.
+    is_too_large: bool,
     /// The results of its statements, if one has failed.
     failure: Vec<StatementResult>,
     waiter: Option<Waiter>,
@@ -165,7 +172,12 @@ impl QueueHandle {
         // queue, so each batch fits into a log entry, unless a single request does not.
         let take =
             |deadline| self.admission.capacity.take(bytes, budget::get().queue_bytes, deadline);
-        let capacity = take(Instant::now()).or_else(|| {
+        let frees_space = ferrolite_sql::frees_space(&statements);
+        let of_deletes = || {
+            let may = frees_space && bytes <= DELETES_BYTES_MAX;
+            may.then(|| self.admission.of_deletes.take(bytes, DELETES_BYTES_MAX, Instant::now()))?
+        };
+        let capacity = take(Instant::now()).or_else(of_deletes).or_else(|| {
             // The queue may be stuck behind the write lock, whose holder is urged to yield.
             let _urgency = self.admission.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
             take(deadline)
@@ -188,6 +200,8 @@ impl QueueHandle {
             caller,
             statements,
             company,
+            frees_space,
+            is_too_large: false,
             failure: Vec::new(),
             waiter,
             _capacity: capacity,

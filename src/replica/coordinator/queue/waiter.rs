@@ -28,6 +28,10 @@ impl Waiter {
         Waiter { client, timer, timeout }
     }
 
+    pub fn is_waiting(&self) -> bool {
+        self.client.lock().is_some()
+    }
+
     /// False: the client has timed out.
     pub fn respond(self, result: Result<Receipt, Error>) -> bool {
         self.timer.cancel(self.timeout);

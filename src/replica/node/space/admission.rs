@@ -8,7 +8,7 @@
 use super::log_files::LogRoom;
 use ferrolite_base::command::{Command, Tag, codec};
 use ferrolite_sql::{
-    REFUSABLE_BYTES, is_one_transaction, is_only_vacuum, may_grow, steps_may_grow,
+    REFUSABLE_BYTES, announces_delete, is_one_transaction, is_only_vacuum, may_grow, steps_may_grow,
 };
 use raft::Index;
 
@@ -132,7 +132,8 @@ impl Measurement {
         let Ok((Command { action, .. }, steps)) = Command::decode_apart(payload) else {
             return false;
         };
-        let grows = may_grow(&action) || steps_may_grow(steps);
+        // Writes that hold up a delete may use the space down to the next threshold.
+        let grows = (may_grow(&action) || steps_may_grow(steps)) && !announces_delete(&action);
         // A VACUUM gives space back. One that needs more than this can still be refused.
         let shrinks = || is_only_vacuum(&action) && shortage.quorum_bytes > REFUSABLE_BYTES;
         let refuses_all = shortage.deletes_grow || self.is_stalled;
@@ -177,6 +178,10 @@ mod tests {
         let two = &write("INSERT INTO t VALUES(1); INSERT INTO t VALUES(2)");
         let long = &write(&format!("INSERT INTO t VALUES('{}')", "x".repeat(CROWD_BYTES_MAX)));
         let (delete, vacuum) = (&write("DELETE FROM t"), &write("VACUUM"));
+        let statements = vec![Statement { sql: "INSERT".to_owned(), parameters: Vec::new() }];
+        let mut queued = Request { statements, queued: true, ..Request::default() };
+        ferrolite_sql::announce_delete(&mut queued.statements);
+        let before_delete = &Command::encode_unstamped(&Action::Execute(queued), None);
         let barrier = &Command::encode_unstamped(&Action::Barrier, None);
 
         let room = |writes| Measurement { at: Index(10), writes, ..Measurement::default() };
@@ -218,6 +223,7 @@ mod tests {
             ("nor a refusal", short(false, 0), new_leader, insert, Free, no_growth),
             ("a shortage", short(false, u64::MAX), idle, insert, Free, no_growth),
             ("a delete ends it", short(false, 0), idle, delete, Free, Mark),
+            ("writes before it", short(false, 0), idle, before_delete, Free, Mark),
             ("unless its rows are kept", short(true, 0), idle, delete, Free, no_growth),
             ("or nothing is applied", stalled, idle, delete, Free, no_growth),
             ("reads go on", stalled, idle, barrier, Free, Propose),

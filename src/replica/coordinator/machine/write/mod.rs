@@ -13,7 +13,7 @@ use crate::node::handle::AppliedEntry;
 use ferrolite_base::command::{Action, Command, Outcome, Repeat, RequestId, codec};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::{NoSpace, TEXT_NO_KEYS};
+use ferrolite_sql::{NoSpace, TEXT_NO_KEYS, TEXT_USE_BATCHES, has_delete};
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{CallAnswer, FailureKind};
 use raft::{Index, LogId};
@@ -268,7 +268,13 @@ impl Write {
         }))
     }
 
-    fn finish(&self, result: Result<Written, Error>) -> Step {
+    fn finish(&self, mut result: Result<Written, Error>) -> Step {
+        if let Err(Error::NoSpace(why)) = &mut result
+            && NoSpace::of(why).is_some()
+            && has_delete(&self.action)
+        {
+            *why = format!("{why}: {TEXT_USE_BATCHES}");
+        }
         if let Some(operation) = access::of_action(&self.action)
             && self.is_remote
             && result.is_err()

@@ -1,7 +1,10 @@
-//! The queue thread: collects requests into batches and writes one batch at a time.
+//! The queue thread: collects requests into batches and writes one batch at a time. `shortage`
+//! takes over when the disks have no room.
+
+mod shortage;
 
 use super::admission::Admission;
-use super::{Company, QueueHandle, QueueOptions, Queued, Receipt, Waiter};
+use super::{Company, QueueHandle, QueueOptions, Queued, Receipt};
 use crate::coordinator::write::strict::make_strict;
 use crate::coordinator::{Coordinator, Error, RequestOptions, Written};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
@@ -12,7 +15,9 @@ use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::logging::Rarely;
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::language::tokens::mentions;
-use ferrolite_sql::{NoSpace, TEXT_NO_SPACE};
+use ferrolite_sql::{NoSpace, announce_delete};
+use shortage::Hold;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -24,10 +29,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// may have reached a log can only be sent again under that id. At the end of the attempt it is
 /// lost. So an attempt must last longer than any outage.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(3600);
-
-/// Without `-write-queue-tx`, the statements of a request commit one by one.
-const TEXT_STATEMENT_REFUSED: &str = "the disk has no room for a statement of the queued write: \
-                                      only what was committed before that statement stays";
 
 /// How often the thread looks for a stop while a batch is under way.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -70,6 +71,8 @@ pub struct QueueThread {
     /// Whether the batch holds the last requests.
     is_last_batch: bool,
     failures_logged: Rarely,
+    hold: Option<Hold>,
+    held_logged: Rarely,
     /// A stop sets this deadline. It bypasses the inbox, which is not read while a batch is stuck.
     pub(super) stop_by: Arc<OnceLock<Instant>>,
 }
@@ -97,6 +100,8 @@ impl QueueThread {
             stage: Stage::Collect { deadline: None },
             is_last_batch: false,
             failures_logged: Rarely::default(),
+            hold: None,
+            held_logged: Rarely::default(),
             stop_by: Arc::default(),
         }
     }
@@ -108,17 +113,15 @@ impl QueueThread {
                 return self.close();
             }
             // While a batch is written, the inbox fills up; then callers wait.
-            let collecting = matches!(self.stage, Stage::Collect { .. }) && !self.is_last_batch;
+            let collecting = (matches!(self.stage, Stage::Collect { .. }) || self.seeks_deletes())
+                && !self.is_last_batch;
             let inbox = if collecting { self.inbox.clone() } else { shut.clone() };
             let wait = self.next_wake().map(|at| at.saturating_duration_since(Instant::now()));
             select! {
                 recv(inbox) -> input => match input {
                     Ok(QueueInput::Push(queued)) => self.collect(queued),
                     Ok(QueueInput::Wake) => {}
-                    Ok(QueueInput::Stop) | Err(_) => {
-                        self.stop_by.get_or_init(|| Instant::now() + QueueHandle::STOP_TIMEOUT);
-                        self.begin_stop();
-                    }
+                    Ok(QueueInput::Stop) | Err(_) => self.begin_stop(),
                 },
                 recv(self.response_rx) -> response => {
                     self.settle(response.expect("this thread holds the sender"));
@@ -128,6 +131,7 @@ impl QueueThread {
             if !self.is_last_batch
                 && let Some(admission) = self.admission.upgrade()
             {
+                admission.inbox_max.store(self.inbox_max(), Ordering::Relaxed);
                 admission.admit();
             }
             self.flush_if_due();
@@ -164,6 +168,9 @@ impl QueueThread {
             self.batch.last().is_none_or(|last| last.sequence < queued.sequence),
             "requests keep the order of their numbers"
         );
+        if self.hold.is_some() {
+            return self.collect_behind_refusal(queued);
+        }
         debug_assert_eq!(self.under_way, 0, "a batch does not grow while it is written");
         if self.batch.is_empty() {
             let deadline =
@@ -175,6 +182,7 @@ impl QueueThread {
 
     /// The requests in the inbox go into the last batch.
     fn begin_stop(&mut self) {
+        self.stop_by.get_or_init(|| Instant::now() + QueueHandle::STOP_TIMEOUT);
         self.is_last_batch = true;
         while let Ok(input) = self.inbox.try_recv() {
             if let QueueInput::Push(queued) = input {
@@ -221,24 +229,27 @@ impl QueueThread {
         let company = self.batch[0].company;
         let joins = |it: &&Queued| it.company == company && company != Company::Alone;
         let count = 1 + self.batch[1..].iter().take_while(joins).count();
-        let front = &self.batch[..count.min(self.requests_max)];
+        let front = &self.batch[..self.separable(count.min(self.requests_max))];
         let (under_way, callers) = callers_of(front, self.callers_max);
         self.under_way = under_way;
-        let requests = || {
-            self.batch[..under_way]
-                .iter()
-                .map(|queued| &queued.statements)
-                .filter(|s| !s.is_empty())
-        };
-        let statements = requests().map(Vec::len).sum::<usize>();
-        if statements == 0 {
+        if self.batch[..under_way].iter().all(|queued| queued.statements.is_empty()) {
             // All of them only wait for what is before them, and that is written.
             return self.finish();
         }
         if self.coordinator.permissions.has_revoked(&callers, Operation::Execute) {
             return self.settle(Err(Error::Unauthorized(Operation::Execute)));
         }
-        vars::http::QUEUED_EXECUTIONS_NUM_STMTS_TX.add(statements as u64);
+        let tells_of_delete = self.tells_of_delete();
+        self.write(0..under_way, callers, tells_of_delete);
+    }
+
+    /// Sends these requests of the batch as one entry.
+    fn write(&self, range: Range<usize>, callers: Callers, tells_of_delete: bool) {
+        let part = &self.batch[range];
+        let company = part[0].company;
+        let requests = || part.iter().map(|queued| &queued.statements).filter(|s| !s.is_empty());
+        let count = requests().map(Vec::len).sum::<usize>();
+        vars::http::QUEUED_EXECUTIONS_NUM_STMTS_TX.add(count as u64);
         let statements = Request::join(requests());
         let transaction = self.options.transaction && company == Company::Lenient;
         // Temporary tables are refused in a transaction of queued writes.
@@ -247,6 +258,9 @@ impl QueueThread {
         let mut request = Request { statements, transaction, queued, ..Request::default() };
         if company != Company::Lenient {
             make_strict(&mut request);
+        }
+        if tells_of_delete && queued {
+            announce_delete(&mut request.statements);
         }
         let response_tx = self.response_tx.clone();
         let done = Box::new(move |response| {
@@ -264,11 +278,17 @@ impl QueueThread {
     }
 
     fn settle(&mut self, response: Result<Written, Error>) {
+        if let Some(at) = self.take_overtaker() {
+            return self.settle_overtaker(at, response);
+        }
         debug_assert!(
             (1..=self.batch.len()).contains(&self.under_way),
             "each result belongs to requests that are being written"
         );
         match response {
+            Ok(written) if written.results.iter().any(is_refusal) => {
+                self.settle_refusals(&written.results);
+            }
             Ok(written)
                 if self.has_several_strict() && written.results.iter().any(may_be_of_other) =>
             {
@@ -281,10 +301,13 @@ impl QueueThread {
                     self.stage = Stage::Retry { at: Instant::now() };
                     return;
                 }
-                self.report_refused(&written.results);
                 self.note_failures(&written.results);
                 vars::http::QUEUED_EXECUTIONS_OK.add(self.under_way as u64);
                 self.finish();
+            }
+            Err(Error::NoSpace(why)) => {
+                vars::http::QUEUED_EXECUTIONS_UNKNOWN_ERROR.add(1);
+                self.hold_back(&why, shortage::has_run(&why));
             }
             Err(error) if may_pass(&error) => {
                 count_failure(&error);
@@ -320,7 +343,7 @@ impl QueueThread {
 
     /// In a transaction: the request whose SQL error has also undone all the others.
     fn cause_of_rollback(&mut self, results: &[StatementResult]) -> Option<&mut Queued> {
-        if !self.is_transaction() || results.iter().any(is_refusal) {
+        if !self.is_transaction() {
             return None;
         }
         let failed = results.iter().position(StatementResult::is_error)?;
@@ -339,32 +362,10 @@ impl QueueThread {
     fn note_failures(&mut self, mut results: &[StatementResult]) {
         for queued in &mut self.batch[..self.under_way] {
             let Some((own, rest)) = results.split_at_checked(result_count(queued)) else { return };
-            if own.iter().any(StatementResult::is_error) && !own.iter().any(is_refusal) {
+            if own.iter().any(StatementResult::is_error) {
                 queued.failure = own.to_vec();
             }
             results = rest;
-        }
-    }
-
-    /// Tells of the requests for which the disks had no room. They must not be tried again: that
-    /// would hold up the deletes behind them.
-    fn report_refused(&mut self, results: &[StatementResult]) {
-        if !results.iter().any(is_refusal) {
-            return;
-        }
-        let is_transaction = self.is_transaction();
-        let why = if is_transaction { TEXT_NO_SPACE } else { TEXT_STATEMENT_REFUSED };
-        let text = format!("a queued write was dropped: {why}");
-        log::error!(target: "http", "{text}");
-        let mut results = results.iter();
-        for queued in &mut self.batch[..self.under_way] {
-            let count = result_count(queued);
-            let refusals = results.by_ref().take(count).filter(|it| is_refusal(it)).count();
-            let tell = |waiter: Waiter| waiter.respond(Err(Error::NoSpace(why.to_owned())));
-            let is_dropped = refusals > 0 || is_transaction;
-            if is_dropped && !queued.waiter.take().is_some_and(tell) {
-                self.coordinator.alarm_registry().raise(Alarm::QueueDropped, "", &text);
-            }
         }
     }
 
@@ -396,6 +397,7 @@ impl QueueThread {
     /// Writes the rest of the batch at once, or begins the next one.
     fn go_on(&mut self) {
         self.under_way = 0;
+        self.relax_hold();
         self.stage = match self.batch.is_empty() {
             true => {
                 self.callers_max = Callers::MAX;
@@ -438,6 +440,7 @@ impl QueueThread {
         }
         drop(self.inbox);
         if let Some(admission) = self.admission.upgrade() {
+            admission.inbox_max.store(usize::MAX, Ordering::Relaxed);
             admission.admit();
         }
     }
@@ -449,8 +452,7 @@ fn is_refusal(result: &StatementResult) -> bool {
 
 /// Whether an earlier request of the transaction may have caused this error.
 fn may_be_of_other(result: &StatementResult) -> bool {
-    is_refusal(result)
-        || matches!(result, StatementResult::Error { text, .. } if is_foreign_key_failure(text))
+    matches!(result, StatementResult::Error { text, .. } if is_foreign_key_failure(text))
 }
 
 fn result_count(queued: &Queued) -> usize {
@@ -510,6 +512,8 @@ mod tests {
             caller: Credentials::new(name, "p".to_owned()).expect("short"),
             statements: Vec::new(),
             company: Company::Lenient,
+            frees_space: false,
+            is_too_large: false,
             failure: Vec::new(),
             waiter: None,
             _capacity: capacity.take(1, 1000, Instant::now()).expect("there is capacity"),
