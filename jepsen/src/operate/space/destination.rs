@@ -1,13 +1,17 @@
 //! The destination of continuous backups: how it fails, and what it must hold at the end.
 
+use super::disk::{Disk, MIB};
 use super::ledger::Ledger;
+use super::step::Step;
 use super::world::{LIMIT, World};
 use crate::cluster::{Cluster, Plan, retry};
+use crate::machine::entries;
 use crate::names::named;
 use crate::operate::{Failure, because, failure};
 use crate::operator;
 use crate::shim::Env;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -27,6 +31,7 @@ named! {
         Slow = "slow",
         Stalled = "stalled",
         Gone = "gone",
+        Full = "full",
     }
 }
 
@@ -37,14 +42,50 @@ pub(super) struct Destination {
     pub(super) may_have_gaps: bool,
     /// Log indexes, each with the length of the ledger at that time.
     pub(super) moments: Vec<(u64, usize)>,
+    pub(super) has_keep: bool,
+    /// Only a destination with a size has one, and can be full.
+    pub(super) disk: Option<Disk>,
 }
 
 impl Destination {
-    pub(super) fn new(dir: &Path) -> Destination {
-        let keys = serde_json::json!({"continuous": true, "lag": "200ms"});
+    pub(super) fn new(dir: &Path, steps: &[Step]) -> Result<Destination, String> {
+        let (mut keys, mut disk) = (serde_json::json!({"continuous": true, "lag": "200ms"}), None);
+        for step in steps {
+            match *step {
+                Step::Keep(seconds) => {
+                    keys["keep"] = format!("{seconds}s").into();
+                    keys["base_interval"] = keys["keep"].clone();
+                }
+                Step::Bucket(mib) if disk.is_none() => {
+                    disk.insert(Disk::mount(dir.join("bucket-disk"))?).shrink(mib * MIB)?;
+                    // A link can be exchanged for a file, and a mount point cannot.
+                    let objects = dir.join("bucket-disk/objects");
+                    fs::create_dir(&objects)
+                        .and_then(|()| std::os::unix::fs::symlink(objects, dir.join(BUCKET)))
+                        .map_err(|error| error.to_string())?;
+                }
+                _ => {}
+            }
+        }
+        let has_keep = keys["keep"].is_string();
         let configuration = operator::configure_backups(dir.join("backups.json"), keys);
         fs::write(dir.join(FAST), "").expect("the directory is writable");
-        Destination { configuration, health: Health::Well, may_have_gaps: false, moments: vec![] }
+        let (health, may_have_gaps) = (Health::Well, disk.is_some());
+        Ok(Destination { configuration, health, may_have_gaps, moments: vec![], has_keep, disk })
+    }
+
+    /// The log index of each complete base backup, and whether it is verified.
+    pub(super) fn bases(&self) -> BTreeMap<u64, bool> {
+        let files = entries(&self.file(BUCKET).join("bases")).flat_map(|it| entries(&it));
+        let mut bases = BTreeMap::new();
+        for file in files {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            let index = name.split('-').next().and_then(|it| it.parse().ok());
+            if let Some(index) = index.filter(|_| name.ends_with(".json")) {
+                *bases.entry(index).or_default() |= file.with_extension("passed").exists();
+            }
+        }
+        bases
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -72,7 +113,10 @@ impl Destination {
             exchange(&self.file(BUCKET), &self.file("bucket-away"));
         }
         mark(HOLD, health == Health::Stalled);
-        mark(FAST, matches!(health, Health::Well | Health::Gone));
+        mark(FAST, matches!(health, Health::Well | Health::Gone | Health::Full));
+        if let Some(disk) = &self.disk {
+            if health == Health::Full { disk.occupy(0) } else { disk.vacate() }
+        }
         self.may_have_gaps |= health != Health::Well;
         self.health = health;
     }
@@ -127,10 +171,15 @@ impl World {
         retry(LIMIT, || (saved() >= Some(index)).then_some(()).ok_or(()))
             .or_else(|()| failure("no backup is made", self.describe_all()))?;
         let server = &self.site.setting.server;
-        let restored = operator::rehearse(server, &destination.configuration, &[])
+        // A base backup may expire while it is restored.
+        let limit = if destination.has_keep { ALARM_LIMIT } else { Duration::ZERO };
+        let restored = retry(limit, || operator::rehearse(server, &destination.configuration, &[]))
             .map_err(because("a restore fails"))?;
         self.ledger.check("the restored node", restored.members[0].client(LIMIT), true)?;
         drop(restored);
+        if destination.has_keep {
+            return Ok(());
+        }
         let ranges = self.judge_gaps(destination)?;
         self.site.note(format!("# restorable: {ranges:?}"));
         // Each restore is costly. One from the middle is the most likely to be near a shortage.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub(super) const MIB: u64 = 1 << 20;
 /// No sequence fills that.
-const AMPLE_BYTES: u64 = 2048 * MIB;
+pub(super) const AMPLE_BYTES: u64 = 2048 * MIB;
 const FOREIGN_FILE: &str = "of-another-program";
 /// It stands for the missing part of an image, which cannot shrink so far.
 const BALLAST_FILE: &str = "ballast";

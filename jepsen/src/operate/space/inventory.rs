@@ -140,6 +140,11 @@ impl Inventory {
         self.0.iter().filter(|it| it.row == Row::Database).map(File::lasting_bytes).sum()
     }
 
+    /// What the files of a row take of the disks.
+    pub(super) fn bytes_of(&self, row: Row) -> u64 {
+        self.0.iter().filter(|it| it.row == row).map(|it| it.bytes).sum()
+    }
+
     fn on(&self, disk: &Disk) -> impl Iterator<Item = &File> {
         let device = disk.device();
         self.0.iter().filter(move |file| file.device == device)
@@ -166,7 +171,7 @@ impl Inventory {
     pub(super) fn summary(&self) -> String {
         use Row::*;
         let show = |row| {
-            let bytes: u64 = self.0.iter().filter(|it| it.row == row).map(|it| it.bytes).sum();
+            let bytes = self.bytes_of(row);
             (bytes >= MIB).then(|| format!("{row:?} {}", bytes / MIB))
         };
         let rows = [Database, OtherData, Foreign, Log, Wal, Incoming, Scratch, Unknown];

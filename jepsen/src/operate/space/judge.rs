@@ -193,7 +193,7 @@ impl World {
         outcome.unwrap_or_else(|()| failure("a stalled node has no steady alarm", text()))
     }
 
-    fn judge_processes(&mut self) -> Result<(), Failure> {
+    pub(super) fn judge_processes(&mut self) -> Result<(), Failure> {
         for at in self.nodes.clone() {
             if let Some(status) = self.machines[at].ended() {
                 return failure("a node ended", format!("{status}{}", self.describe(at)));
@@ -241,8 +241,12 @@ impl World {
                 return failure("the hashes differ", report.to_string());
             }
         }
-        // A repair would hide that a replica has differed.
-        for &at in &self.nodes {
+        self.judge_soundness()
+    }
+
+    /// A repair would hide that a replica has differed, or that it has taken itself for damaged.
+    pub(super) fn judge_soundness(&self) -> Result<(), Failure> {
+        for at in self.nodes.iter().copied().filter(|at| self.is_up(*at)) {
             let names = ["\"repaired\"", "\"replicas_differ\"", "\"deviation\"", "\"damaged\""];
             if self.alarms(at).iter().any(|alarm| names.iter().any(|name| alarm.contains(name))) {
                 return failure("a replica was wrong", self.describe(at));

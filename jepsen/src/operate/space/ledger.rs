@@ -12,12 +12,21 @@ use std::io;
 /// Two rows fill a page.
 const ROW_BYTES: u64 = 1900;
 const ROWS_PER_MIB: u64 = MIB / 2048;
+/// A sample takes a page of the table and an overflow page.
+const SAMPLE_BYTES: u64 = 8000;
+pub(super) const SAMPLES_PER_MIB: u64 = 128;
+/// Spreads the samples that are spared over their batch.
+const STRIDE: u64 = 37;
 const TOKENS: u64 = 20_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Write {
     /// So many MiB of rows.
     Insert(u64),
+    /// A MiB of rows that do not compress.
+    Samples,
+    /// The rows that the write with this token has added, but for so many in each 128.
+    Expire(u64, u64),
     /// Every row.
     Update,
     /// Every second row, which changes every page.
@@ -99,6 +108,17 @@ impl Ledger {
                 numbers(mib * ROWS_PER_MIB),
                 token * MIB
             )],
+            Write::Samples => vec![format!(
+                "INSERT INTO rows {} SELECT {} + i, 0, randomblob({SAMPLE_BYTES}) FROM s",
+                numbers(SAMPLES_PER_MIB),
+                token * MIB
+            )],
+            Write::Expire(batch, spared) => vec![format!(
+                "DELETE FROM rows WHERE id >= {} AND id < {} \
+                 AND id * {STRIDE} % {SAMPLES_PER_MIB} >= {spared}",
+                batch * MIB,
+                (batch + 1) * MIB
+            )],
             Write::Update => vec!["UPDATE rows SET version = version + 1".into()],
             Write::Delete => vec![format!("DELETE FROM rows WHERE id % 2 = {}", token % 2)],
             Write::Text(hundreds) => vec![
@@ -153,6 +173,12 @@ impl Ledger {
                     Write::Insert(mib) => {
                         versions.extend((0..mib * ROWS_PER_MIB).map(|i| (token * MIB + i, 0)))
                     }
+                    Write::Samples => {
+                        versions.extend((0..SAMPLES_PER_MIB).map(|i| (token * MIB + i, 0)))
+                    }
+                    Write::Expire(batch, spared) => versions.retain(|id, _| {
+                        id / MIB != batch || id * STRIDE % SAMPLES_PER_MIB < spared
+                    }),
                     Write::Update => versions.values_mut().for_each(|version| *version += 1),
                     Write::Delete => versions.retain(|id, _| id % 2 != token % 2),
                     Write::Text(hundreds) => texts += hundreds * 100,
@@ -165,6 +191,14 @@ impl Ledger {
         }
         if !content {
             return Ok(());
+        }
+        // SQLite does not notice a hole in place of the last overflow page of a row.
+        let zeroed = read(&format!(
+            "SELECT id FROM rows WHERE length(body) = {SAMPLE_BYTES} \
+             AND substr(body, -16) = zeroblob(16) LIMIT 5"
+        ))?;
+        if !zeroed.is_empty() {
+            return failure("a row has lost its content", format!("{name}: {zeroed:?}"));
         }
         let expected =
             [versions.len() as u64, versions.keys().sum(), versions.values().sum(), texts];

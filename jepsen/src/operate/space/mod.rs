@@ -6,7 +6,11 @@
 //! [`plan`] makes the sequences in which caches and loans take the space, with the steps of
 //! [`pressure`], [`clients`], [`backlogs`], [`outages`] and [`destination`]. [`room`] checks that nodes give the
 //! space back, by the measurements of [`inventory`].
+//!
+//! [`once_full`] makes the sequences in which data fills the disks, with the steps of [`retention`]
+//! and the power cuts of [`ambush`]. [`recovery`] checks that the cluster then needs no operator.
 
+mod ambush;
 mod backlogs;
 mod clients;
 mod destination;
@@ -15,9 +19,12 @@ mod fault;
 mod inventory;
 mod judge;
 mod ledger;
+mod once_full;
 mod outages;
 mod plan;
 mod pressure;
+mod recovery;
+mod retention;
 mod room;
 mod step;
 mod workloads;

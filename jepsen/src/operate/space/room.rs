@@ -3,7 +3,7 @@
 
 use super::destination::Health;
 use super::disk::MIB;
-use super::inventory::Inventory;
+use super::inventory::{Inventory, Row};
 use super::ledger::{Answer, Write};
 use super::step::{EDGE, votes};
 use super::world::{LIMIT, World};
@@ -19,17 +19,20 @@ const NOTICE: Duration = Duration::from_secs(12);
 const SLOW_UPLOAD_LIMIT: Duration = Duration::from_secs(35);
 /// For an election, and for a node that is behind to make any progress.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(40);
-const SPACE_ALARMS: [&str; 4] = ["disk_space", "applier_stopped", "snapshot_space", "edge_stopped"];
+pub(super) const SPACE_ALARMS: [&str; 4] =
+    ["disk_space", "applier_stopped", "snapshot_space", "edge_stopped"];
 
 /// A running node at one moment.
 struct Seen {
     at: usize,
     applied: Option<u64>,
+    /// What it has of a snapshot.
+    arrived: u64,
     /// What data and foreign files leave of its fullest disk.
     room: u64,
-    /// The same with the leader's database instead of its own.
+    /// The same with the leader's live data instead of its own.
     room_for_leader: u64,
-    /// What is left beside both databases.
+    /// What is left beside the live data of both.
     room_for_both: u64,
     alarms: Vec<String>,
 }
@@ -47,6 +50,7 @@ struct View {
     logged: u64,
     /// The newest entry that a node has applied.
     applied: u64,
+    /// Without its free pages.
     database_bytes: u64,
     nodes: Vec<Seen>,
 }
@@ -82,11 +86,16 @@ impl World {
         let (disk, log_disk) = (&self.disks[&(at, false)], self.disks.get(&(at, true)));
         let free = [Some(disk), log_disk].map(|it| it.map_or(0, |it| it.bytes().1));
         let files = self.inventory(at);
-        let (room, own_bytes) = (files.room(disk, free[0]), files.database_bytes());
+        let (mut room, mut own_bytes) = (files.room(disk, free[0]), files.database_bytes());
+        // Free pages count as room while a quarter of `-disk-min-free` is really free.
+        if let Some(live) = self.live_bytes(at).filter(|_| room >= self.min_free * MIB / 4) {
+            (room, own_bytes) = (room + own_bytes.saturating_sub(live), own_bytes.min(live));
+        }
         let log_room = log_disk.map_or(u64::MAX, |disk| files.room(disk, free[1]));
         Seen {
             at,
             applied: self.applied(at),
+            arrived: files.bytes_of(Row::Incoming),
             room: room.saturating_sub(leader_bytes.saturating_sub(own_bytes)).min(log_room),
             room_for_leader: (room + own_bytes).saturating_sub(leader_bytes).min(log_room),
             room_for_both: room.saturating_sub(leader_bytes).min(log_room),
@@ -96,20 +105,22 @@ impl World {
 
     fn view(&self) -> Option<View> {
         let (leader, term, logged) = self.leader()?;
-        let database_bytes = self.database_bytes(leader);
+        let database_bytes = self.live_bytes(leader).unwrap_or_else(|| self.database_bytes(leader));
         let up = self.nodes.iter().filter(|at| self.is_up(**at));
         let nodes = Vec::from_iter(up.map(|at| self.see(*at, database_bytes)));
         let applied = nodes.iter().filter_map(|node| node.applied).max()?;
         Some(View { leader, term, logged, applied, database_bytes, nodes })
     }
 
-    /// An operator's case: it needs the place of its database for a snapshot, but no quorum of
-    /// others holds what it would drop.
+    /// An operator's case: it needs the place of its database for a snapshot, but what it would
+    /// drop is not held by a quorum of others, or not by two.
     fn cannot_vacate(&self, view: &View, node: &Seen) -> bool {
-        let holds = |it: &&Seen| votes(it.at) && it.applied >= Some(view.applied);
+        let holds = |it: &&Seen| it.at != EDGE && it.applied >= Some(view.applied);
+        let holders = || view.nodes.iter().filter(holds);
         node.at != EDGE
             && node.applied < Some(view.applied)
-            && view.nodes.iter().filter(holds).count() < self.quorum()
+            && (holders().filter(|it| votes(it.at)).count() < self.quorum()
+                || holders().count() < 2)
             && node.room_for_both < self.enough_bytes()
             && node.has_alarm(&SPACE_ALARMS)
     }
@@ -157,8 +168,9 @@ impl World {
                 let is_over = fit < self.quorum() || since.elapsed() > PROGRESS_LIMIT;
                 return if is_over { Ok((None, None)) } else { Err((None, None)) };
             };
-            let now = Vec::from_iter(view.nodes.iter().map(|node| node.applied));
-            if now != progress {
+            let now = Vec::from_iter(view.nodes.iter().map(|node| (node.applied, node.arrived)));
+            // A snapshot that has arrived is checked at a low priority.
+            if now != progress || self.is_busy() {
                 (since, progress) = (Instant::now(), now);
             }
             let target = if self.must_take_writes(&view) { view.logged } else { view.applied };
@@ -247,7 +259,7 @@ impl World {
             .map_err(because("a full cluster has no alarm"))
     }
 
-    fn insert_a_row(&mut self) -> Result<u64, String> {
+    pub(super) fn insert_a_row(&mut self) -> Result<u64, String> {
         let mut statements = vec!["INSERT INTO heap VALUES(zeroblob(100))".to_owned()];
         statements.extend(self.ledger.begin(Write::Token));
         // A follower may be too full to know what has become of it.

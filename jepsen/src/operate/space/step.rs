@@ -1,10 +1,12 @@
 //! The steps, their names, and the sequence of a seed. They are allowed in any order: one for a
 //! node or a disk that does not exist does nothing. Sizes are in MiB.
 
+use super::ambush::Moment;
 use super::clients::Loan;
 use super::destination::Health;
 use super::fault::Fault;
 use super::outages::Mishap;
+use super::retention::Expiry;
 use crate::names::name;
 use crate::operate::dice::Dice;
 use crate::operate::{self, text};
@@ -20,6 +22,8 @@ pub(super) const VOTERS: [usize; 5] = [0, 1, 2, 5, 6];
 const ANY_SQL_FROM: u64 = 1000;
 /// And from this one on, those of [`super::plan`].
 const PLANS_FROM: u64 = 10_000;
+/// And from this one on, those of [`super::once_full`].
+const ONCE_FULL_FROM: u64 = 100_000;
 
 pub(super) fn votes(at: usize) -> bool {
     VOTERS.contains(&at)
@@ -45,6 +49,12 @@ pub(crate) enum Step {
     SmallMemory,
     /// The change stream is on.
     Changes,
+    /// Only `Settle` and the end are judged, by [`super::recovery`].
+    OnceFull,
+    /// Backups expire after so many seconds, and a base backup is due as often.
+    Keep(u64),
+    /// The destination of backups has this size.
+    Bucket(u64),
     /// The node runs the program of `--old` until the upgrade.
     Old(usize),
     Upgrade,
@@ -112,9 +122,26 @@ pub(crate) enum Step {
     Outbox(u64),
     /// Waits for a snapshot that the last step has caused.
     Interrupt(usize, Mishap),
+    /// Adds so many samples.
+    Sample(u64),
+    /// The same until the cluster is full.
+    Flood,
+    /// So many small inserts go to the queue.
+    Queue(u64),
+    /// Deletes samples until they take so many percent of the smallest disk.
+    Retain(u64, Expiry),
+    /// No client does anything for so many seconds.
+    Rest(u64),
+    /// The cluster must return to writes, equal replicas and verified backups.
+    Settle,
+    /// A power cut comes so many milliseconds after the next such moment.
+    Ambush(Option<usize>, Moment, u64),
 }
 
-const NAMES: [(&str, Step); 24] = [
+const NAMES: [(&str, Step); 27] = [
+    ("once-full", Step::OnceFull),
+    ("flood", Step::Flood),
+    ("settle", Step::Settle),
     ("ext4", Step::Ext4),
     ("backlog", Step::Backlog),
     ("snapshot", Step::Snapshot),
@@ -148,6 +175,13 @@ impl fmt::Display for Step {
         match *self {
             Step::Voters(count) => write!(f, "voters {count}"),
             Step::MinFree(mib) => write!(f, "min-free {mib}"),
+            Step::Keep(seconds) => write!(f, "keep {seconds}"),
+            Step::Bucket(mib) => write!(f, "bucket {mib}"),
+            Step::Sample(mib) => write!(f, "sample {mib}"),
+            Step::Queue(count) => write!(f, "queue {count}"),
+            Step::Retain(percent, expiry) => write!(f, "retain {percent} {expiry}"),
+            Step::Rest(seconds) => write!(f, "rest {seconds}"),
+            Step::Ambush(at, moment, ms) => write!(f, "ambush {} {moment} {ms}", or(at, "all")),
             Step::Old(at) => write!(f, "old {}", name(at)),
             Step::Rewrite(mib) => write!(f, "rewrite {mib}"),
             Step::Trickle(mib) => write!(f, "trickle {mib}"),
@@ -190,6 +224,15 @@ impl FromStr for Step {
         Ok(match Vec::from_iter(line.split_whitespace())[..] {
             ["voters", count @ ("1" | "2" | "3" | "4" | "5")] => Step::Voters(size(count)?),
             ["min-free", mib] => Step::MinFree(size(mib)?),
+            ["keep", seconds] => Step::Keep(size(seconds)?),
+            ["bucket", mib] => Step::Bucket(size(mib)?),
+            ["sample", mib] => Step::Sample(size(mib)?),
+            ["queue", count] => Step::Queue(size(count)?),
+            ["retain", percent, expiry] => Step::Retain(size(percent)?, expiry.parse()?),
+            ["rest", seconds] => Step::Rest(size(seconds)?),
+            ["ambush", at, moment, ms] => {
+                Step::Ambush(unless("all", at)?, moment.parse()?, size(ms)?)
+            }
             ["old", at] => Step::Old(node(at)?),
             ["rewrite", mib] => Step::Rewrite(size(mib)?),
             ["trickle", mib] => Step::Trickle(size(mib)?),
@@ -273,6 +316,9 @@ impl operate::Step for Step {
 
     fn sequence(seed: u64) -> Vec<Step> {
         let mut dice = Dice::new(seed);
+        if seed >= ONCE_FULL_FROM {
+            return super::once_full::sequence(&mut dice);
+        }
         if seed >= PLANS_FROM {
             return super::plan::sequence(&mut dice);
         }

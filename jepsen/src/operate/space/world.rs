@@ -1,10 +1,13 @@
 //! Carries out one sequence on real processes.
 
+use super::ambush::{Ambush, GLANCE};
 use super::destination::{Destination, Health};
 use super::disk::{self, Disk, MIB};
 use super::fault::{ARMED, ENDED, FIRED, Fault};
+use super::inventory::Row;
 use super::ledger::{Answer, Ledger, Write};
 use super::pressure::OCCUPIED_BYTES_MAX;
+use super::retention::Queued;
 use super::step::{EDGE, MACHINES, NON_VOTER, Place, Step, VOTERS, votes};
 use crate::client::{ask, succeeded};
 use crate::cluster::{retry, wait};
@@ -83,6 +86,11 @@ pub(crate) struct World {
     /// The files that belong to no row of the inventory.
     pub(super) strays: BTreeSet<String>,
     pub(super) crash: Option<usize>,
+    is_once_full: bool,
+    /// What the disk of each node holds without foreign files, if a step has made it small.
+    pub(super) sizes: BTreeMap<usize, u64>,
+    pub(super) queued: Option<Queued>,
+    pub(super) ambush: Option<Ambush>,
     requests: usize,
 }
 
@@ -106,8 +114,9 @@ impl operate::World<Step> for World {
         if !steps.contains(&Step::LargeSegments) {
             flags.push("-raft-wal-segment-size=262144".into());
         }
-        let backups =
-            || Destination { may_have_gaps: is_old.contains(&true), ..Destination::new(&site.dir) };
+        let backups = steps.contains(&Step::Backups).then(|| Destination::new(&site.dir, steps));
+        let mut backups = backups.transpose().map_err(because("no disk can be mounted"))?;
+        backups.iter_mut().for_each(|it| it.may_have_gaps |= is_old.contains(&true));
         let others = [(Step::Edge, EDGE), (Step::NonVoter, NON_VOTER)];
         let others = others.iter().filter(|it| steps.contains(&it.0)).map(|it| it.1);
         let faults = steps.iter().rev().filter_map(|step| match *step {
@@ -126,7 +135,7 @@ impl operate::World<Step> for World {
             disks: BTreeMap::new(),
             nodes: VOTERS[..voters].iter().copied().chain(others).collect(),
             ledger: Ledger::default(),
-            backups: steps.contains(&Step::Backups).then(backups),
+            backups,
             webhook: steps.contains(&Step::Backlog).then(Webhook::start),
             has_outbox: steps.iter().any(|step| matches!(step, Step::Outbox(_))),
             is_edge_cut_off: false,
@@ -142,6 +151,10 @@ impl operate::World<Step> for World {
             has_run_jobs: false,
             readers: Vec::new(),
             crash: None,
+            is_once_full: steps.contains(&Step::OnceFull),
+            sizes: BTreeMap::new(),
+            queued: None,
+            ambush: None,
             requests: 0,
         };
         for at in world.nodes.clone() {
@@ -173,35 +186,19 @@ impl operate::World<Step> for World {
     }
 
     fn take(&mut self, &step: &Step, next: Option<&Step>) -> Result<(), Failure> {
-        match step {
-            Step::ThreeNodes | Step::Edge | Step::LogDisks | Step::Backups | Step::Ext4 => Ok(()),
-            Step::NonVoter | Step::Btrfs | Step::Voters(_) | Step::MinFree(_) => Ok(()),
-            Step::LargeSegments | Step::SmallMemory | Step::Changes | Step::Old(_) => Ok(()),
-            Step::Disk(..) | Step::Fail(..) | Step::Creep(..) => self.carry_out(step),
-            // The insert of the checks would leave something to compact.
-            Step::Snapshot => self.carry_out(step),
-            // These come while the nodes still deal with the step.
-            _ if matches!(
-                next,
-                Some(Step::Restart(..) | Step::PowerCut(..) | Step::Interrupt(..))
-            ) =>
-            {
-                self.with_faults(step)
-            }
-            Step::Foreign(..) | Step::Squeeze(..) | Step::Borrow(..) => {
-                self.with_faults(step)?;
-                sleep(DISK_POLL);
-                self.judge()
-            }
-            _ => self.with_faults(step).and_then(|()| self.judge()),
-        }
+        self.keeping_copies(|world| world.take_and_judge(step, next))
     }
 
     fn finish(&mut self) -> Result<(), Failure> {
-        self.calm_down()?;
-        self.judge_idle_files()?;
-        self.judge_outbox()?;
-        self.judge_with_ample_disks()?;
+        self.keeping_copies(|world| {
+            world.calm_down()?;
+            if world.is_once_full {
+                return world.judge_recovery();
+            }
+            world.judge_idle_files()?;
+            world.judge_outbox()?;
+            world.judge_with_ample_disks()
+        })?;
         self.judge_strays()
     }
 
@@ -227,11 +224,52 @@ impl operate::World<Step> for World {
 }
 
 impl World {
+    fn take_and_judge(&mut self, step: Step, next: Option<&Step>) -> Result<(), Failure> {
+        match step {
+            _ if self.is_once_full => {
+                self.with_faults(step)?;
+                self.judge_processes()
+            }
+            Step::ThreeNodes | Step::Edge | Step::LogDisks | Step::Backups | Step::Ext4 => Ok(()),
+            Step::NonVoter | Step::Btrfs | Step::Voters(_) | Step::MinFree(_) => Ok(()),
+            Step::LargeSegments | Step::SmallMemory | Step::Changes | Step::Old(_) => Ok(()),
+            Step::Disk(..) | Step::Fail(..) | Step::Creep(..) => self.carry_out(step),
+            // The insert of the checks would leave something to compact.
+            Step::Snapshot => self.carry_out(step),
+            // These come while the nodes still deal with the step.
+            _ if matches!(
+                next,
+                Some(Step::Restart(..) | Step::PowerCut(..) | Step::Interrupt(..))
+            ) =>
+            {
+                self.with_faults(step)
+            }
+            Step::Foreign(..) | Step::Squeeze(..) | Step::Borrow(..) => {
+                self.with_faults(step)?;
+                sleep(DISK_POLL);
+                self.judge()
+            }
+            _ => self.with_faults(step).and_then(|()| self.judge()),
+        }
+    }
+
     fn carry_out(&mut self, step: Step) -> Result<(), Failure> {
         match step {
             Step::ThreeNodes | Step::Edge | Step::LogDisks | Step::Backups | Step::Ext4 => {}
             Step::NonVoter | Step::Btrfs | Step::Voters(_) | Step::MinFree(_) => {}
             Step::LargeSegments | Step::SmallMemory | Step::Changes | Step::Old(_) => {}
+            Step::OnceFull | Step::Keep(_) | Step::Bucket(_) => {}
+            Step::Sample(mib) => self.sample(Some(mib))?,
+            Step::Flood => self.sample(None)?,
+            Step::Queue(count) => self.queue_inserts(count)?,
+            Step::Retain(percent, expiry) => self.retain(percent, expiry)?,
+            Step::Rest(seconds) => self.rest(seconds)?,
+            Step::Settle => _ = self.settle()?,
+            Step::Ambush(node, moment, ms) => {
+                self.ambush = Some(Ambush::new(node, moment, ms));
+                self.spring()?;
+            }
+            Step::Vacuum if self.is_once_full => self.vacuum()?,
             Step::Upgrade => self.upgrade(),
             Step::Snapshot => {
                 for at in self.nodes.iter().filter(|at| **at != EDGE && self.is_up(**at)) {
@@ -365,7 +403,9 @@ impl World {
         self.set_webhook_refusing(false);
         self.upgrade();
         self.start_all();
-        self.judge()?;
+        if !self.is_once_full {
+            self.judge()?;
+        }
         self.dismiss_clients();
         Ok(())
     }
@@ -456,6 +496,10 @@ impl World {
             let request =
                 scope.spawn(move || client.call("POST", path, &[("Content-Type", kind)], body));
             self.crash_if_due();
+            while self.ambush.is_some() && !request.is_finished() {
+                self.spring().expect("a disk can be mounted again");
+                sleep(GLANCE);
+            }
             request.join().expect("a request does not panic")
         });
         match &reply {
@@ -481,11 +525,20 @@ impl World {
     }
 
     /// Only the disk of a node that has everything: it might have got so full by itself.
-    fn shrink(&self, place: Place, mib: u64) -> Result<(), Failure> {
+    fn shrink(&mut self, place: Place, mib: u64) -> Result<(), Failure> {
         let Some(disk) = self.disks.get(&place) else { return Ok(()) };
         let is_current = self.machines[place.0].runs() && !self.is_stalled[place.0];
-        let shrunk = if is_current && self.is_calm() { disk.shrink(mib * MIB) } else { Ok(()) };
-        shrunk.map_err(because("a disk cannot be resized"))
+        if !is_current || !self.is_calm() {
+            return Ok(());
+        }
+        disk.shrink(mib * MIB).map_err(because("a disk cannot be resized"))?;
+        if !place.1 {
+            let files = self.inventory(place.0);
+            let own: u64 =
+                files.0.iter().filter(|it| it.row != Row::Foreign).map(|it| it.bytes).sum();
+            self.sizes.insert(place.0, disk.bytes().1 + own);
+        }
+        Ok(())
     }
 
     fn compact(&mut self) {
