@@ -2,8 +2,9 @@
 
 use super::files::if_found;
 use super::machine::disk::unnamed_file;
+use super::machine::sparse::{BLOCK_BYTES, SparseWriter};
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read, Seek};
+use std::io::{self, BufWriter, Read, Seek, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
@@ -53,8 +54,10 @@ pub fn save(mut content: impl Read, name: &str) -> io::Result<()> {
         path.set_file_name(target);
     }
     let partial = PathBuf::from(format!("{}.{}.partial", path.display(), std::process::id()));
-    let write = |content: &mut dyn Read, mut file: File| {
-        io::copy(content, &mut file).and_then(|_| file.sync_all())
+    let write = |content: &mut dyn Read, file: File| {
+        // The free pages of a backup are zeros.
+        let mut out = BufWriter::with_capacity(32 * BLOCK_BYTES, SparseWriter::new(&file));
+        io::copy(content, &mut out).and_then(|_| out.flush()).and_then(|()| file.sync_all())
     };
     let saved = match (successor(&partial, old.as_ref()), old) {
         (Ok(file), _) => write(&mut content, file).and_then(|()| fs::rename(&partial, &path)),

@@ -1,9 +1,10 @@
 //! The binary formats: the pages of a snapshot, without our own table.
 //!
 //! SQLite drops the table in an overlay in memory over the snapshot (`sqlite::overlay`). Only a few
-//! pages change, and the pages of the table become free and empty. All other pages are sent as they
-//! are, so rowids and the positions of rows stay the same. Editing the B-trees ourselves would be
-//! faster, but it could easily go wrong.
+//! pages change, and the pages of the table become free. Editing the B-trees ourselves would be
+//! faster, but it could easily go wrong. Rowids and the positions of rows stay the same.
+//!
+//! The file holds no deleted rows: free pages and the unused parts of the others are sent as zeros.
 
 use super::{BUFFER_BYTES, MayGoOn};
 use crate::extensions::add_for_reads;
@@ -13,9 +14,12 @@ use crate::language::quote::literal;
 use crate::own_table;
 use crate::own_table::extensions::InForce;
 use crate::policy::authorizer::RESERVED_TABLE;
+use crate::snapshot::SqlPages;
+use crate::sqlite::btree::{Layout, clear_unused};
+use crate::sqlite::freelist::FreePages;
 use crate::sqlite::overlay::{JOURNAL_BYTES, Overlay};
-use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
-use ferrolite_base::command::{Extensions, ValueRef};
+use crate::sqlite::{Connection, SqliteError, code};
+use ferrolite_base::command::Extensions;
 use ferrolite_base::sys::random;
 use std::io::{self, Write};
 use std::path::Path;
@@ -34,7 +38,7 @@ pub(super) struct StrippedSnapshot {
 
 /// Reads the pages of the snapshot, and holds the snapshot.
 struct SnapshotPages {
-    pages: PreparedStatement,
+    pages: SqlPages,
     may_go_on: MayGoOn,
     _connection: Connection,
 }
@@ -43,15 +47,7 @@ impl SnapshotPages {
     fn read(&mut self, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
         let broken = |text: String| SqliteError { code: code::SQLITE_IOERR, text };
         (self.may_go_on)().map_err(|error| broken(error.to_string()))?;
-        self.pages.bind(1, ValueRef::Integer(i64::from(page)))?;
-        let is_there = self.pages.step()? == Step::Row;
-        let bytes = if is_there { self.pages.column_bytes(0) } else { &[] };
-        let is_whole = bytes.len() == out.len();
-        if is_whole {
-            out.copy_from_slice(bytes);
-        }
-        self.pages.reset();
-        if is_whole { Ok(()) } else { Err(broken(format!("page {page} is missing"))) }
+        self.pages.read(page, out)
     }
 }
 
@@ -65,10 +61,8 @@ impl StrippedSnapshot {
         let page_bytes = number("PRAGMA page_size")? as usize;
         let pages = number("PRAGMA page_count")?;
         let extensions = InForce::read(&connection)?.extensions;
-        let statement =
-            own_table::prepare(&connection, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;
         let mut source = SnapshotPages {
-            pages: statement,
+            pages: SqlPages::new(&connection)?,
             may_go_on: may_go_on.clone(),
             _connection: connection,
         };
@@ -93,20 +87,32 @@ impl StrippedSnapshot {
         hash::of_connection(&connection)
     }
 
-    /// The size of the file.
-    pub(super) fn bytes(&self) -> u64 {
-        u64::from(self.overlay.pages()) * self.page_bytes as u64
+    /// The size of the pages that are in use.
+    pub(super) fn data_bytes(&self) -> Result<u64, Fatal> {
+        let connection = self.overlay.connect();
+        let connection = connection.map_err(|error| self.failed("measuring a backup", &error))?;
+        let free = own_table::number::<u32>(&connection, "PRAGMA freelist_count")?;
+        Ok(u64::from(self.overlay.pages().saturating_sub(free)) * self.page_bytes as u64)
     }
 
     /// Writes the file. `journal` goes into its header and tells how it must be opened.
     pub(super) fn write_to(&self, journal: u8, out: &mut dyn Write) -> io::Result<()> {
         let mut page = vec![0; self.page_bytes];
         let mut out = io::BufWriter::with_capacity(BUFFER_BYTES, out);
-        for number in 1..=self.overlay.pages() {
+        let pages = self.overlay.pages();
+        let source = &mut |page, out: &mut [u8]| self.overlay.read_page(page, out);
+        let free = FreePages::for_copy(self.page_bytes, pages, source);
+        let mut layout = None;
+        for number in 1..=pages {
             // The source also calls this, but not for pages of the overlay.
             (self.may_go_on)()?;
-            let read = self.overlay.read_page(number, &mut page);
+            let read = free.copy(number, &mut page, source);
             read.map_err(|error| io::Error::other(format!("reading page {number}: {error}")))?;
+            clear_unused(
+                layout.get_or_insert_with(|| Layout::new(&page, pages)),
+                number,
+                &mut page,
+            );
             if number == 1 {
                 page[JOURNAL_BYTES].fill(journal);
             }

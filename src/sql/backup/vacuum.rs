@@ -63,7 +63,7 @@ pub(super) fn vacuum(
         Arc::new(move || may_go_on().and(loan.grow_to(path.metadata().map_or(0, |it| it.len()))))
     };
     let stripped = StrippedSnapshot::new(connection, &measure)?;
-    disk::check_room(loans::room(dir), stripped.bytes(), "for a vacuumed copy")
+    disk::check_room(loans::room(dir), stripped.data_bytes()?, "for a vacuumed copy")
         .map_err(|error| Fatal::new(format!("{error}; a backup without vacuum needs none")))?;
     stripped.vacuum_into(&scratch.0)?;
     let file = File::open(&scratch.0).map_err(on_disk)?;

@@ -2,6 +2,7 @@
 //! Any bytes may come in, so nothing here trusts them.
 
 use byteorder::{BE, ByteOrder};
+use std::ops::Range;
 
 /// The header of the file, before the B-tree of page 1.
 const FILE_HEADER_BYTES: usize = 100;
@@ -54,7 +55,7 @@ pub(crate) struct TreePage<'a> {
     kind: u8,
     /// The offset of its header.
     start: usize,
-    pointers: std::ops::Range<usize>,
+    pointers: Range<usize>,
     /// The offset of the first cell.
     content: usize,
 }
@@ -64,6 +65,8 @@ pub(crate) struct Cell<'a> {
     /// The part of the payload that is on this page.
     pub local: &'a [u8],
     pub overflow: Option<u32>,
+    /// What it takes on this page.
+    bytes: usize,
 }
 
 impl<'a> TreePage<'a> {
@@ -104,8 +107,17 @@ impl<'a> TreePage<'a> {
         let mut rest = &self.bytes[at..];
         let child =
             if self.is_interior() { Some(BE::read_u32(rest.split_off(..4)?)) } else { None };
+        let cell = |local: &'a [u8], overflow, rest: &[u8]| {
+            Some(Cell {
+                child,
+                local,
+                overflow,
+                bytes: (self.bytes.len() - at - rest.len()).max(4),
+            })
+        };
         if self.kind == TABLE_INTERIOR {
-            return Some(Cell { child, local: &[], overflow: None });
+            varint(&mut rest)?;
+            return cell(&[], None, rest);
         }
         let payload = usize::try_from(varint(&mut rest)?).ok()?;
         let usable = self.bytes.len();
@@ -115,12 +127,31 @@ impl<'a> TreePage<'a> {
             local_max = usable - 35;
         }
         if payload <= local_max {
-            return Some(Cell { child, local: rest.get(..payload)?, overflow: None });
+            return cell(rest.get(..payload)?, None, &rest[payload..]);
         }
         let local_min = (usable - 12) * 32 / 255 - 23;
         let filling = local_min + (payload - local_min) % (usable - 4);
         let local = rest.split_off(..if filling <= local_max { filling } else { local_min })?;
-        Some(Cell { child, local, overflow: Some(BE::read_u32(rest.get(..4)?)) })
+        cell(local, Some(BE::read_u32(rest.get(..4)?)), &rest[4..])
+    }
+
+    /// The space before the cells, and the free blocks between them without their headers. `None`:
+    /// the sizes do not add up to the page, so it is damaged.
+    fn unused(&self) -> Option<Vec<Range<usize>>> {
+        let mut unused = Vec::from_iter(Some(self.pointers.end..self.content));
+        let fragments = usize::from(self.bytes[self.start + 7]);
+        let mut counted = self.content + fragments + self.cells().map(|it| it.bytes).sum::<usize>();
+        let (mut at, mut end) =
+            (usize::from(BE::read_u16(&self.bytes[self.start + 1..])), self.content);
+        while at != 0 {
+            let header = self.bytes.get(at..at + 4).filter(|_| at >= end)?;
+            let bytes = usize::from(BE::read_u16(&header[2..]));
+            end = Some(at + bytes).filter(|end| (at + 4..=self.bytes.len()).contains(end))?;
+            unused.push(at + 4..end);
+            counted += bytes;
+            at = usize::from(BE::read_u16(header));
+        }
+        (counted == self.bytes.len()).then_some(unused)
     }
 
     pub fn last_child(&self) -> Option<u32> {
@@ -130,6 +161,16 @@ impl<'a> TreePage<'a> {
     /// Its children, and the first overflow pages of its cells.
     pub fn references(&self) -> impl Iterator<Item = u32> {
         self.cells().flat_map(|cell| [cell.child, cell.overflow]).flatten().chain(self.last_child())
+    }
+}
+
+/// Clears the unused parts of a page, if it is certain to belong to a B-tree. SQLite leaves old
+/// copies of cells there when it moves them, whatever `secure_delete` says.
+pub(crate) fn clear_unused(layout: &Layout, number: u32, page: &mut [u8]) {
+    let may_be_overflow = BE::read_u32(page) <= layout.pages;
+    if number == 1 || (layout.is_ordinary(number) && !may_be_overflow) {
+        let unused = TreePage::parse(layout, number, page).and_then(|tree| tree.unused());
+        unused.into_iter().flatten().for_each(|part| page[part].fill(0));
     }
 }
 

@@ -2,6 +2,7 @@
 //! must end early.
 
 mod any_content;
+mod deleted_rows;
 
 use super::*;
 use crate::integrity::dump::logical_dump;
