@@ -112,7 +112,8 @@ fn large_append(a: &TestNode, b: &TestNode) {
 fn snapshot(a: &TestNode, b: &TestNode) {
     const CHUNKS: usize = 500;
     let chunk = vec![1; 1 << 20];
-    let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"bench").expect("it is accepted");
+    let mut sender =
+        a.handle.open_snapshot(&b.id, &b.address, b"bench", 0).expect("it is accepted");
     let began = Instant::now();
     (0..CHUNKS).for_each(|_| sender.send(&chunk).expect("it is accepted"));
     sender.finish().expect("it is installed");

@@ -6,7 +6,7 @@ use super::secs;
 use super::world::World;
 use crate::node::NodeHandle;
 use crate::node::consensus::ReceivedSnapshot;
-use crate::node::space::snapshot_space::Consent;
+use crate::node::space::snapshot_space::{Consent, Others};
 use crate::node::startup::open::DATABASE_FILE;
 use crate::node::threads::raft_thread::RaftInput;
 use ferrolite_sql::{SnapshotHeader, SnapshotReader, SnapshotWriter};
@@ -68,10 +68,12 @@ impl World {
             let holds = |(other, it): &(usize, &NodeHandle)| {
                 *other != at && !it.is_quarantined() && it.applied() >= index
             };
-            self.nodes().filter(holds).count() > self.setup.voters / 2
+            let count = self.nodes().filter(holds).count();
+            Others { are_quorum: count > self.setup.voters / 2, count }
         };
         let may_try = !node.is_leader() && node.applied() <= meta.last.index;
-        let Some(consent) = Consent::given(&node, meta.last.index, confirm).filter(|_| may_try)
+        let Some(consent) =
+            Consent::given(&node, meta.last.index, confirm).ok().filter(|_| may_try)
         else {
             return;
         };

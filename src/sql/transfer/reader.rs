@@ -241,6 +241,19 @@ impl SnapshotReader {
         })
     }
 
+    /// Fills `out` with a page as it is stored, even if it is free.
+    pub fn read_stored_page(&mut self, page: u64, out: &mut [u8]) -> Result<(), Fatal> {
+        let read = self.pages.read(u32::try_from(page + 1).unwrap_or(0), out);
+        read.map_err(|error| Fatal::sqlite("reading a page", &error))
+    }
+
+    /// Ends the snapshot. The result tells which of its pages were zeros because they were free.
+    pub fn into_free_pages(mut self) -> Box<dyn Fn(u64) -> bool + Send> {
+        self.free_pages();
+        let free = self.free.unwrap_or_default();
+        Box::new(move |page| u32::try_from(page + 1).is_ok_and(|page| free.is_leaf(page)))
+    }
+
     /// The room that a sparse copy needs: the size of the snapshot without its free pages.
     pub fn data_bytes(&mut self) -> u64 {
         self.meta.bytes() - self.free_pages().0.hole_bytes()

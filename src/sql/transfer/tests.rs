@@ -376,3 +376,33 @@ fn a_snapshot_contains_the_request_ids() {
         "the mark still names the copied entry"
     );
 }
+
+#[test]
+fn a_snapshot_stays_within_the_room_of_its_data_wherever_the_old_pages_lie() {
+    use ferrolite_base::sys::machine::sparse;
+    let mut node = filled(20_000);
+    node.execute(&["DELETE FROM t WHERE id > 4000"]);
+    let size = SnapshotReader::open(&node.scratch.file()).unwrap().meta().bytes();
+    // Nothing, a whole old database, and one that has its data where the snapshot has none.
+    for old in [0..0, 0..size, size / 4 * 3..size] {
+        let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
+        let (meta, other) = (source.meta().clone(), Scratch::new());
+        let room = sparse::room_for(other.dir(), size, source.data_bytes());
+        assert!(room < size / 4, "{room} of {size}");
+        let file = std::fs::File::create(other.dir().join(INCOMING_FILE)).unwrap();
+        sparse::write_at(&file, &vec![7; (old.end - old.start) as usize], old.start).unwrap();
+        let allocated = || sparse::allocated_bytes(&file.metadata().unwrap());
+        let limit = room.max(allocated()) + (128 << 10);
+        let mut target =
+            SnapshotWriter::over_leftovers(other.dir(), &meta).unwrap().without_pauses();
+        target.reserve(room).unwrap();
+        let mut chunk = Vec::new();
+        while source.read(target.pages(), &mut chunk).unwrap() > 0 {
+            target.write(&chunk).unwrap();
+            assert!(allocated() <= limit, "{} bytes over {old:?}", allocated());
+        }
+        let incoming = target.finish(source.checksum().unwrap()).unwrap();
+        assert!(allocated() <= room, "{} bytes over {old:?}", allocated());
+        check_pages(&incoming.path).unwrap();
+    }
+}

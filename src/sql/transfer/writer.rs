@@ -10,14 +10,15 @@ use crate::own_table::record;
 use crate::sqlite::{Access, Connection};
 use crate::transfer::progress::{PROGRESS_FILE, TransferProgress};
 use crate::transfer::reader::{PIECE_BYTES, SnapshotChecksum, SnapshotHeader};
+use crate::transfer::room::{Room, allocate};
 use crate::transfer::swap::{remove_companions, remove_database, settle, step};
 use ferrolite_base::sys::files::remove_if_there;
+use ferrolite_base::sys::machine::sparse;
 use ferrolite_base::sys::machine::writeback::{PORTION_BYTES, Writeback};
 use raft::LogId;
-use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
+use rustix::fs::FallocateFlags;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Seek, SeekFrom, Write};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -26,7 +27,7 @@ pub const INCOMING_FILE: &str = "db.sqlite.incoming";
 /// How much may have to be received again after an interruption.
 const STATE_INTERVAL_BYTES: u64 = if cfg!(test) { 4 } else { 32 } * PIECE_BYTES as u64;
 
-/// The receiving side of a snapshot transfer.
+/// The receiving side of a snapshot transfer. Zeros take no space in its file.
 pub struct SnapshotWriter {
     dir: PathBuf,
     meta: SnapshotHeader,
@@ -36,6 +37,9 @@ pub struct SnapshotWriter {
     received: u64,
     /// `None`: nobody else uses the disk.
     writeback: Option<Writeback>,
+    /// Whether the current portion has anything but holes.
+    has_data: bool,
+    room: Option<Room>,
 }
 
 /// A complete, verified snapshot on disk that can replace the database.
@@ -63,7 +67,6 @@ impl SnapshotWriter {
     pub fn create(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
         discard(dir)?;
         let file = OpenOptions::new().write(true).create_new(true).open(dir.join(INCOMING_FILE))?;
-        reserve(&file, meta)?;
         let progress = TransferProgress::create(dir)?;
         Ok(SnapshotWriter::new(dir, meta, file, progress, SnapshotChecksum::new(meta), 0))
     }
@@ -75,12 +78,11 @@ impl SnapshotWriter {
         if received > meta.bytes() {
             return None;
         }
-        let mut file = OpenOptions::new().write(true).open(dir.join(INCOMING_FILE)).ok()?;
+        let file = OpenOptions::new().write(true).open(dir.join(INCOMING_FILE)).ok()?;
         if file.metadata().ok()?.len() < received {
             return None;
         }
         file.set_len(received).ok()?;
-        file.seek(SeekFrom::End(0)).ok()?;
         Some(SnapshotWriter::new(dir, meta, file, progress, hash, received))
     }
 
@@ -88,7 +90,7 @@ impl SnapshotWriter {
     /// behind that point. [`SnapshotWriter::leftover`] reads it until it is overwritten.
     pub fn over_leftovers(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
         let path = dir.join(INCOMING_FILE);
-        let Ok(mut file) = OpenOptions::new().read(true).write(true).open(&path) else {
+        let Ok(file) = OpenOptions::new().read(true).write(true).open(&path) else {
             return SnapshotWriter::create(dir, meta);
         };
         remove_companions(&path)?;
@@ -98,8 +100,6 @@ impl SnapshotWriter {
             _ => (TransferProgress::create(dir)?, 0, SnapshotChecksum::new(meta)),
         };
         file.set_len(bytes)?;
-        reserve(&file, meta)?;
-        file.seek(SeekFrom::Start(received))?;
         Ok(SnapshotWriter::new(dir, meta, file, progress, hash, received))
     }
 
@@ -141,7 +141,17 @@ impl SnapshotWriter {
         let dir = dir.to_owned();
         let meta = meta.clone();
         let writeback = Some(Writeback::default());
-        SnapshotWriter { dir, meta, file, progress, hash, received, writeback }
+        SnapshotWriter {
+            dir,
+            meta,
+            file,
+            progress,
+            hash,
+            received,
+            writeback,
+            has_data: false,
+            room: None,
+        }
     }
 
     pub fn meta(&self) -> &SnapshotHeader {
@@ -157,6 +167,16 @@ impl SnapshotWriter {
     /// The number of bytes received.
     pub fn received(&self) -> u64 {
         self.received
+    }
+
+    /// Takes so many bytes of the disk now, see [`sparse::room_for`], and stays within them. Give
+    /// the snapshot in whole blocks then, because a part of an old block cannot be given back.
+    pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
+        if bytes >= self.meta.bytes() {
+            return allocate(&self.file, FallocateFlags::KEEP_SIZE, self.meta.bytes());
+        }
+        self.room = Some(Room::take(&self.dir, &self.file, bytes)?);
+        Ok(())
     }
 
     /// Makes it as fast as the disk allows. For a process that does nothing else.
@@ -179,12 +199,16 @@ impl SnapshotWriter {
             let capacity = portion - self.received % portion;
             let (now, later) = chunk
                 .split_at(chunk.len().min(usize::try_from(capacity).expect("less than a MiB")));
-            self.file.write_all(now)?;
+            if let Some(room) = &mut self.room {
+                room.make(&self.file, self.received)?;
+            }
+            self.has_data |= sparse::write_at(&self.file, now, self.received)? > 0;
             self.hash.add(now);
             self.received += now.len() as u64;
             chunk = later;
             if let Some(writeback) = &mut self.writeback
                 && self.received.is_multiple_of(portion)
+                && std::mem::take(&mut self.has_data)
             {
                 // Others wait for the same disk, for example the Raft log of this node, and perhaps
                 // the leader's too.
@@ -210,7 +234,8 @@ impl SnapshotWriter {
     /// What is wrong with the snapshot. It is then useless and is removed, unless only the disk has
     /// failed. [`Fatal::is_damage`] tells a bad snapshot from a failure of this machine.
     pub fn finish(self, checksum: [u8; 32]) -> Result<Incoming, Fatal> {
-        let SnapshotWriter { dir, meta, file, hash, received, .. } = self;
+        let SnapshotWriter { dir, meta, file, hash, received, room, .. } = self;
+        drop(room);
         let path = dir.join(INCOMING_FILE);
         if received != meta.bytes() {
             let text = format!("the snapshot is incomplete: {received} of {} bytes", meta.bytes());
@@ -238,14 +263,6 @@ impl SnapshotWriter {
         settle(&path).map_err(on_disk)?;
         step(&dir);
         Ok(Incoming { path, applied: meta.applied })
-    }
-}
-
-/// If the disk is too small, this fails now, where the file system supports it.
-fn reserve(file: &File, meta: &SnapshotHeader) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::KEEP_SIZE, 0, meta.bytes().max(1)) {
-        Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) => Err(error.into()),
-        _ => Ok(()),
     }
 }
 

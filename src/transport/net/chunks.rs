@@ -66,6 +66,11 @@ impl ChunkSender {
         }
     }
 
+    /// Whether the next chunks are compressed also on a fast link.
+    pub(super) fn compress_always(&mut self, always: bool) {
+        self.always_compresses = always;
+    }
+
     pub(super) fn is_fast(&self) -> bool {
         self.pacer.is_fast(&self.stream)
     }

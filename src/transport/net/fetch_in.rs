@@ -71,7 +71,7 @@ pub fn serve(
     reader: &mut FrameReader,
 ) -> Result<(), ConnectionError> {
     let Some(cluster) = shared.cluster() else { return Ok(()) };
-    let request = transfer::opening("fetch", cluster, stream, reader, HANDSHAKE_MAX)?;
+    let (_, request) = transfer::opening("fetch", cluster, stream, reader, HANDSHAKE_MAX)?;
     let chunk = Vec::with_capacity(FETCH_CHUNK_BYTES);
     let chunks = ChunkSender::new(stream, cluster, false);
     let mut feeder = Feeder {

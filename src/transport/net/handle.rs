@@ -191,7 +191,7 @@ impl NetHandle {
     }
 
     /// Starts to send a snapshot to the node `peer_id` at `address`. Waits until that node says
-    /// from which byte on it needs it.
+    /// from which byte on it needs it. `data_bytes`: how much of it is not zeros; 0: not known.
     ///
     /// # Errors
     /// The node cannot be reached, or refuses the snapshot.
@@ -200,8 +200,9 @@ impl NetHandle {
         peer_id: &NodeId,
         address: &str,
         header: &[u8],
+        data_bytes: u64,
     ) -> Result<SnapshotSender, NetError> {
-        snapshot_out::open(&self.shared, peer_id, address, header)
+        snapshot_out::open(&self.shared, peer_id, address, header, data_bytes)
     }
 
     /// Requests the large stream `wanted` from the node at `address`, for the users `callers`.

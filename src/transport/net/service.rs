@@ -113,6 +113,9 @@ pub trait Feed: io::Write {
 
 /// A snapshot that is being received.
 pub trait SnapshotSource {
+    /// How much of the snapshot is not zeros, at most. Release 0.7.0 does not tell.
+    fn data_bytes(&self) -> Option<u64>;
+
     /// Accepts the snapshot from byte `resume_from` on; the bytes before are already here. Call it
     /// once, before `read_chunk`.
     ///

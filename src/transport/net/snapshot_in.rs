@@ -26,6 +26,7 @@ struct IncomingChunks<'a> {
     stream: &'a Arc<Stream>,
     reader: &'a mut FrameReader,
     stage: Stage,
+    data_bytes: u64,
     taken_bytes: u64,
     acknowledged_bytes: u64,
     kept_alive: Instant,
@@ -47,7 +48,8 @@ pub fn serve(
     reader: &mut FrameReader,
 ) -> Result<(), ConnectionError> {
     let Some(cluster) = shared.cluster() else { return Ok(()) };
-    let header = transfer::opening("snapshot", cluster, stream, reader, SNAPSHOT_SILENCE_MAX)?;
+    let (data_bytes, header) =
+        transfer::opening("snapshot", cluster, stream, reader, SNAPSHOT_SILENCE_MAX)?;
     let kept_alive = Instant::now();
     let mut chunks = IncomingChunks {
         shared,
@@ -55,6 +57,7 @@ pub fn serve(
         stream,
         reader,
         stage: Stage::Opened,
+        data_bytes,
         taken_bytes: 0,
         acknowledged_bytes: 0,
         kept_alive,
@@ -65,13 +68,17 @@ pub fn serve(
         }
         verdict => verdict,
     };
-    let is_whole = chunks.stage == Stage::Ended;
+    let stage = chunks.stage;
     match &verdict {
         Ok(response) => drop(chunks.write(FrameKind::SnapshotDone, 0, response)),
         Err(text) => drop(chunks.write(FrameKind::SnapshotFailed, 0, transfer::failure(text))),
     }
-    if !is_whole {
+    if stage != Stage::Ended {
         drain(stream, reader);
+    }
+    // The sender logs a refusal. It may repeat its offer for days.
+    if stage == Stage::Opened {
+        return Ok(());
     }
     verdict.map(drop).map_err(ConnectionError::NotInstalled)
 }
@@ -93,6 +100,10 @@ impl IncomingChunks<'_> {
 }
 
 impl SnapshotSource for IncomingChunks<'_> {
+    fn data_bytes(&self) -> Option<u64> {
+        Some(self.data_bytes).filter(|bytes| *bytes > 0)
+    }
+
     fn accept(&mut self, resume_from: u64) -> io::Result<()> {
         assert_eq!(self.stage, Stage::Opened, "a snapshot is accepted once");
         self.stage = Stage::Accepted;

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! sender                          receiver
-//! SnapshotOpen (header)   ->
+//! SnapshotOpen (header;   ->
+//!   tag: bytes of data)
 //!                         <-      SnapshotResume (tag: from which byte on), or SnapshotFailed
 //! SnapshotChunk... (Zstd) ->
 //!                         <-      SnapshotAck (tag: bytes taken of this connection), KeepAlive,
@@ -24,6 +25,7 @@ use super::service::NetError;
 use super::shared::NetState;
 use super::stream::Stream;
 use super::transfer;
+use ferrolite_base::sys::machine::sparse;
 use raft::{ClusterId, NodeId};
 use std::io;
 use std::sync::Arc;
@@ -38,6 +40,7 @@ pub struct SnapshotSender {
     sent_bytes: u64,
     acknowledged_bytes: u64,
     chunks: ChunkSender,
+    compresses: bool,
 }
 
 impl Drop for SnapshotSender {
@@ -60,6 +63,7 @@ pub fn open(
     peer_id: &NodeId,
     address: &str,
     header: &[u8],
+    data_bytes: u64,
 ) -> Result<SnapshotSender, NetError> {
     let opening = ("the header of the snapshot", header);
     let timeout = shared.options.connect_timeout;
@@ -75,8 +79,9 @@ pub fn open(
         sent_bytes: 0,
         acknowledged_bytes: 0,
         chunks,
+        compresses: shared.options.compress_snapshots,
     };
-    sender.write(FrameKind::SnapshotOpen, header)?;
+    sender.write(FrameKind::SnapshotOpen, data_bytes, header)?;
     let ReceiverFrame::Resume(from) = sender.next_result()? else { return Err(unexpected_frame()) };
     sender.resume_from = from;
     Ok(sender)
@@ -98,7 +103,14 @@ impl SnapshotSender {
     /// The connection is lost, the receiver has failed, or it accepts nothing for
     /// `SNAPSHOT_SILENCE_MAX`.
     pub fn send(&mut self, chunk: &[u8]) -> Result<(), NetError> {
-        let part_bytes = if self.chunks.is_fast() { SNAPSHOT_CHUNK_BYTES_MAX } else { CHUNK_BYTES };
+        // Free pages are zeros, which are always worth compressing.
+        let data_bytes = sparse::data_bytes(chunk, 0) as usize;
+        self.chunks.compress_always(self.compresses || data_bytes < chunk.len() / 8 * 7);
+        let part_bytes = if self.chunks.is_fast() || data_bytes == 0 {
+            SNAPSHOT_CHUNK_BYTES_MAX
+        } else {
+            CHUNK_BYTES
+        };
         for part in chunk.chunks(part_bytes) {
             while self.sent_bytes + part.len() as u64 - self.acknowledged_bytes
                 > SNAPSHOT_WINDOW_BYTES
@@ -125,7 +137,7 @@ impl SnapshotSender {
     /// The connection is lost, the receiver has failed, or it sends nothing for
     /// `SNAPSHOT_SILENCE_MAX`.
     pub fn finish(mut self) -> Result<Vec<u8>, NetError> {
-        self.write(FrameKind::SnapshotEnd, &[])?;
+        self.write(FrameKind::SnapshotEnd, self.sent_bytes, &[])?;
         let ReceiverFrame::Done(response) = self.next_result()? else {
             return Err(unexpected_frame());
         };
@@ -150,8 +162,8 @@ impl SnapshotSender {
         }
     }
 
-    fn write(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), NetError> {
-        let frame = (kind, self.sent_bytes, payload);
+    fn write(&mut self, kind: FrameKind, tag: u64, payload: &[u8]) -> Result<(), NetError> {
+        let frame = (kind, tag, payload);
         transfer::send(&self.stream, self.cluster, frame, SNAPSHOT_SILENCE_MAX)
             .map_err(|error| self.reason(&error))
     }

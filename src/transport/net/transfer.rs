@@ -40,19 +40,19 @@ pub fn dial(
     Ok((connected, cluster))
 }
 
-/// Reads the payload of the opening frame. It must arrive within `wait_max`. `what` names the
-/// transfer in an error.
+/// Reads the tag and the payload of the opening frame. It must arrive within `wait_max`. `what`
+/// names the transfer in an error.
 pub fn opening(
     what: &'static str,
     cluster: ClusterId,
     stream: &Arc<Stream>,
     reader: &mut FrameReader,
     wait_max: Duration,
-) -> Result<Vec<u8>, ConnectionError> {
+) -> Result<(u64, Vec<u8>), ConnectionError> {
     let deadline = Instant::now() + wait_max;
     match reader.next_on_slow_link(&**stream, deadline, |_| SNAPSHOT_HEADER_BYTES_MAX, |_| true) {
         Ok(frame) if frame.kind == FrameKind::SnapshotOpen && frame.cluster == Some(cluster) => {
-            Ok(frame.payload.to_vec())
+            Ok((frame.tag, frame.payload.to_vec()))
         }
         Ok(_) => Err(ConnectionError::BadOpening(what)),
         Err(error) => Err(ConnectionError::BrokenOff(what, error.into())),

@@ -63,14 +63,16 @@ fn messages_calls_and_snapshots_are_delivered() {
     );
 
     b.seen.resume_from.store(5, Ordering::SeqCst);
-    let mut sender =
-        a.handle.open_snapshot(&NodeId("b".into()), &b.address, b"header").expect("it is accepted");
+    let mut sender = a
+        .handle
+        .open_snapshot(&NodeId("b".into()), &b.address, b"header", 0)
+        .expect("it is accepted");
     assert_eq!(sender.resume_from(), 5);
     let bytes: Vec<u8> = (0..20_000_000u32).map(|n| (n / 1000) as u8).collect();
     bytes.chunks(3_000_000).for_each(|chunk| sender.send(chunk).expect("it is accepted"));
     assert_eq!(sender.finish(), Ok(b"20000000 bytes from a".to_vec()));
     assert!(*b.seen.snapshot.lock().expect("no panic") == bytes);
-    let refused = a.handle.open_snapshot(&NodeId("b".into()), &b.address, b"unwanted").map(drop);
+    let refused = a.handle.open_snapshot(&NodeId("b".into()), &b.address, b"unwanted", 0).map(drop);
     assert_eq!(refused, Err(ferrolite_transport::net::NetError::Failed("not wanted".to_owned())));
 
     b.stop();
@@ -653,7 +655,7 @@ fn snapshots_are_compressed_and_failures_are_reported() {
     let mut rng = Rng::new(1);
     let mut bytes = vec![0u8; 5 << 20];
     bytes[2 << 20..4 << 20].fill_with(|| rng.next_u64() as u8);
-    let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"").expect("it is accepted");
+    let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"", 0).expect("it is accepted");
     bytes.chunks(77_777).for_each(|chunk| sender.send(chunk).expect("it is accepted"));
     sender.send(&[]).expect("an empty write sends no chunk");
     sender.finish().expect("it is installed");
@@ -662,12 +664,12 @@ fn snapshots_are_compressed_and_failures_are_reported() {
     // The receiver works for longer than the idle timeout. Only its keep-alive messages keep the
     // connection open.
     b.seen.install_ms.store(5000, Ordering::SeqCst);
-    let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"").expect("it is accepted");
+    let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"", 0).expect("it is accepted");
     sender.send(b"abc").expect("it is accepted");
     assert!(sender.finish().is_ok());
 
     b.seen.snapshot_fails_at.store(3 << 20, Ordering::SeqCst);
-    let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"").expect("it is accepted");
+    let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"", 0).expect("it is accepted");
     let mut outcome = Ok(());
     for _ in 0..100 {
         outcome = sender.send(&bytes);
@@ -676,7 +678,7 @@ fn snapshots_are_compressed_and_failures_are_reported() {
         }
     }
     assert_eq!(outcome, Err(NetError::Failed("disk full".to_owned())));
-    let wrong = a.handle.open_snapshot(&node_id("c"), &b.address, b"").map(drop);
+    let wrong = a.handle.open_snapshot(&node_id("c"), &b.address, b"", 0).map(drop);
     assert!(matches!(wrong, Err(NetError::Refused(_))), "{wrong:?}");
 }
 
@@ -711,7 +713,7 @@ fn a_stop_during_transfers_leaves_no_thread_or_descriptor() {
     let handle = a.handle.clone();
     let (id, address) = (b.id.clone(), b.address.clone());
     let snapshot = std::thread::spawn(move || {
-        let mut sender = handle.open_snapshot(&id, &address, b"")?;
+        let mut sender = handle.open_snapshot(&id, &address, b"", 0)?;
         loop {
             sender.send(&[1; 100_000])?;
         }
@@ -733,7 +735,7 @@ fn a_stop_during_transfers_leaves_no_thread_or_descriptor() {
     assert!(matches!(outcome, Err(CallError::NotSent(_))));
     a.handle.set_peers(&[b.peer()]);
     a.handle.send(heartbeat("a", "b", 1));
-    assert!(a.handle.open_snapshot(&b.id, &b.address, b"").is_err());
+    assert!(a.handle.open_snapshot(&b.id, &b.address, b"", 0).is_err());
     is_over.store(true, Ordering::SeqCst);
 }
 

@@ -96,7 +96,9 @@ pub fn has_holes(dir: &Path) -> bool {
 
 /// The room that a copy needs in `dir`, if it has `bytes`, of which `data_bytes` are not zeros.
 pub fn room_for(dir: &Path, bytes: u64, data_bytes: u64) -> u64 {
-    if data_bytes < bytes && has_holes(dir) { data_bytes } else { bytes }
+    // The file system needs a little to note where the holes are.
+    let sparse = data_bytes.saturating_add(data_bytes / 128);
+    if sparse < bytes && has_holes(dir) { sparse } else { bytes }
 }
 
 /// Writes a file from its start with [`write_at`]. Give it large pieces.

@@ -7,10 +7,12 @@ use crate::coordinator::{Coordinator, Error};
 use crate::node::NodeHandle;
 use crate::node::snapshots::snapshot_in;
 use crate::node::space::free_space::SpaceReport;
+use crate::node::space::snapshot_space::{COPIES_MIN, Others};
 use ferrolite_sql::SnapshotHeader;
 use ferrolite_transport::net::call::{CallAnswer, CallFailure, FailureKind, not_ready, refused};
 use ferrolite_transport::net::{NetHandle, SnapshotSource};
-use raft::{Index, Membership, NodeId, Suffrage};
+use raft::{Index, Member, Membership, NodeId, Suffrage};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,7 +78,10 @@ pub(in crate::coordinator) fn on_applied(
     is_meant: bool,
     index: u64,
 ) -> CallAnswer {
-    let is_sound = is_meant && !node.is_quarantined() && !node.shared().damage.is_proven();
+    // The flag is cleared only after the quarantine has begun, so it is read first.
+    let is_vacating = node.shared().space.is_vacating.load(Ordering::SeqCst);
+    let is_sound =
+        is_meant && !is_vacating && !node.is_quarantined() && !node.shared().damage.is_proven();
     // A node that waits for disk space loses nothing, and may wait until the caller is back.
     // But two of them must not give up their databases, each relying on the other.
     let is_in_log = node.shared().space.stall().is_some()
@@ -110,31 +115,37 @@ fn ask_leader(coordinator: &Coordinator, request: PeerRequest) -> Option<CallAns
     net.call_wait(&address, request, CALL_TIMEOUT).ok()
 }
 
-/// Whether a quorum of other voters is healthy and has the entries up to `index`. Blocks.
+/// Asks the other members whether they have the entries up to `index`, until enough do. Blocks.
 pub(in crate::coordinator) fn others_have(
     coordinator: &Coordinator,
     snapshot: &SnapshotHeader,
     Index(index): Index,
     source: &mut dyn SnapshotSource,
-) -> bool {
+) -> Others {
     let (Some(net), Ok(membership)) =
         (coordinator.parts.net.get(), Membership::decode(&snapshot.membership))
     else {
-        return false;
+        return Others::default();
     };
-    let voters = || membership.members().iter().filter(|it| it.suffrage == Suffrage::Voter);
-    let others = voters().filter(|it| *it.id.0 != *coordinator.settings.node_id);
-    let confirming = others.filter(|voter| {
-        let question = PeerRequest::HasApplied { node: voter.id.0.to_string(), index };
+    let mut confirms = |member: &&Member| {
+        let question = PeerRequest::HasApplied { node: member.id.0.to_string(), index };
         (0..CONFIRM_ATTEMPTS).any(|attempt| {
             std::thread::sleep(CONFIRM_INTERVAL * attempt);
             source.keep_alive();
             matches!(
-                net.call_wait(&voter.address, question.clone(), CALL_TIMEOUT),
+                net.call_wait(&member.address, question.clone(), CALL_TIMEOUT),
                 Ok(CallAnswer::Done)
             )
         })
-    });
-    let quorum = voters().count() / 2 + 1;
-    confirming.take(quorum).count() == quorum
+    };
+    let others =
+        || membership.members().iter().filter(|it| *it.id.0 != *coordinator.settings.node_id);
+    let is_voter = |it: &&Member| it.suffrage == Suffrage::Voter;
+    let quorum = membership.quorum();
+    let voters = others().filter(is_voter).filter(&mut confirms).take(quorum).count();
+    let are_quorum = voters == quorum;
+    // Only a sole voter is a quorum and yet too few.
+    let lacking = if are_quorum { COPIES_MIN.saturating_sub(voters) } else { 0 };
+    let replicas = others().filter(|it| !is_voter(it)).filter(confirms).take(lacking).count();
+    Others { are_quorum, count: voters + replicas }
 }

@@ -3,9 +3,10 @@
 
 use super::{Consensus, Effect, ReceivedSnapshot};
 use crate::node::applier::ApplierInput;
+use crate::node::space::snapshot_space::is_lack_of_room;
 use crate::node::threads::wal_thread::{LOG_BYTES_KEPT, WalInput};
 use raft::{Index, LogId, NodeId, SnapshotMeta, Standing, Suffrage};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -40,6 +41,8 @@ pub(super) struct Snapshots {
     backoff_until: BTreeMap<NodeId, Instant>,
     /// The failures since the last snapshot that a peer has installed.
     failures: BTreeMap<NodeId, u32>,
+    /// Peers that have no room. They get only the header again, and nothing is logged about it.
+    without_room: BTreeSet<NodeId>,
     extra_transfer_from: Instant,
     /// The snapshot that is being installed is from a read replica (`damage::from_replica`).
     is_from_replica: bool,
@@ -53,6 +56,7 @@ impl Snapshots {
             catching_up: BTreeMap::new(),
             backoff_until: BTreeMap::new(),
             failures: BTreeMap::new(),
+            without_room: BTreeSet::new(),
             extra_transfer_from: now,
             is_from_replica: false,
         }
@@ -98,7 +102,8 @@ impl CatchUp {
 
 impl Consensus {
     pub(super) fn want_snapshot(&mut self, peer: NodeId) {
-        if !self.snapshots.transfers.contains_key(&peer) {
+        let waits = self.snapshots.without_room.contains(&peer) && self.snapshots.is_sent_to(&peer);
+        if !waits && !self.snapshots.transfers.contains_key(&peer) {
             let from = self.snapshots.backoff_until.remove(&peer).unwrap_or(self.now.at);
             self.snapshots.transfers_wanted.insert(peer, from);
         }
@@ -123,7 +128,9 @@ impl Consensus {
             if !(self.replica.is_leader() || repairs_leader) || address.is_empty() {
                 continue;
             }
-            log::info!(target: "store", "sending a snapshot of the database to node {peer} at {address}");
+            if !self.snapshots.without_room.contains(&peer) {
+                log::info!(target: "store", "sending a snapshot of the database to node {peer} at {address}");
+            }
             let running = self.snapshots.transfers.insert(peer.clone(), None);
             debug_assert!(running.is_none(), "a peer gets one snapshot at a time");
             self.snapshots.extra_transfer_from = now + EXTRA_TRANSFER_INTERVAL;
@@ -163,6 +170,7 @@ impl Consensus {
 
     pub(super) fn transfer_ended(&mut self, peer: NodeId, sent: Result<LogId, String>) {
         self.snapshots.transfers.remove(&peer);
+        let was_without_room = self.snapshots.without_room.remove(&peer);
         match sent {
             Ok(last) => {
                 log::info!(target: "store", "node {peer} has installed a snapshot of the database up to {last}");
@@ -172,7 +180,12 @@ impl Consensus {
                 self.state.signals.verify_wanted.store(true, Ordering::Release);
             }
             Err(error) => {
-                log::warn!(target: "store", "failed to send a snapshot of the database to node {peer}: {error}");
+                if is_lack_of_room(&error) {
+                    self.snapshots.without_room.insert(peer.clone());
+                }
+                if !(was_without_room && is_lack_of_room(&error)) {
+                    log::warn!(target: "store", "failed to send a snapshot of the database to node {peer}: {error}");
+                }
                 self.replica.snapshot_failed(&peer);
                 let failures = self.snapshots.failures.entry(peer.clone()).or_default();
                 *failures = failures.saturating_add(1);

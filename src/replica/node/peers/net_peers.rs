@@ -132,8 +132,9 @@ impl Transfer {
     }
 
     fn attempt(&self, source: &Lent, meta: &SnapshotHeader) -> Result<(), TransferError> {
-        with(source, |_| Ok(()))?;
-        let mut stream = self.net.open_snapshot(&self.peer, &self.address, &meta.encode())?;
+        let data_bytes = with(source, |source| Ok(source.data_bytes()))?;
+        let mut stream =
+            self.net.open_snapshot(&self.peer, &self.address, &meta.encode(), data_bytes)?;
         let mut page = stream.resume_from() / u64::from(meta.page_bytes);
         // The peer may have some of the pages before this one.
         let comparable =

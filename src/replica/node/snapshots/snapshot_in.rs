@@ -8,10 +8,12 @@ use super::pins::Lent;
 use crate::node::NodeHandle;
 use crate::node::consensus::ReceivedSnapshot;
 use crate::node::space::DiskState;
-use crate::node::space::snapshot_space::{Confirm, check_room_to_install, make_room};
+use crate::node::space::snapshot_space::{Confirm, Others, check_room_to_install, make_room};
 use crate::node::startup::open::DATABASE_FILE;
 use crossbeam_channel::RecvTimeoutError;
+use ferrolite_base::sys::machine::sparse;
 use ferrolite_base::sys::machine::threads::work_in_background;
+use ferrolite_base::sys::machine::writeback::PORTION_BYTES;
 use ferrolite_base::sys::oneshot;
 use ferrolite_sql::delta::{self, HASH_BYTES, Needed};
 use ferrolite_sql::transfer::swap::dir_of;
@@ -70,7 +72,7 @@ pub fn receive(
     header: &[u8],
     source: &mut dyn SnapshotSource,
 ) -> Result<Vec<u8>, String> {
-    receive_confirming(node, data_dir, from, header, source, &|_, _, _| false)
+    receive_confirming(node, data_dir, from, header, source, &|_, _, _| Others::default())
 }
 
 /// Like `receive`, but the database may be given up for the snapshot (`snapshot_space`).
@@ -96,9 +98,11 @@ pub(crate) fn receive_confirming(
     let membership = Membership::decode(&meta.membership).map_err(|error| error.to_string())?;
     let snapshot =
         SnapshotMeta { last: meta.applied, membership_index: meta.membership_index, membership };
-    make_room(node, data_dir, (&meta, &snapshot), source, confirm)?;
+    let bytes = sparse::room_for(data_dir, meta.bytes(), source.data_bytes().unwrap_or(u64::MAX));
+    make_room(node, data_dir, (&meta, &snapshot, bytes), source, confirm)?;
     let io = |error: io::Error| error.to_string();
     let mut target = SnapshotWriter::over_leftovers(data_dir, &meta).map_err(io)?;
+    target.reserve(bytes).map_err(io)?;
     if node.shared().copy.quarantine.is_vacated() {
         // The node has no requests to give way to, and the cluster has one copy less meanwhile.
         target = target.without_pauses();
@@ -172,6 +176,7 @@ fn receive_differences(
     arriving.source.reply(&comparable.to_le_bytes())?;
     let mut pages = Vec::new();
     let mut scratch = Vec::new();
+    let zeros = delta::page_hash(&meta, &vec![0; page_bytes]);
     let mut read_own = |number: u64, page: &mut [u8]| {
         scratch.clear();
         let own = own.as_ref().filter(|(_, pages)| number < *pages);
@@ -191,7 +196,9 @@ fn receive_differences(
             let mut hash = [0; HASH_BYTES];
             arriving.read_exact(&mut hash)?;
             let fits = |page: &[u8]| delta::page_hash(&meta, page) == hash;
-            let is_here = (target.leftover(number, page) && fits(page))
+            page.fill(0);
+            let is_here = hash == zeros
+                || (target.leftover(number, page) && fits(page))
                 || (read_own(number, page) && fits(page));
             if !is_here {
                 needed.insert(at);
@@ -199,11 +206,14 @@ fn receive_differences(
             arriving.source.keep_alive();
         }
         arriving.source.reply(needed.as_bytes())?;
-        for (at, page) in pages.chunks_mut(page_bytes).enumerate() {
-            if needed.contains(at) {
-                arriving.read_exact(page)?;
+        let mut is_needed = (0..count).map(|at| needed.contains(at));
+        for portion in pages.chunks_mut(PORTION_BYTES as usize) {
+            for (page, is_needed) in portion.chunks_mut(page_bytes).zip(&mut is_needed) {
+                if is_needed {
+                    arriving.read_exact(page)?;
+                }
             }
-            target.write(page)?;
+            target.write(portion)?;
             arriving.source.keep_alive();
         }
     }

@@ -74,7 +74,7 @@ pub struct Space {
     /// The free bytes that the entries need which this follower has declined; 0: there are none.
     declined: AtomicU64,
     /// This follower asks whether it may vacate, and so takes no writes (`snapshot_space`).
-    pub(in crate::node) is_vacating: AtomicBool,
+    pub(crate) is_vacating: AtomicBool,
     /// Raft has accepted a snapshot, which will replace the log.
     pub(in crate::node) is_installing: AtomicBool,
     pub(in crate::node) reclaim: Reclaim,

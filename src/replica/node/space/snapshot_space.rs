@@ -8,14 +8,15 @@
 //! No acknowledged write is at risk. A quorum of other voters has confirmed that it holds the
 //! snapshot and the node's whole log, and the node takes no further write until it is repaired. It
 //! keeps its term, its vote and all matching later entries, so its vote never becomes more lenient.
-//! It cannot be elected, but it can elect any of those voters.
+//! It cannot be elected, but it can elect any of those voters. At least two other members have
+//! confirmed, so the loss of one machine during the transfer does not lose all data.
 
 use crate::node::NodeHandle;
 use crate::node::consensus::ReceivedSnapshot;
 use crate::node::repair::quarantine::VACATED;
 use crate::node::snapshots::snapshot_in::{self, Taken};
 use crate::node::startup::open::DATABASE_FILE;
-use ferrolite_base::sys::machine::loans;
+use ferrolite_base::sys::machine::{loans, sparse};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::transfer::writer::{INCOMING_FILE, discard};
@@ -24,7 +25,6 @@ use ferrolite_transport::net::SnapshotSource;
 use raft::{Index, SnapshotMeta};
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 const TEXT_NO_ROOM: &str = "the disk has no room for a snapshot";
 
 pub(in crate::node) fn is_lack_of_room(text: &str) -> bool {
-    text.starts_with(TEXT_NO_ROOM)
+    text.contains(TEXT_NO_ROOM)
 }
 
 /// The applier may be busy with a long write. The next snapshot finds the space free.
@@ -44,15 +44,27 @@ const PLACEHOLDER_BYTES: u64 = 256 << 10;
 /// Holds that space while the node waits for a snapshot.
 const ROOM_FILE: &str = "db.sqlite.incoming-room";
 
-/// Tells whether a quorum of other voters is healthy and has the entries up to an index.
-pub(crate) type Confirm<'a> = &'a dyn Fn(&SnapshotHeader, Index, &mut dyn SnapshotSource) -> bool;
+/// The other members that are healthy and have the entries up to an index.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Others {
+    /// Whether a quorum of the voters is among them.
+    pub are_quorum: bool,
+    pub count: usize,
+}
 
+/// So many other copies must be up to date before a node gives up its own.
+pub(crate) const COPIES_MIN: usize = 2;
+
+pub(crate) type Confirm<'a> = &'a dyn Fn(&SnapshotHeader, Index, &mut dyn SnapshotSource) -> Others;
+
+/// `bytes`: what the snapshot's file takes on this disk.
+///
 /// # Errors
 /// The text for the sender.
 pub(in crate::node) fn make_room(
     node: &NodeHandle,
     dir: &Path,
-    (header, meta): (&SnapshotHeader, &SnapshotMeta),
+    (header, meta, bytes): (&SnapshotHeader, &SnapshotMeta, u64),
     source: &mut dyn SnapshotSource,
     confirm: Confirm<'_>,
 ) -> Result<(), String> {
@@ -63,9 +75,9 @@ pub(in crate::node) fn make_room(
     if let Some(least) = bypass_from.filter(|least| last < *least) {
         return Err(format!("{TEXT_NO_ROOM} that ends before entry {least}"));
     }
-    let allocated = |name| dir.join(name).metadata().map_or(0, |file| file.blocks() * 512);
+    let allocated = |name| dir.join(name).metadata().map_or(0, |it| sparse::allocated_bytes(&it));
     // With the page checksums, and something for the log.
-    let whole = header.bytes() + header.bytes() / 512 + disk.min_bytes() / 8;
+    let whole = bytes + header.bytes() / 512 + disk.min_bytes() / 8;
     let needed = || whole.saturating_sub(allocated(INCOMING_FILE));
     let beside = room.spare() + loans::lent_bytes();
     let log = state.space.log_bytes_upto(last).saturating_sub(room.log_cache_bytes());
@@ -76,21 +88,20 @@ pub(in crate::node) fn make_room(
     let quarantine = &state.copy.quarantine;
     let is_sound = (!quarantine.is_on() || quarantine.is_vacated()) && !state.damage.is_proven();
     if lacks > 0 && (!is_sound || node.is_leader() || last < node.applied()) {
-        return Err(refuse(node, header, lacks, ""));
+        return Err(refuse(node, bytes, lacks, ""));
     }
     if let lacks @ 1.. = (needed() + afterwards).saturating_sub(in_place) {
-        return Err(refuse(node, header, lacks, ", even in place of the database"));
+        return Err(refuse(node, bytes, lacks, ", even in place of the database"));
     }
     if lacks > 0 {
-        let Some(consent) = Consent::given(node, last, |index| confirm(header, index, source))
-        else {
-            let or = ", or a quorum of other healthy voters, so that it can replace the database in place";
-            return Err(refuse(node, header, lacks, or));
-        };
+        let consent = Consent::given(node, last, |index| confirm(header, index, source));
+        let consent = consent.map_err(|lacking| {
+            let or = format!(", or {lacking}, so that it can replace the database in place");
+            refuse(node, bytes, lacks, &or)
+        })?;
         release_placeholder_room(dir);
-        if await_room(node, || PLACEHOLDER_BYTES, source).is_err() {
-            return Err(refuse(node, header, PLACEHOLDER_BYTES, ""));
-        }
+        await_room(node, || PLACEHOLDER_BYTES, source)
+            .map_err(|lacks| refuse(node, bytes, lacks, ""))?;
         snapshot_in::await_taken(source, |done| consent.vacate(meta.clone(), done))?;
     }
     // The old database may be longer than the snapshot.
@@ -99,7 +110,8 @@ pub(in crate::node) fn make_room(
     {
         file.set_len(header.bytes()).map_err(|error| error.to_string())?;
     }
-    await_room(node, || needed() + checkpoint_bytes(room), source)?;
+    await_room(node, || needed() + checkpoint_bytes(room), source)
+        .map_err(|lacks| refuse(node, bytes, lacks, ", which the node has not freed yet"))?;
     state.alarms.clear(Alarm::SnapshotSpace, "");
     Ok(())
 }
@@ -142,18 +154,29 @@ pub(super) fn release_placeholder_room(dir: &Path) {
 pub(crate) struct Consent<'a>(&'a NodeHandle);
 
 impl<'a> Consent<'a> {
-    /// `confirm` tells whether that quorum has the entries up to an index.
+    /// `confirm` tells who has the entries up to an index. The error says what is lacking.
     pub fn given(
         node: &'a NodeHandle,
         snapshot: Index,
-        confirm: impl FnOnce(Index) -> bool,
-    ) -> Option<Self> {
+        confirm: impl FnOnce(Index) -> Others,
+    ) -> Result<Self, &'static str> {
         node.shared().space.is_vacating.store(true, Ordering::SeqCst);
         let consent = Consent(node);
         let end = || snapshot.max(Index(node.shared().raft.status.lock().last_log_index));
         let asked = end();
+        if mutant!("vacated_without_quorum") {
+            return Ok(consent);
+        }
+        let others = confirm(asked);
         // The raft thread may have been taking entries when the flag was set.
-        (mutant!("vacated_without_quorum") || confirm(asked) && end() <= asked).then_some(consent)
+        if !others.are_quorum || end() > asked {
+            return Err("a quorum of other healthy voters");
+        }
+        // A placeholder is no copy that could be lost.
+        if others.count < COPIES_MIN && !node.shared().copy.quarantine.is_vacated() {
+            return Err("a second other member that is up to date");
+        }
+        Ok(consent)
     }
 
     /// Gives up the database, and the log up to the snapshot.
@@ -172,26 +195,28 @@ impl Drop for Consent<'_> {
     }
 }
 
-fn refuse(node: &NodeHandle, meta: &SnapshotHeader, lacks: u64, more: &str) -> String {
-    let text = format!(
-        "{TEXT_NO_ROOM} of {} bytes: it needs at least {lacks} bytes more{more}",
-        meta.bytes()
-    );
-    node.shared().alarms.raise(Alarm::SnapshotSpace, "", &text);
+fn refuse(node: &NodeHandle, bytes: u64, lacks: u64, more: &str) -> String {
+    let text =
+        format!("{TEXT_NO_ROOM} of {bytes} bytes: it needs at least {lacks} bytes more{more}");
+    let alarms = &node.shared().alarms;
+    if alarms.subjects(Alarm::SnapshotSpace).is_empty() {
+        log::warn!(target: "store", "{text}");
+    }
+    alarms.raise(Alarm::SnapshotSpace, "", &text);
     text
 }
 
-/// Has caches and loans dropped until so many bytes are free.
+/// Has caches and loans dropped until so many bytes are free. The error is what still lacks.
 fn await_room(
     node: &NodeHandle,
     bytes: impl Fn() -> u64,
     source: &mut dyn SnapshotSource,
-) -> Result<(), String> {
+) -> Result<(), u64> {
     let space = &node.shared().space;
     let deadline = Instant::now() + RECLAIM_TIME_MAX;
-    while space.room().is_some_and(|room| room.free() < bytes()) {
+    while let Some(lacks @ 1..) = space.room().map(|room| bytes().saturating_sub(room.free())) {
         if Instant::now() >= deadline || node.shared().is_stopping() {
-            return Err("the node is still making room for the snapshot".to_owned());
+            return Err(lacks);
         }
         space.want_for_database(bytes());
         source.keep_alive();

@@ -11,6 +11,7 @@
 
 use crate::node::space::Disk;
 use crate::node::startup::open::DATABASE_FILE;
+use ferrolite_base::sys::machine::sparse;
 use ferrolite_base::text::size::friendly;
 use ferrolite_sql::transfer::swap::{filled_wal, step, sync_dir};
 use std::fs::{self, File};
@@ -70,7 +71,7 @@ impl Repair {
 
     fn try_keep(&self, disk: &Disk) -> io::Result<()> {
         let database = self.data_dir.join(DATABASE_FILE);
-        let bytes = fs::metadata(&database)?.len();
+        let bytes = sparse::allocated_bytes(&fs::metadata(&database)?);
         // Repairs that repeat must not use up the space for the next snapshot.
         let has_earlier =
             repairs(&self.data_dir).iter().any(|(_, dir)| dir.join(DATABASE_FILE).exists());
