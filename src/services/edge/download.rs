@@ -2,9 +2,10 @@
 //!
 //! It may hold pages of any moment and of any source, also torn ones. The source names those that
 //! differ from its snapshot, and a checksum proves the whole. So nothing else records the progress,
-//! and any interrupted transfer goes on from what is there.
+//! and any interrupted transfer goes on from what is there. Free pages are holes in it.
 
 use super::pages::FRAME_BYTES_MAX;
+use ferrolite_base::sys::machine::sparse;
 use ferrolite_replica::node::startup::open::DATABASE_FILE;
 use ferrolite_sql::delta;
 use ferrolite_sql::transfer::writer::INCOMING_FILE;
@@ -18,33 +19,47 @@ pub(super) struct Download<'a> {
     dir: &'a Path,
     file: File,
     pub page_bytes: u32,
+    /// What the file may take on the disk.
+    room: u64,
+}
+
+fn own_database(dir: &Path) -> Option<SnapshotReader> {
+    let path = dir.join(DATABASE_FILE);
+    path.exists().then(|| SnapshotReader::open(&path).ok())?
 }
 
 impl<'a> Download<'a> {
-    /// It begins with the pages of this node's own database, because most may still be right.
-    pub fn open(dir: &'a Path, page_bytes: u32, pages: u64) -> io::Result<Download<'a>> {
+    pub fn open(dir: &'a Path, page_bytes: u32, room: u64) -> io::Result<Download<'a>> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
-        let download = Download { dir, file: options.open(dir.join(INCOMING_FILE))?, page_bytes };
-        let path = dir.join(DATABASE_FILE);
-        if let Some(Ok(mut own)) = path.exists().then(|| SnapshotReader::open(&path))
-            && own.meta().page_bytes == page_bytes
+        Ok(Download { dir, file: options.open(dir.join(INCOMING_FILE))?, page_bytes, room })
+    }
+
+    /// Begins with the pages of this node's own database, because most may still be right.
+    pub fn copy_own_pages(&self, pages: u64) -> io::Result<()> {
+        if let Some(mut own) = own_database(self.dir)
+            && own.meta().page_bytes == self.page_bytes
         {
             let mut page = Vec::new();
-            for number in download.pages()?..own.meta().pages.min(pages) {
+            for number in self.pages()?..own.meta().pages.min(pages) {
                 page.clear();
                 // A damaged page stays a hole.
                 if own.read_page(number, &mut page).is_ok() {
-                    download.write(number, &page)?;
+                    self.write(number, &page)?;
                 }
             }
         }
-        Ok(download)
+        Ok(())
     }
 
-    /// What a snapshot of so many bytes takes beyond what is stored of it.
-    pub fn missing_bytes(dir: &Path, bytes: u64) -> u64 {
-        bytes.saturating_sub(std::fs::metadata(dir.join(INCOMING_FILE)).map_or(0, |it| it.len()))
+    /// The room that [`Download::copy_own_pages`] takes at most.
+    pub fn own_bytes(dir: &Path) -> u64 {
+        own_database(dir).map_or(0, |mut own| own.data_bytes())
+    }
+
+    /// What the file takes on the disk so far.
+    pub fn stored_bytes(dir: &Path) -> u64 {
+        dir.join(INCOMING_FILE).metadata().map_or(0, |it| sparse::allocated_bytes(&it))
     }
 
     pub fn discard(dir: &Path) {
@@ -55,14 +70,15 @@ impl<'a> Download<'a> {
         Ok(self.file.metadata()?.len() / u64::from(self.page_bytes))
     }
 
-    fn write(&self, number: u64, page: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(page, number * u64::from(self.page_bytes))
+    fn write(&self, number: u64, pages: &[u8]) -> io::Result<()> {
+        sparse::write_at(&self.file, pages, number * u64::from(self.page_bytes)).map(drop)
     }
 
     /// Stores the pages of a frame, and gives the number behind the last one.
     pub fn store(&self, frame: &[u8], pages_max: u64) -> io::Result<u64> {
         let pages = zstd::bulk::decompress(frame, FRAME_BYTES_MAX)?;
-        let mut end = 0;
+        // Adjacent pages are written together, because a small one cannot free its block alone.
+        let (mut first, mut end, mut run) = (0, 0, Vec::new());
         for numbered in pages.chunks(4 + self.page_bytes as usize) {
             let fits = |(number, page): &(&[u8; 4], &[u8])| {
                 page.len() == self.page_bytes as usize
@@ -70,8 +86,19 @@ impl<'a> Download<'a> {
             };
             let invalid = || io::Error::other("the source has sent an invalid page");
             let (number, page) = numbered.split_first_chunk().filter(fits).ok_or_else(invalid)?;
-            end = u64::from(u32::from_le_bytes(*number)) + 1;
-            self.write(end - 1, page)?;
+            let number = u64::from(u32::from_le_bytes(*number));
+            if number != end {
+                self.write(first, &std::mem::take(&mut run))?;
+                first = number;
+            }
+            run.extend_from_slice(page);
+            end = number + 1;
+        }
+        self.write(first, &run)?;
+        // Pages of an earlier attempt may lie where this snapshot has holes, or its data has grown.
+        if sparse::allocated_bytes(&self.file.metadata()?) > self.room {
+            Download::discard(self.dir);
+            return Err(io::Error::other("it has outgrown the free space, and begins again"));
         }
         Ok(end)
     }

@@ -121,6 +121,10 @@ pub(super) struct Description {
     pub hash: Option<EntryHash>,
     pub page_bytes: u32,
     pub pages: u64,
+    /// The size without free pages. For release 0.7.0, which sends those too, it is the whole size.
+    pub data_bytes: u64,
+    /// The number of voters. 0: the source does not tell.
+    pub voters: u64,
     /// As [`Heartbeat::age`].
     pub leader_age: Option<Duration>,
     /// The clusters whose edge replicas it adopts.
@@ -128,6 +132,10 @@ pub(super) struct Description {
 }
 
 impl Description {
+    pub fn bytes(&self) -> u64 {
+        self.pages.saturating_mul(self.page_bytes.into())
+    }
+
     /// Takes the epoch from `known` if it names no ancestors itself. A member that has just joined
     /// does not know them yet, and a relay that forgot them would pass for a stranger.
     pub fn keeping_ancestors(self, known: Option<Epoch>) -> Description {
@@ -150,6 +158,8 @@ impl Description {
             "hash": self.hash.map(EntryHash::text),
             "page_bytes": self.page_bytes,
             "pages": self.pages,
+            "data_bytes": self.data_bytes,
+            "voters": self.voters,
             "leader_age_us": self.leader_age.map(|age| age.as_micros() as u64),
             "adopted": Vec::from_iter(self.adopted.iter().map(ClusterId::to_string)),
         });
@@ -160,6 +170,7 @@ impl Description {
         let value: Value = serde_json::from_slice(bytes).ok()?;
         let extensions = hex::decode(value["extensions"].as_str()?).ok()?;
         let page_bytes = value["page_bytes"].as_u64().filter(|it| (512..=65_536).contains(it))?;
+        let pages = value["pages"].as_u64()?;
         let adopted = value["adopted"].as_array().into_iter().flatten();
         Some(Description {
             cluster: parse_cluster(&value["cluster"])?,
@@ -169,7 +180,9 @@ impl Description {
             index: Index(value["index"].as_u64()?),
             hash: value["hash"].as_str().and_then(EntryHash::parse),
             page_bytes: page_bytes.try_into().ok()?,
-            pages: value["pages"].as_u64()?,
+            pages,
+            data_bytes: value["data_bytes"].as_u64().unwrap_or(pages.saturating_mul(page_bytes)),
+            voters: value["voters"].as_u64().unwrap_or(0),
             leader_age: value["leader_age_us"].as_u64().map(Duration::from_micros),
             adopted: adopted.filter_map(parse_cluster).collect(),
         })

@@ -3,6 +3,7 @@
 //! No read transaction waits for a follower, so a snapshot takes two kinds of request. The first
 //! sends the pages that the follower lacks, each piece as it is at its moment. The second takes the
 //! hashes of all its pages, and finds those that differ in one snapshot. They wait in a file.
+//! Free pages count as zeros, so the first request leaves them out.
 
 use super::Report;
 use super::fleet::OpenResponse;
@@ -16,8 +17,9 @@ use ferrolite_base::sys::machine::unnamed::ScratchFile;
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::epoch::Epoch;
 use ferrolite_replica::node::snapshots::local_snapshot::LocalSnapshot;
-use ferrolite_sql::SnapshotHeader;
 use ferrolite_sql::delta::{self, HASH_BYTES};
+use ferrolite_sql::{SnapshotHeader, SnapshotReader};
+use raft::{Membership, Suffrage};
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -78,7 +80,12 @@ impl Source {
         self.node()?.open_snapshot().map_err(unavailable)
     }
 
-    fn describe(self: &Arc<Self>, node: &NodeHandle, meta: &SnapshotHeader) -> Vec<u8> {
+    fn describe(self: &Arc<Self>, node: &NodeHandle, snapshot: &mut SnapshotReader) -> Vec<u8> {
+        let data_bytes = snapshot.data_bytes();
+        let meta = snapshot.meta();
+        let voters = |all: Membership| {
+            all.members().iter().filter(|it| it.suffrage == Suffrage::Voter).count()
+        };
         self.keep_segments(node);
         let last = match self.has_log {
             true => segment_cache::point_at(node, meta.applied.index),
@@ -96,6 +103,8 @@ impl Source {
             hash: last.and_then(|last| last.hash),
             page_bytes: meta.page_bytes,
             pages: meta.pages,
+            data_bytes,
+            voters: Membership::decode(&meta.membership).map_or(0, voters) as u64,
             leader_age: age.filter(|_| self.cluster() == meta.cluster),
             adopted: self.adopted(),
         };
@@ -112,12 +121,14 @@ impl Source {
     ) -> Result<Box<dyn Frames>, Unavailable> {
         let applied = self.node()?.applied();
         let _open_response = report.map(|it| self.fleet.enter(it, self.cluster(), applied));
-        let meta = self.snapshot()?.source.meta().clone();
-        let description = self.describe(self.node()?, &meta);
+        let mut snapshot = self.snapshot()?;
+        let meta = snapshot.source.meta().clone();
+        let description = self.describe(self.node()?, &mut snapshot.source);
         Ok(Box::new(RemainingPages {
             source: Arc::clone(self),
             description,
             meta,
+            was_free: snapshot.source.into_free_pages(),
             next: from,
             _open_response,
         }))
@@ -140,7 +151,7 @@ impl Source {
         let bytes_max = self.staging_room(&meta)?;
         let file = ScratchFile::new(&self.dir).map_err(unavailable)?;
         let mut staged = Staged { source: Arc::clone(self), file, bytes: 0, sent: 0 };
-        let mut out = self.describe(node, &meta);
+        let mut out = self.describe(node, &mut snapshot.source);
         let mut batch = Batch::new(SCAN_LEVEL)?;
         let mut number = 0;
         let mut pages = Vec::new();
@@ -187,6 +198,8 @@ struct RemainingPages {
     source: Arc<Source>,
     description: Vec<u8>,
     meta: SnapshotHeader,
+    /// By the first snapshot. To read the list again for each frame would take too long.
+    was_free: Box<dyn Fn(u64) -> bool + Send>,
     next: u64,
     _open_response: Option<OpenResponse>,
 }
@@ -199,11 +212,16 @@ impl RemainingPages {
             return Err(unavailable("the database was replaced"));
         }
         let mut batch = Batch::new(LEVEL)?;
-        let mut page = Vec::new();
+        let mut page = vec![0; self.meta.page_bytes as usize];
         while !batch.is_full() && self.next < self.meta.pages {
-            page.clear();
-            snapshot.source.read_page(self.next, &mut page).map_err(unavailable)?;
-            batch.add(self.next, &page);
+            if !(self.was_free)(self.next) {
+                snapshot.source.read_stored_page(self.next, &mut page).map_err(unavailable)?;
+                batch.add(self.next, &page);
+            } else if self.next + 1 == self.meta.pages {
+                // It gives the follower's file its length.
+                page.fill(0);
+                batch.add(self.next, &page);
+            }
             self.next += 1;
         }
         batch.put(out)

@@ -248,6 +248,8 @@ mod tests {
             hash: None,
             page_bytes: 4096,
             pages: 1,
+            data_bytes: 4096,
+            voters: 1,
             leader_age: Some(Duration::ZERO),
             adopted: Vec::new(),
         }

@@ -32,7 +32,7 @@ use ferrolite_base::sys::{budget, clock};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::text::size::friendly;
 use ferrolite_replica::coordinator::Coordinator;
-use ferrolite_replica::node::edge::{self, EdgeReplica};
+use ferrolite_replica::node::edge::EdgeReplica;
 use ferrolite_replica::node::history::epoch::{EntryHash, LogPoint};
 use ferrolite_replica::node::threads::spawn::spawn_critical;
 use ferrolite_replica::node::{NodeHandle, NodeOptions};
@@ -236,7 +236,7 @@ impl Following {
             log::error!(target: "edge", "the database has lost the entries after {applied} up to \
                 {reached}: it serves nothing until it has fetched the pages that differ");
             replica.close();
-            return edge::begin_snapshot_with_database(&self.options.data_dir);
+            return Ok(());
         }
         self.source.attach(replica.handle().clone());
         self.progress.0.lock().node = Some(replica.handle().clone());
@@ -314,9 +314,12 @@ impl Following {
         let was_connected = std::mem::take(&mut state.is_connected);
         match follow_error {
             _ if self.upstream.cancel.is_cancelled() => {}
-            FollowError::Stopped(_) if state.alarm.as_ref() != Some(&text) => {
-                state.alarm = Some(text.clone());
-                log::error!(target: "edge", "{} cannot be followed: {text}", state.source);
+            FollowError::Stopped(_) => {
+                // Figures such as the free space differ at each attempt, and are no news.
+                let words = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "");
+                if state.alarm.replace(text.clone()).is_none_or(|it| words(&it) != words(&text)) {
+                    log::error!(target: "edge", "{} cannot be followed: {text}", state.source);
+                }
             }
             FollowError::Offline(_) | FollowError::Declined(_)
                 if was_connected || state.error.is_none() =>

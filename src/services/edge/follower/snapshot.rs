@@ -8,10 +8,11 @@ use crate::edge::log_stream::pace;
 use crate::edge::report::{FOLLOWING, SNAPSHOT};
 use crate::edge::rivals::RivalStatus;
 use crate::edge::upstream::{FollowError, Upstream};
-use ferrolite_base::sys::machine::disk;
+use ferrolite_base::sys::machine::{disk, sparse};
 use ferrolite_base::sys::{clock, durable, random};
 use ferrolite_replica::node::edge;
 use ferrolite_replica::node::history::epoch::{self, Epoch};
+use ferrolite_replica::node::startup::open::DATABASE_FILE;
 use ferrolite_sql::{Incoming, SnapshotHeader};
 use ferrolite_transport::client::Answer;
 use raft::ClusterId;
@@ -56,28 +57,17 @@ impl Following {
             this.check_fitness(&found).map(|()| found.keeping_ancestors(Epoch::read_any(&dir)))
         })?;
         SNAPSHOT.clone_into(&mut report.edge.state);
-        let bytes = description.pages * u64::from(description.page_bytes);
-        let needed = Download::missing_bytes(&dir, bytes);
-        let spare = match &mut self.replica {
-            Some(replica) => replica.make_room(needed),
-            // Without a database, no space comes back afterwards.
-            None => disk::free_bytes(&dir)
-                .unwrap_or(u64::MAX)
-                .saturating_sub(self.options.disk_free_min),
-        };
-        if spare < needed {
-            return Err(on_disk(format!(
-                "it needs {needed} more bytes, and the disk has {spare} to spare (-disk-min-free)"
-            )));
-        }
+        let (room, has_room_for_own) = self.make_room(&description)?;
         self.may_have_download = true;
         let Description { index, pages, .. } = description;
         if self.progress.0.lock().pages.is_none() {
             log::info!(target: "edge", "taking a snapshot of {pages} pages, at about index {index}");
         }
         loop {
-            let download =
-                Download::open(&dir, description.page_bytes, description.pages).map_err(on_disk)?;
+            let download = Download::open(&dir, description.page_bytes, room).map_err(on_disk)?;
+            if has_room_for_own {
+                download.copy_own_pages(description.pages).map_err(on_disk)?;
+            }
             let from = download.pages().map_err(on_disk)?;
             self.progress.0.lock().pages = Some((from.min(description.pages), description.pages));
             if from < description.pages {
@@ -97,6 +87,46 @@ impl Following {
             }
             self.upstream.cancel.sleep(PAUSE_MIN);
         }
+    }
+
+    /// Returns what the download may take on the disk, and whether that is enough to begin with the
+    /// own pages. Those may lie where the snapshot has holes.
+    fn make_room(&mut self, found: &Description) -> Result<(u64, bool), FollowError> {
+        let dir = self.options.data_dir.clone();
+        let room_for = |data_bytes| sparse::room_for(&dir, found.bytes(), data_bytes);
+        let stored = Download::stored_bytes(&dir);
+        let mut room_with = |bytes: u64| {
+            stored.saturating_add(match &mut self.replica {
+                Some(replica) => replica.make_room(bytes.saturating_sub(stored)),
+                // Without a database, no space comes back afterwards.
+                None => disk::free_bytes(&dir)
+                    .unwrap_or(u64::MAX)
+                    .saturating_sub(self.options.disk_free_min),
+            })
+        };
+        let needed = room_for(found.data_bytes);
+        let room = room_with(needed);
+        if room >= needed {
+            let with_own = room_for(found.data_bytes.saturating_add(Download::own_bytes(&dir)));
+            let room = room_with(with_own).max(room);
+            // No file outgrows its whole size by more than the file system's own blocks.
+            return Ok((if room >= found.bytes() { u64::MAX } else { room }, room >= with_own));
+        }
+        let (needed, spare) = (needed - stored, room - stored);
+        let mut text = format!(
+            "it needs {needed} more bytes, and the disk has {spare} to spare (-disk-min-free)"
+        );
+        // A database that has lost entries is out of service, but is still a copy of the data.
+        if self.replica.is_none() && dir.join(DATABASE_FILE).exists() {
+            // A leader lasts only while a quorum follows it, here at least two voters.
+            let age_max = SOURCE_AGE_MAX + self.rivals.interval();
+            if found.voters >= 2 && found.leader_age.is_some_and(|age| age < age_max) {
+                edge::begin_snapshot_with_database(&dir).map_err(on_disk)?;
+                return self.make_room(found);
+            }
+            text += "; the old database stays until two voters are known to be up to date";
+        }
+        Err(on_disk(text))
     }
 
     /// Repeats a request on new connections while sources decline it.
