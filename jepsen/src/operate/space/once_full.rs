@@ -48,9 +48,8 @@ pub(super) fn sequence(dice: &mut Dice) -> Vec<Step> {
         steps.push(Step::Fill(smallest / 2 - 6));
         steps.extend(absent.map(Step::Kill));
     } else {
-        steps.push(Step::Flood);
+        steps.push(if has_queue { Step::FloodQueue } else { Step::Flood });
         steps.extend(((has_backups || spare.is_some()) && dice.one_in(5)).then_some(Step::Rest(8)));
-        steps.extend(has_queue.then_some(Step::Queue(40)));
         let is_away_early = dice.one_in(2);
         steps.extend(absent.filter(|_| is_away_early).map(Step::Kill));
         steps.extend(ambush(dice, None, Moment::Holes));

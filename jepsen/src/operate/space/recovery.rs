@@ -156,7 +156,8 @@ impl World {
             if applied >= Some(index) && own.is_some() {
                 return Ok(true);
             }
-            let both = own.unwrap_or(0) + live + world.min_free * MIB * 5 / 4;
+            let left = world.min_free * MIB * if at == EDGE { 9 } else { 4 } / 8;
+            let both = own.unwrap_or(0) + live + left;
             let is_too_small = world.sizes.get(&at).is_some_and(|size| *size < both);
             let has_alarm = |alarm: &String| SPACE_ALARMS.iter().any(|it| alarm.contains(it));
             if is_too_small && !world.may_vacate(at) && world.alarms(at).iter().any(has_alarm) {

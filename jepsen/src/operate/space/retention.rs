@@ -7,6 +7,7 @@ use crate::client::succeeded;
 use crate::names::named;
 use crate::operate::Failure;
 use serde_json::json;
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// A leader that alone is short refuses writes for less, until it has handed over.
@@ -17,7 +18,10 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A flood also ends on disks that no step has made small.
 const FLOOD_MIB_MAX: u64 = 256;
 /// No other row of `heap` has this length.
-const QUEUED_BYTES: u64 = 20_000;
+const QUEUED_BYTES: u64 = 100_000;
+/// About so much of a flood goes through the queue.
+const QUEUED_MIB: u64 = 4;
+const QUEUE_PAUSE: Duration = Duration::from_millis(3);
 
 named! {
     /// Which rows retention deletes, and how.
@@ -37,8 +41,8 @@ pub(super) struct Queued {
 }
 
 impl World {
-    /// Adds a MiB at a time, until so many are added or the cluster keeps refusing.
-    pub(super) fn sample(&mut self, mib: Option<u64>) -> Result<(), Failure> {
+    /// Adds so many MiB, one at a time. False: the cluster keeps refusing.
+    pub(super) fn sample(&mut self, mib: Option<u64>) -> Result<bool, Failure> {
         let limit = if self.voters().len() > 1 { HANDOVER } else { RECLAIM };
         let (mut left, mut taken) = (mib.unwrap_or(FLOOD_MIB_MAX), Instant::now());
         while left > 0 {
@@ -49,7 +53,7 @@ impl World {
                 _ => self.pass(PAUSE)?,
             }
         }
-        Ok(())
+        Ok(left == 0)
     }
 
     /// The node whose queue is used.
@@ -63,10 +67,22 @@ impl World {
         succeeded(self.machines[at].client(PATIENCE).post("/db/execute?queue", &body)).is_ok()
     }
 
-    pub(super) fn queue_inserts(&mut self, count: u64) -> Result<(), Failure> {
+    /// The queue of a full cluster takes no inserts, so they must be in it by then.
+    pub(super) fn flood_queue(&mut self) -> Result<(), Failure> {
+        let size = self.sizes.values().max().map_or(FLOOD_MIB_MAX, |bytes| bytes / MIB);
+        let is_near = |world: &World| {
+            let live = world.leader().and_then(|it| world.live_bytes(it.0));
+            live.is_some_and(|live| live / MIB + world.min_free + QUEUED_MIB >= size)
+        };
+        while !is_near(self) && self.sample(Some(2))? {}
         let insert = [format!("INSERT INTO heap VALUES(randomblob({QUEUED_BYTES}))")];
         let at = self.sensor();
-        let count = (0..count).filter(|_| self.enqueue(at, &insert)).count() as u64;
+        let is_taken = |_: &u64| {
+            sleep(QUEUE_PAUSE);
+            self.enqueue(at, &insert)
+        };
+        let count = (0..3 * QUEUED_MIB * MIB / QUEUED_BYTES).take_while(is_taken).count() as u64;
+        self.site.note(format!("#   {count} inserts are queued"));
         let process = self.machines[at].process_id();
         self.queued.get_or_insert(Queued { at, process, count: 0 }).count += count;
         // Later writes must not join their batch.

@@ -126,8 +126,8 @@ pub(crate) enum Step {
     Sample(u64),
     /// The same until the cluster is full.
     Flood,
-    /// So many small inserts go to the queue.
-    Queue(u64),
+    /// The same, but the last inserts go to the queue.
+    FloodQueue,
     /// Deletes samples until they take so many percent of the smallest disk.
     Retain(u64, Expiry),
     /// No client does anything for so many seconds.
@@ -138,7 +138,8 @@ pub(crate) enum Step {
     Ambush(Option<usize>, Moment, u64),
 }
 
-const NAMES: [(&str, Step); 27] = [
+const NAMES: [(&str, Step); 28] = [
+    ("flood-queue", Step::FloodQueue),
     ("once-full", Step::OnceFull),
     ("flood", Step::Flood),
     ("settle", Step::Settle),
@@ -178,7 +179,6 @@ impl fmt::Display for Step {
             Step::Keep(seconds) => write!(f, "keep {seconds}"),
             Step::Bucket(mib) => write!(f, "bucket {mib}"),
             Step::Sample(mib) => write!(f, "sample {mib}"),
-            Step::Queue(count) => write!(f, "queue {count}"),
             Step::Retain(percent, expiry) => write!(f, "retain {percent} {expiry}"),
             Step::Rest(seconds) => write!(f, "rest {seconds}"),
             Step::Ambush(at, moment, ms) => write!(f, "ambush {} {moment} {ms}", or(at, "all")),
@@ -227,7 +227,6 @@ impl FromStr for Step {
             ["keep", seconds] => Step::Keep(size(seconds)?),
             ["bucket", mib] => Step::Bucket(size(mib)?),
             ["sample", mib] => Step::Sample(size(mib)?),
-            ["queue", count] => Step::Queue(size(count)?),
             ["retain", percent, expiry] => Step::Retain(size(percent)?, expiry.parse()?),
             ["rest", seconds] => Step::Rest(size(seconds)?),
             ["ambush", at, moment, ms] => {

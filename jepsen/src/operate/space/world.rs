@@ -259,9 +259,9 @@ impl World {
             Step::NonVoter | Step::Btrfs | Step::Voters(_) | Step::MinFree(_) => {}
             Step::LargeSegments | Step::SmallMemory | Step::Changes | Step::Old(_) => {}
             Step::OnceFull | Step::Keep(_) | Step::Bucket(_) => {}
-            Step::Sample(mib) => self.sample(Some(mib))?,
-            Step::Flood => self.sample(None)?,
-            Step::Queue(count) => self.queue_inserts(count)?,
+            Step::Sample(mib) => _ = self.sample(Some(mib))?,
+            Step::Flood => _ = self.sample(None)?,
+            Step::FloodQueue => self.flood_queue()?,
             Step::Retain(percent, expiry) => self.retain(percent, expiry)?,
             Step::Rest(seconds) => self.rest(seconds)?,
             Step::Settle => _ = self.settle()?,
