@@ -23,6 +23,8 @@ const BUCKET: &str = "bucket";
 /// While the first file is missing, writes are slow. While the second exists, they hang.
 const FAST: &str = "bucket-is-fast";
 const HOLD: &str = "bucket-hangs";
+/// The marks of a base backup that was restored, or, for lack of room, only read back.
+const VERIFIED: [&str; 2] = ["passed", "hashed"];
 const ALARM_LIMIT: Duration = Duration::from_secs(40);
 
 named! {
@@ -82,7 +84,8 @@ impl Destination {
             let name = file.file_name().unwrap_or_default().to_string_lossy();
             let index = name.split('-').next().and_then(|it| it.parse().ok());
             if let Some(index) = index.filter(|_| name.ends_with(".json")) {
-                *bases.entry(index).or_default() |= file.with_extension("passed").exists();
+                let is_verified = VERIFIED.iter().any(|it| file.with_extension(it).exists());
+                *bases.entry(index).or_default() |= is_verified;
             }
         }
         bases
