@@ -40,6 +40,7 @@ use crate::sqlite::{
     Message, SqliteError, code, disk_failed, forget_disk_failure, is_lock_refused, memory,
     temporary_files_fill_disk,
 };
+use ferrolite_base::sys::machine::disk::TEXT_NO_MAPPINGS;
 use raft::Index;
 use std::fs::File;
 use std::io::Read;
@@ -166,6 +167,9 @@ impl Fatal {
     pub fn advice(&self) -> String {
         if let Some(advice) = self.own_advice {
             return advice.to_owned();
+        }
+        if self.text.contains(TEXT_NO_MAPPINGS) {
+            return "then try again: nothing that was acknowledged is lost".to_owned();
         }
         let (advice, blames_entry) = match (
             self.sqlite_code,

@@ -3,6 +3,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <sys/mman.h>
+#include <sys/types.h>
 
 void *mmap64(void *at, size_t size, int access, int flags, int file, off64_t offset) {
     if (file >= 0 && flags & MAP_SHARED) {
