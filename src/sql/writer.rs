@@ -67,6 +67,10 @@ pub struct Writer {
     pub(crate) shortage: Option<SpaceShortage>,
     /// The entry that was last retried with an empty WAL, and how many statements it had committed.
     pub(crate) retried: Option<(Index, u64)>,
+    /// The same for a retry after holes were punched, and the blocks that the file had left.
+    pub(crate) punched: Option<((Index, u64), u64)>,
+    /// The freelist was compared with all pages in use (`space::holes`).
+    pub(crate) is_freelist_verified: bool,
 }
 
 impl Writer {
@@ -111,6 +115,8 @@ impl Writer {
             squashing: WalSquasher::new(),
             shortage: None,
             retried: None,
+            punched: None,
+            is_freelist_verified: false,
         })
     }
 
@@ -419,6 +425,9 @@ impl Writer {
             false => Arc::new(in_force.clone()),
         });
         readers.use_settings(&self.applier.settings);
+        if let Some((disk, file)) = readers.disk_space().zip(self.connection().database_file()) {
+            disk.free_pages.find_holes(file);
+        }
         self.applier.observers.schema.attach_readers(Arc::clone(&readers));
         self.applier.observers.written.attach_readers(Arc::clone(&readers));
         self.applier.observers.checkpoints.attach_readers(readers);

@@ -165,14 +165,16 @@ impl EdgeReplica {
         self.handle.is_quarantined() || self.handle.state.review_damage(self.database.file())
     }
 
-    /// Truncates the `-wal` file if the thread `disk` has asked for that. Call it regularly.
+    /// Truncates the `-wal` file and punches holes, if the thread `disk` asks. Call it regularly.
     pub fn reclaim(&mut self) {
         let state = &self.handle.state;
         if state.space.reclaim.is_for_applier.swap(false, Ordering::AcqRel)
             && !state.damage.is_proven()
         {
             state.end_transfers_for_space();
-            if let Err(fatal) = self.database.truncate_wal()
+            let truncated = self.database.truncate_wal();
+            if let Err(fatal) =
+                truncated.and_then(|_| state.space.reclaim.punch(state, &mut self.database))
                 && !fatal.is_damage()
             {
                 self.stop(&fatal);

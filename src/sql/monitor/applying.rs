@@ -102,6 +102,8 @@ pub struct SpaceRequest {
     pub is_large: bool,
     /// It is rolled back, because this node has no room. Otherwise only its COMMIT is left.
     pub is_short: bool,
+    /// It takes no free pages, so all of them are room for it.
+    pub is_vacuum: bool,
 }
 
 /// What is decided about the space for an entry when it begins.

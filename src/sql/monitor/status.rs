@@ -37,8 +37,9 @@ pub struct DbStatus {
 /// What a database means for the free space of its disk, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FileSpace {
-    /// Pages that the database does not use. New rows take them before the file grows.
+    /// Free pages that are no holes. New rows take them before the file grows.
     pub reusable: u64,
+    pub used: u64,
     /// What moving the pages of the `-wal` file into the file takes, beyond what is allocated.
     pub owed: u64,
 }
@@ -64,29 +65,26 @@ pub(crate) fn read_pragmas(connection: &Connection) -> Result<Vec<(String, Strin
     PRAGMAS_SHOWN.iter().map(|name| value(name)).collect()
 }
 
-impl Readers {
-    /// What the database file leaves free, and what it will still take. Blocks for a connection of
-    /// the pool.
-    pub fn file_space(&self) -> Result<FileSpace, ReadError> {
-        let (reusable, needed) = self.ask(|connection| {
-            let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
-            let page_bytes = count("PRAGMA page_size")?;
-            let free = count("PRAGMA freelist_count")?;
-            let all = count("PRAGMA page_count")?;
-            Ok((free * page_bytes, all * page_bytes))
-        })?;
-        let file = std::fs::metadata(self.path());
-        let file_bytes = file.map_or(needed, |file| file.len().max(file.blocks() * 512));
-        Ok(FileSpace { reusable, owed: needed.saturating_sub(file_bytes) })
-    }
+/// The bytes of the free pages, and of those that are in use.
+pub(crate) fn free_and_used(connection: &Connection) -> Result<(u64, u64), SqliteError> {
+    let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
+    let page_bytes = count("PRAGMA page_size")?;
+    let free = count("PRAGMA freelist_count")?;
+    Ok((free * page_bytes, count("PRAGMA page_count")?.saturating_sub(free) * page_bytes))
+}
 
-    /// The bytes of the pages that are in use. Blocks for a connection of the pool.
-    pub fn used_bytes(&self) -> Result<u64, ReadError> {
-        self.ask(|connection| {
-            let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
-            let pages = count("PRAGMA page_count")?.saturating_sub(count("PRAGMA freelist_count")?);
-            Ok(pages * count("PRAGMA page_size")?)
-        })
+impl Readers {
+    /// What the database file leaves free, and what it will still take. It also tells the
+    /// `DiskSpace`.
+    pub fn file_space(&self) -> Result<FileSpace, ReadError> {
+        let (free, used) = self.ask_for_report(free_and_used)?;
+        let reusable = self.disk_space().map_or(free, |disk| {
+            disk.free_pages.note(free, used);
+            disk.free_pages.reusable()
+        });
+        let file = std::fs::metadata(self.path());
+        let file_bytes = file.map_or(u64::MAX, |file| file.len().max(file.blocks() * 512));
+        Ok(FileSpace { reusable, used, owed: (free + used).saturating_sub(file_bytes) })
     }
 
     /// Everything that `/status` says of the database. `pragmas_rw` are those of the writer's

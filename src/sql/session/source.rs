@@ -18,12 +18,14 @@ pub(super) struct Source {
     copies: SpillFile,
     /// The offset of each page in `copies`.
     offsets: BTreeMap<u32, u64>,
+    /// A delete frees pages without writing them, so they are not copied, and must not be punched.
+    free_pages: Option<Arc<()>>,
 }
 
 impl Source {
     pub fn new(reader: PageReader, snapshot: Snapshot, spill: &Arc<Spill>) -> Source {
         let copies = SpillFile::new(spill, snapshot.page_bytes as usize);
-        Source { reader, snapshot, copies, offsets: BTreeMap::new() }
+        Source { reader, snapshot, copies, offsets: BTreeMap::new(), free_pages: None }
     }
 
     pub fn has_copies(&self) -> bool {
@@ -51,6 +53,7 @@ impl Source {
     pub fn advance(&mut self, outdated: BTreeSet<u32>) -> Result<(), SqliteError> {
         let mut content = vec![0; self.snapshot.page_bytes as usize];
         for page in outdated {
+            self.free_pages.get_or_insert_with(|| self.reader.checksums().keep_free_pages());
             self.reader.read(page, &mut content)?;
             let offset = self.copies.len();
             // The memory is for transactions that run.

@@ -2,12 +2,14 @@
 //! checks for it before large operations, `shortage` handles a write that finds none, and `vacuum`
 //! estimates what a VACUUM frees. `spill` moves data of open transactions from memory to disk.
 //! `overtaking` tells whether a queued delete may run ahead of writes that wait for space.
+//! `holes` gives the space of free pages back.
 //!
 //! `sqlite::files::disk_space` counts the bytes, and `apply::limits::large` refuses large
 //! transactions.
 
 pub(crate) mod disk;
 pub(crate) mod growth;
+mod holes;
 pub(crate) mod overtaking;
 pub(crate) mod shortage;
 pub mod spill;

@@ -70,6 +70,8 @@ impl Writer {
             self.applier.needs_alone = Some(id);
         } else if has_gained && self.retried.replace((entry, done)) != Some((entry, done)) {
             self.applier.singly_to = entry;
+        } else if !is_elsewhere && self.punch_for_retry((entry, done), bytes)? {
+            self.applier.singly_to = entry;
         } else {
             let refusal = large.refusal();
             let is_queued = large.is_queued();
@@ -86,6 +88,21 @@ impl Writer {
         Ok(())
     }
 
+    /// Punches holes for a write that needs at least `bytes`, unless it will not fit anyway. True:
+    /// it has more room than in all earlier attempts.
+    fn punch_for_retry(&mut self, write: (Index, u64), bytes: u64) -> Result<bool, Fatal> {
+        let Some(disk) = self.measure_free_pages().filter(|it| it.spare() >= bytes) else {
+            return Ok(false);
+        };
+        let earlier = self.punched.filter(|it| it.0 == write).map_or(u64::MAX, |it| it.1);
+        let before = disk.free_pages.allocated().min(earlier);
+        // It may need much more, and each attempt writes all of it again.
+        self.punch_holes(bytes.max(disk.free()).saturating_mul(2), u64::MAX)?;
+        let after = disk.free_pages.allocated();
+        self.punched = Some((write, after.min(before)));
+        Ok(after < before)
+    }
+
     /// False, with a shortage, if this entry makes a file of a load and the disk has no room.
     pub fn has_space_for(&mut self, entry: Index, item: &Item) -> Result<bool, Fatal> {
         let Some(Action::LoadCommit(commit)) = item.command().map(|it| &it.action) else {
@@ -99,6 +116,9 @@ impl Writer {
         let bytes = file_bytes + file_bytes / 100 + disk_space.min_bytes() / 8;
         if disk_space.free() < bytes {
             self.truncate_wal()?;
+            if self.measure_free_pages().is_some_and(|it| it.spare() >= bytes) {
+                self.punch_holes(bytes + disk_space.min_bytes() / 16, u64::MAX)?;
+            }
         }
         self.shortage = (disk_space.free() < bytes).then_some(SpaceShortage {
             entry,

@@ -18,11 +18,11 @@ const OPTIONS: WriterOptions = WriterOptions { foreign_keys: false, cluster: Clu
 /// The bytes of [`FILES`].
 type Image = [Vec<u8>; 3];
 
-fn image(path: &Path) -> Image {
+pub(super) fn image(path: &Path) -> Image {
     FILES.map(|suffix| fs::read(with_suffix(path, suffix)).unwrap_or_default())
 }
 
-fn directory(image: &Image) -> Scratch {
+pub(super) fn directory(image: &Image) -> Scratch {
     let scratch = Scratch::new();
     for (suffix, bytes) in FILES.iter().zip(image) {
         fs::write(with_suffix(&scratch.file(), suffix), bytes).unwrap();

@@ -9,6 +9,7 @@ mod forms;
 mod grants;
 mod guards;
 mod hash;
+pub(crate) mod holes;
 mod kept;
 mod keys;
 mod outbox;

@@ -354,6 +354,28 @@ fn a_scheduled_vacuum_waits_for_room_with_an_alarm() {
 }
 
 #[test]
+fn a_vacuum_needs_room_only_for_the_data_on_disks_that_were_full() {
+    needs!(MOUNT);
+    let (disks, group) = cluster("room-holes", &[DISK_BYTES; 2], &[]);
+    let node = group.node(0);
+    fill(node, 60);
+    wait_equal(group.node(1), node);
+    assert_refused(&post(node, "/db/execute", &["VACUUM"]));
+    write(node, "DELETE FROM t WHERE rowid <= (SELECT max(rowid) * 3 / 4 FROM t)");
+    wait_equal(group.node(1), node);
+    disks.iter().for_each(|disk| leave(disk.path(), 16 << 20));
+    poll("the VACUUM", LIMIT, || {
+        (post(node, "/db/execute", &["VACUUM"]).status == 200).then_some(())
+    });
+    for member in 0..2 {
+        let file_bytes = || group.data(member).join("db.sqlite").metadata().unwrap().len();
+        poll("a short file", LIMIT, || (file_bytes() < 20 << 20).then_some(()));
+    }
+    write(node, &insert(1));
+    wait_equal(group.node(1), node);
+}
+
+#[test]
 fn temporary_files_that_fill_their_own_disk_fail_the_write() {
     needs!(MOUNT);
     let dir = TempDir::new("room-scratch");

@@ -11,6 +11,8 @@ use std::path::Path;
 use std::process::Command;
 use std::ptr;
 
+/// Its type of file system.
+const ZFS: u32 = 0x2fc1_2fc1;
 /// The free space of a file system that reports no size. Sums of it do not overflow.
 const UNLIMITED_BYTES: u64 = 1 << 60;
 
@@ -60,9 +62,19 @@ pub fn is_full(error: &io::Error) -> bool {
 
 /// Whether the file needs free space to be overwritten, as on btrfs, ZFS and bcachefs.
 pub fn copies_on_write(file: rustix::fd::BorrowedFd) -> bool {
-    const TYPES: [u32; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+    const TYPES: [u32; 3] = [0x9123_683e, ZFS, 0xca45_1a4e];
     fstatfs(file).is_ok_and(|disk| TYPES.contains(&(disk.f_type as u32)))
         && !ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::NOCOW))
+}
+
+/// Whether holes can be punched into the files of a directory, and their blocks be counted. FAT
+/// has no holes, and ZFS counts blocks as they are compressed.
+pub fn can_punch(dir: &Path) -> io::Result<bool> {
+    let file = unnamed_file(dir)?;
+    match super::sparse::punch(&file, 0, 1) {
+        Err(error) if is_full(&error) => Err(error),
+        punched => Ok(punched.is_ok() && fstatfs(&file)?.f_type as u32 != ZFS),
+    }
 }
 
 /// A new, empty file for reading and writing. It has no name, so that it disappears when it is

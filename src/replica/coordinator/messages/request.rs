@@ -92,6 +92,7 @@ impl PeerRequest {
             Self::Space(report) => space(json!({
                 "has": report.bytes,
                 "log": report.log_bytes,
+                "vacuum": report.vacuum_bytes,
                 "size": report.database_bytes,
                 "stalled": report.is_stalled,
                 "reuses": report.reuses_wal,
@@ -170,6 +171,7 @@ fn decode_activity(text: &str) -> Option<PeerRequest> {
 struct SpaceKeys {
     has: Option<u64>,
     log: Option<u64>,
+    vacuum: Option<u64>,
     size: Option<u64>,
     stalled: bool,
     reuses: bool,
@@ -185,6 +187,7 @@ fn decode_space(text: &str) -> Option<PeerRequest> {
         (Some(bytes), _) => PeerRequest::Space(SpaceReport {
             bytes,
             log_bytes: keys.log.unwrap_or(bytes),
+            vacuum_bytes: keys.vacuum.unwrap_or(bytes),
             database_bytes: keys.size.unwrap_or(u64::MAX),
             is_stalled: keys.stalled,
             reuses_wal: keys.reuses,

@@ -31,6 +31,7 @@ fn requests_keep_their_bytes() {
     let space = SpaceReport {
         bytes: 1,
         log_bytes: 2,
+        vacuum_bytes: 4,
         database_bytes: 3,
         is_stalled: true,
         reuses_wal: true,
@@ -57,7 +58,7 @@ fn requests_keep_their_bytes() {
         (
             PeerRequest::Space(space),
             ACTIVITY,
-            r#"room {"has":1,"log":2,"reuses":true,"size":3,"stalled":true}"#,
+            r#"room {"has":1,"log":2,"reuses":true,"size":3,"stalled":true,"vacuum":4}"#,
         ),
         (PeerRequest::Archived { hurry: true }, ACTIVITY, r#"room {"hurry":true}"#),
         (PeerRequest::SpaceForLoad { bytes: 9 }, ACTIVITY, r#"room {"load":9}"#),
@@ -81,8 +82,13 @@ fn requests_keep_their_bytes() {
 #[test]
 fn keys_may_be_missing_or_new_but_an_unknown_request_is_refused() {
     let decode = |text: &str| PeerRequest::decode(Call::Activity(text.into()));
-    let space =
-        SpaceReport { bytes: 5, log_bytes: 5, database_bytes: u64::MAX, ..SpaceReport::default() };
+    let space = SpaceReport {
+        bytes: 5,
+        log_bytes: 5,
+        vacuum_bytes: 5,
+        database_bytes: u64::MAX,
+        ..SpaceReport::default()
+    };
     assert_eq!(decode(r#"room {"has":5,"later":1.5}"#), Some(PeerRequest::Space(space)));
     for text in ["", "[]", "room ", "room {}", r#"["later",""]"#, r#"["cancel key","x"]"#] {
         assert_eq!(decode(text), None, "{text}");

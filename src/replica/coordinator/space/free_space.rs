@@ -39,6 +39,7 @@ impl Reporter {
         let is_known = self.last.is_some_and(|(told_in, told, at)| {
             (told_in, told.is_stalled) == (term, now.is_stalled)
                 && is_near(told.bytes, now.bytes)
+                && is_near(told.vacuum_bytes, now.vacuum_bytes)
                 && is_near(told.log_bytes, now.log_bytes)
                 && told.database_bytes.abs_diff(now.database_bytes) <= told.bytes / 16
                 && at.elapsed() < REPORT_INTERVAL

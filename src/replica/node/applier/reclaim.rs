@@ -1,5 +1,5 @@
 //! The disk space that only the applier can give back (`node::space`): it syncs the database so
-//! that the log can go, truncates the `-wal` file, and vacates for a snapshot.
+//! that the log can go, truncates the `-wal` file, punches holes, and vacates for a snapshot.
 
 use super::{ApplyMachine, Effect};
 use crate::node::consensus::{RaftInput, ReceivedSnapshot};
@@ -27,7 +27,7 @@ impl ApplyMachine {
         }
         let Some(room) = self.state.space.room() else { return };
         let is_wanted = room.wants_truncation()
-            || room.has_vacuumed()
+            || room.has_freed_much()
             || is_awaited && room.wal_bytes() > WAL_HEADER_BYTES;
         if is_wanted
             && self.truncate_at.is_none_or(|at| now >= at)
@@ -42,6 +42,9 @@ impl ApplyMachine {
             if let Err(fatal) = truncated {
                 self.after_shrink_wal(Err(fatal));
             }
+        }
+        if let Err(fatal) = self.state.space.reclaim.punch(&self.state, &mut self.writer) {
+            self.after_shrink_wal(Err(fatal));
         }
     }
 

@@ -74,6 +74,7 @@ impl ApplyMachine {
             marked,
             is_large,
             is_short: true,
+            is_vacuum: false,
         });
         stall.was_open = applying.open_space_request().is_some() || applying.is_stale();
         let text = format!("nothing is applied: {shortage}");

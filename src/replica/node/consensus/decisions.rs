@@ -190,7 +190,9 @@ impl Consensus {
     /// Why a transaction that this node has prepared does not fit on a quorum. `None`: it fits.
     fn lack_for(&self, case: SpaceRequest) -> Option<String> {
         let SpaceRequest { commit, bytes, growth, marked, .. } = case;
-        if growth == 0 {
+        if case.is_vacuum && marked.is_none() {
+            return self.state.lack_for_vacuum(bytes);
+        } else if growth == 0 {
             // A small delete may borrow from the space that growth must leave.
             let lent = marked.map_or(0, |_| self.state.space.disk().min_bytes() / 4);
             return self.state.lack_of_quorum(bytes.saturating_sub(lent));

@@ -26,6 +26,8 @@ pub struct SpaceReport {
     pub bytes: u64,
     /// The room for the node's log, which may have a disk of its own.
     pub log_bytes: u64,
+    /// The room for a VACUUM, which includes the free pages.
+    pub vacuum_bytes: u64,
     /// The size of its database at that time.
     pub database_bytes: u64,
     /// Its applier waits for space.
@@ -38,7 +40,9 @@ impl SpaceReport {
     /// What will be left when the voter has caught up with a database of this size.
     fn at_size(self, database_bytes: u64) -> SpaceReport {
         let growth = database_bytes.saturating_sub(self.database_bytes);
-        SpaceReport { bytes: self.bytes.saturating_sub(growth), ..self }
+        let [bytes, vacuum_bytes] =
+            [self.bytes, self.vacuum_bytes].map(|it| it.saturating_sub(growth));
+        SpaceReport { bytes, vacuum_bytes, ..self }
     }
 
     fn for_database(self) -> u64 {
@@ -50,6 +54,10 @@ impl SpaceReport {
     fn for_small_writes(self) -> u64 {
         let bytes = self.for_database().saturating_sub(REFUSABLE_JOURNAL_BYTES);
         if self.reuses_wal { bytes.saturating_sub(REFUSABLE_BYTES) } else { bytes / 2 }
+    }
+
+    fn for_vacuum(self) -> u64 {
+        if self.is_stalled { 0 } else { self.vacuum_bytes }
     }
 
     fn for_log(self) -> u64 {
@@ -169,6 +177,11 @@ impl SharedState {
         self.lack_by(SpaceReport::for_database, bytes)
     }
 
+    /// The same for a VACUUM.
+    pub(in crate::node) fn lack_for_vacuum(&self, bytes: u64) -> Option<String> {
+        self.lack_by(SpaceReport::for_vacuum, bytes)
+    }
+
     fn lack_by(&self, measure: Measure, bytes: u64) -> Option<String> {
         let others = self.other_voters(measure);
         let text = |it: &&Voter| format!("node {} has room for {}", it.id, it.room.unwrap_or(0));
@@ -216,8 +229,8 @@ impl NodeHandle {
         let Some(room) = self.state.space.room().filter(|_| self.is_leader()) else {
             return Ok(());
         };
-        let used = self.readers.used_bytes().unwrap_or(0);
-        self.check_space("VACUUM", room.needed_for_vacuum(used))
+        let used = self.readers.file_space().map_or(0, |file| file.used);
+        self.check_by(SpaceReport::for_vacuum, "VACUUM", room.needed_for_vacuum(used))
     }
 }
 

@@ -20,9 +20,10 @@
 //! | M/4 | `Full` | the log gets no new segment. A follower declines, and Raft sends the entries again |
 //! | M/8 | | committed writes wait (`applier::stall`), and so do decisions and deletes |
 //!
-//! Pages that deletes have freed inside the database count as room, because new rows take them. A
-//! log on a disk of its own has these levels too, and the worse one counts. If a write finds the
-//! disk full nevertheless, `restart` takes over.
+//! Pages that deletes have freed inside the database count as room, because new rows take them.
+//! They become holes when another job needs their space, and then no longer count. A log on a disk
+//! of its own has these levels too, and the worse one counts. If a write finds the disk full
+//! nevertheless, `restart` takes over.
 
 pub(crate) mod admission;
 pub(super) mod bypass;
@@ -152,14 +153,15 @@ impl Space {
     pub(crate) fn report(&self) -> Option<SpaceReport> {
         let room = self.room()?;
         let database_bytes = room.database_bytes();
-        let bytes = room.promised_bytes();
+        let (bytes, beside) = (room.promised(room.bytes()), room.bytes_beside());
         let log_bytes = self.own_log_disk.as_ref().and_then(|disk| {
             let room = disk.free_bytes()? + self.reclaim.for_log.load(Ordering::Acquire);
             Some(room.saturating_sub(disk.min_bytes / 2))
         });
         Some(SpaceReport {
             bytes,
-            log_bytes: log_bytes.unwrap_or_else(|| room.bytes()),
+            log_bytes: log_bytes.unwrap_or(beside),
+            vacuum_bytes: room.promised(beside),
             database_bytes,
             is_stalled: self.stall.lock().is_some(),
             reuses_wal: room.reuses_wal(),

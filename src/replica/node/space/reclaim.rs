@@ -6,6 +6,7 @@
 //! | applied log that is archived, spare segments | cache | the raft thread, after the applier's sync |
 //! | the `-wal` file, preallocation | cache | the applier |
 //! | an abandoned incoming snapshot | cache | this thread (`snapshot_in`) |
+//! | free pages of the database | cache, only on demand | the applier (`sql::space::holes`) |
 //! | scratch files of jobs | loan | their owners (`sys::machine::loans`) |
 //! | log for the receivers of snapshots | loan | the raft thread |
 //! | unarchived log | loan | the raft thread, as the last step (`unarchived`) |
@@ -16,7 +17,7 @@ use super::unarchived::{Need, Patience};
 use super::{Disk, DiskState, Space};
 use crate::node::state::shared::SharedState;
 use ferrolite_base::sys::machine::loans;
-use ferrolite_sql::{FileSpace, Readers};
+use ferrolite_sql::{DiskSpace, Fatal, FileSpace, Readers, Writer};
 use parking_lot::Mutex;
 use raft::wal::SPARES_MAX;
 use raft::{Index, Term};
@@ -26,6 +27,9 @@ use std::time::{Duration, Instant};
 
 /// Whoever waits for space asks again within this time.
 const DEMAND_TIME: Duration = Duration::from_millis(1200);
+
+/// Writes wait for holes, so these are punched in portions.
+const PUNCHED_BYTES_MAX: u64 = 256 << 20;
 
 /// Free space that something waits for.
 #[derive(Default)]
@@ -59,6 +63,10 @@ pub(in crate::node) struct Reclaim {
     pub needed_from: AtomicU64,
     /// The log may be dropped up to here, as soon as the database is durable.
     pub drop_to: AtomicU64,
+    /// Holes should be punched until so many bytes are free.
+    punch_to: AtomicU64,
+    /// The applied index at the last count of the free pages; 0: they are not counted.
+    counted_at: AtomicU64,
     pub is_for_raft: AtomicBool,
     pub is_for_applier: AtomicBool,
     pub wakes_applier: AtomicBool,
@@ -71,6 +79,16 @@ impl Reclaim {
     /// Whether something waits for space, so that even a short `-wal` file must go.
     pub fn is_awaited(&self) -> bool {
         self.of_caches.bytes() + self.of_database.bytes() + self.of_log.bytes() > 0
+    }
+
+    /// Punches the holes that the thread `disk` has asked for. Call it between transactions.
+    pub fn punch(&self, state: &SharedState, writer: &mut Writer) -> Result<(), Fatal> {
+        let goal = self.punch_to.swap(0, AcqRel);
+        if goal == 0 || state.damage.is_proven() {
+            return Ok(());
+        }
+        // With some more, so that a job which grows does not ask for each megabyte.
+        writer.punch_holes(goal + state.space.disk.min_bytes / 8, PUNCHED_BYTES_MAX)
     }
 }
 
@@ -149,6 +167,9 @@ impl Space {
         let for_log = of_log.bytes().max(survey.declined);
         let for_data = of_database.bytes().max(self.if_shared(for_log));
         self.room().inspect(|room| room.note_demand(for_data));
+        let for_loans = loans::offer_holes(survey.data.punchable);
+        let holes = survey.data.goal_of_holes(&self.disk, for_data).max(for_loans);
+        self.reclaim.punch_to.fetch_max(holes, AcqRel);
         let mut data = survey.data.deficit(&self.disk, level, for_data);
         data.of_caches = data.of_caches.max(of_caches.bytes());
         let log = match &self.own_log_disk {
@@ -191,11 +212,8 @@ impl Space {
             disk_space.settle();
         }
         let free = disk_space.free();
-        let file = match free.saturating_sub(disk_space.wal_bytes()) < self.disk.ample_bytes() {
-            true => readers.file_space().unwrap_or_default(),
-            false => FileSpace::default(),
-        };
-        let cached = disk_space.spare().saturating_sub(free);
+        let file = self.file_space(state, readers, disk_space, free);
+        let cached = disk_space.spare_without_holes().saturating_sub(free);
         let lent_log = log.bytes - log.cache_bytes;
         let data = Room {
             free: free.saturating_sub(file.owed),
@@ -203,6 +221,7 @@ impl Space {
             held: disk_space.held_wal_bytes(),
             lent: lent + self.if_shared(lent_log),
             reusable: file.reusable,
+            punchable: disk_space.free_pages.punchable(),
         };
         let of_own = |disk: &Disk| {
             let free = disk.free_bytes().unwrap_or(u64::MAX / 2);
@@ -211,10 +230,35 @@ impl Space {
         let log_disk = self.own_log_disk.as_ref().map_or(data, of_own);
         // Otherwise log that waits for its upload could keep every large request out for good.
         loans::set_cached(cached + data.held + self.if_shared(lent_log));
-        self.reclaim.for_log.store(log_disk.cached + log_disk.lent, Release);
+        self.reclaim.for_log.store(log_disk.cached + log_disk.punchable + log_disk.lent, Release);
         let may_go = log.bytes > 0 || self.is_installing.load(Acquire);
         RESTART_FREES_LOG.store(may_go && log_disk.free < self.log_disk().min_bytes / 8, Release);
         Some(Survey { data, log_disk, log, lent, declined })
+    }
+
+    /// Counts the free pages, unless the disk has room for any job without them.
+    fn file_space(
+        &self,
+        state: &SharedState,
+        readers: &Readers,
+        disk_space: &DiskSpace,
+        free: u64,
+    ) -> FileSpace {
+        if state.damage.is_proven() {
+            disk_space.free_pages.note_blocked();
+        }
+        let counted_at = &self.reclaim.counted_at;
+        let applied = state.applier.applied.get().0;
+        let free = free.saturating_sub(disk_space.wal_bytes());
+        if free < self.disk.ample_bytes() {
+            return readers.file_space().unwrap_or_default();
+        } else if free - self.disk.ample_bytes() >= 3 * disk_space.database_bytes() {
+            counted_at.store(0, Relaxed);
+            disk_space.free_pages.note(0, 0);
+        } else if counted_at.load(Relaxed) != applied && readers.file_space().is_ok() {
+            counted_at.store(applied, Relaxed);
+        }
+        FileSpace::default()
     }
 
     /// The last entry of the segments that must go.
@@ -284,9 +328,11 @@ impl Space {
         let has_spares =
             log.spare_bytes.load(Acquire) > spares as u64 * log.segment_bytes.load(Acquire);
         let truncates = self.room().is_some_and(|room| {
-            room.has_vacuumed() || is_pressed && (reclaim.is_awaited() || room.wants_truncation())
+            room.has_freed_much() || is_pressed && (reclaim.is_awaited() || room.wants_truncation())
         });
-        let is_for_applier = truncates || drop_to.0 > state.raft.status.lock().last_snapshot_index;
+        let is_for_applier = truncates
+            || reclaim.punch_to.load(Acquire) > 0
+            || drop_to.0 > state.raft.status.lock().last_snapshot_index;
         // The raft thread wakes the applier, once for each request.
         let wakes = is_for_applier && !reclaim.is_for_applier.swap(true, AcqRel);
         reclaim.wakes_applier.fetch_or(wakes, AcqRel);

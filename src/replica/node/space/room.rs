@@ -13,6 +13,8 @@ pub(super) struct Room {
     pub lent: u64,
     /// Free pages, which only the database can use.
     pub reusable: u64,
+    /// The part of them that holes would give to other files.
+    pub punchable: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,10 +45,23 @@ impl Room {
         }
     }
 
+    /// The free bytes up to which holes are punched; 0: none are. They are punched only for the
+    /// log, or for a `demand` that the other caches cannot meet and that will then be met.
+    pub fn goal_of_holes(self, disk: &Disk, demand: u64) -> u64 {
+        let at_once = self.free + self.cached;
+        let is_cure = (at_once + 1..=at_once + self.punchable + self.lent).contains(&demand);
+        let for_log = at_once < loans::enough(disk.min_bytes / 4, true);
+        let goals = [(is_cure, demand), (for_log, disk.min_bytes / 2)];
+        let goals = goals.into_iter().filter(|it| it.0 && self.punchable > 0);
+        goals.map(|it| it.1).max().unwrap_or(0)
+    }
+
     /// What must be given back at this `level`, if something waits for `demand` free bytes. Loans
     /// are recalled only if that meets the demand, or ends a shortage.
     pub fn deficit(self, disk: &Disk, level: DiskState, demand: u64) -> Deficit {
         let at_once = self.free + self.cached;
+        // Holes come before loans.
+        let demand = demand - self.punchable.min(demand.saturating_sub(at_once));
         let is_short = Room { lent: 0, ..self }.level(disk, level) >= DiskState::Low;
         let enough = disk.enough_bytes().saturating_sub(self.reusable + self.held);
         let goals = [demand, if is_short { enough.max(disk.min_bytes / 2) } else { 0 }];
@@ -72,7 +87,7 @@ mod tests {
     }
 
     fn room([free, cached, lent, reusable]: [u64; 4]) -> Room {
-        Room { free, cached, lent, reusable, held: 0 }
+        Room { free, cached, lent, reusable, ..Room::default() }
     }
 
     fn level(before: DiskState, figures: [u64; 4]) -> DiskState {
@@ -113,6 +128,17 @@ mod tests {
         assert_eq!(recalled(room([200, 10, 19, 0]), 230), 0, "the demand is too large");
         assert_eq!(recalled(room([30, 0, 500, 100]), 0), 0, "free pages make up for them");
         assert_eq!(recalled(Room { held: 20, ..room([60, 0, 500, 0]) }, 0), 0);
+    }
+
+    #[test]
+    fn holes_are_punched_before_loans_are_recalled_and_only_if_that_helps() {
+        let room = Room { punchable: 100, ..room([70, 10, 30, 100]) };
+        let goal = |room: Room, demand| room.goal_of_holes(&disk(), demand);
+        assert_eq!([0, 80, 81, 210, 211].map(|demand| goal(room, demand)), [0, 0, 81, 210, 0]);
+        let recalled = |demand| room.deficit(&disk(), Tight, demand).of_loans;
+        assert_eq!([180, 190, 211].map(recalled), [0, 10, 0]);
+        assert_eq!([11, 12].map(|free| goal(Room { free, ..room }, 0)), [40, 0], "for the log");
+        assert_eq!(goal(Room { free: 0, punchable: 0, ..room }, 20), 0);
     }
 
     #[test]

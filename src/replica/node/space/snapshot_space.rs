@@ -81,7 +81,8 @@ pub(in crate::node) fn make_room(
     let needed = || whole.saturating_sub(allocated(INCOMING_FILE));
     let beside = room.spare() + loans::lent_bytes();
     let log = state.space.log_bytes_upto(last).saturating_sub(room.log_cache_bytes());
-    let in_place = beside + log + allocated(DATABASE_FILE);
+    let in_place =
+        room.spare_without_holes() + loans::lent_bytes() + log + allocated(DATABASE_FILE);
     // After a bypass, the node must have the room to take entries again.
     let afterwards = bypass_from.map_or(0, |_| disk.min_bytes() / 4);
     let lacks = needed().saturating_sub(beside);

@@ -297,6 +297,7 @@ pub(in crate::apply) fn before_commit(db: &mut Applier) -> Result<(), Fatal> {
 /// VACUUM commits by itself, so it is decided beforehand. `next` is the number of the statement
 /// after it.
 pub(in crate::apply) fn before_vacuum(db: &mut Applier, next: u64) -> Result<(), Fatal> {
+    disk_space::expect_vacuum();
     let Some(Subject { id, .. }) = db.large.subject.filter(|_| supervision::has_clients()) else {
         return Ok(());
     };
@@ -305,14 +306,24 @@ pub(in crate::apply) fn before_vacuum(db: &mut Applier, next: u64) -> Result<(),
     let bytes = disk_space::announce_vacuum(used);
     check_space()?;
     let waits = is_large() || db.large.mark.is_some();
-    if waits { await_decision(case(db, statement(id, next), bytes)) } else { Ok(()) }
+    let case = SpaceRequest { is_vacuum: true, ..case(db, statement(id, next), bytes) };
+    if waits { await_decision(case) } else { Ok(()) }
 }
 
 fn case(db: &Applier, commit: StatementId, bytes: u64) -> SpaceRequest {
     let is_refusable = disk_space::need().1;
     let marked = db.large.marked().filter(|_| !is_refusable);
     let refusal = db.large.refusal().filter(|_| is_refusable || marked.is_some());
-    SpaceRequest { commit, refusal, bytes, growth: 0, marked, is_large: true, is_short: false }
+    SpaceRequest {
+        commit,
+        refusal,
+        bytes,
+        growth: 0,
+        marked,
+        is_large: true,
+        is_short: false,
+        is_vacuum: false,
+    }
 }
 
 fn await_decision(case: SpaceRequest) -> Result<(), Fatal> {

@@ -79,3 +79,26 @@ fn an_advanced_transaction_keeps_the_pages_that_a_vacuum_cuts_off() {
     restart_wal(&mut db);
     assert_eq!(open.ask(SUM), "400 0 1200000");
 }
+
+#[test]
+fn no_holes_are_punched_under_an_advanced_transaction() {
+    let mut db = filled();
+    let disk = crate::tests::holes::track(&mut db.node, &db.readers);
+    let mut open = db.begin();
+    db.node.execute(&["DROP TABLE t"]);
+    let wal = Wal::of(db.node.writer.connection()).unwrap();
+    assert!(db.readers.overlays().advance(&wal, Duration::ZERO, 500));
+    restart_wal(&mut db);
+    db.node.execute(&["DROP TABLE churn"]);
+    let punches = |db: &mut Db| {
+        disk.free_pages.unblock();
+        db.node.writer.truncate_wal().unwrap();
+        let before = disk.free_pages.allocated();
+        db.node.writer.punch_holes(u64::MAX, u64::MAX).unwrap();
+        disk.free_pages.allocated() < before
+    };
+    assert!(!punches(&mut db));
+    assert_eq!(open.ask(SUM), "400 0 1200000");
+    drop(open);
+    assert!(punches(&mut db));
+}

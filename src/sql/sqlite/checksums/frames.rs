@@ -120,7 +120,17 @@ impl Frames {
         self.versions(page).find(|(number, _)| *number <= last)
     }
 
-    /// The same for all pages that have changed after the frame `after`, in the order of pages.
+    /// The pages whose first frame is after `after`, up to `last`, and later than the time `seen`.
+    /// That becomes the time of `last`.
+    pub fn first_written(&self, after: u32, last: u32, seen: &mut u64) -> Vec<u32> {
+        let since = *seen;
+        *seen = since.max(self.time(last).stamp);
+        let frames = (after + 1..=last).filter_map(|number| self.get(number));
+        let first = frames.filter(|it| it.previous == 0 && it.page > 0 && it.stamp > since);
+        first.map(|frame| frame.page).collect()
+    }
+
+    /// The [`Frames::version`] of each page that has changed after the frame `after`, in order.
     /// The time does not depend on the frames before, of which a long read can keep millions.
     pub fn changed(&self, after: u32, last: u32) -> impl Iterator<Item = (u32, &Frame)> {
         let frames = self.all.get(after as usize..last.min(self.count()) as usize);

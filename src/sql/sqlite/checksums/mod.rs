@@ -20,6 +20,7 @@ mod arena;
 mod cache;
 mod cached_reads;
 mod frames;
+mod holes;
 mod lock;
 mod review;
 pub(crate) mod side_file;
@@ -110,6 +111,8 @@ struct Shared {
     load: u64,
     /// Another process has committed while the database was open here.
     has_other_writer: bool,
+    /// Pages without a sum are about to change, so none is learned (`holes`).
+    is_punching: bool,
 }
 
 /// Where a connection reads.
@@ -213,6 +216,8 @@ pub(crate) struct PageChecksums {
     saving: Mutex<()>,
     /// A process that only reads leaves the side file alone.
     has_writer: AtomicBool,
+    /// Each transaction that sees an older state than the one that it holds has a clone.
+    old_states: Arc<()>,
 }
 
 impl PageChecksums {
@@ -247,6 +252,7 @@ impl PageChecksums {
                 cache: Default::default(),
                 saving: Default::default(),
                 has_writer: Default::default(),
+                old_states: Default::default(),
             });
             open.push(Arc::downgrade(&checksums));
             checksums
@@ -370,8 +376,13 @@ impl PageChecksums {
         }
         let mut shared = self.shared.write();
         let is_current = self.catch_up(&mut shared, database, index) != Trust::Changing;
-        let finding = read.judge(&shared.state, index);
+        let mut finding = read.judge(&shared.state, index);
+        if matches!(finding, Finding::Differs(_)) && !self.has_writer.load(Relaxed) {
+            self.follow_holes(&mut shared.state);
+            finding = read.judge(&shared.state, index);
+        }
         match finding {
+            Finding::Unknown(_) if shared.is_punching => {}
             Finding::Unknown(page) => shared.state.learn(page, read.sum(page), read.bytes),
             Finding::Misled if is_current => self.mark_suspect(&mut shared),
             _ => {}

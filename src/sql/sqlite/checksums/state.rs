@@ -9,6 +9,7 @@ use crate::sqlite::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use std::collections::BTreeSet;
 use std::mem;
 use std::ops::Range;
+use std::time::SystemTime;
 
 /// Sums that were learned are saved in runs of this many pages.
 const RUN_PAGES: u32 = 64;
@@ -33,6 +34,8 @@ pub(super) struct State {
     learned: BTreeSet<u32>,
     /// `None`: the side file must be written anew.
     pub end: Option<End>,
+    /// The size and the time of the side file, when a process that only reads last looked.
+    pub side_version: Option<(u64, SystemTime)>,
 }
 
 impl State {

@@ -134,11 +134,14 @@ impl Handle {
         trust
     }
 
+    pub fn file(&self) -> Option<BorrowedFd<'_>> {
+        // SAFETY: the file is open.
+        self.descriptor.map(|descriptor| unsafe { BorrowedFd::borrow_raw(descriptor) })
+    }
+
     /// Asks the kernel to read these bytes from the disk next time. 0 bytes: all that follow.
     pub fn evict(&self, offset: u64, bytes: u64) {
-        if let Some(descriptor) = self.descriptor {
-            // SAFETY: the file is open.
-            let file = unsafe { BorrowedFd::borrow_raw(descriptor) };
+        if let Some(file) = self.file() {
             let _ = fadvise(file, offset, NonZeroU64::new(bytes), Advice::DontNeed);
         }
     }

@@ -3,18 +3,21 @@
 //!
 //! A transaction fails before the disk is full, so that the Raft log can go on. It must leave an
 //! eighth of `-disk-min-free`, or a half while the leader can still refuse it
-//! (`apply::limits::large`). The growth of the database file is allocated before the commit, so a
-//! checkpoint needs no space. Under copy-on-write it does, and a transaction must leave that too.
+//! (`apply::limits::large`). The growth of the database file and the holes that get pages are
+//! allocated before the commit, so a checkpoint needs no space. Under copy-on-write it does, and a
+//! transaction must leave that too.
 //!
 //! The disk is asked once for each megabyte, and not for each write.
 
 use super::ballast;
+use super::free_blocks::{FreeBlocks, holes_in};
 use super::quota::Quota;
 use super::temp_dir::temporary_dir;
 use super::vfs::{occupied, written};
 use super::writeback::FileWrites;
 use crate::sqlite::additions::patched;
-use crate::sqlite::{Connection, FRAME_HEADER_BYTES};
+use crate::sqlite::checksums::vfs::handle;
+use crate::sqlite::{Connection, FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use byteorder::{BE, ByteOrder};
 use crossbeam_channel::Sender;
 use ferrolite_base::sys::machine::disk::{copies_on_write, free_bytes};
@@ -26,6 +29,7 @@ use rustix::fs::{FallocateFlags, fallocate, fstat, ftruncate, syncfs};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -62,6 +66,7 @@ pub struct DiskSpace {
     /// The log on this disk that the node may drop.
     log_cache_bytes: AtomicU64,
     quota: Quota,
+    pub free_pages: FreeBlocks,
     is_wal_held: AtomicBool,
     is_log_starved: AtomicBool,
     /// The free bytes for which committed work or a snapshot waits.
@@ -80,6 +85,7 @@ impl DiskSpace {
         wal.as_mut_os_string().push("-wal");
         DiskSpace {
             quota: Quota::recall(&dir),
+            free_pages: FreeBlocks::new(database),
             dir,
             database: database.to_owned(),
             wal,
@@ -154,8 +160,15 @@ impl DiskSpace {
         self.log_cache_bytes.load(Relaxed)
     }
 
-    /// What is free once the open transaction is rolled back and the caches are dropped.
+    /// What is free once the open transaction is rolled back and the caches are dropped, including
+    /// the free pages.
     pub fn spare(&self) -> u64 {
+        // In this order, pages that are punched in between do not count twice.
+        self.spare_without_holes() + self.free_pages.punchable()
+    }
+
+    /// The same if no further hole is punched.
+    pub fn spare_without_holes(&self) -> u64 {
         let returns = || {
             let wal = if self.is_wal_held.load(Relaxed) { 0 } else { self.wal_bytes() };
             wal + self.borrowed.load(Relaxed) + self.log_cache_bytes()
@@ -168,16 +181,31 @@ impl DiskSpace {
         free + before.max(after)
     }
 
-    /// The room for a large write.
-    pub fn bytes(&self) -> u64 {
-        self.spare().saturating_sub(self.min_bytes / 2)
+    fn bytes_without_holes(&self) -> u64 {
+        self.spare_without_holes().saturating_sub(self.min_bytes / 2)
     }
 
-    /// The room reported to the leader, which decides by an earlier measurement. Under
-    /// copy-on-write, that misses cached writes and the pages that are overwritten meanwhile.
-    pub fn promised_bytes(&self) -> u64 {
+    /// The room for what takes no free pages: the log, and a VACUUM, whose need covers those. Under
+    /// copy-on-write, a hole frees nothing while the rest of its extent is used.
+    pub fn bytes_beside(&self) -> u64 {
+        let spare = if self.copies_on_write() { self.spare_without_holes() } else { self.spare() };
+        spare.saturating_sub(self.min_bytes / 2)
+    }
+
+    /// The room for a large write. Each of its pages may also fill a hole, or take a free page that
+    /// counts as room here.
+    pub fn bytes(&self) -> u64 {
+        let holes = if self.copies_on_write() { 0 } else { self.free_pages.hole_bytes() };
+        let beside_holes = self.bytes_without_holes().saturating_sub(holes);
+        let has_choice = holes > 0 || self.free_pages.punchable() > 0;
+        if has_choice { beside_holes.max(self.bytes_beside() / 2) } else { beside_holes }
+    }
+
+    /// How much of such room is reported to the leader, which decides by an earlier measurement.
+    /// Under copy-on-write, that misses cached writes and pages that are overwritten meanwhile.
+    pub fn promised(&self, bytes: u64) -> u64 {
         let copies = if self.copies_on_write() { self.min_bytes / 4 + self.wal_bytes() } else { 0 };
-        self.bytes().saturating_sub(copies)
+        bytes.saturating_sub(copies)
     }
 
     pub fn copies_on_write(&self) -> bool {
@@ -220,10 +248,12 @@ impl DiskSpace {
         free < loans::ample(self.min_bytes) && self.excess_bytes() > least
     }
 
-    /// Whether a VACUUM has freed much of the database file. Only a checkpoint shrinks that.
-    pub fn has_vacuumed(&self) -> bool {
+    /// Whether a VACUUM or deletes have freed much of the database file. That space can be given
+    /// back only after the WAL was emptied.
+    pub fn has_freed_much(&self) -> bool {
         let file_bytes = self.database.metadata().map_or(0, |file| file.len());
         file_bytes > self.database_bytes() + self.min_bytes / 8
+            || self.free_pages.has_freed(self.min_bytes / 8) && self.wal_bytes() > WAL_HEADER_BYTES
     }
 
     /// Whether the disk needs the space of the `-wal` file more than reads need its content.
@@ -244,11 +274,17 @@ impl DiskSpace {
     }
 
     /// What a VACUUM needs here if the pages in use have `used` bytes: it packs them into a
-    /// temporary file, and then to the `-wal` file.
+    /// temporary file, and then to the `-wal` file. The holes that it fills take the place of the
+    /// temporary file.
     pub fn needed_for_vacuum(&self, used: u64) -> u64 {
         let packed = used.saturating_sub(crate::space::vacuum::savings(&self.database));
         let copy = packed + packed / 100;
-        if self.has_temporary_files() { 2 * copy } else { copy }
+        if self.has_temporary_files() {
+            return 2 * copy;
+        }
+        let punched =
+            if self.bytes_without_holes() < copy { self.free_pages.punchable() } else { 0 };
+        copy + copy.min(self.free_pages.hole_bytes() + punched)
     }
 
     /// Whether SQLite's temporary files are on this disk.
@@ -294,6 +330,9 @@ struct Usage {
     scratch: Peak,
     /// What was allocated for the database.
     growth: u64,
+    /// The holes that get pages. They differ between replicas.
+    filled: u64,
+    is_vacuum: bool,
     /// What the database gains. A transaction that was rolled back may have allocated it here.
     gain: u64,
     /// The space announced for a VACUUM that has not begun.
@@ -324,6 +363,10 @@ struct Meter {
     is_undecided: bool,
     counts_journal: bool,
     usage: Usage,
+    /// The time of the last frame whose page has its blocks.
+    filled_to: u64,
+    /// The holes that a VACUUM fills when it has closed its temporary file.
+    unfilled: Vec<Range<u64>>,
 }
 
 impl Meter {
@@ -383,7 +426,7 @@ impl Meter {
         let shortfall = Shortfall {
             bytes: match is_elsewhere {
                 true => self.usage.scratch.most + more,
-                false => self.bytes() - here + more + self.floor(disk_space),
+                false => self.bytes() + self.usage.filled - here + more + self.floor(disk_space),
             },
             is_elsewhere,
             is_refusable: self.is_refusable(),
@@ -446,6 +489,34 @@ impl Meter {
         true
     }
 
+    /// Whether the pages that are in the WAL have their blocks in the database file. `last`: the
+    /// offset and the page of the frame that is about to commit.
+    fn fill(&mut self, last: Option<(u64, u32)>) -> bool {
+        let has_holes = |it: &&Arc<DiskSpace>| it.free_pages.has_holes();
+        let disk_space = self.disk_space.as_ref().filter(has_holes).cloned();
+        let Some((disk_space, file)) = disk_space.zip(self.file) else { return true };
+        // SAFETY: our VFS has opened the file, and only this thread uses it.
+        let handle = unsafe { handle(file) };
+        // Under copy-on-write, the floor has room for all pages.
+        let Some(file) = handle.file().filter(|it| !copies_on_write(*it)) else { return true };
+        let pages = handle.checksums.first_written(&mut self.filled_to, last);
+        let holes = holes_in(file, pages, self.page_bytes);
+        let waits = self.usage.is_vacuum && disk_space.has_temporary_files();
+        let returned = if waits { self.usage.temporary.now } else { 0 };
+        let bytes = holes.iter().map(|it| it.end - it.start).sum::<u64>().saturating_sub(returned);
+        self.usage.filled += bytes;
+        if bytes > SMALL_GROWTH_BYTES && disk_space.free() < self.floor(&disk_space) + bytes {
+            return self.fail(&disk_space, 0, false);
+        }
+        if returned > 0 {
+            self.unfilled.extend(holes);
+        } else if !allocate_holes(file, &holes) {
+            disk_space.note_refusal();
+            return self.fail(&disk_space, 0, false);
+        }
+        true
+    }
+
     /// Looks again whether the checkpoint will fit. Btrfs counts cached writes as free space.
     fn check_copy(&self) {
         if let Some(disk_space) = self.disk_space.as_deref()
@@ -474,13 +545,21 @@ impl Meter {
     }
 
     fn restart(&mut self) {
-        let has_grown = self.usage.growth > 0;
+        let has_grown = self.usage.growth > 0 || self.usage.filled > SMALL_GROWTH_BYTES;
         self.usage = Usage { pages_before: self.pages(), ..Usage::default() };
         self.show_borrowed();
         if let Some(disk_space) = self.disk_space.as_deref().filter(|_| has_grown) {
             disk_space.wake_watcher(disk_space.free());
         }
     }
+}
+
+/// False: the disk has no room for that.
+fn allocate_holes(file: BorrowedFd<'_>, holes: &[Range<u64>]) -> bool {
+    holes.iter().all(|hole| {
+        let done = fallocate(file, FallocateFlags::KEEP_SIZE, hole.start, hole.end - hole.start);
+        !matches!(done, Err(Errno::NOSPC | Errno::DQUOT))
+    })
 }
 
 fn with<T>(act: impl FnOnce(&mut Meter) -> T) -> Option<T> {
@@ -502,8 +581,17 @@ impl Metered {
         let file = connection.file(ffi::SQLITE_FCNTL_FILE_POINTER);
         let page_bytes = page_bytes.into();
         let usage = Usage::default();
-        let mut meter =
-            Meter { db, file, page_bytes, disk_space, is_undecided: false, counts_journal, usage };
+        let mut meter = Meter {
+            db,
+            file,
+            page_bytes,
+            disk_space,
+            is_undecided: false,
+            counts_journal,
+            usage,
+            filled_to: 0,
+            unfilled: Vec::new(),
+        };
         meter.restart();
         METER.set(Some(meter));
         Metered(())
@@ -550,7 +638,8 @@ pub(crate) fn check_growth(grows: bool) {
         let Some(disk_space) = meter.disk_space.as_deref() else { return };
         let copied = meter.copied(meter.changed_bytes_min());
         let least = disk_space.min_bytes / 2 + copied.max(meter.copied(occupied().wal_end));
-        if (grows || copied > SMALL_GROWTH_BYTES) && disk_space.free() < least {
+        let takes_much = copied.max(meter.usage.filled) > SMALL_GROWTH_BYTES;
+        if (grows || takes_much) && disk_space.free() < least {
             meter.fail(disk_space, least.saturating_sub(meter.floor(disk_space)), false);
         }
     });
@@ -572,7 +661,7 @@ pub(crate) fn allocate(pages: u64) -> u64 {
     let allocate = |meter: &mut Meter| {
         let bytes = pages * meter.page_bytes;
         meter.note_size(bytes, false);
-        meter.allocate(bytes);
+        let _ = meter.allocate(bytes) && meter.fill(None);
         meter.check_copy();
         bytes
     };
@@ -591,6 +680,11 @@ pub(crate) fn refuse_above(bytes: u64) {
     });
 }
 
+/// The next commit is that of a VACUUM.
+pub(crate) fn expect_vacuum() {
+    with(|meter| meter.usage.is_vacuum = true);
+}
+
 /// A VACUUM of so many used pages is about to begin. Gives the space that it needs, and records a
 /// [`shortfall`] if it can be refused for that.
 pub(crate) fn announce_vacuum(pages: u64) -> u64 {
@@ -601,7 +695,8 @@ pub(crate) fn announce_vacuum(pages: u64) -> u64 {
         let needed = disk_space.needed_for_vacuum(used);
         let elsewhere = temporary_dir().filter(|_| !disk_space.has_temporary_files());
         if meter.is_undecided && meter.is_refusable() {
-            if disk_space.bytes() < needed {
+            // If holes would make the room, it is tried again with them (`space::shortage`).
+            if disk_space.bytes_without_holes() < needed {
                 meter.fail(disk_space, needed, false);
             } else if elsewhere.and_then(|dir| free_bytes(dir).ok()).is_some_and(|it| it < needed) {
                 meter.fail(disk_space, needed, true);
@@ -643,7 +738,7 @@ pub(in crate::sqlite) fn admit_write(file: &FileWrites, offset: u64, bytes: &[u8
                 && let pages @ 1.. = BE::read_u32(&bytes[4..8])
             {
                 let size = u64::from(pages) * meter.page_bytes;
-                if !meter.allocate(size) {
+                if !meter.allocate(size) || !meter.fill(Some((offset, BE::read_u32(bytes)))) {
                     return false;
                 }
                 meter.note_size(size, true);
@@ -667,6 +762,21 @@ pub(in crate::sqlite) fn note_resize(is_subjournal: bool, before: u64, after: u6
     });
 }
 
+/// A temporary file is closed, so its space is free.
+pub(in crate::sqlite) fn note_close() {
+    with(|meter| {
+        if meter.usage.temporary.now == 0
+            && let holes @ [_, ..] = &std::mem::take(&mut meter.unfilled)[..]
+            && shortfall().is_none()
+            // SAFETY: our VFS has opened the file, and only this thread uses it.
+            && let Some(file) = meter.file.and_then(|file| unsafe { handle(file) }.file())
+        {
+            // If another program was faster, the WAL keeps the pages until there is room.
+            allocate_holes(file, holes);
+        }
+    });
+}
+
 /// The system has refused a write for lack of space.
 pub(in crate::sqlite) fn note_refusal(is_temporary: bool) {
     with(|meter| {
@@ -680,16 +790,20 @@ pub(in crate::sqlite) fn note_refusal(is_temporary: bool) {
 }
 
 impl Connection {
+    /// SQLite's own descriptor of the database file. The connection must use our VFS.
+    pub(crate) fn database_file(&self) -> Option<BorrowedFd<'_>> {
+        // SAFETY: our VFS has opened the file, and only this thread uses it.
+        unsafe { handle(self.file(ffi::SQLITE_FCNTL_FILE_POINTER)?) }.file()
+    }
+
     /// Gives back what is allocated behind the end of the database file. The WAL must be empty,
     /// and the connection must use the writer's VFS.
     pub(crate) fn release_allocation(&self, disk_space: &DiskSpace) {
-        let file = self.file(ffi::SQLITE_FCNTL_FILE_POINTER);
-        // SAFETY: our VFS has opened the file, and only this thread uses it.
-        let Some(descriptor) = file.and_then(|file| unsafe { written(file) }.descriptor) else {
-            return;
-        };
-        // SAFETY: the file is open.
-        let descriptor = unsafe { BorrowedFd::borrow_raw(descriptor) };
+        let Some(descriptor) = self.database_file() else { return };
+        disk_space.free_pages.note_empty_wal();
+        if disk_space.free_pages.has_holes() {
+            disk_space.free_pages.find_holes(descriptor);
+        }
         if let Ok(status) = fstat(descriptor) {
             let _ = ftruncate(descriptor, status.st_size as u64);
             TRUNCATIONS.fetch_add(1, Relaxed);

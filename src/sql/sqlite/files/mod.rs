@@ -3,6 +3,7 @@
 pub(super) mod ballast;
 pub(super) mod descriptors;
 pub(crate) mod disk_space;
+mod free_blocks;
 pub(super) mod journal_window;
 pub(super) mod quota;
 pub(crate) mod read_files;

@@ -314,8 +314,12 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
     // SAFETY: as in `write`.
     unsafe {
         resize_temporary(written(file), 0);
-        *written(file) = FileWrites::UNWATCHED;
-        original(file).xClose.expect("it was replaced")(file)
+        let is_temporary = mem::replace(written(file), FileWrites::UNWATCHED).is_temporary;
+        let rc = original(file).xClose.expect("it was replaced")(file);
+        if is_temporary {
+            disk_space::note_close();
+        }
+        rc
     }
 }
 

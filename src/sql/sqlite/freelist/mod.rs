@@ -127,6 +127,24 @@ impl FreePages {
         })
     }
 
+    /// The leaves of the trunks that `is_left_out` no longer count. Returns whether there were any.
+    pub fn forget_leaves(
+        &mut self,
+        is_left_out: impl Fn(u32) -> bool,
+        source: PageSource,
+    ) -> Result<bool, FreelistError> {
+        let mut page = vec![0; self.layout.map_or(0, |it| it.page_bytes)];
+        let mut has_any = false;
+        for trunk in self.trunks.iter().filter(|it| is_left_out(**it)) {
+            source(*trunk, &mut page).map_err(Unreadable)?;
+            for leaf in page[8..trunk_bytes(&page)].chunks(4).map(BE::read_u32) {
+                self.listed[leaf as usize / 64] &= !(1 << (leaf % 64));
+                has_any = true;
+            }
+        }
+        Ok(has_any)
+    }
+
     /// The bytes of the file system's blocks that hold only leaves.
     pub fn hole_bytes(&self) -> u64 {
         let page_bytes = self.layout.map_or(0, |it| it.page_bytes as u64);

@@ -130,12 +130,17 @@ impl<'a> Wal<'a> {
     /// Makes one commit of the tail. It changes nothing yet, so readers need not wait.
     /// `None`: another process is in the way. Without the locks, it could truncate the file.
     pub fn squash(&self, tail: &Tail) -> Result<Option<Squashed>, SqliteError> {
+        self.frozen(|| self.read_tail(tail)).transpose()
+    }
+
+    /// Runs `work` while no process can commit or checkpoint. `None`: another one is in the way.
+    pub fn frozen<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         if !self.lock(WRITER_LOCKS, ffi::SQLITE_SHM_LOCK) {
-            return Ok(None);
+            return None;
         }
-        let squashed = (self.index.header() == Some(self.header)).then(|| self.read_tail(tail));
+        let result = (self.index.header() == Some(self.header)).then(work);
         self.lock(WRITER_LOCKS, ffi::SQLITE_SHM_UNLOCK);
-        squashed.transpose()
+        result
     }
 
     fn read_tail(&self, tail: &Tail) -> Result<Squashed, SqliteError> {

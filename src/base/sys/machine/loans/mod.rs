@@ -2,7 +2,8 @@
 //!
 //! Whatever one job puts on the disk for a while is a [`Loan`]. A loan never makes the node short
 //! of space. A node that is short anyway lends all but a quarter of `-disk-min-free`, so that
-//! reads, backups and deletes still work there. A recalled loan fails its job.
+//! reads, backups and deletes still work there. A recalled loan fails its job. The free pages of
+//! the database count as room: a loan that needs them waits until the node has punched holes.
 //!
 //! Nothing is refused or recalled on another disk, or in a process without a node.
 
@@ -21,6 +22,9 @@ use std::time::{Duration, Instant};
 /// The disk is asked once for so many bytes of all loans together.
 const STEP_BYTES: u64 = 1 << 20;
 const GRACE: Duration = Duration::from_secs(2);
+/// A loan waits so long for the next holes.
+const HOLES_TIME_MAX: Duration = Duration::from_secs(5);
+const HOLES_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FLAG: &str = "(-disk-min-free)";
 
 static OF_NODE: RwLock<Option<Arc<Lender>>> = RwLock::new(None);
@@ -55,6 +59,12 @@ pub fn set_cached(bytes: u64) {
         // A shortage begins and ends also while nobody borrows.
         lender.floor(lender.free());
     }
+}
+
+/// Holes can free so many bytes more. Gives the free bytes that loans have asked for since the last
+/// call. Call it at each poll.
+pub fn offer_holes(bytes: u64) -> u64 {
+    of_node().map_or(0, |lender| lender.offer_holes(bytes))
 }
 
 /// What loans hold on the node's disk, including those that are recalled and not yet freed.
@@ -106,6 +116,9 @@ pub struct Lender {
     min_bytes: u64,
     wake: Box<dyn Fn() + Send + Sync>,
     cached: AtomicU64,
+    punchable: AtomicU64,
+    /// The free bytes that holes should make.
+    wanted: AtomicU64,
     /// What may be lent before the disk is asked again.
     unchecked: AtomicU64,
     /// Whether the node would be short without its loans.
@@ -122,6 +135,8 @@ impl Lender {
             min_bytes,
             wake,
             cached: AtomicU64::new(0),
+            punchable: AtomicU64::new(0),
+            wanted: AtomicU64::new(0),
             unchecked: AtomicU64::new(0),
             is_short: AtomicBool::new(false),
             loans: Mutex::default(),
@@ -149,11 +164,40 @@ impl Lender {
         free_bytes(&self.dir).unwrap_or(u64::MAX).min(u64::MAX / 2)
     }
 
+    fn offer_holes(&self, bytes: u64) -> u64 {
+        self.punchable.store(bytes, SeqCst);
+        self.wanted.swap(0, SeqCst)
+    }
+
+    fn droppable(&self) -> u64 {
+        self.cached.load(SeqCst) + self.punchable.load(SeqCst)
+    }
+
+    /// Asks for holes if so many bytes would leave less than the floor, and waits for them if they
+    /// would leave less than a quarter of the minimum. Gives the free bytes.
+    fn await_holes(&self, bytes: u64, mut free: u64) -> u64 {
+        let wanted = bytes + floor(self.min_bytes);
+        let mut deadline = Instant::now() + HOLES_TIME_MAX;
+        while free < wanted && self.punchable.load(SeqCst) > 0 {
+            self.wanted.fetch_max(wanted, SeqCst);
+            (self.wake)();
+            if free >= bytes + self.min_bytes / 4 || Instant::now() >= deadline {
+                return free;
+            }
+            std::thread::sleep(HOLES_POLL_INTERVAL);
+            let before = std::mem::replace(&mut free, self.free());
+            if free > before + STEP_BYTES {
+                deadline = Instant::now() + HOLES_TIME_MAX;
+            }
+        }
+        // The last holes may have come after the last look.
+        if free < wanted { self.free() } else { free }
+    }
+
     /// What loans must leave.
     fn floor(&self, free: u64) -> u64 {
         let enough = enough(self.min_bytes, self.is_short.load(SeqCst));
-        let is_short =
-            free < enough && free + self.cached.load(SeqCst) + self.lent_bytes() < enough;
+        let is_short = free < enough && free + self.droppable() + self.lent_bytes() < enough;
         self.is_short.store(is_short, SeqCst);
         if is_short { self.min_bytes / 4 } else { floor(self.min_bytes) }
     }
@@ -163,7 +207,7 @@ impl Lender {
         if free < ample(self.min_bytes) {
             (self.wake)();
         }
-        (free + self.cached.load(SeqCst)).saturating_sub(self.floor(free))
+        (free + self.droppable()).saturating_sub(self.floor(free))
     }
 
     /// Fails unless loans may grow by so many bytes now.
@@ -172,7 +216,9 @@ impl Lender {
             return Ok(());
         }
         let free = self.free();
-        let room = self.room(free).min(free.saturating_sub(self.min_bytes / 4));
+        let room = self.room(free);
+        let free = if bytes <= room { self.await_holes(bytes, free) } else { free };
+        let room = room.min(free.saturating_sub(self.min_bytes / 4));
         // Half, because bytes that others were granted may not be written yet.
         self.unchecked.store((room.saturating_sub(bytes) / 2).min(STEP_BYTES), SeqCst);
         if bytes <= room { Ok(()) } else { Err(self.error("has no space to spare")) }
