@@ -301,6 +301,7 @@ impl World {
         for machine in self.nodes.iter().filter(|at| **at != EDGE).map(|at| &self.machines[*at]) {
             let mut check = self.site.program();
             check.args(["check", "-node-id", &machine.name, "-raft-addr", &machine.raft_address()]);
+            check.args(&self.site.setting.flags);
             check.arg(format!("-http-addr={}", machine.http_address())).arg(&machine.dir);
             operator::run(&mut check).map_err(because("a sound database passes for damaged"))?;
         }
