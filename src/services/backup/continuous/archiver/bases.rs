@@ -3,6 +3,7 @@
 //! goes on.
 
 use super::segments::SmallSegments;
+use super::states::Chain;
 use super::{ArchiveState, Archiver, Position, RETRY_MIN};
 use crate::backup::age;
 use crate::backup::continuous::base::{self, BaseSnapshot, Pace, Sending};
@@ -97,7 +98,7 @@ impl Archiver {
         let fingerprint = self.history.now().digest();
         let last_repair = &self.node.shared().last_repair;
         let usable = state.bases.last().filter(|base| {
-            !state.is_broken
+            !state.chain.is_broken()
                 && base.rules == fingerprint
                 && !last_repair.outdates(base.applied.index)
         });
@@ -178,8 +179,7 @@ impl Archiver {
             .maintenance
             .segments
             .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
-        // If the log has broken off meanwhile, this base does not lead to what follows.
-        state.is_broken = state.position.is_none();
+        state.chain = Chain::after_base(state.position.is_some());
         state.base_bytes = Some(sending.bytes);
         state.log_bytes = 0;
         if let Some(position) = &mut state.position {
@@ -253,7 +253,7 @@ impl Archiver {
                     // A destination that spoils everything must not be flooded with base backups.
                     state.next_base = next;
                     state.bases.retain(|base| *base != name);
-                    state.is_broken = true;
+                    state.chain = Chain::Broken;
                     // The next leader must not rely on it.
                     state.old.names.push_back(name.text());
                 } else {

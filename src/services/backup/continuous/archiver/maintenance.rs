@@ -5,6 +5,7 @@ use super::bases::BaseWork;
 use super::gaps::{Backfill, Remaining};
 use super::segments::SmallSegments;
 use super::source::Source;
+use super::states::{Chain, ForkStep, Visibility};
 use super::{ArchiveState, Archiver, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::catalog::BadObjects;
@@ -80,8 +81,7 @@ pub(super) struct Maintenance {
     rivalry: Option<String>,
     /// The alarm for another history of this cluster.
     fork: Option<String>,
-    /// Audits in a row after which the destination showed only that other history.
-    hidden: u32,
+    visibility: Visibility,
     /// This history has a base backup that the leader of the other one will notice.
     is_announced: bool,
     /// What was lost, until an audit finds the next base backup complete.
@@ -178,11 +178,11 @@ impl Maintenance {
 
 impl Archiver {
     pub(super) fn backfill(&self, state: &mut ArchiveState) -> Result<(), BackupError> {
-        let ArchiveState { maintenance, bases, is_broken, .. } = state;
+        let ArchiveState { maintenance, bases, chain, .. } = state;
         maintenance.end_backfill();
         let is_due = maintenance.backfilled != *bases
             || maintenance.failed_backfills > 0 && maintenance.backfilling.is_due();
-        if !is_due || *is_broken || maintenance.backfilling.thread.is_some() {
+        if !is_due || chain.is_broken() || maintenance.backfilling.thread.is_some() {
             return Ok(());
         }
         maintenance.backfilled.clone_from(bases);
@@ -204,8 +204,9 @@ impl Archiver {
 
     pub(super) fn delete_old(&self, state: &mut ArchiveState) -> Result<(), BackupError> {
         state.end_deleting();
-        let is_sound =
-            !state.is_broken && state.untested.is_none() && !self.node.shared().damage.is_proven();
+        let is_sound = !state.chain.is_broken()
+            && state.untested.is_none()
+            && !self.node.shared().damage.is_proven();
         let keep = self.archive.settings.keep.filter(|_| state.old.is_search_due && is_sound);
         if !state.maintenance.deleting.is_due() || keep.is_none() && state.old.names.is_empty() {
             return Ok(());
@@ -251,8 +252,9 @@ impl Archiver {
             self.handle_fork(state, fork);
             self.end_audit(state, &base, result);
         }
-        let ArchiveState { maintenance, bases, is_broken, .. } = state;
-        let Some(base) = bases.last().filter(|_| !*is_broken && maintenance.auditing.is_due())
+        let ArchiveState { maintenance, bases, chain, .. } = state;
+        let Some(base) =
+            bases.last().filter(|_| !chain.is_broken() && maintenance.auditing.is_due())
         else {
             return Ok(());
         };
@@ -285,20 +287,21 @@ impl Archiver {
             log::error!(target: "archive", "{alarm}");
         }
         maintenance.fork = Some(alarm);
-        maintenance.hidden = if tips.is_empty() { maintenance.hidden + 1 } else { 0 };
-        match maintenance.hidden {
-            1 => {
+        let step;
+        (maintenance.visibility, step) = maintenance.visibility.after_audit(tips.is_empty());
+        match step {
+            ForkStep::LogEntry => {
                 history::distinguish(&self.node);
                 state.next_log = Instant::now();
             }
-            // The other history has no log at that entry.
-            2 => state.is_broken = true,
-            // The other leader lists all bases, but only the newest segments.
-            0 if !std::mem::replace(&mut maintenance.is_announced, true) => {
+            ForkStep::MakeBase => state.chain = Chain::Broken,
+            ForkStep::Announce if !std::mem::replace(&mut maintenance.is_announced, true) => {
                 let newest = state.bases.last().map(|base| base.applied.index);
-                state.is_broken |= newest < Some(self.node.applied());
+                if newest < Some(self.node.applied()) {
+                    state.chain = Chain::Broken;
+                }
             }
-            _ => {}
+            ForkStep::Announce | ForkStep::Wait => {}
         }
     }
 
@@ -357,7 +360,7 @@ impl Archiver {
         state.work = BaseWork::None;
         state.untested = None;
         state.small = SmallSegments::default();
-        state.is_broken = true;
+        state.chain = Chain::Broken;
         state.maintenance.segments.clear();
     }
 }

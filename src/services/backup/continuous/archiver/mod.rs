@@ -15,6 +15,7 @@
 //! - `gaps`: finds and closes gaps between base backups
 //! - `bases`: makes, sends and tests base backups
 //! - `maintenance`: schedules retention, audits and the search for gaps
+//! - `states`: whether the log can be restored, and whether a clone hides it
 
 mod bases;
 mod gaps;
@@ -22,6 +23,7 @@ mod maintenance;
 mod resume;
 mod segments;
 mod source;
+mod states;
 
 pub(crate) use source::segment_after;
 pub use source::serve_log;
@@ -59,6 +61,7 @@ use ferrolite_replica::node::NodeHandle;
 use maintenance::Maintenance;
 use raft::{Index, LogId, Term};
 use segments::SmallSegments;
+use states::Chain;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -279,8 +282,7 @@ struct ArchiveState {
     owes_fork_notice: bool,
     maintenance: Maintenance,
     work: BaseWork,
-    /// New entries cannot be restored until another base backup is made.
-    is_broken: bool,
+    chain: Chain,
     /// A complete base that must still be tested.
     untested: Option<BaseName>,
     /// The log was sent as far as it was applied at this time.
@@ -386,7 +388,7 @@ impl Archiver {
     /// this node does not lead, or stops.
     fn send_until(&mut self, until: Instant) -> Option<Result<(), BackupError>> {
         // The cause may be gone, so a missing base backup is tried again at once.
-        if let Some(state) = self.state.as_mut().filter(|state| state.is_broken)
+        if let Some(state) = self.state.as_mut().filter(|state| state.chain.is_broken())
             && state.base_problem.is_some()
         {
             state.base_problem = None;
@@ -397,7 +399,7 @@ impl Archiver {
             if !matches!(sent, Ok(false)) {
                 return Some(sent.map(drop));
             }
-            let broken = self.state.as_ref().filter(|state| state.is_broken);
+            let broken = self.state.as_ref().filter(|state| state.chain.is_broken());
             let problem = broken.and_then(|state| state.base_problem.clone());
             if problem.is_some() || Instant::now() >= until {
                 let why =
@@ -419,9 +421,9 @@ impl Archiver {
             self.begin()?;
         }
         let Some(mut state) = self.state.take() else { return Ok(false) };
-        let sent = self.send_log(&mut state).and_then(|()| match state.is_broken {
+        let sent = self.send_log(&mut state).and_then(|()| match state.chain.is_broken() {
             // Without a base backup before it, nobody can restore what was sent.
-            true => self.work_on_base(&mut state).map(|_| !state.is_broken),
+            true => self.work_on_base(&mut state).map(|_| !state.chain.is_broken()),
             false => Ok(true),
         });
         self.state = Some(state);
@@ -553,7 +555,7 @@ impl Archiver {
     fn publish(&self, is_active: bool) {
         let state = self.state.as_ref();
         // Without a base before it, nobody can restore what was sent.
-        let whole = state.filter(|state| !state.is_broken);
+        let whole = state.filter(|state| !state.chain.is_broken());
         let position = whole.and_then(|state| state.position);
         let sound = whole.filter(|state| state.maintenance.finds_nothing_lost());
         let complete_us = sound.map(|state| state.caught_up_us).filter(|it| *it > 0);

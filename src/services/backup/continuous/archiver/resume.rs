@@ -4,6 +4,7 @@ use super::bases::BaseWork;
 use super::maintenance::Maintenance;
 use super::segments::SmallSegments;
 use super::source::Source;
+use super::states::Chain;
 use super::{ArchiveState, Archiver, Position};
 use crate::backup::age::unix_us;
 use crate::backup::continuous::catalog::{self, Backups, Segment};
@@ -103,8 +104,7 @@ impl Archiver {
         let mut maintenance = Maintenance::default();
         maintenance.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
         Ok(ArchiveState {
-            // After a change of keys, a restore of the newest state must not need the old ones.
-            is_broken: position.is_none() || has_other_keys,
+            chain: Chain::resumed(position.is_some(), has_other_keys),
             position,
             untested: untested.filter(|_| self.archive.settings.verify && !has_other_keys).cloned(),
             bases,

@@ -1,6 +1,7 @@
 //! The leader sends the log in objects, and joins small ones. Runs on the thread `archive`.
 
 use super::source::{self, Request, Sent, Source};
+use super::states::Chain;
 use super::{ArchiveState, Archiver, Position};
 use crate::backup::continuous::base::PART_BYTES;
 use crate::backup::continuous::name::fork_notice;
@@ -51,7 +52,7 @@ impl Archiver {
                 };
                 state.maintenance.report_gap(why, position.time_us);
                 state.position = None;
-                state.is_broken = true;
+                state.chain = Chain::Broken;
                 state.small = SmallSegments::default();
                 return Ok(());
             };
