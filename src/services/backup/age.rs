@@ -35,10 +35,11 @@ fn small_jump_us() -> i64 {
     if (1_000_000..JUMP_US).contains(&jump_us) { jump_us } else { 0 }
 }
 
-/// For each backup, whether it was stored at least `keep` before the last one. `stored` is in log
-/// order.
-pub fn expired(stored: &[SystemTime], keep: Duration) -> Vec<bool> {
+/// For each backup, whether it was stored at least `keep` ago. `stored` is in log order. Without
+/// the destination's time `now`, the last backup tells it.
+pub fn expired(stored: &[SystemTime], now: Option<SystemTime>, keep: Duration) -> Vec<bool> {
     let mut expired = vec![false; stored.len()];
+    let stored = Vec::from_iter(stored.iter().copied().chain(now.max(stored.last().copied())));
     let mut age_us = -small_jump_us();
     for (at, pair) in stored.windows(2).enumerate().rev() {
         let gap_us = unix_us(pair[1]) - unix_us(pair[0]);
@@ -55,9 +56,12 @@ mod tests {
     #[test]
     fn a_jump_of_years_neither_expires_backups_nor_keeps_them_for_ever() {
         let day = Duration::from_secs(24 * 3600);
-        let expired = |days: [u32; 4]| expired(&days.map(|it| UNIX_EPOCH + day * it), 7 * day);
+        let expired =
+            |days: [u32; 4]| expired(&days.map(|it| UNIX_EPOCH + day * it), None, 7 * day);
         assert_eq!(expired([1, 5, 9, 10]), [true, false, false, false]);
         assert_eq!(expired([1, 2, 3650, 3651]), [false; 4]);
         assert_eq!(expired([1, 3650, 3, 11]), [true, true, true, false]);
+        let alone = |now: u32| super::expired(&[UNIX_EPOCH], Some(UNIX_EPOCH + day * now), 7 * day);
+        assert_eq!([6, 8, 3650].map(alone), [[false], [true], [false]]);
     }
 }

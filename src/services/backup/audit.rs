@@ -29,12 +29,14 @@ impl Finding {
         bytes: Option<u64>,
         exists: impl FnOnce() -> Result<bool, Error>,
     ) -> Result<Finding, Error> {
+        // Another storage class is no change of the object.
+        let written = |it: &Entry| (it.bytes, it.modified);
         Ok(match listed {
             None if exists()? => Finding::Unlisted,
             None => Finding::Missing,
             Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => Finding::Resized,
             Some(_) if before.is_none() => Finding::New,
-            Some(_) if before == listed => Finding::Unchanged,
+            Some(_) if before.map(written) == listed.map(written) => Finding::Unchanged,
             Some(_) => Finding::Rewritten,
         })
     }
@@ -53,11 +55,8 @@ mod tests {
 
     #[test]
     fn a_listed_object_is_compared_with_its_upload_and_the_last_audit() {
-        let entry = |bytes, second| Entry {
-            name: "a".into(),
-            bytes,
-            modified: UNIX_EPOCH + Duration::from_secs(second),
-        };
+        let entry =
+            |bytes, second| Entry::new("a", bytes, UNIX_EPOCH + Duration::from_secs(second));
         let found = |listed: Entry, before: Option<Entry>, bytes| {
             Finding::of(Some(&listed), before.as_ref(), bytes, || panic!("it is listed")).unwrap()
         };

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 /// A list of many objects takes many requests.
 pub const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
+pub const ARCHIVED: &str = "it is in an archive storage class (InvalidObjectState), and cannot be read until it is restored there";
 const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 2 });
 
@@ -25,6 +26,9 @@ pub enum RestoreError {
     /// An object is missing or damaged. Perhaps it can be done without it.
     #[error("{name}: {text}")]
     Bad { name: String, text: String },
+    /// Like `Bad`, but an operator can make the object readable again.
+    #[error("{name}: {ARCHIVED}")]
+    Archived { name: String },
     /// An object is encrypted, and the keys do not open it. No other object is tried instead.
     #[error(transparent)]
     Key(KeyError),
@@ -36,6 +40,15 @@ pub enum RestoreError {
 impl RestoreError {
     pub(super) fn bad(name: &str, why: impl fmt::Display) -> RestoreError {
         RestoreError::Bad { name: name.to_owned(), text: why.to_string() }
+    }
+
+    /// The object that cannot be used, and why.
+    pub(super) fn object(&self) -> Option<(&str, &str)> {
+        match self {
+            RestoreError::Bad { name, text } => Some((name, text)),
+            RestoreError::Archived { name } => Some((name, ARCHIVED)),
+            RestoreError::Key(_) | RestoreError::Failed(_) => None,
+        }
     }
 
     /// An error while the content of the object `name` was decrypted or decompressed.
@@ -113,18 +126,28 @@ impl Destination {
             input.take(bytes_max + 1).read_to_end(&mut content)?;
             Ok(content)
         };
-        let may_retry = |it: &io::Error| !is_missing(it) && !self.cancel.sleep(ATTEMPT_INTERVAL);
+        let may_retry = |it: &io::Error| {
+            !is_missing(it) && !is_archived(it) && !self.cancel.sleep(ATTEMPT_INTERVAL)
+        };
         let bad = |text| RestoreError::bad(name, text);
         match retry(ATTEMPTS_MAX, read, may_retry) {
             Ok(content) if content.len() as u64 > bytes_max => Err(bad("it is too large")),
             Ok(content) => Ok(content),
             Err(error) if is_missing(&error) => Err(bad("it is missing")),
+            Err(error) if is_archived(&error) => Err(RestoreError::Archived { name: name.into() }),
             Err(error) => Err(RestoreError::Failed(format!("{name} cannot be read: {error}"))),
         }
     }
 }
 
+fn cause(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
 fn is_missing(error: &io::Error) -> bool {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-    inner.is_some_and(|error| error.kind() == ErrorKind::NotFound)
+    cause(error).is_some_and(|error| error.kind() == ErrorKind::NotFound)
+}
+
+fn is_archived(error: &io::Error) -> bool {
+    cause(error).is_some_and(Error::is_archived)
 }

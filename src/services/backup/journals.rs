@@ -77,7 +77,10 @@ pub(crate) fn merge_object(
     dir: &Path,
     keys: &Keys,
 ) -> Result<Option<Merged>, BackupError> {
-    let listed = storage.list(name, TRANSFER_TIME_MAX)?;
+    let mut listed = Vec::new();
+    for suffix in SUFFIXES {
+        listed.extend(storage.entry(&format!("{name}{suffix}"), TRANSFER_TIME_MAX)?);
+    }
     let find = |suffix: &str| {
         listed.iter().find(|it| it.bytes > 0 && it.name.strip_prefix(name) == Some(suffix))
     };

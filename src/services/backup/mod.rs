@@ -7,11 +7,13 @@
 //! - `history`: tells the backups of a clone from those of its original
 //! - `audit`: whether the destination still has a backup as it was stored
 //! - `restore_test`: whether a backup gives the database that it was made of
+//! - `room`: whether the disk can spare a second copy
 //! - `schedule`: which node makes the next backup of either kind, and when
 //! - `last`: the final backup when the whole cluster stops
 //! - `destination`: a storage with its encryption keys
 //! - `report`: what `/status` and the alarms show of either kind
 //! - `age`, `access`: retention, and the check that a destination takes writes
+//! - `write_once`: the rule for destinations that lock their objects
 //! - `check`, `warnings`: find mistakes in the configuration before a start
 //! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
 //! - `encryption`: encrypts and decrypts backups in the age file format
@@ -39,6 +41,7 @@ pub mod lineage;
 pub mod periodic;
 mod report;
 pub(crate) mod restore_test;
+mod room;
 pub mod rqlite;
 pub(crate) mod schedule;
 pub mod storage;
@@ -46,3 +49,4 @@ mod task;
 mod wal_file;
 mod warnings;
 pub mod work_dir;
+mod write_once;

@@ -48,6 +48,26 @@ impl Failure {
     }
 }
 
+/// How far a backup was tested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    Restored,
+    /// The disk had no room for a restore, so it was read back and its hashes were compared.
+    Hashes,
+}
+
+impl Depth {
+    pub const ALL: [Depth; 2] = [Depth::Restored, Depth::Hashes];
+
+    /// In the column `verified`.
+    pub fn word(self) -> &'static str {
+        match self {
+            Depth::Restored => "yes",
+            Depth::Hashes => "hashes",
+        }
+    }
+}
+
 /// A database file that disappears when it is closed.
 pub struct Fetched {
     pub file: File,
@@ -114,18 +134,29 @@ pub struct RestoreTest {
     pub time: SystemTime,
     pub index: Index,
     pub problem: Option<String>,
+    is_hashes_only: bool,
 }
 
 impl RestoreTest {
     /// Writes the outcome to the log of `target`. `backup` names what was tested.
-    pub fn ended(target: &str, backup: &str, index: Index, problem: Option<String>) -> RestoreTest {
-        match &problem {
-            None => log::info!(target: target, "{backup} passed its restore test"),
-            Some(why) => {
+    pub fn ended(
+        target: &str,
+        backup: &str,
+        index: Index,
+        outcome: Result<Depth, String>,
+    ) -> RestoreTest {
+        match &outcome {
+            Ok(Depth::Restored) => log::info!(target: target, "{backup} passed its restore test"),
+            Ok(Depth::Hashes) => log::info!(
+                target: target,
+                "{backup} was read back and has the right hashes. The disk has no room to restore it"
+            ),
+            Err(why) => {
                 log::error!(target: target, "{backup} did not pass its restore test: {why}")
             }
         }
-        RestoreTest { time: SystemTime::now(), index, problem }
+        let is_hashes_only = outcome == Ok(Depth::Hashes);
+        RestoreTest { time: SystemTime::now(), index, problem: outcome.err(), is_hashes_only }
     }
 
     /// `tested`: the word for this kind of backup.
@@ -135,7 +166,11 @@ impl RestoreTest {
 
     /// The two kinds write times and indexes differently.
     pub fn status(&self, time: String, index: impl Into<Value>) -> Value {
-        json!({"time": time, "index": index.into(), "ok": self.problem.is_none()})
+        let mut status = json!({"time": time, "index": index.into(), "ok": self.problem.is_none()});
+        if self.is_hashes_only {
+            status["hashes_only"] = json!(true);
+        }
+        status
     }
 }
 

@@ -1,8 +1,8 @@
 //! Files without a name, for what is only needed for a while. Their space is a loan. Any thread.
 
-use super::disk;
 use super::loans::Loan;
 use super::writeback::{self, PORTION_BYTES, Writeback};
+use super::{disk, sparse};
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Write};
@@ -56,6 +56,16 @@ impl ScratchFile {
         self.file()?.read_exact_at(out, offset)
     }
 
+    /// Appends bytes whose zeros take no space, as in a copy of the database.
+    pub fn write_sparse(&mut self, data: &[u8]) -> io::Result<()> {
+        let file = self.file()?;
+        write_out(&file, self.bytes, self.paced.as_mut())?;
+        self.loan.grow_to(self.loan.bytes() + sparse::data_bytes(data, self.bytes))?;
+        sparse::write_at(&file, data, self.bytes)?;
+        self.bytes += data.len() as u64;
+        Ok(())
+    }
+
     /// Frees a part that will not be read again. The parts before it must be freed already.
     pub fn free(&self, offset: u64, bytes: u64) {
         if let Ok(file) = self.file() {
@@ -74,7 +84,11 @@ impl ScratchFile {
     pub fn into_file(self) -> io::Result<File> {
         self.loan.free_by_owner()?;
         let file = self.file.lock().take().and_then(Arc::into_inner).expect("it is not recalled");
-        self.loan.until_closed(&file).map(|()| file)
+        let held = self.loan.bytes();
+        self.loan.clone().until_closed(&file)?;
+        // Its holes are not lent.
+        self.loan.shrink_to(held);
+        Ok(file)
     }
 }
 

@@ -81,6 +81,12 @@ impl LocalSnapshot {
         self.permit.as_ref().map_or(Ok(()), |permit| (permit.may_go_on)())
     }
 
+    /// [`LocalSnapshot::check`] for one who waits while the source is borrowed.
+    pub fn may_go_on(&self) -> MayGoOn {
+        let always = || Arc::new(|| Ok(())) as MayGoOn;
+        self.permit.as_ref().map_or_else(always, |permit| Arc::clone(&permit.may_go_on))
+    }
+
     /// A snapshot of a database that no node uses.
     #[cfg(feature = "testing")]
     pub fn of_file(path: &std::path::Path) -> LocalSnapshot {

@@ -5,7 +5,7 @@ use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
 use super::calls::ReportingStorage;
 use super::fork_detection::ForkDetector;
 use super::idle_watch::{IdleWatch, Recorder};
-use super::name::{BASES, BaseName, SegmentName};
+use super::name::{BASES, BaseName, PAGES, SegmentName};
 use super::segment::{OBJECT_BYTES_MAX, Stored};
 use super::timeline;
 use crate::backup::audit::Finding;
@@ -14,13 +14,15 @@ use crate::backup::lineage;
 use crate::backup::storage::{Entry, Error, Kind};
 use ferrolite_replica::node::NodeHandle;
 use raft::ClusterId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 /// Most rounds ask for two objects only. All are listed so often that a round costs this many.
 const OBJECTS_PER_ROUND: usize = 20;
 /// Every so many rounds check for other clusters.
 const RIVALRY_ROUNDS: usize = 10;
+/// A round reads from so many objects at most, to see whether they are archived.
+const COLD_READS_MAX: usize = 4;
 const RESIZED: &str = "its size has changed";
 
 /// What the leader has stored.
@@ -32,15 +34,6 @@ pub struct Expected {
     /// Read each new segment back, and each object that was rewritten.
     pub verify: bool,
     pub kind: Kind,
-}
-
-impl Expected {
-    /// Whether the newest segment and the base backup are there.
-    fn has_ends(&self, calls: &ReportingStorage) -> bool {
-        let base = self.base.text();
-        let mut ends = self.segments.keys().next_back().into_iter().chain([&base]);
-        ends.all(|name| calls.has(name).unwrap_or(false))
-    }
 }
 
 /// What one round hands to the next.
@@ -59,6 +52,9 @@ pub struct Audit {
     /// The base backups of other clusters at the last look, and when the next one is due.
     foreign: Vec<BaseName>,
     next_look: Option<Instant>,
+    /// The good objects that may be archived, in the order in which they are tried.
+    cold: VecDeque<String>,
+    turns: usize,
 }
 
 /// The prefixes of the log chains that hold these segments.
@@ -88,7 +84,7 @@ impl Audit {
         if sound.is_none() {
             self.next_listing = None;
             self.check(calls, destination, node, expected, false)?;
-        } else if !expected.has_ends(calls) || self.is_listing_due(calls) {
+        } else if !self.has_ends(calls, expected) || self.is_listing_due(calls) {
             let recorder = Recorder::new(&calls.storage);
             let calls =
                 ReportingStorage { storage: recorder.clone(), ..calls.for_another_thread() };
@@ -99,8 +95,42 @@ impl Audit {
             self.next_listing = Some(Instant::now() + recorder.pause());
             self.idle = Some(recorder.watch(timeline::TIMELINES));
         }
+        self.try_cold(calls, expected)?;
+        self.turns += 1;
         let is_sound = self.rivalry.is_none() && self.detector.fork.is_none();
         self.sound = is_sound.then(|| expected.clone());
+        Ok(())
+    }
+
+    /// Whether the newest segment and the base backup are there, and in the storage classes that
+    /// are known. Lifecycle rules pass over small objects, so the parts stand for the base in turn.
+    fn has_ends(&self, calls: &ReportingStorage, expected: &Expected) -> bool {
+        let parts = Vec::from_iter(self.good.keys().filter(|it| it.starts_with(PAGES)));
+        let description = expected.base.text();
+        let part = parts.get(self.turns / 2 % parts.len().max(1)).filter(|_| self.turns % 2 == 1);
+        let base = part.copied().unwrap_or(&description);
+        expected.segments.keys().next_back().into_iter().chain([base]).all(|name| {
+            let is_news = self.good.get(name).is_some_and(|it| !it.may_be_archived);
+            calls.head(name).ok().flatten().is_some_and(|it| !(it.may_be_archived && is_news))
+        })
+    }
+
+    /// No list shows that an object has moved to another tier of its class.
+    fn try_cold(
+        &mut self,
+        calls: &ReportingStorage,
+        expected: &Expected,
+    ) -> Result<(), RestoreError> {
+        let (base, pages) = (expected.base.text(), expected.base.pages());
+        self.cold.retain(|it| {
+            *it == base || it.starts_with(&pages) || expected.segments.contains_key(it)
+        });
+        for _ in 0..self.cold.len().div_ceil(OBJECTS_PER_ROUND).min(COLD_READS_MAX) {
+            if calls.is_archived(&self.cold[0]).map_err(failed)? {
+                return Err(RestoreError::Archived { name: self.cold[0].clone() });
+            }
+            self.cold.rotate_left(1);
+        }
         Ok(())
     }
 
@@ -158,7 +188,7 @@ impl Audit {
         if is_whole
             || self.rounds.is_multiple_of(1 + self.good.len() / OBJECTS_PER_ROUND)
             || !self.good.contains_key(&base)
-            || !expected.has_ends(calls)
+            || !self.has_ends(calls, expected)
         {
             self.check_all(calls, destination, expected)?;
             watched = log_chains(expected.segments.keys());
@@ -186,7 +216,7 @@ impl Audit {
             let entries = calls.list(&prefix).map_err(failed)?;
             listed.extend(entries.into_iter().map(|it| (it.name.clone(), it)));
         }
-        let mut good = BTreeMap::new();
+        let mut good = BTreeMap::<String, Entry>::new();
         // Gives the object unless it is known to be good.
         let mut check_object = |name: &str, bytes: Option<u64>| {
             let entry = listed.get(name);
@@ -232,6 +262,11 @@ impl Audit {
                 if object.is_none_or(|object| Stored::open(&parsed, object).is_err()) {
                     return Err(RestoreError::bad(name, RESIZED));
                 }
+            }
+        }
+        for entry in good.values().filter(|it| it.may_be_archived) {
+            if self.good.get(&entry.name).is_none_or(|before| !before.may_be_archived) {
+                self.cold.push_front(entry.name.clone());
             }
         }
         self.good = good;

@@ -1,29 +1,33 @@
 //! A base backup: a snapshot of the whole database, to which the log is added.
 //!
-//! The pages of one snapshot are compressed into a file without a name in the data directory,
-//! because the snapshot must not be held for as long as a slow destination needs. Then the file is
-//! sent in parts, and at last a description of them: the base exists when that is there.
+//! The pages of one snapshot are compressed into one stream, which `staging` hands to the sender.
+//! It is sent in parts, and at last a description of them: the base exists when that is there.
 //!
-//! With encryption, the file is one age stream around the compressed pages. So a part has the same
-//! bytes at every attempt, and its hash can be checked without a key.
+//! With encryption, it is one age stream around the compressed pages. So a part has the same bytes
+//! at every attempt, and its hash can be checked without a key.
 //!
 //! Everything is done in small steps, so that the log goes on in between.
 
 use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
+use super::staging::{Handover, Piece, Stage};
 use crate::backup::destination::{Destination, RestoreError, on_disk};
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::files::read_chunks;
-use crate::backup::restore_test::{Failure, Restored};
+use crate::backup::restore_test::{Depth, Failure, Restored};
+use crate::backup::room::Room;
 use crate::backup::work_dir::WorkDir;
+use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use ferrolite_base::sys::machine::loans::{self, Loan};
+use ferrolite_base::sys::machine::sparse;
 use ferrolite_base::sys::machine::threads::give_way;
 use ferrolite_base::sys::machine::unnamed::ScratchFile;
 use ferrolite_base::sys::random;
 use ferrolite_base::text::size::friendly;
 use ferrolite_replica::node::snapshots::local_snapshot::LocalSnapshot;
 use ferrolite_sql::integrity::hash;
+use ferrolite_sql::transfer::reader::SnapshotChecksum;
 use ferrolite_sql::transfer::writer::INCOMING_FILE;
 use ferrolite_sql::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter};
 use serde_json::{Value, json};
@@ -50,6 +54,8 @@ pub const NEWER_FORMAT: &str = "its format is not known: a newer version has wri
 pub struct Description {
     pub fingerprint: Fingerprint,
     pub meta: SnapshotHeader,
+    /// Its size without the free pages, which are zeros. Releases up to 0.7 copy them too.
+    pub data_bytes: u64,
     /// The checksum of all pages, see [`ferrolite_sql::SnapshotReader::checksum`].
     pub checksum: [u8; 32],
     /// The hash of the database at its last entry, and not of the base backup. Nodes compare their
@@ -73,6 +79,7 @@ impl Description {
             "cluster": self.meta.cluster.to_string(),
             "index": self.meta.applied.index.0,
             "copy": hex::encode(self.meta.encode()),
+            "data_bytes": self.data_bytes,
             "checksum": hex::encode(self.checksum),
             "content": hex::encode(self.content),
             "content_format": hash::FORMAT,
@@ -112,6 +119,11 @@ impl Description {
         }
     }
 
+    /// The space that its database takes in `dir`.
+    pub fn room_in(&self, dir: &Path) -> u64 {
+        sparse::room_for(dir, self.meta.bytes(), self.data_bytes)
+    }
+
     /// The size of all parts.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|(bytes, _)| bytes).sum()
@@ -124,9 +136,11 @@ fn parse(content: &Value) -> Option<Description> {
         let hash = hex::decode(part.get(1)?.as_str()?).ok()?;
         Some((part.get(0)?.as_u64()?, hash.try_into().ok()?))
     };
+    let meta = SnapshotHeader::decode(&bytes_of("copy")?)?;
     Some(Description {
         fingerprint: Fingerprint::from_json(content.get("rules")?)?,
-        meta: SnapshotHeader::decode(&bytes_of("copy")?)?,
+        data_bytes: content["data_bytes"].as_u64().unwrap_or(meta.bytes()),
+        meta,
         checksum: bytes_of("checksum")?.try_into().ok()?,
         content: bytes_of("content")?.try_into().ok()?,
         parts: content.get("parts")?.as_array()?.iter().map(part).collect::<Option<_>>()?,
@@ -163,31 +177,58 @@ impl BaseSnapshot {
     pub fn begin(
         snapshot: LocalSnapshot,
         fingerprint: &Fingerprint,
+        newest: Option<&BaseName>,
     ) -> io::Result<Option<BaseSnapshot>> {
         let source = &snapshot.source;
         let meta = snapshot.source.meta();
         if source.is_half_applied() {
             return Ok(None);
         }
+        // Of two bases of one entry, a restore takes the one whose name sorts last.
+        let id = random::u64()?;
+        let twin = newest.filter(|it| it.applied == meta.applied);
+        let id = twin.and_then(|it| it.id.checked_add(1 + (id >> 32))).unwrap_or(id);
         let name = BaseName {
             cluster: meta.cluster,
             applied: meta.applied,
             time_us: source.time_us().max(0),
             rules: fingerprint.digest(),
-            id: random::u64()?,
+            id,
         };
         let fingerprint = fingerprint.clone();
         Ok(Some(BaseSnapshot { snapshot, name, fingerprint, entry: None, writer: None }))
     }
 
-    /// Compresses and encrypts all pages into a file in `dir`.
-    ///
-    /// # Errors
-    /// The snapshot must end, or the disk is full.
-    pub fn run(self, dir: &Path, keys: &Keys) -> Result<Sending, BackupError> {
-        let BaseSnapshot { mut snapshot, name, fingerprint, entry, writer } = self;
-        let file = keys.encrypt(ScratchFile::paced(dir)?)?;
-        let mut encoder = zstd::Encoder::new(file, LEVEL)?;
+    /// The sender, and the work for another thread. Without `room`, nothing is staged on the disk.
+    pub fn split(
+        self,
+        room: Option<Room>,
+        keys: Keys,
+    ) -> (Sending, impl FnOnce() + Send + 'static) {
+        let (pieces_tx, pieces_rx) = bounded(0);
+        let sending = Sending {
+            name: self.name.clone(),
+            pieces_rx,
+            piece: Piece::default(),
+            offset: 0,
+            parts: Vec::new(),
+            description: None,
+            is_retry: false,
+        };
+        let work = move || {
+            let last = self.compress(room.as_ref(), &keys, &pieces_tx);
+            // The sender may have given up.
+            let _ = pieces_tx.send(last);
+        };
+        (sending, work)
+    }
+
+    /// Compresses and encrypts all pages. Gives the last piece.
+    fn compress(self, room: Option<&Room>, keys: &Keys, pieces_tx: &Sender<Handover>) -> Handover {
+        let BaseSnapshot { mut snapshot, fingerprint, entry, writer, .. } = self;
+        let may_go_on = snapshot.may_go_on();
+        let stage = keys.encrypt(Stage::new(room, pieces_tx, &*may_go_on))?;
+        let mut encoder = zstd::Encoder::new(stage, LEVEL)?;
         let mut from_page = 0;
         let mut chunk = Vec::new();
         loop {
@@ -203,69 +244,114 @@ impl BaseSnapshot {
                 encoder.write_all(step).and_then(|()| encoder.flush())?;
             }
         }
-        let file = encoder.finish()?.finish()?;
+        let piece = encoder.finish()?.finish()?.finish();
         let content = snapshot.source.content(&|| snapshot.check().is_ok());
         let Some(content) = content? else {
             snapshot.check()?;
             return Err(Failed("the snapshot was aborted".into()));
         };
-        let meta = snapshot.source.meta().clone();
-        let checksum = snapshot.source.checksum().expect("all pages were read");
-        let parts = Vec::new();
-        let recipients = keys.label().map(str::to_owned);
-        let description =
-            Description { fingerprint, meta, checksum, content, parts, entry, writer, recipients };
-        Ok(Sending { name, bytes: file.bytes(), file, sent: 0, description })
+        let description = Description {
+            fingerprint,
+            meta: snapshot.source.meta().clone(),
+            data_bytes: snapshot.source.data_bytes(),
+            checksum: snapshot.source.checksum().expect("all pages were read"),
+            content,
+            parts: Vec::new(),
+            entry,
+            writer,
+            recipients: keys.label().map(str::to_owned),
+        };
+        Ok((piece, Some(Box::new(description))))
     }
 }
 
-/// A base that is complete here, and is being sent.
+/// A base that is being sent.
 pub struct Sending {
     pub name: BaseName,
-    file: ScratchFile,
-    pub bytes: u64,
-    sent: u64,
-    description: Description,
+    pieces_rx: Receiver<Handover>,
+    piece: Piece,
+    /// So much of the piece is sent.
+    offset: u64,
+    parts: Vec<(u64, [u8; 32])>,
+    /// It comes with the last piece.
+    description: Option<Box<Description>>,
+    /// The next part may have arrived already.
+    pub is_retry: bool,
+}
+
+/// What the sender of a base can do now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    Wait,
+    Part,
+    Description,
 }
 
 impl Sending {
-    /// Fails if the node has taken back the space of parts that are not sent yet. Then this base
-    /// can never be completed.
-    pub fn check(&self) -> io::Result<()> {
-        if self.sent < self.bytes { self.file.check() } else { Ok(()) }
+    /// Takes the next piece, if it is needed and ready.
+    ///
+    /// # Errors
+    /// This base can never be completed: its snapshot has ended, or the node has taken back the
+    /// space of parts that are not sent yet.
+    pub fn poll(&mut self) -> Result<Next, BackupError> {
+        while self.offset == self.piece.bytes() {
+            (self.piece, self.offset) = (Piece::default(), 0);
+            if self.description.is_some() {
+                return Ok(Next::Description);
+            }
+            (self.piece, self.description) = match self.pieces_rx.try_recv() {
+                Ok(handover) => handover?,
+                Err(TryRecvError::Empty) => return Ok(Next::Wait),
+                Err(TryRecvError::Disconnected) => return Err(Failed("it was interrupted".into())),
+            };
+        }
+        self.piece.file().map_or(Ok(()), ScratchFile::check)?;
+        Ok(Next::Part)
     }
 
-    /// The name and the content of the next part, of `bytes_max` at most; `None`: all were sent.
-    pub fn next(&self, bytes_max: usize) -> io::Result<Option<(String, Vec<u8>)>> {
-        let number = self.description.parts.len();
-        let length = (self.bytes - self.sent).min(bytes_max as u64);
-        if length == 0 {
-            return Ok(None);
-        }
+    /// Whether the snapshot is held until more is sent.
+    pub fn holds_up_snapshot(&self) -> bool {
+        self.description.is_none() && self.offset < self.piece.bytes()
+    }
+
+    pub fn is_untouched(&self) -> bool {
+        self.parts.is_empty() && !self.is_retry
+    }
+
+    pub fn part_name(&self) -> String {
+        self.name.page(self.parts.len())
+    }
+
+    /// The parts that are at the destination, or may be.
+    pub fn part_names(&self) -> impl Iterator<Item = String> {
+        (0..self.parts.len() + usize::from(self.is_retry)).map(|number| self.name.page(number))
+    }
+
+    /// The content of the next part, of `bytes_max` at most.
+    pub fn part(&self, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let length = (self.piece.bytes() - self.offset).min(bytes_max);
         let mut part = vec![0; usize::try_from(length).expect("a part is small")];
-        for (step, offset) in part.chunks_mut(STEP_BYTES).zip((self.sent..).step_by(STEP_BYTES)) {
+        for (step, offset) in part.chunks_mut(STEP_BYTES).zip((self.offset..).step_by(STEP_BYTES)) {
             give_way();
-            self.file.read_exact_at(step, offset)?;
+            self.piece.read_exact_at(step, offset)?;
         }
-        Ok(Some((self.name.page(number), part)))
+        Ok(part)
     }
 
     /// This part is at the destination. Frees its space here.
     pub fn sent(&mut self, part: &[u8]) {
-        self.file.free(self.sent, part.len() as u64);
-        self.sent += part.len() as u64;
-        debug_assert!(self.sent <= self.bytes, "each part is sent once");
-        self.description.parts.push((part.len() as u64, hash_of(part)));
+        self.piece.file().inspect(|file| file.free(self.offset, part.len() as u64));
+        self.offset += part.len() as u64;
+        debug_assert!(self.offset <= self.piece.bytes(), "each part is sent once");
+        self.parts.push((part.len() as u64, hash_of(part)));
+        self.is_retry = false;
     }
 
     /// All parts are at the destination. This makes the base known.
-    pub fn description(&self) -> Vec<u8> {
-        debug_assert_eq!(
-            self.description.bytes(),
-            self.bytes,
-            "a base exists only with all its parts"
-        );
-        self.description.encode()
+    pub fn description(&self) -> Description {
+        debug_assert_eq!(self.offset, self.piece.bytes(), "a base exists only with all its parts");
+        let description = self.description.as_deref().expect("the last piece has come");
+        Description { parts: self.parts.clone(), ..description.clone() }
     }
 }
 
@@ -300,10 +386,7 @@ pub fn restore(
     let incoming = dir.join(INCOMING_FILE);
     loan.on_recall(move || drop(File::options().write(true).truncate(true).open(incoming)));
     loan.check().map_err(on_disk)?;
-    let parts = Parts { destination, name, parts: &description.parts, number: 0, now: None };
-    let failed = |error| RestoreError::unreadable(&name.text(), error);
-    let input = destination.keys.decrypt(parts).and_then(zstd::Decoder::new).map_err(failed)?;
-    read_chunks(input, CHUNK_BYTES, failed, |pages| {
+    read_pages(destination, name, description, |pages| {
         loan.check().map_err(on_disk)?;
         target.write(pages).map_err(on_disk)?;
         progress(target.received());
@@ -312,6 +395,19 @@ pub fn restore(
     loan.free_by_owner().map_err(on_disk)?;
     let restored = target.finish(description.checksum);
     restored.map_err(|error| Failure::of_file(error).of_object(&name.text()))
+}
+
+/// Gives all pages to `take`, in chunks of any size.
+fn read_pages(
+    destination: &Destination,
+    name: &BaseName,
+    description: &Description,
+    take: impl FnMut(&[u8]) -> Result<(), RestoreError>,
+) -> Result<(), RestoreError> {
+    let parts = Parts { destination, name, parts: &description.parts, number: 0, now: None };
+    let failed = |error| RestoreError::unreadable(&name.text(), error);
+    let input = destination.keys.decrypt(parts).and_then(zstd::Decoder::new).map_err(failed)?;
+    read_chunks(input, CHUNK_BYTES, failed, take)
 }
 
 /// All parts as one stream. A part is checked as a whole before any of it is used.
@@ -352,9 +448,9 @@ impl Read for Parts<'_> {
     }
 }
 
-/// Restores the base backup into a file in `dir`. Each page must be the one that was copied, SQLite
-/// must find no fault in the whole, and the content must be that of the leader at this entry. Needs
-/// free space for the database. Returns the size of the objects that were read.
+/// Restores the base backup into a temporary file. Each page must be the one that was copied,
+/// SQLite must find no fault in the whole, and the content must be that of the leader at this
+/// entry. Needs room for the data. Returns the size of the objects that were read.
 ///
 /// # Errors
 /// [`RestoreError::Bad`]: this base backup must not be used. Otherwise it could not be tested now.
@@ -365,20 +461,68 @@ pub fn test_restore(
     pace: Pace,
 ) -> Result<u64, RestoreError> {
     let description = Description::fetch(destination, name)?;
-    // All of it is allocated at once.
-    let needed = description.meta.bytes();
-    let loan = &Loan::new(dir);
-    if loans::room(dir) < needed || loan.grow_to(needed).is_err() {
+    let needed = description.room_in(dir);
+    let Some(loan) = Room::all_of(dir).borrow(needed) else {
         let (dir, name, needed) = (dir.display(), name.text(), friendly(needed));
         return Err(RestoreError::Failed(format!(
-            "{dir} lacks the free space to restore {name}: it needs {needed} (-disk-min-free)"
+            "{dir} lacks the free space to restore {name}: it needs {needed}"
         )));
+    };
+    test_with(destination, name, &description, dir, pace, &loan).map(|()| description.bytes())
+}
+
+/// The leader's test: a restore if it has room, and else a comparison of the hashes.
+///
+/// # Errors
+/// As for [`test_restore`].
+pub fn test_on_node(
+    destination: &Destination,
+    name: &BaseName,
+    room: &Room,
+) -> Result<Depth, RestoreError> {
+    let description = Description::fetch(destination, name)?;
+    if let Some(loan) = room.borrow(description.room_in(&room.dir)) {
+        match test_with(destination, name, &description, &room.dir, Pace::Background, &loan) {
+            // Others have taken the room meanwhile.
+            Err(RestoreError::Failed(text)) if loan.is_recalled() || loans::is_cause_of(&text) => {}
+            tested => return tested.map(|()| Depth::Restored),
+        }
     }
+    compare_hashes(destination, name, &description).map(|()| Depth::Hashes)
+}
+
+/// Needs no disk. The parts must be those that were sent, and give the pages of the snapshot.
+pub fn compare_hashes(
+    destination: &Destination,
+    name: &BaseName,
+    description: &Description,
+) -> Result<(), RestoreError> {
+    let mut checksum = SnapshotChecksum::new(&description.meta);
+    read_pages(destination, name, description, |pages| {
+        for step in pages.chunks(STEP_BYTES) {
+            give_way();
+            checksum.add(step);
+        }
+        Ok(())
+    })?;
+    match checksum.checksum() == description.checksum {
+        true => Ok(()),
+        false => Err(RestoreError::bad(&name.text(), DAMAGED)),
+    }
+}
+
+fn test_with(
+    destination: &Destination,
+    name: &BaseName,
+    description: &Description,
+    dir: &Path,
+    pace: Pace,
+    loan: &Loan,
+) -> Result<(), RestoreError> {
     let work = WorkDir::create(dir).map(|work| work.lent(loan)).map_err(on_disk)?;
-    let restored = restore(destination, name, &description, &work.path, pace, loan, |_| {})?;
+    let restored = restore(destination, name, description, &work.path, pace, loan, |_| {})?;
     let index = name.applied.index;
     let pauses = pace != Pace::Full;
     let database = Restored::Snapshot { path: &restored.path, index, pauses, loan };
-    database.test(Some(&description.content)).map_err(|it| it.of_object(&name.text()))?;
-    Ok(description.bytes())
+    database.test(Some(&description.content)).map_err(|it| it.of_object(&name.text()))
 }

@@ -2,11 +2,13 @@
 //! destination that hangs.
 
 use super::batch_size::BatchSize;
+use super::name::LOG;
 use super::report::Report;
 use crate::backup::destination::LIST_TIME_MAX;
 use crate::backup::storage::{
-    ASK_TIME_MAX, Entry, Error, ErrorKind, Metadata, Storage, TRANSFER_TIME_MAX,
+    ASK_TIME_MAX, Entry, Error, ErrorKind, Head, Metadata, Storage, TRANSFER_TIME_MAX,
 };
+use crate::backup::write_once::obstacle;
 use ferrolite_base::telemetry::vars::archive as counters;
 use ferrolite_replica::node::NodeHandle;
 use std::io::{self, Read};
@@ -50,13 +52,24 @@ impl ReportingStorage {
 
     /// Whether the object is there and may be read.
     pub fn has(&self, name: &str) -> Result<bool, Error> {
+        Ok(self.head(name)?.is_some())
+    }
+
+    pub fn head(&self, name: &str) -> Result<Option<Head>, Error> {
         counters::NUM_REQUESTS.add(1);
         match self.report.watched(|| self.storage.head(name, ASK_TIME_MAX)) {
-            Err(error) if error.kind() == ErrorKind::Refused => Ok(false),
-            head => Ok(head?.is_some()),
+            Err(error) if error.kind() == ErrorKind::Refused => Ok(None),
+            head => head,
         }
     }
 
+    pub fn is_archived(&self, name: &str) -> Result<bool, Error> {
+        counters::NUM_REQUESTS.add(1);
+        self.report.watched(|| self.storage.is_archived(name))
+    }
+
+    /// Stores an object whose name stands for its content, unless it is there and must stay.
+    ///
     /// # Errors
     /// The object may be there nevertheless.
     pub fn put(&mut self, name: &str, content: &[u8]) -> Result<(), Error> {
@@ -68,6 +81,11 @@ impl ReportingStorage {
         let mut content = Counted { rest: content, node: self.node.as_ref() };
         let put = || self.storage.put(name, &mut content, size, &nothing, TRANSFER_TIME_MAX);
         if let Err(error) = self.report.watched(put) {
+            // The same entries have other bytes from another node, or with encryption.
+            let stored = self.report.watched(|| obstacle(&*self.storage, name, &error));
+            if stored.is_some_and(|it| Some(it) == size || name.starts_with(LOG)) {
+                return Ok(());
+            }
             content
                 .node
                 .inspect(|node| node.note_uploaded(content.rest.len() as i64 - bytes as i64));

@@ -228,7 +228,7 @@ fn read(destination: &Destination, name: &str, bytes_max: u64) -> Result<Option<
     destination.read_if_permitted(name, bytes_max).or_else(|_| {
         match destination.read(name, bytes_max) {
             Ok(object) => Ok(Some(object)),
-            Err(RestoreError::Bad { .. }) => Ok(None),
+            Err(RestoreError::Bad { .. } | RestoreError::Archived { .. }) => Ok(None),
             Err(error) => Err(Error::new(ErrorKind::Temporary, error)),
         }
     })

@@ -109,6 +109,10 @@ impl Storage for Recorder {
         self.storage.head(name, timeout)
     }
 
+    fn is_archived(&self, name: &str) -> Result<bool, Error> {
+        self.storage.is_archived(name)
+    }
+
     fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
         self.storage.delete(name, timeout)
     }

@@ -7,11 +7,11 @@
 //! - `list`, `verify`, `restore` and `undo` serve those commands, and `log_listing` serves `log`.
 //!
 //! Reading order: `name` (the layout of the destination), `segment` (a batch of entries) and
-//! `base`, `archiver` (uploads both), `audit` and `idle_watch` (detect lost objects), `inventory`
-//! and `timeline` (which backup a restore takes), `catalog` (which objects a moment needs), then
-//! `recovery`, `replay` and `data_dir` (rebuild the database). `fingerprint` says which build has
-//! applied an entry. `forks`, `fork_detection` and `move_history` find the diverging log of a
-//! cluster's clone, raise the alarm, and move its objects away.
+//! `base` with its `staging`, `archiver` (uploads both), `audit` and `idle_watch` (detect lost
+//! objects), `inventory` and `timeline` (which backup a restore takes), `catalog` (which objects a
+//! moment needs), then `recovery`, `replay` and `data_dir` (rebuild the database). `fingerprint`
+//! says which build has applied an entry. `forks`, `fork_detection` and `move_history` find the
+//! diverging log of a cluster's clone, raise the alarm, and move its objects away.
 
 mod archiver;
 mod audit;
@@ -42,6 +42,7 @@ mod restore;
 mod retention;
 mod segment;
 mod settings;
+mod staging;
 mod table;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -10,6 +10,7 @@ use super::timeline::{self, TIMELINES};
 use crate::backup::error::BackupError;
 use crate::backup::history::set_aside_prefix;
 use crate::backup::periodic::listing::PeriodicBackup;
+use crate::backup::restore_test::Depth;
 use crate::backup::storage::{ASK_TIME_MAX, Error, Metadata, Storage, TRANSFER_TIME_MAX};
 use ferrolite_base::config::command_line::say;
 use raft::ClusterId;
@@ -115,7 +116,9 @@ fn move_continuous(
     for base in fork.backups.bases.iter().map(|base| &base.name) {
         if base.applied >= from || is_own(base) {
             let pages = list(&base.pages())?.into_iter().map(|it| it.name);
-            let passed = list(&base.passed())?.into_iter().map(|it| it.name);
+            let passed = Depth::ALL.map(|depth| list(&base.passed(depth)));
+            let passed = passed.into_iter().collect::<Result<Vec<_>, _>>()?;
+            let passed = passed.into_iter().flatten().map(|it| it.name);
             let names = pages.chain(passed).chain([base.text()]).collect();
             objects.push((base.applied, is_own(base), names));
         }

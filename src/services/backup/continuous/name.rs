@@ -4,6 +4,7 @@
 //! ```text
 //! bases/CLUSTER/INDEX-TERM-TIME-FINGERPRINT-ID.json                 a base backup, ready
 //! bases/CLUSTER/INDEX-TERM-TIME-FINGERPRINT-ID.passed               empty: restore test passed
+//! bases/CLUSTER/INDEX-TERM-TIME-FINGERPRINT-ID.hashed               empty: its hashes are right
 //! bases/CLUSTER/INDEX.rival-ID                                      empty: see `BaseName::rival`
 //! bases/CLUSTER/TIME.fork                                           empty: see `fork_notice`
 //! pages/CLUSTER/INDEX-ID/NUMBER                                     its parts
@@ -17,6 +18,7 @@
 use super::fingerprint::FingerprintDigest;
 use crate::backup::history::LogPoint;
 pub use crate::backup::history::{EntryHash, kind_byte};
+use crate::backup::restore_test::Depth;
 use raft::{ClusterId, Index, LogId, Term};
 
 pub const BASES: &str = "bases/";
@@ -52,9 +54,15 @@ impl BaseName {
         )
     }
 
-    /// The name of the object that says that the base has passed its restore test.
-    pub fn passed(&self) -> String {
-        self.text().replace(".json", ".passed")
+    /// The name of the object that says that the base has passed its test.
+    pub fn passed(&self, depth: Depth) -> String {
+        self.text().replace(".json", marker_suffix(depth))
+    }
+
+    /// The base of which this is the description, or the result of a test.
+    pub(super) fn of_object(name: &str) -> Option<BaseName> {
+        let stem = Depth::ALL.iter().find_map(|it| name.strip_suffix(marker_suffix(*it)));
+        stem.map_or_else(|| BaseName::parse(name), |it| BaseName::parse(&format!("{it}.json")))
     }
 
     /// The name of the object that says that this base and its log chain do not lead to `other`.
@@ -84,6 +92,13 @@ impl BaseName {
     /// The name of a part.
     pub fn page(&self, number: usize) -> String {
         format!("{}{number:06}", self.pages())
+    }
+}
+
+fn marker_suffix(depth: Depth) -> &'static str {
+    match depth {
+        Depth::Restored => ".passed",
+        Depth::Hashes => ".hashed",
     }
 }
 

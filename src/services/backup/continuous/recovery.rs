@@ -9,7 +9,7 @@ use super::name::{BaseName, PAGES};
 use super::progress::Meter;
 use super::replay::{self, Replay};
 use super::unpack::unpack;
-use crate::backup::destination::{Destination, RestoreError};
+use crate::backup::destination::Destination;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use ferrolite_base::text::size::friendly;
@@ -100,9 +100,14 @@ pub fn recover(
                 warn_of_missing_writes(moment, backups, replay.time_us, report);
                 return Ok(replay);
             }
-            Err(RestoreError::Bad { name, text }) => {
-                report(&format!("{name}: {text}"));
-                bad.insert(if name.starts_with(PAGES) { plan.base.name.text() } else { name });
+            Err(error) => {
+                let Some((name, _)) = error.object() else { return Err(error.into()) };
+                report(&error.to_string());
+                bad.insert(if name.starts_with(PAGES) {
+                    plan.base.name.text()
+                } else {
+                    name.into()
+                });
                 // A node that runs may just have replaced it by another one.
                 if history.is_none() {
                     let mut catalog = Catalog::read(&*destination.storage)?;
@@ -110,7 +115,6 @@ pub fn recover(
                 }
                 remove_files(dir).context(dir.display())?;
             }
-            Err(error) => return Err(error.into()),
         }
     }
 }

@@ -89,9 +89,11 @@ impl Replay {
                 reported = done;
             });
         // Not beforehand: the file system may compress.
-        let incoming = incoming.map_err(|error| match (error, lack_of_space(all, free)) {
-            (RestoreError::Failed(_), Some(text)) => RestoreError::Failed(text),
-            (error, _) => error,
+        let incoming = incoming.map_err(|error| {
+            match (error, lack_of_space(description.room_in(dir), free)) {
+                (RestoreError::Failed(_), Some(text)) => RestoreError::Failed(text),
+                (error, _) => error,
+            }
         })?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;

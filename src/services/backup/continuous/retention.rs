@@ -1,46 +1,69 @@
-//! Deletes objects of one cluster that nobody needs: what is older than `keep`, and small objects
-//! of the log that were joined.
+//! Deletes objects of one cluster that nobody needs: what is older than `keep`, the parts of bases
+//! that were never completed, and small objects of the log that were joined.
+//!
+//! It waits for no upload, so a full destination empties itself. The newest base that is verified
+//! always stays, with the log after it.
 
 use super::calls::ReportingStorage;
 use super::name::{BaseName, PAGES, SegmentName, base_of_page, is_folder};
 use crate::backup::age;
+use crate::backup::restore_test::Depth;
 use crate::backup::storage::{Entry, Error};
+use crate::backup::write_once::REFUSALS_MAX;
 use ferrolite_replica::node::threads::applier_thread::now_us;
-use raft::{ClusterId, Index};
-use std::collections::{BTreeSet, VecDeque};
-use std::time::{Duration, UNIX_EPOCH};
+use parking_lot::Mutex;
+use raft::ClusterId;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Objects that are deleted with one call.
-const DELETE_MAX: usize = 20;
+/// A base of another leader that has got no part for `keep`, within these limits, is abandoned.
+const ABANDONED_MIN: Duration = Duration::from_secs(10);
+const ABANDONED_MAX: Duration = Duration::from_secs(3600);
+
+/// What a leader tells the search for expired objects.
+pub struct Search {
+    pub cluster: ClusterId,
+    pub keep: Duration,
+    /// Without `verify`, every complete base counts as verified.
+    pub verify: bool,
+    /// The last base that has passed a test here. A full destination takes no marker.
+    pub passed: Option<BaseName>,
+    /// The ids of the bases that this leader has begun and not given up, also during the search.
+    pub begun: Arc<Mutex<BTreeSet<u64>>>,
+}
 
 /// What is to be deleted.
 #[derive(Default)]
 pub struct ExpiredObjects {
     pub names: VecDeque<String>,
-    /// There is a new base that is known to be good, so older ones may have become needless.
     pub is_search_due: bool,
-    /// The destination does not permit it.
+    /// Why the destination has not permitted it, unless it has named a lock.
     pub refused: Option<String>,
+    pub is_locked: bool,
+    pub has_deleted: bool,
 }
 
 impl ExpiredObjects {
-    /// Deletes some of it. Returns whether there is more.
-    pub fn delete(&mut self, calls: &ReportingStorage) -> Result<bool, Error> {
-        for _ in 0..DELETE_MAX {
-            let Some(name) = self.names.front() else { return Ok(false) };
+    /// What the destination refuses is left for the next search.
+    pub fn delete(&mut self, calls: &ReportingStorage) -> Result<(), Error> {
+        let mut refusals = 0;
+        while let Some(name) = self.names.front().filter(|_| refusals < REFUSALS_MAX) {
             match calls.delete(name) {
-                Ok(()) => self.refused = None,
+                Ok(()) => self.has_deleted = true,
                 Err(error) if error.may_pass() => return Err(error),
                 Err(error) => {
-                    // The backups go on. The next search finds the objects again.
-                    self.names.clear();
-                    self.refused = Some(error.to_string());
-                    return Ok(false);
+                    refusals += 1;
+                    self.is_locked |= error.is_locked();
+                    if !error.is_locked() {
+                        self.refused = Some(error.to_string());
+                    }
                 }
             }
             self.names.pop_front();
         }
-        Ok(true)
+        self.names.clear();
+        Ok(())
     }
 
     /// Finds what is older than `keep`. The base from which the oldest moment is restored
@@ -48,66 +71,97 @@ impl ExpiredObjects {
     pub fn find(
         &mut self,
         calls: &ReportingStorage,
-        cluster: ClusterId,
-        keep: Duration,
+        search: &Search,
         bases: &mut Vec<BaseName>,
     ) -> Result<(), Error> {
-        let oldest_us = now_us().saturating_sub(age::micros(keep));
-        let found = calls.list(&BaseName::prefix(cluster))?;
-        let stored = |base: &BaseName| {
-            found.iter().find(|found| found.name == base.text()).map(|found| found.modified)
-        };
-        let present = bases.iter().enumerate().filter_map(|(at, base)| Some((at, stored(base)?)));
-        let (present, times): (Vec<usize>, Vec<_>) = present.unzip();
-        let is_old = |(at, is_expired): &(usize, bool)| {
-            // If the clock of this node is ahead, everything looks old. So the destination's must
-            // agree. It decides alone when the clock of an earlier leader was ahead.
-            *is_expired
-                && (bases[*at].time_us <= oldest_us || super::is_in_future(bases[*at].time_us))
-        };
-        let Some((kept, _)) = present.into_iter().zip(age::expired(&times, keep)).rfind(is_old)
-        else {
-            return Ok(());
-        };
-        let first = bases[kept].applied;
-        let kept_since = stored(&bases[kept]);
-        let named = found.iter().filter_map(|found| BaseName::parse(&found.name));
-        let (staying, old): (Vec<_>, Vec<_>) = named.partition(|base| base.applied >= first);
-        let staying: BTreeSet<_> = staying.iter().map(|it| (it.applied.index, it.id)).collect();
-        // The index does not tell what is old: after a recovery by hand, the log may go on from an
-        // earlier entry. There may also be parts of bases that were never completed, and of
-        // one that is being sent.
-        let is_old_page = |page: &Entry| {
-            let is_old = |base: (Index, u64)| {
-                let is_abandoned = base.0 <= first.index && Some(page.modified) < kept_since;
-                old.iter().any(|it| (it.applied.index, it.id) == base)
-                    || is_abandoned && !staying.contains(&base)
-            };
-            base_of_page(&page.name).is_some_and(is_old)
-        };
-        let is_old_log = |entry: &Entry| {
-            SegmentName::parse(&entry.name).is_some_and(|segment| segment.last <= first)
-        };
+        let cluster = search.cluster;
         let prefixes =
             [format!("{PAGES}{cluster}/"), SegmentName::prefix(cluster), BaseName::prefix(cluster)];
-        // Interrupted uploads leave temporary files, and releases up to 0.6.0 have left folders.
-        for prefix in &prefixes {
-            calls.storage.sweep(prefix, is_folder, kept_since.unwrap_or(UNIX_EPOCH));
-        }
+        // The parts come first, so that a base that is completed meanwhile has its description.
         let pages = calls.list(&prefixes[0])?;
-        let log = calls.list(&prefixes[1])?;
-        let names = pages.into_iter().filter(is_old_page).chain(log.into_iter().filter(is_old_log));
-        self.names.extend(names.map(|found| found.name));
-        // The descriptions go last: while they are there, the rest can be found.
-        let descriptions = old.iter().flat_map(|base| [base.passed(), base.text()]);
-        let is_there = |name: &String| found.iter().any(|found| found.name == *name);
-        self.names.extend(descriptions.filter(is_there));
-        bases.drain(..kept);
+        let found = calls.list(&prefixes[2])?;
+        let now = calls.storage.clock();
+        let mut last_parts = BTreeMap::new();
+        for page in &pages {
+            if let Some((_, id)) = base_of_page(&page.name) {
+                let last = last_parts.entry(id).or_insert(page.modified);
+                *last = page.modified.max(*last);
+            }
+        }
+        let kept = search.first_kept(bases, &found, &last_parts, now);
+        let kept_since = kept.map(|(_, stored)| stored);
+        // The index does not tell what is old: after a recovery by hand, the log may go on from an
+        // earlier entry.
+        let first = kept.map(|(at, _)| bases[at].applied);
+        let named = found.iter().filter_map(|found| BaseName::parse(&found.name));
+        let (old, staying): (Vec<_>, Vec<_>) = named.partition(|base| Some(base.applied) < first);
+        let mut staying = BTreeSet::from_iter(staying.iter().map(|it| it.id));
+        staying.extend(search.begun.lock().iter());
+        // Without any part, nothing would show that this cluster has lost its backups.
+        let has_others = last_parts.keys().any(|id| staying.contains(id));
+        let pause = search.keep.clamp(ABANDONED_MIN, ABANDONED_MAX);
+        let abandoned_before = now.and_then(|now| now.checked_sub(pause)).max(kept_since);
+        let is_old_page = |page: &Entry| {
+            base_of_page(&page.name).is_some_and(|(_, id)| {
+                let is_abandoned = has_others && Some(last_parts[&id]) < abandoned_before;
+                is_abandoned && !staying.contains(&id) || old.iter().any(|it| it.id == id)
+            })
+        };
+        let mut expired = Vec::from_iter(pages.into_iter().filter(is_old_page));
+        if let Some(first) = first {
+            // Interrupted uploads leave temporary files, and releases up to 0.6.0 left folders.
+            for prefix in &prefixes {
+                calls.storage.sweep(prefix, is_folder, kept_since.unwrap_or(UNIX_EPOCH));
+            }
+            let is_old_log =
+                |it: &Entry| SegmentName::parse(&it.name).is_some_and(|it| it.last <= first);
+            expired.extend(calls.list(&prefixes[1])?.into_iter().filter(is_old_log));
+            let is_old_base =
+                |it: &Entry| BaseName::of_object(&it.name).is_some_and(|it| it.applied < first);
+            expired.extend(found.into_iter().filter(is_old_base));
+        }
+        // The oldest go first, because a lock ends for them first.
+        expired.sort_by_key(|it| it.modified);
+        expired.into_iter().rev().for_each(|it| self.names.push_front(it.name));
+        bases.drain(..kept.map_or(0, |(at, _)| at));
         debug_assert!(
-            bases.first().is_some_and(|it| !old.contains(it)),
+            bases.first().is_none_or(|it| !old.contains(it)),
             "a base backup always stays"
         );
         Ok(())
+    }
+}
+
+impl Search {
+    /// The position of the oldest base that must stay, and when it was stored. `None`: all must.
+    fn first_kept(
+        &self,
+        bases: &[BaseName],
+        found: &[Entry],
+        last_parts: &BTreeMap<u64, SystemTime>,
+        now: Option<SystemTime>,
+    ) -> Option<(usize, SystemTime)> {
+        let stored = |name: String| found.iter().find(|it| it.name == name).map(|it| it.modified);
+        let is_verified = |base: &BaseName| {
+            let has_marker = Depth::ALL.iter().any(|it| stored(base.passed(*it)).is_some());
+            (!self.verify || has_marker || self.passed.as_ref() == Some(base))
+                && last_parts.contains_key(&base.id)
+                && stored(base.text()).is_some()
+        };
+        let verified = bases.iter().rposition(is_verified)?;
+        let present =
+            bases.iter().enumerate().filter_map(|(at, it)| Some((at, stored(it.text())?)));
+        let present = Vec::from_iter(present);
+        let times = Vec::from_iter(present.iter().map(|(_, stored)| *stored));
+        let oldest_us = now_us().saturating_sub(age::micros(self.keep));
+        let is_old = |((at, _), is_expired): &((usize, SystemTime), bool)| {
+            // If the clock of this node is ahead, everything looks old. So the destination's must
+            // agree. It decides alone when the clock of an earlier leader was ahead.
+            let time_us = bases[*at].time_us;
+            *is_expired && *at <= verified && (time_us <= oldest_us || super::is_in_future(time_us))
+        };
+        let expired = age::expired(&times, now, self.keep);
+        present.into_iter().zip(expired).rfind(is_old).map(|(kept, _)| kept)
     }
 }
 
@@ -119,12 +173,15 @@ mod tests {
     use crate::backup::continuous::name::EntryHash;
     use crate::backup::continuous::report::Report;
     use crate::backup::continuous::testing::{Scratch, id, storage};
-    use raft::LogId;
+    use raft::{Index, LogId};
     use std::fs::File;
-    use std::time::SystemTime;
 
     const CLUSTER: ClusterId = ClusterId(7);
     const DAY: Duration = Duration::from_secs(24 * 3600);
+
+    fn search(verify: bool) -> Search {
+        Search { cluster: CLUSTER, keep: 7 * DAY, verify, passed: None, begun: Arc::default() }
+    }
 
     fn put(calls: &mut ReportingStorage, scratch: &Scratch, name: &str, stored: SystemTime) {
         calls.put(name, b"x").expect("it is stored");
@@ -150,7 +207,7 @@ mod tests {
                 applied: *applied,
                 time_us,
                 rules: FingerprintDigest(1),
-                id: 1,
+                id: applied.index.0,
             };
             for name in [base(CLUSTER), base(ClusterId(8))] {
                 let stored = SystemTime::now() - DAY * *days;
@@ -171,10 +228,44 @@ mod tests {
             0,
         );
         let mut old = ExpiredObjects::default();
-        old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
+        old.find(&calls, &search(false), &mut bases).expect("the disk works");
         assert_eq!(bases.len(), 3, "the moment of seven days ago needs the base before it");
-        assert_eq!(old.delete(&calls).ok(), Some(false));
+        old.delete(&calls).expect("the disk works");
         assert_eq!(calls.list("").expect("a list").len(), 16 - 2, "the other cluster keeps all");
+    }
+
+    #[test]
+    fn backups_expire_without_a_new_one_up_to_the_newest_that_is_verified() {
+        let scratch = Scratch::new();
+        let wanted = [(id(10, 1), 12), (id(20, 1), 11), (id(30, 1), 10), (id(40, 1), 9)];
+        let (mut calls, all) = destination(&scratch, &wanted, 0);
+        let staying = |calls: &ReportingStorage, search: Search| {
+            let mut bases = all.clone();
+            ExpiredObjects::default().find(calls, &search, &mut bases).expect("the disk works");
+            bases.len()
+        };
+        assert_eq!([staying(&calls, search(true)), staying(&calls, search(false))], [4, 1]);
+        put(&mut calls, &scratch, &all[1].passed(Depth::Hashes), SystemTime::now());
+        assert_eq!(staying(&calls, search(true)), 3);
+        let passed = || Search { passed: Some(all[2].clone()), ..search(true) };
+        assert_eq!(staying(&calls, passed()), 2);
+        calls.delete(&all[2].page(0)).expect("it can go");
+        assert_eq!(staying(&calls, passed()), 3, "it has lost its parts since its test");
+    }
+
+    #[test]
+    fn the_parts_of_an_abandoned_base_go_although_nothing_has_expired() {
+        let scratch = Scratch::new();
+        let (mut calls, mut bases) = destination(&scratch, &[(id(10, 1), 2)], 0);
+        let part = |id| BaseName { id, ..bases[0].clone() }.page(0);
+        let (abandoned, slow, recent) = (part(1), part(2), part(3));
+        for (name, days) in [(&abandoned, 1), (&slow, 1), (&recent, 0)] {
+            put(&mut calls, &scratch, name, SystemTime::now() - DAY * days);
+        }
+        let (mut old, search) = (ExpiredObjects::default(), search(true));
+        search.begun.lock().insert(2);
+        old.find(&calls, &search, &mut bases).expect("the disk works");
+        assert_eq!(old.names, [abandoned]);
     }
 
     #[test]
@@ -204,8 +295,8 @@ mod tests {
             file.set_modified(SystemTime::now() - DAY * *days).unwrap();
         }
         let mut old = ExpiredObjects::default();
-        old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
-        assert_eq!(old.delete(&calls).ok(), Some(false));
+        old.find(&calls, &search(false), &mut bases).expect("the disk works");
+        old.delete(&calls).expect("the disk works");
         for (name, _, stays) in paths {
             assert_eq!(scratch.dir().join(&name).exists(), stays, "{name}");
         }
@@ -233,10 +324,10 @@ mod tests {
             put(&mut calls, &scratch, name, SystemTime::now());
         }
         let mut old = ExpiredObjects::default();
-        old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
+        old.find(&calls, &search(false), &mut bases).expect("the disk works");
         let applied: Vec<_> = bases.iter().map(|base| base.applied).collect();
         assert_eq!(applied, [id(100, 1), id(60, 2)]);
-        assert_eq!(old.delete(&calls).ok(), Some(false));
+        old.delete(&calls).expect("the disk works");
         let left = calls.list("").expect("a list");
         let is_there = |name: &str| left.iter().any(|found| found.name == name);
         for base in &bases {
@@ -252,7 +343,7 @@ mod tests {
         let wanted = [(id(10, 1), 2), (id(20, 1), 1), (id(30, 1), 0)];
         let (calls, mut bases) = destination(&scratch, &wanted, -10_000);
         let mut old = ExpiredObjects::default();
-        old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
+        old.find(&calls, &search(false), &mut bases).expect("the disk works");
         assert_eq!((bases.len(), old.names.len()), (3, 0));
     }
 
@@ -263,12 +354,12 @@ mod tests {
         let wanted = [(id(10, 1), 9), (id(20, 1), 8), (id(30, 1), 6), (id(40, 1), 0)];
         let (calls, mut bases) = destination(&scratch, &wanted, 365);
         let mut old = ExpiredObjects::default();
-        old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
+        old.find(&calls, &search(false), &mut bases).expect("the disk works");
         assert_eq!(bases.len(), 3);
         // The destination had the same wrong clock when it got this one.
         let file = File::open(scratch.dir().join(bases[1].text())).expect("it is there");
         file.set_modified(SystemTime::now() + 365 * DAY).expect("a time");
-        old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
+        old.find(&calls, &search(false), &mut bases).expect("the disk works");
         assert_eq!(bases.len(), 3, "the newest one is not old");
     }
 }

@@ -2,6 +2,7 @@
 
 use super::catalog::{Backups, Point, Range};
 use super::fingerprint::Fingerprint;
+use crate::backup::restore_test::Depth;
 use ferrolite_base::text::columns::aligned;
 use ferrolite_base::text::size::friendly;
 use ferrolite_base::text::time;
@@ -76,14 +77,14 @@ impl Part<'_> {
                     && damage.first <= range.to.index
                     && damage.last >= range.from.index
             };
-            let mut bases = self.backups.bases.iter().map(|base| &base.name);
-            let has_passed = bases.any(|base| {
-                (range.from.index..=range.to.index).contains(&base.applied.index)
-                    && self.passed.contains(&base.passed())
-            });
+            let bases = self.backups.bases.iter().rev().map(|base| &base.name);
+            let newest_test = bases
+                .filter(|base| (range.from.index..=range.to.index).contains(&base.applied.index))
+                .find_map(|base| {
+                    Depth::ALL.into_iter().find(|it| self.passed.contains(&base.passed(*it)))
+                });
             let verified = match damages {
-                None if has_passed => "yes",
-                None => "no",
+                None => newest_test.map_or("no", Depth::word),
                 Some(damages) if damages.iter().any(is_within) => "damaged",
                 Some(_) => "yes",
             };

@@ -4,7 +4,7 @@
 #[path = "../../../../tests/support/script.rs"]
 mod script;
 
-use super::base::{self, BaseSnapshot, DESCRIPTION_BYTES_MAX, Description, Pace};
+use super::base::{self, BaseSnapshot, DESCRIPTION_BYTES_MAX, Description, Next, Pace};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
 use super::fingerprint::Fingerprint;
 use super::forks;
@@ -14,6 +14,7 @@ use super::segment::{Builder, Head, encrypted, time_after};
 use super::testing::{Scratch, command, entry, id, storage};
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::tests::keys;
+use crate::backup::room::Room;
 use crate::backup::storage::{Metadata, Storage};
 use crate::rng::{self, Rng};
 use ferrolite_base::command::{Action, LoadChunk, LoadCommit};
@@ -197,17 +198,32 @@ fn send(
 }
 
 fn send_base(destination: &Destination, replica: &Replica) -> super::name::BaseName {
+    send_base_with(destination, replica, Some(Room::all_of(replica.scratch.dir())))
+}
+
+fn send_base_with(
+    destination: &Destination,
+    replica: &Replica,
+    room: Option<Room>,
+) -> super::name::BaseName {
     let snapshot = LocalSnapshot::of_file(&replica.path());
-    let snapshot = BaseSnapshot::begin(snapshot, &fingerprint())
+    let snapshot = BaseSnapshot::begin(snapshot, &fingerprint(), None)
         .expect("random numbers")
         .expect("no half entry");
-    let mut sending =
-        snapshot.run(replica.scratch.dir(), &destination.keys).expect("the disk works");
-    while let Some((name, part)) = sending.next(64 * 1024).expect("the disk works") {
-        put(&destination.storage, &name, &part);
-        sending.sent(&part);
+    let (mut sending, work) = snapshot.split(room, destination.keys.clone());
+    std::thread::spawn(work);
+    loop {
+        match sending.poll().expect("the disk works") {
+            Next::Wait => std::thread::sleep(std::time::Duration::from_millis(1)),
+            Next::Part => {
+                let part = sending.part(64 * 1024).expect("the disk works");
+                put(&destination.storage, &sending.part_name(), &part);
+                sending.sent(&part);
+            }
+            Next::Description => break,
+        }
     }
-    put(&destination.storage, &sending.name.text(), &sending.description());
+    put(&destination.storage, &sending.name.text(), &sending.description().encode());
     sending.name
 }
 
@@ -545,6 +561,27 @@ fn only_a_whole_base_passes_its_restore_test() {
     }
     let left = std::fs::read_dir(dir.dir()).expect("a directory").count();
     assert_eq!((test(), left), (Ok(()), 0), "nothing is left behind");
+}
+
+#[test]
+fn a_base_needs_no_disk_to_be_sent_and_to_have_its_hashes_compared() {
+    let mut replica = Replica::new();
+    replica.apply(command(1, 1, START_US, "CREATE TABLE t(x)"));
+    replica.apply(command(2, 1, START_US, "INSERT INTO t VALUES(randomblob(9000000))"));
+    let (scratch, dir) = (Scratch::new(), Scratch::new());
+    let destination = destination(scratch.dir());
+    let name = send_base_with(&destination, &replica, None);
+    let description = Description::fetch(&destination, &name).expect("it is there");
+    assert_eq!(
+        base::test_restore(&destination, &name, dir.dir(), Pace::Full),
+        Ok(description.bytes())
+    );
+    let compare = |it: &Description| base::compare_hashes(&destination, &name, it);
+    assert_eq!(compare(&description), Ok(()));
+    let other_pages = Description { checksum: [0; 32], ..description.clone() };
+    assert!(matches!(compare(&other_pages), Err(RestoreError::Bad { .. })));
+    std::fs::write(scratch.dir().join(name.page(70)), "other").expect("it can be written");
+    assert_eq!(compare(&description), Err(RestoreError::bad(&name.page(70), base::DAMAGED)));
 }
 
 #[test]

@@ -3,17 +3,19 @@
 //! `timelines/CLUSTER.json` is written with each base backup, and when the voters change.
 //! Release 0.1 ignores it.
 //! `timelines/CLUSTER.outlives` holds [`Timeline::outlives`]. Releases up to 0.6 ignore it.
+//! Where one of them cannot be replaced, `.NUMBER` is added to its name. Release 0.7 reads only the
+//! first content, which has the whole ancestry.
 
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
 use super::segment::Stored;
 use crate::backup::age::unix_us;
 use crate::backup::destination::{Destination, LIST_TIME_MAX};
 use crate::backup::lineage::{self, Replaced, Running, Timeline};
-use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, Metadata, Storage};
+use crate::backup::storage::{ASK_TIME_MAX, Entry, Error, ErrorKind, Metadata, Storage};
 use ferrolite_replica::node::history::epoch::Epoch;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const TIMELINES: &str = "timelines/";
 const OUTLIVES: &str = ".outlives";
@@ -35,7 +37,7 @@ pub fn record(
     (voters, running): (&[String], &dyn Running),
     since_us: i64,
     empty_at: Option<Index>,
-) -> Result<(String, bool), Error> {
+) -> Result<(Value, bool), Error> {
     let all = read(destination, &[])?;
     let cluster = cluster.to_string();
     let own = all.iter().find(|it| it.cluster == cluster);
@@ -47,7 +49,7 @@ pub fn record(
         "empty_at": empty_at.map(|index| index.0),
         "pending": own.is_none(),
     });
-    Ok((record.to_string(), own.is_none()))
+    Ok((record, own.is_none()))
 }
 
 /// Makes the record name these voters, if there is one and it names others.
@@ -57,11 +59,9 @@ pub fn note_voters(
     voters: &[String],
 ) -> Result<(), Error> {
     let name = name(cluster);
-    let bytes = match destination.read_if_permitted(&name, RECORD_BYTES_MAX) {
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        bytes => bytes?,
-    };
-    let mut record: Value = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+    let listed = destination.storage.list(&name, LIST_TIME_MAX)?;
+    let Some(latest) = latest(&listed, &name) else { return Ok(()) };
+    let mut record = fetch(destination, latest)?;
     if record.is_object() && record["voters"] != json!(voters) {
         record["voters"] = json!(voters);
         put(destination, &name, &record)?;
@@ -69,12 +69,43 @@ pub fn note_voters(
     Ok(())
 }
 
-fn put(destination: &Destination, name: &str, content: &Value) -> Result<(), Error> {
-    let text = content.to_string();
-    destination
-        .storage
-        .put(name, &mut text.as_bytes(), None, &Metadata::new(), ASK_TIME_MAX)
-        .map(drop)
+/// 0 for the object `name` itself. `None`: it is no revision of that.
+fn revision(entry: &Entry, name: &str) -> Option<u64> {
+    match entry.name.strip_prefix(name)? {
+        "" => Some(0),
+        rest => rest.strip_prefix('.')?.parse().ok(),
+    }
+}
+
+/// The object `name` can be replaced again when its lock ends, so the time decides.
+fn latest<'a>(listed: &'a [Entry], name: &str) -> Option<&'a Entry> {
+    let revisions = listed.iter().filter_map(|it| Some((it, revision(it, name)?)));
+    revisions.max_by_key(|(it, number)| (it.modified, *number)).map(|(it, _)| it)
+}
+
+/// Null if it cannot be read.
+fn fetch(destination: &Destination, entry: &Entry) -> Result<Value, Error> {
+    let bytes = destination.read_if_permitted(&entry.name, RECORD_BYTES_MAX)?;
+    Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
+}
+
+/// Replaces the object `name`, or adds a revision if the destination refuses that.
+pub fn put(destination: &Destination, name: &str, content: &Value) -> Result<(), Error> {
+    let (storage, text) = (&*destination.storage, content.to_string());
+    let put = |name: &str| {
+        storage.put(name, &mut text.as_bytes(), None, &Metadata::new(), ASK_TIME_MAX).map(drop)
+    };
+    let refusal = match put(name) {
+        Err(error) if error.kind() == ErrorKind::Refused => error,
+        stored => return stored,
+    };
+    let listed = storage.list(name, LIST_TIME_MAX)?;
+    let Some(latest) = latest(&listed, name) else { return Err(refusal) };
+    if fetch(destination, latest)? == *content {
+        return Ok(());
+    }
+    let last = listed.iter().filter_map(|it| revision(it, name)).max().unwrap_or(0);
+    put(&format!("{name}.{:06}", last.saturating_add(1)))
 }
 
 /// Records the successors that this running cluster has [`lineage::outlived`], if there are any.
@@ -151,23 +182,23 @@ fn find(destination: &Destination) -> Result<BTreeMap<ClusterId, Found>, Error> 
             clusters.entry(base.cluster).or_default().bases.push((base, unix_us(entry.modified)));
         }
     }
-    for entry in list(TIMELINES)? {
-        let of = |suffix| parse_cluster(entry.name.strip_prefix(TIMELINES)?.strip_suffix(suffix)?);
-        if let Some(found) = of(OUTLIVES).and_then(|cluster| clusters.get_mut(&cluster)) {
-            let bytes = destination.read_if_permitted(&entry.name, RECORD_BYTES_MAX)?;
-            found.outlives = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
-        }
-        let Some(cluster) = of(".json") else { continue };
+    let listed = list(TIMELINES)?;
+    let cluster = |it: &Entry| parse_cluster(it.name.strip_prefix(TIMELINES)?.split_once('.')?.0);
+    for cluster in BTreeSet::from_iter(listed.iter().filter_map(cluster)) {
         // A cluster that has lost its base backups must not silently give way to its ancestor. One
         // that never completed its first must.
         let has_base = clusters.contains_key(&cluster);
-        if has_base || !list(&format!("{PAGES}{cluster}/"))?.is_empty() {
-            let record = destination.read_if_permitted(&entry.name, RECORD_BYTES_MAX)?;
-            let record: Value =
-                record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        if let Some(entry) = latest(&listed, &name(cluster))
+            && (has_base || !list(&format!("{PAGES}{cluster}/"))?.is_empty())
+        {
+            let record = fetch(destination, entry)?;
             if has_base || record["pending"] != true {
                 clusters.entry(cluster).or_default().record = record;
             }
+        }
+        let outlives = latest(&listed, &format!("{TIMELINES}{cluster}{OUTLIVES}"));
+        if let Some((entry, found)) = outlives.zip(clusters.get_mut(&cluster)) {
+            found.outlives = serde_json::from_value(fetch(destination, entry)?).unwrap_or_default();
         }
     }
     Ok(clusters)

@@ -8,6 +8,7 @@ use crate::backup::schedule::retry;
 use crate::backup::storage::{Error, ErrorKind};
 use byteorder::{BE, ByteOrder};
 use ferrolite_base::sys::machine::disk;
+use ferrolite_base::sys::machine::sparse::SparseWriter;
 use ferrolite_base::text::size::friendly;
 use ferrolite_sql::load::{adopted_file, has_magic};
 use std::fs::File;
@@ -29,7 +30,8 @@ pub fn unpack(
         return std::fs::rename(&merged.path, &path).context(path.display());
     }
     let download = || {
-        let mut file = File::create(&path).map_err(|it| Error::new(ErrorKind::Temporary, it))?;
+        let file = File::create(&path).map_err(|it| Error::new(ErrorKind::Temporary, it))?;
+        let mut file = SparseWriter::new(&file);
         let free = free_bytes(dir);
         let mut header = Vec::new();
         fetch_with(&*periodic.storage, &periodic.keys, name, DOWNLOAD_TIME_MAX, |chunk| {
@@ -66,7 +68,7 @@ pub fn lack_of_space(bytes: u64, free: u64) -> Option<String> {
     })
 }
 
-/// The size of a database, if its header tells it.
+/// The size of a database without its free pages, if its header tells it.
 fn size_in(header: &[u8]) -> Option<u64> {
     let header: &[u8; HEADER_BYTES] = header.try_into().ok()?;
     let page_bytes = match BE::read_u16(&header[16..18]) {
@@ -74,5 +76,6 @@ fn size_in(header: &[u8]) -> Option<u64> {
         bytes => u64::from(bytes),
     };
     let is_current = header[24..28] == header[92..96];
-    (has_magic(header) && is_current).then(|| page_bytes * u64::from(BE::read_u32(&header[28..32])))
+    let pages = BE::read_u32(&header[28..32]).saturating_sub(BE::read_u32(&header[36..40]));
+    (has_magic(header) && is_current).then(|| page_bytes * u64::from(pages))
 }

@@ -7,6 +7,7 @@
 use super::Keys;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::storage::{ASK_TIME_MAX, ErrorKind, Metadata, Storage};
+use crate::backup::write_once::obstacle;
 use std::sync::Once;
 
 /// Its name among continuous backups, and the end of its name beside periodic ones.
@@ -44,6 +45,7 @@ pub fn admit(
     }
     let bytes = Some(TEXT.len() as u64);
     match storage.put(name, &mut TEXT.as_bytes(), bytes, &Metadata::new(), ASK_TIME_MAX) {
+        Err(error) if error.is_locked() || obstacle(storage, name, &error).is_some() => Ok(()),
         // The credentials may be valid for the backup alone.
         Err(error) if error.is_denial() => {
             static WARNING: Once = Once::new();
@@ -61,8 +63,7 @@ fn is_there(storage: &dyn Storage, name: &str) -> Result<Option<bool>, BackupErr
     match storage.head(name, ASK_TIME_MAX) {
         // Credentials may list without reading.
         Err(error) if error.kind() == ErrorKind::Refused => {
-            let listed = storage.list(name, ASK_TIME_MAX).ok();
-            Ok(listed.map(|entries| entries.iter().any(|entry| entry.name == name)))
+            Ok(storage.entry(name, ASK_TIME_MAX).ok().map(|entry| entry.is_some()))
         }
         head => Ok(Some(head?.is_some())),
     }

@@ -3,10 +3,11 @@
 use crate::backup::encryption::{Damaged, KeyError, Keys};
 use crate::backup::files::read_chunks;
 use crate::backup::restore_test::Fetched;
-use crate::backup::storage::{Error, ErrorKind, Storage};
+use crate::backup::storage::{Error, ErrorKind, Storage, TRANSFER_TIME_MAX};
+use ferrolite_base::sys::machine::threads::give_way;
 use ferrolite_base::sys::machine::unnamed::ScratchFile;
 use ferrolite_sql::load::unpacked_stream;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::Path;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ pub(crate) fn fetch(
     let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
     let whole = open(storage, keys, name, timeout)?;
     let mut output = ScratchFile::paced(dir).map_err(local)?;
-    read_chunks(whole, CHUNK_BYTES, remote, |chunk| output.write_all(chunk).map_err(local))?;
+    read_chunks(whole, CHUNK_BYTES, remote, |chunk| output.write_sparse(chunk).map_err(local))?;
     Ok(Fetched { bytes: output.bytes(), file: output.into_file().map_err(local)? })
 }
 
@@ -40,6 +41,30 @@ pub(crate) fn fetch_with(
     take: impl FnMut(&[u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
     read_chunks(open(storage, keys, name, timeout)?, CHUNK_BYTES, remote, take)
+}
+
+/// Reads the object `name` without storing it. It must have the hash `sum`. If that is not known,
+/// the checksums of gzip and age tell of damage.
+pub(crate) fn read_back(
+    storage: &dyn Storage,
+    keys: &Keys,
+    name: &str,
+    sum: Option<blake3::Hash>,
+) -> Result<(), Error> {
+    let mut hasher = blake3::Hasher::new();
+    let input: Box<dyn Read> = match sum {
+        Some(_) => storage.get(name, TRANSFER_TIME_MAX)?,
+        None => open(storage, keys, name, TRANSFER_TIME_MAX)?,
+    };
+    read_chunks(input, CHUNK_BYTES, remote, |chunk| {
+        give_way();
+        hasher.update(chunk);
+        Ok(())
+    })?;
+    match sum.is_none_or(|sum| sum == hasher.finalize()) {
+        true => Ok(()),
+        false => Err(Error::new(ErrorKind::Refused, "it has other bytes than were uploaded")),
+    }
 }
 
 fn open(

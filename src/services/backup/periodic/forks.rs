@@ -141,7 +141,7 @@ mod tests {
             all.extend(metadata(points[0].hash.map(|_| points[0]), &points[1..], String::new()));
             let modified = UNIX_EPOCH + Duration::from_secs(second);
             names.push(stamped("b", modified));
-            let entry = Entry { name: stamped("b", modified), bytes: 1, modified };
+            let entry = Entry::new(stamped("b", modified), 1, modified);
             listing.backups.push(PeriodicBackup::new(entry, all, "b"));
             listing.sort();
         }

@@ -5,7 +5,7 @@
 //! whatever its own clock says.
 
 use super::forks::{self, EXCLUDES, Fork};
-use super::objects::{Id, RECIPIENTS, split_stamp};
+use super::objects::{Id, RECIPIENTS, next_stamp, split_stamp};
 use crate::backup::age::unix_us;
 use crate::backup::error::BackupError::{self, Undecided};
 use crate::backup::history::Forked;
@@ -144,7 +144,8 @@ impl BackupListing {
             Err(error) => {
                 let Ok(Some(head)) = storage.head(name, ASK_TIME_MAX) else { return Err(error) };
                 listing.unlisted = Some(error.to_string());
-                vec![Entry { name: name.to_owned(), bytes: head.bytes, modified: UNIX_EPOCH }]
+                let entry = Entry::new(name, head.bytes, UNIX_EPOCH);
+                vec![Entry { may_be_archived: head.may_be_archived, ..entry }]
             }
         };
         // In a directory, metadata cost no request.
@@ -303,9 +304,10 @@ fn list(storage: &dyn Storage, name: &str) -> Result<Vec<Entry>, Error> {
             entry.name.starts_with(prefix)
                 && split_stamp(&entry.name).is_some_and(|(_, rest)| rest == name)
         };
-        entries.extend(storage.list(prefix, LIST_TIME_MAX)?.into_iter().filter(is_stamped));
+        let listed = storage.list_flat(prefix, next_stamp, LIST_TIME_MAX)?;
+        entries.extend(listed.into_iter().filter(is_stamped));
     }
-    entries.extend(storage.list(name, LIST_TIME_MAX)?.into_iter().find(|it| it.name == name));
+    entries.extend(storage.entry(name, LIST_TIME_MAX)?);
     Ok(entries)
 }
 
@@ -328,7 +330,7 @@ mod tests {
             metadata = Id { index, cluster: "a".into() }.to_metadata(Kind::S3, None);
             metadata.extend(listing.metadata_of(term, None));
         }
-        let entry = Entry { name: name.into(), bytes: 1, modified: UNIX_EPOCH + DAY * (day - 1) };
+        let entry = Entry::new(name, 1, UNIX_EPOCH + DAY * (day - 1));
         listing.backups.push(PeriodicBackup::new(entry, metadata, "b"));
         listing.sort();
         Some(listing.newest().ok()??.entry.name.clone())

@@ -3,10 +3,12 @@
 //! With `timestamp`, an object is named `YYYYMMDDHHMMSS_NAME` (in UTC), by the clock of the leader.
 //! That clock may have been wrong, so the name alone does not tell which backup is the newest.
 
-use super::listing::BackupListing;
+use super::listing::{BackupListing, PeriodicBackup};
 use super::settings::Keep;
 use crate::backup::age;
-use crate::backup::storage::{self, Entry, Error, Kind, Metadata, Storage};
+use crate::backup::restore_test::Depth;
+use crate::backup::storage::{self, Entry, Error, Kind, Metadata, Onward, Storage};
+use crate::backup::write_once::REFUSALS_MAX;
 use ferrolite_base::text::time::{compact_utc, parse_utc};
 use ferrolite_sql::LogicalHash;
 use ferrolite_sql::integrity::hash;
@@ -37,11 +39,17 @@ pub struct Id {
 /// In the metadata of a backup that has passed its restore test: the hash that it had.
 pub const PASSED: &str = "ferrolite-passed";
 
+/// The same for one of which only the hashes were compared.
+pub const HASHED: &str = "ferrolite-hashed";
+/// In the metadata of a backup that has a time in its name only because the plain name was locked.
+pub(super) const DETOUR: &str = "ferrolite-detour";
+
 /// What a list says of a backup without reading it.
 pub fn verified(metadata: &Metadata) -> &'static str {
     match metadata.get(CONTENT) {
         None => "no",
-        hash if hash == metadata.get(PASSED) => "yes",
+        hash if hash == metadata.get(PASSED) => Depth::Restored.word(),
+        hash if hash == metadata.get(HASHED) => Depth::Hashes.word(),
         // It was made with `verify`, but a bucket has no place for the result.
         Some(_) => "unknown",
     }
@@ -94,46 +102,96 @@ pub(crate) fn split_stamp(name: &str) -> Option<(i64, &str)> {
     Some((parse_utc(&time)? * 1_000_000, rest))
 }
 
+/// Where the next name with a time can be after `last`, in a list with other objects.
+pub(super) fn next_stamp(last: &str) -> Onward {
+    let (lowest, highest) = (b"10000000000000_", b"29991939295959_");
+    let mut name = Vec::from_iter(last.bytes().take(lowest.len()));
+    let fits = |at: usize| name.get(at).is_some_and(|it| (lowest[at]..=highest[at]).contains(it));
+    let Some(at) = (0..lowest.len()).find(|at| !fits(*at)) else { return Onward::NextPage };
+    let (at, byte) = match name.get(at).is_none_or(|it| *it < lowest[at]) {
+        true => (at, lowest[at]),
+        false => match (0..at).rfind(|at| name[*at] < highest[*at]) {
+            Some(at) => (at, name[at] + 1),
+            None => return Onward::End,
+        },
+    };
+    name.truncate(at);
+    Onward::After(name.into_iter().chain([byte]).map(char::from).collect())
+}
+
 /// Deletes the backups that need not be kept, and returns their number. Only those of `cluster` are
 /// ever deleted: what another cluster has left may be all that there is of it. `made`, the newest
-/// one, always stays.
+/// one, always stays. Without `keep`, only detours go, as each would have replaced the last one.
 pub(crate) fn delete_expired(
     listing: &BackupListing,
     storage: &dyn Storage,
     made: &str,
     cluster: &str,
-    keep: Keep,
+    keep: Option<Keep>,
     now: SystemTime,
 ) -> Result<usize, Error> {
     // The backups of a clone have the same cluster.
     if !listing.forks_of(cluster).is_empty() {
         return Ok(0);
     }
-    let mut stamped: Vec<_> = listing.backups.iter().filter(|it| it.stamp_us.is_some()).collect();
+    let is_candidate =
+        |it: &&PeriodicBackup| it.stamp_us.is_some() || keep.is_none() && it.entry.name == made;
+    let mut stamped: Vec<_> = listing.backups.iter().filter(is_candidate).collect();
     // The backups of others must not count among those that stay.
     stamped.retain(|it| it.id.is_none() || it.is_of(cluster));
     stamped.sort_by_key(|it| (it.entry.name == made, it.is_of(cluster)));
     let entries = stamped.into_iter().map(|it| it.entry.clone()).collect();
-    let mut deleted = 0;
+    let may_go = |metadata: &Metadata| {
+        Id::from_metadata(metadata).is_some_and(|id| id.cluster == cluster)
+            && (keep.is_some() || metadata.contains_key(DETOUR))
+    };
+    let clock = matches!(keep, Some(Keep::Younger(_))).then(|| storage.clock()).flatten();
+    let mut expired = Vec::new();
     let mut foreign = 0;
-    for old in too_old(entries, made, keep, now).into_iter().rev() {
-        let head = storage.head(&old, storage::ASK_TIME_MAX)?;
-        let id = head.and_then(|head| Id::from_metadata(&head.metadata));
-        if id.is_some_and(|id| id.cluster == cluster) {
-            storage.delete(&old, storage::ASK_TIME_MAX)?;
-            deleted += 1;
-            continue;
-        }
-        foreign += 1;
+    for old in too_old(entries, made, keep.unwrap_or(Keep::Newest(1)), now, clock).into_iter().rev()
+    {
+        let listed = listing.named(&old).filter(|it| it.id.is_some());
+        let is_own = match listed {
+            Some(listed) => may_go(&listed.metadata),
+            None => {
+                storage.head(&old, storage::ASK_TIME_MAX)?.is_some_and(|it| may_go(&it.metadata))
+            }
+        };
+        foreign += usize::from(!is_own);
+        expired.extend(is_own.then_some(old));
         if foreign == FOREIGN_MAX {
             break;
         }
     }
-    Ok(deleted)
+    // The oldest go first, because a lock ends for them first.
+    let (mut deleted, mut refusals) = (0, Vec::new());
+    for old in expired.iter().rev() {
+        // The listing may be old.
+        if !storage.head(old, storage::ASK_TIME_MAX)?.is_some_and(|it| may_go(&it.metadata)) {
+            continue;
+        }
+        match storage.delete(old, storage::ASK_TIME_MAX) {
+            Ok(()) => deleted += 1,
+            Err(error) if error.may_pass() => return Err(error),
+            Err(error) => refusals.push(error),
+        }
+        if refusals.len() == REFUSALS_MAX {
+            break;
+        }
+    }
+    // Nobody has asked for detours to be deleted.
+    refusals.into_iter().find(|it| !it.is_locked() && keep.is_some()).map_or(Ok(deleted), Err)
 }
 
-/// `entries`: from the oldest to `made`. If that is missing, all are needed.
-fn too_old(mut entries: Vec<Entry>, made: &str, keep: Keep, now: SystemTime) -> Vec<String> {
+/// `entries`: from the oldest to `made`. If that is missing, all are needed. `clock` is the
+/// time of the storage.
+fn too_old(
+    mut entries: Vec<Entry>,
+    made: &str,
+    keep: Keep,
+    now: SystemTime,
+    clock: Option<SystemTime>,
+) -> Vec<String> {
     let stored: Vec<_> = entries.iter().map(|entry| entry.modified).collect();
     if entries.pop().is_none_or(|newest| newest.name != made) {
         return Vec::new();
@@ -143,7 +201,7 @@ fn too_old(mut entries: Vec<Entry>, made: &str, keep: Keep, now: SystemTime) -> 
         Keep::Younger(age) => {
             // The clock of this node and that of the storage must agree that it is not recent.
             let recent = age::unix_us(now) - age::micros(age)..=age::unix_us(now);
-            let mut expired = age::expired(&stored, age).into_iter();
+            let mut expired = age::expired(&stored, clock, age).into_iter();
             entries.retain(|entry| {
                 let is_recent =
                     split_stamp(&entry.name).is_some_and(|(at, _)| recent.contains(&at));
@@ -183,18 +241,31 @@ mod tests {
     }
 
     #[test]
+    fn a_list_jumps_over_other_objects_and_over_no_backup() {
+        for (last, next) in [
+            ("2026/", "20260"),
+            ("2026-01-01.jpg", "20260"),
+            ("2026", "20260"),
+            ("20a7f", "21"),
+            ("202699", "2027"),
+            ("20261231235959.log", "20261231235959_"),
+            ("20261231230000x", "20261231230001"),
+        ] {
+            assert_eq!(next_stamp(last), Onward::After(next.into()), "{last}");
+        }
+        assert_eq!(next_stamp("2a7f"), Onward::End);
+        assert_eq!(next_stamp("20240102030405_other"), Onward::NextPage);
+    }
+
+    #[test]
     fn the_newest_backup_always_stays() {
         let names = ["20240101000000_b", "20240102000000_b", "20240103000000_b"];
         let now = UNIX_EPOCH + Duration::from_secs(1_704_283_200);
         let days = |days: u32| Duration::from_secs(24 * 3600) * days;
-        let entry = |(name, age): (&str, u32)| Entry {
-            name: name.to_owned(),
-            bytes: 1,
-            modified: now - days(age),
-        };
+        let entry = |(name, age): (&str, u32)| Entry::new(name, 1, now - days(age));
         let old = |keep, now| {
             let entries = names.into_iter().zip([2, 1, 0]).map(entry).collect();
-            too_old(entries, names[2], keep, now)
+            too_old(entries, names[2], keep, now, None)
         };
         assert_eq!(stamped("b", now), "20240103120000_b");
         assert_eq!(old(Keep::Newest(2), now), names[..1]);
@@ -203,11 +274,15 @@ mod tests {
         assert_eq!(old(hours(37), now), names[..1]);
         assert_eq!(old(hours(1), now), names[..2]);
         assert_eq!(old(hours(24 * 365 * 100), now), [""; 0]);
+        let entries = names.into_iter().zip([2, 1, 0]).map(entry).collect();
+        let later = now + days(9);
+        let by_clock = too_old(entries, names[2], hours(24 * 7), later, Some(later));
+        assert_eq!(by_clock, names[..2], "no new backup is needed");
         let ahead = now + days(1000);
         assert_eq!(old(hours(24 * 7), ahead), [""; 0], "only the clock of this node is ahead");
         let named_ahead = entry(("20990101000000_b", 9));
         let entries = vec![named_ahead, entry((names[2], 0))];
-        let old = too_old(entries, names[2], hours(24 * 7), now);
+        let old = too_old(entries, names[2], hours(24 * 7), now, None);
         assert_eq!(old, ["20990101000000_b"], "its leader's clock was ahead");
     }
 
@@ -252,7 +327,7 @@ mod tests {
             assert_eq!(all.newest().ok().flatten().map(|it| &it.entry.name[..]), Some(expected));
             assert_eq!(all.backups.last().map(|it| &it.entry.name[..]), Some(expected));
             for staying in [&[before, expected][..], &[expected]] {
-                let keep = Keep::Newest(staying.len());
+                let keep = Some(Keep::Newest(staying.len()));
                 delete_expired(
                     &listing(&*storage),
                     &*storage,
@@ -279,7 +354,7 @@ mod tests {
             let id = cluster.map(|cluster| Id { index: 1, cluster: cluster.to_owned() });
             put(&*storage, &format!("202401{day:02}000000_b"), id);
         }
-        let keep = Keep::Newest(1);
+        let keep = Some(Keep::Newest(1));
         let made = "20240105000000_b";
         let deleted =
             delete_expired(&listing(&*storage), &*storage, made, "a", keep, SystemTime::now());

@@ -1,7 +1,7 @@
 //! A storage that is opened at its first use. A key file that is missing when a node starts then
 //! fails the backups until it is back, and not the node. So does a directory that has vanished.
 
-use super::{Entry, Error, Head, Location, Metadata, MountGuard, Storage};
+use super::{Entry, Error, Head, Location, Metadata, MountGuard, Skip, Storage};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::telemetry::vars;
 use std::io::Read;
@@ -57,12 +57,27 @@ impl Storage for Deferred {
         self.storage()?.list(prefix, timeout)
     }
 
+    fn list_flat(&self, prefix: &str, skip: Skip, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        vars::archive::NUM_LISTS.add(1);
+        self.storage()?.list_flat(prefix, skip, timeout)
+    }
+
+    fn is_archived(&self, name: &str) -> Result<bool, Error> {
+        self.storage()?.is_archived(name)
+    }
+
+    fn clock(&self) -> Option<SystemTime> {
+        self.storage().ok()?.clock()
+    }
+
     fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
         self.storage()?.delete(name, timeout)
     }
 
     fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error> {
-        self.storage()?.probe(name, timeout)?;
+        // A lock on this object is no lack of rights.
+        let probed = self.storage()?.probe(name, timeout);
+        probed.or_else(|error| if error.is_locked() { Ok(()) } else { Err(error) })?;
         // The probe may have created the directory.
         self.guard.admit()
     }

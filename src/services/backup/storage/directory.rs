@@ -9,7 +9,7 @@
 //!
 //! A folder goes with its last object, except at the top, where an operator may have prepared it.
 
-use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
+use super::{Entry, Error, ErrorKind, Head, Metadata, Skip, Storage, check_name};
 use crate::backup::files::read_chunks;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::files::{if_found, remove_if_there};
@@ -52,6 +52,48 @@ impl Directory {
     /// Reads with the limits of this destination.
     fn limited<R>(&self, inner: R, until: Option<Instant>) -> Limited<R> {
         Limited { inner, until, cancel: self.cancel.clone() }
+    }
+
+    fn walk(
+        &self,
+        prefix: &str,
+        enters_folders: bool,
+        timeout: Duration,
+    ) -> Result<Vec<Entry>, Error> {
+        let until = Instant::now().checked_add(timeout);
+        let mut entries = Vec::new();
+        // The part of the prefix behind the last slash is the begin of a name.
+        let above = prefix.rsplit_once('/').map_or("", |(above, _)| above);
+        if !above.is_empty() {
+            check_name(above)?;
+        }
+        let mut dirs = vec![above.to_owned()];
+        while let Some(dir) = dirs.pop() {
+            let path = self.root.join(&dir);
+            let failed = |error: io::Error| failure(&path, &error);
+            let Some(found) = if_found(std::fs::read_dir(&path)).map_err(failed)? else { continue };
+            for found in found {
+                check_limits(&self.cancel, until)?;
+                let found = found.map_err(failed)?;
+                let Some(part) = found.file_name().to_str().map(str::to_owned) else { continue };
+                let name = if dir.is_empty() { part } else { format!("{dir}/{part}") };
+                let is_wanted = name.starts_with(prefix) || prefix.starts_with(&format!("{name}/"));
+                if !is_wanted || check_name(&name).is_err() {
+                    continue;
+                }
+                // It may have been deleted meanwhile.
+                let meta = if_found(std::fs::metadata(found.path())).map_err(failed)?;
+                let Some(meta) = meta else { continue };
+                if meta.is_dir() {
+                    dirs.extend(enters_folders.then_some(name));
+                } else {
+                    let modified = meta.modified().map_err(failed)?;
+                    entries.push(Entry::new(name, meta.len(), modified));
+                }
+            }
+        }
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
     }
 
     fn write(
@@ -140,44 +182,22 @@ impl Storage for Directory {
         let path = self.path(name)?;
         let found = if_found(std::fs::metadata(&path)).map_err(|error| failure(&path, &error))?;
         let Some(bytes) = found.map(|found| found.len()) else { return Ok(None) };
-        Ok(Some(Head { bytes, metadata: read_metadata(&path, bytes).unwrap_or_default() }))
+        let metadata = read_metadata(&path, bytes).unwrap_or_default();
+        Ok(Some(Head { bytes, metadata, may_be_archived: false }))
     }
 
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
-        let until = Instant::now().checked_add(timeout);
-        let mut entries = Vec::new();
-        // The part of the prefix behind the last slash is the begin of a name.
-        let above = prefix.rsplit_once('/').map_or("", |(above, _)| above);
-        if !above.is_empty() {
-            check_name(above)?;
-        }
-        let mut dirs = vec![above.to_owned()];
-        while let Some(dir) = dirs.pop() {
-            let path = self.root.join(&dir);
-            let failed = |error: io::Error| failure(&path, &error);
-            let Some(found) = if_found(std::fs::read_dir(&path)).map_err(failed)? else { continue };
-            for found in found {
-                check_limits(&self.cancel, until)?;
-                let found = found.map_err(failed)?;
-                let Some(part) = found.file_name().to_str().map(str::to_owned) else { continue };
-                let name = if dir.is_empty() { part } else { format!("{dir}/{part}") };
-                let is_wanted = name.starts_with(prefix) || prefix.starts_with(&format!("{name}/"));
-                if !is_wanted || check_name(&name).is_err() {
-                    continue;
-                }
-                // It may have been deleted meanwhile.
-                let meta = if_found(std::fs::metadata(found.path())).map_err(failed)?;
-                let Some(meta) = meta else { continue };
-                if meta.is_dir() {
-                    dirs.push(name);
-                } else {
-                    let modified = meta.modified().map_err(failed)?;
-                    entries.push(Entry { name, bytes: meta.len(), modified });
-                }
-            }
-        }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(entries)
+        self.walk(prefix, true, timeout)
+    }
+
+    fn list_flat(&self, prefix: &str, _skip: Skip, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        self.walk(prefix, false, timeout)
+    }
+
+    /// A file server has a clock of its own. An empty file also fits onto a full disk.
+    fn clock(&self) -> Option<SystemTime> {
+        let temporary = Temporary::new(&self.root).ok()?;
+        File::create_new(&temporary.0).and_then(|file| file.metadata()?.modified()).ok()
     }
 
     fn delete(&self, name: &str, _timeout: Duration) -> Result<(), Error> {
@@ -487,6 +507,8 @@ mod tests {
         assert_eq!(names("b/"), ["b/ab", "b/c/d"]);
         assert_eq!(names("b/c"), ["b/c/d"]);
         assert_eq!(names("x/y"), [""; 0]);
+        let flat = storage.list_flat("b", |_| super::super::Onward::End, LIMIT).expect("a list");
+        assert_eq!(Vec::from_iter(flat.iter().map(|it| &it.name)), ["bc"]);
         storage.delete("a", LIMIT).expect("it is deleted");
         assert_eq!(place.files(), [".bc.meta", "b", "bc"]);
     }
@@ -527,12 +549,12 @@ mod tests {
         let storage = place.open();
         let head = || storage.head("a", LIMIT).expect("an answer").expect("an object");
         storage.put("a", &mut &b"1"[..], Some(1), &metadata("5"), LIMIT).expect("it is stored");
-        assert_eq!(head(), Head { bytes: 1, metadata: metadata("5") });
+        assert_eq!(head(), Head { bytes: 1, metadata: metadata("5"), may_be_archived: false });
         storage.put("a", &mut &b"2"[..], Some(1), &metadata("6"), LIMIT).expect("it is replaced");
         assert_eq!((head().metadata, text(&storage, "a")), (metadata("6"), "2".to_owned()));
         // Another program replaces the file.
         std::fs::write(place.path.join("a"), "other").expect("a file");
-        assert_eq!(head(), Head { bytes: 5, metadata: Metadata::new() });
+        assert_eq!(head(), Head { bytes: 5, metadata: Metadata::new(), may_be_archived: false });
         storage.put("a", &mut &b"3"[..], None, &Metadata::new(), LIMIT).expect("it is replaced");
         assert_eq!(place.files(), ["a"]);
     }

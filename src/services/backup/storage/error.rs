@@ -11,6 +11,8 @@ pub struct Error {
     is_denial: bool,
     is_incomplete: bool,
     is_key: bool,
+    is_locked: bool,
+    is_archived: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,8 @@ impl Error {
             is_denial: false,
             is_incomplete: false,
             is_key: false,
+            is_locked: false,
+            is_archived: false,
         }
     }
 
@@ -74,6 +78,24 @@ impl Error {
     /// The service knows the credentials, but does not permit this call.
     pub(crate) fn is_denial(&self) -> bool {
         self.is_denial
+    }
+
+    pub(super) fn locked_if(self, is_locked: bool) -> Error {
+        Error { is_locked, ..self }
+    }
+
+    /// The service says that it protects the object for now.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.is_locked
+    }
+
+    pub(super) fn archived_if(self, is_archived: bool) -> Error {
+        Error { is_archived, ..self }
+    }
+
+    /// See `Storage::is_archived`.
+    pub(crate) fn is_archived(&self) -> bool {
+        self.is_archived
     }
 
     pub fn kind(&self) -> ErrorKind {

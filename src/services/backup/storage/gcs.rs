@@ -7,7 +7,7 @@ use super::download::Download;
 use super::web::{
     self, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, left, now_s,
 };
-use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
+use super::{Entry, Error, ErrorKind, Head, Metadata, Skip, Storage, check_name, paging};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ferrolite_base::sys::cancel::Cancel;
@@ -23,7 +23,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 const ENDPOINT: &str = "https://storage.googleapis.com";
 const TOKEN_URL: &str = "https://oauth2.googleapis.com/token";
@@ -101,10 +101,13 @@ struct Grant {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Object {
     name: Option<String>,
     /// The service writes sizes as texts.
     size: Option<String>,
+    time_created: Option<String>,
+    /// It also changes with the storage class, or with a hold.
     updated: Option<String>,
     metadata: Option<Metadata>,
 }
@@ -119,6 +122,7 @@ impl Object {
 #[serde(rename_all = "camelCase")]
 struct Page {
     items: Option<Vec<Object>>,
+    prefixes: Option<Vec<String>>,
     next_page_token: Option<String>,
 }
 
@@ -195,6 +199,7 @@ impl Gcs {
         let authorization = authorization.as_deref().map(|value| ("authorization", value));
         let headers = call.headers.iter().copied().chain(authorization);
         web::send(client, call.method, call.url, headers, call.body, until)
+            .inspect(|response| self.clients.note_clock(response))
     }
 
     fn send_checked(&self, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
@@ -232,7 +237,40 @@ impl Gcs {
         let found: Value = serde_json::from_str(&web::refusal_text(response)).unwrap_or_default();
         let reason = found["error"]["message"].as_str().unwrap_or("no reason is given");
         let text = format!("gs://{}: HTTP status {status}: {reason}", self.bucket);
-        Error::new(web::by_status(status), text).denial_if(status == 403)
+        // Emulators leave out the code.
+        let code = &found["error"]["errors"][0]["reason"];
+        let is_locked = *code == "retentionPolicyNotMet"
+            || *code == "objectUnderActiveHold"
+            || reason.contains("retention policy");
+        Error::new(web::by_status(status), text).denial_if(status == 403).locked_if(is_locked)
+    }
+
+    /// With `skip`, the list is flat.
+    fn list_pages(
+        &self,
+        prefix: &str,
+        skip: Option<Skip>,
+        until: Instant,
+    ) -> Result<Vec<Entry>, Error> {
+        let key = |name: &str| encode(&format!("{}{name}", self.prefix));
+        let name = |key: &String| key.strip_prefix(&self.prefix).map(str::to_owned);
+        paging::join(skip, |token, after| {
+            let mut url = format!("{}?prefix={}", self.objects(), key(prefix));
+            url.extend(skip.map(|_| "&delimiter=%2F"));
+            url.extend(after.map(|after| format!("&startOffset={}", key(after))));
+            url.extend(token.map(|token| format!("&pageToken={}", encode(token))));
+            let found: Page = self.get_json(&url, until)?;
+            let entry = |item: &Object| {
+                let name = name(item.name.as_ref()?).filter(|name| check_name(name).is_ok())?;
+                let written = item.time_created.as_deref().or(item.updated.as_deref());
+                Some(Entry::new(name, item.bytes(), web::time(written.and_then(parse_utc))))
+            };
+            Ok(paging::Page {
+                entries: found.items.iter().flatten().filter_map(entry).collect(),
+                folders: found.prefixes.iter().flatten().filter_map(name).collect(),
+                token: found.next_page_token.filter(|token| !token.is_empty()),
+            })
+        })
     }
 
     /// The value of `Authorization`.
@@ -414,30 +452,21 @@ impl Storage for Gcs {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             found => found?,
         };
-        Ok(Some(Head { bytes: found.bytes(), metadata: found.metadata.unwrap_or_default() }))
+        // Every storage class of this service can be read at once.
+        let (bytes, metadata) = (found.bytes(), found.metadata.unwrap_or_default());
+        Ok(Some(Head { bytes, metadata, may_be_archived: false }))
     }
 
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
-        let until = end_of(timeout);
-        let prefix = encode(&format!("{}{prefix}", self.prefix));
-        let mut entries = Vec::new();
-        let mut page = String::new();
-        loop {
-            let url = format!("{}?prefix={prefix}{page}", self.objects());
-            let found: Page = self.get_json(&url, until)?;
-            for item in found.items.unwrap_or_default() {
-                let name = item.name.as_ref().and_then(|name| name.strip_prefix(&self.prefix));
-                let Some(name) = name.filter(|name| check_name(name).is_ok()) else { continue };
-                let modified = web::time(item.updated.as_deref().and_then(parse_utc));
-                entries.push(Entry { name: name.to_owned(), bytes: item.bytes(), modified });
-            }
-            match found.next_page_token.filter(|token| !token.is_empty()) {
-                Some(token) => page = format!("&pageToken={}", encode(&token)),
-                None => break,
-            }
-        }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(entries)
+        self.list_pages(prefix, None, end_of(timeout))
+    }
+
+    fn list_flat(&self, prefix: &str, skip: Skip, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        self.list_pages(prefix, Some(skip), end_of(timeout))
+    }
+
+    fn clock(&self) -> Option<SystemTime> {
+        self.clients.clock()
     }
 
     fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
@@ -495,7 +524,8 @@ mod tests {
     #[test]
     fn lists_and_metadata_are_read() {
         let pages = [
-            r#"{"items":[{"name":"p/a","size":"7","updated":"1970-01-01T00:00:09.000Z"}],"nextPageToken":"t"}"#,
+            r#"{"items":[{"name":"p/a","size":"7","timeCreated":"1970-01-01T00:00:09.000Z",
+                "updated":"1971-01-01T00:00:00.000Z"}],"nextPageToken":"t"}"#,
             r#"{"kind":"storage#objects","items":null}"#,
             r#"{"size":"7","generation":"1","metadata":{"k":"v"}}"#,
         ];
@@ -508,9 +538,13 @@ mod tests {
             account: Account::Nobody,
             token: Arc::default(),
         };
-        let entry = Entry { name: "a".to_owned(), bytes: 7, modified: web::time(Some(9)) };
+        let entry = Entry::new("a", 7, web::time(Some(9)));
         assert_eq!(storage.list("", Duration::MAX).unwrap(), [entry]);
-        let head = Head { bytes: 7, metadata: [("k".to_owned(), "v".to_owned())].into() };
+        let head = Head {
+            bytes: 7,
+            metadata: [("k".to_owned(), "v".to_owned())].into(),
+            may_be_archived: false,
+        };
         assert_eq!(storage.head("a", Duration::MAX).unwrap(), Some(head));
     }
 

@@ -1,6 +1,6 @@
 //! Object storage for backups. A [`Location`] opens a [`Storage`]: a `directory`, or a bucket of
-//! `s3` or `gcs`, which share `web` and `download`. `deferred` opens a storage at its first use,
-//! and `mount` notices a directory whose file system is no longer mounted.
+//! `s3` or `gcs`, which share `web`, `paging` and `download`. `deferred` opens a storage at its
+//! first use, and `mount` notices a directory whose file system is no longer mounted.
 //!
 //! ```
 //! use ferrolite_base::sys::cancel::Cancel;
@@ -29,6 +29,7 @@ mod error;
 mod gcs;
 mod location;
 mod mount;
+mod paging;
 mod s3;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ pub(crate) use directory::metadata_path;
 pub use error::{Error, ErrorKind};
 pub use location::{Kind, Location};
 pub(crate) use mount::MountGuard;
+pub use paging::{Onward, Skip};
 
 use crate::backup::task;
 use std::collections::BTreeMap;
@@ -62,6 +64,8 @@ pub type Metadata = BTreeMap<String, String>;
 pub struct Head {
     pub bytes: u64,
     pub metadata: Metadata,
+    /// See [`Entry::may_be_archived`].
+    pub may_be_archived: bool,
 }
 
 /// An object in a list.
@@ -71,6 +75,14 @@ pub struct Entry {
     pub bytes: u64,
     /// When the object was last written, by the storage's clock.
     pub modified: SystemTime,
+    /// Its storage class is not known to be readable. [`Storage::is_archived`] tells.
+    pub may_be_archived: bool,
+}
+
+impl Entry {
+    pub fn new(name: impl Into<String>, bytes: u64, modified: SystemTime) -> Entry {
+        Entry { name: name.into(), bytes, modified, may_be_archived: false }
+    }
 }
 
 /// A destination that holds named objects. Threads may share it.
@@ -118,6 +130,38 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// # Errors
     /// The destination cannot be asked.
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error>;
+
+    /// Like [`Storage::list`], but it enters no folder behind the prefix, and may leave out what
+    /// `skip` passes over. This is for places that backups share with other objects.
+    ///
+    /// # Errors
+    /// The destination cannot be asked.
+    fn list_flat(&self, prefix: &str, _skip: Skip, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        let mut entries = self.list(prefix, timeout)?;
+        entries.retain(|it| !it.name[prefix.len()..].contains('/'));
+        Ok(entries)
+    }
+
+    /// One object as a list shows it. It sorts before all others that begin with its name.
+    ///
+    /// # Errors
+    /// The destination cannot be asked.
+    fn entry(&self, name: &str, timeout: Duration) -> Result<Option<Entry>, Error> {
+        Ok(self.list_flat(name, |_| Onward::End, timeout)?.into_iter().find(|it| it.name == name))
+    }
+
+    /// Whether the object cannot be read before somebody has fetched it from an archive.
+    ///
+    /// # Errors
+    /// The destination cannot be asked.
+    fn is_archived(&self, _name: &str) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    /// The time by the clock of [`Entry::modified`]. A bucket tells it with each response.
+    fn clock(&self) -> Option<SystemTime> {
+        None
+    }
 
     /// Deletes an object. It is no error if there is none.
     ///

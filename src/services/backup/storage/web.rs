@@ -7,7 +7,9 @@ use ferrolite_base::sys::random;
 use ferrolite_base::text::percent;
 use ferrolite_base::text::time::parse_http;
 use ferrolite_transport::client::{self, Answer, Client, ClientSettings, Proxies, TlsSettings};
+use parking_lot::Mutex;
 use std::io::Read;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Bytes that are sent with one request. They stay in memory until they are acknowledged, so that
@@ -34,6 +36,8 @@ pub struct Clients {
     pub usual: Client,
     tls: TlsSettings,
     cancel: Cancel,
+    /// The time in the last response, in seconds since 1970.
+    service_s: Arc<Mutex<Option<i64>>>,
 }
 
 impl Clients {
@@ -45,7 +49,20 @@ impl Clients {
             cancel: cancel.clone(),
             ..ClientSettings::default()
         };
-        Ok(Clients { usual: client(settings)?, tls, cancel: cancel.clone() })
+        Ok(Clients {
+            usual: client(settings)?,
+            tls,
+            cancel: cancel.clone(),
+            service_s: Arc::default(),
+        })
+    }
+
+    pub fn note_clock(&self, response: &Answer) {
+        *self.service_s.lock() = service_time_s(response);
+    }
+
+    pub fn clock(&self) -> Option<SystemTime> {
+        self.service_s.lock().map(|unix_s| time(Some(unix_s)))
     }
 
     pub fn retries(&self, until: Instant) -> Retries {

@@ -6,16 +6,18 @@ use super::segments::SmallSegments;
 use super::states::Chain;
 use super::{ArchiveState, Archiver, Position, RETRY_MIN};
 use crate::backup::age;
-use crate::backup::continuous::base::{self, BaseSnapshot, Pace, Sending};
+use crate::backup::continuous::base::{self, BaseSnapshot, Next, PART_BYTES, Sending};
 use crate::backup::continuous::name::{BaseName, SegmentName};
 use crate::backup::continuous::timeline;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, LogPoint};
 use crate::backup::lineage;
-use crate::backup::restore_test::RestoreTest;
+use crate::backup::restore_test::{Depth, RestoreTest};
+use crate::backup::room::Room;
 use crate::backup::schedule::{Wait, backoff};
 use crate::backup::task;
+use crate::backup::write_once::stored_bytes;
 use crossbeam_channel::{Receiver, TryRecvError};
 use ferrolite_base::telemetry::vars::archive as counters;
 use ferrolite_replica::node::history::epoch::Epoch;
@@ -29,15 +31,15 @@ const BASE_RETRY_MAX: Duration = Duration::from_secs(300);
 /// A new base backup is due when this much of the log was sent since the last one, and
 /// more than twice its size. A restore would take too long otherwise.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// After so many failures of the destination in a row, no snapshot waits for it any longer.
+const HOLDING_FAILURES_MAX: u32 = 5;
 
 pub(super) enum BaseWork {
     None,
-    /// The thread `archive-base` writes the pages to a file. It holds a snapshot, for whose end
-    /// others may have to wait, so it never waits for the destination.
-    Compressing(Receiver<Result<Sending, BackupError>>),
+    /// The thread `archive-base` reads the snapshot, and this one sends what it hands over.
     Sending(Box<Sending>),
     /// The thread `archive-test` tests the newest base.
-    Testing(Receiver<Result<(), RestoreError>>),
+    Testing(Receiver<Result<Depth, RestoreError>>),
 }
 
 impl Archiver {
@@ -46,55 +48,75 @@ impl Archiver {
     pub(super) fn work_on_base(&mut self, state: &mut ArchiveState) -> Result<bool, BackupError> {
         match std::mem::replace(&mut state.work, BaseWork::None) {
             BaseWork::None => self.begin_work(state),
-            BaseWork::Compressing(compressed_rx) => match compressed_rx.try_recv() {
-                Ok(Ok(sending)) => {
-                    state.base_problem = None;
-                    // The destination may have been emptied, or marked by another cluster.
-                    self.admitted = None;
-                    state.work = BaseWork::Sending(Box::new(sending));
-                    Ok(true)
-                }
-                Err(TryRecvError::Empty) => {
-                    state.work = BaseWork::Compressing(compressed_rx);
-                    Ok(false)
-                }
-                failed => {
-                    let why = failed.ok().and_then(Result::err).map(String::from);
-                    state.fail_base(&why.unwrap_or_default());
-                    Ok(false)
-                }
-            },
-            BaseWork::Sending(sending) if let Err(why) = sending.check() => {
-                state.fail_base(&why.to_string());
-                Ok(false)
-            }
             BaseWork::Sending(mut sending) => {
-                let sent = self.send_base(state, &mut sending);
-                if !matches!(sent, Ok(false)) {
-                    state.work = BaseWork::Sending(sending);
-                }
-                sent.map(|_| true)
+                let next = sending.poll();
+                let done = match next {
+                    Ok(Next::Wait) => Ok(()),
+                    Ok(Next::Part) => {
+                        state.base_problem.take_if(|_| !sending.holds_up_snapshot());
+                        self.send_part(&mut sending)
+                    }
+                    Ok(Next::Description) => match self.complete_base(state, &sending) {
+                        Ok(()) => return Ok(true),
+                        failed => failed,
+                    },
+                    Err(error) => {
+                        state.fail_base(&sending, &error);
+                        return Ok(false);
+                    }
+                };
+                state.work = BaseWork::Sending(sending);
+                done.map(|()| !matches!(next, Ok(Next::Wait)))
+            }
+            testing @ BaseWork::Testing(_) => {
+                state.work = testing;
+                self.work_on_test(state).map(|()| false)
+            }
+        }
+    }
+
+    /// Begins or ends a restore test. That needs no upload, and retention may wait for it.
+    pub(super) fn work_on_test(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
+        match &state.work {
+            BaseWork::None if let Some(name) = state.due_test() => {
+                let destination = self.archive.destination.clone();
+                let room = Room::of_node(&self.node, &self.dir);
+                let test = move || base::test_on_node(&destination, &name, &room);
+                state.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
             }
             BaseWork::Testing(tested_rx) => {
-                match tested_rx.try_recv() {
-                    Err(TryRecvError::Empty) => state.work = BaseWork::Testing(tested_rx),
-                    tested => {
-                        let died =
-                            || Err(RestoreError::Failed("the restore test was interrupted".into()));
-                        self.end_restore_test(state, tested.unwrap_or_else(|_| died()));
-                    }
-                }
-                Ok(false)
+                let tested = match tested_rx.try_recv() {
+                    Ok(tested) => tested,
+                    Err(TryRecvError::Empty) => return Ok(()),
+                    Err(_) => Err(RestoreError::Failed("the restore test was interrupted".into())),
+                };
+                state.work = BaseWork::None;
+                self.end_restore_test(state, tested);
             }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// While the destination fails, the `-wal` file must not grow for a base that waits for it.
+    pub(super) fn release_snapshot(&self, state: &mut ArchiveState) {
+        if self.failures >= HOLDING_FAILURES_MAX
+            && matches!(&state.work, BaseWork::Sending(it) if it.holds_up_snapshot())
+            && let BaseWork::Sending(sending) = std::mem::replace(&mut state.work, BaseWork::None)
+        {
+            let why = BackupError::Failed("the destination does not take its parts".into());
+            state.fail_base(&sending, &why);
+            // That would wear the disk at each attempt.
+            state.may_stage = false;
         }
     }
 
     /// Begins a base or a restore test, if one is due. A restore test comes before a base that only
     /// renews a usable one. Otherwise, where bases take longer than their interval, none would ever
     /// be tested, and so no old one deleted.
-    fn begin_work(&self, state: &mut ArchiveState) -> Result<bool, BackupError> {
+    fn begin_work(&mut self, state: &mut ArchiveState) -> Result<bool, BackupError> {
         let now = Instant::now();
-        let restore_test = state.untested.clone().filter(|_| now >= state.next_restore_test);
+        let restore_test = state.due_test();
         let fingerprint = self.history.now().digest();
         let last_repair = &self.node.shared().last_repair;
         let usable = state.bases.last().filter(|base| {
@@ -108,14 +130,7 @@ impl Archiver {
             state.next_base = now + RETRY_MIN;
             return self.begin_base(state);
         }
-        if let Some(name) = restore_test {
-            let destination = self.archive.destination.clone();
-            let dir = self.dir.clone();
-            let test =
-                move || base::test_restore(&destination, &name, &dir, Pace::Background).map(drop);
-            state.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
-        }
-        Ok(false)
+        self.work_on_test(state).map(|()| false)
     }
 
     fn is_outdated(&self, newest: &BaseName, state: &ArchiveState) -> bool {
@@ -129,7 +144,7 @@ impl Archiver {
     fn begin_base(&self, state: &mut ArchiveState) -> Result<bool, BackupError> {
         let node = &self.node;
         let snapshot = node.open_snapshot().map_err(BackupError::other)?;
-        let begun = BaseSnapshot::begin(snapshot, self.history.now())?;
+        let begun = BaseSnapshot::begin(snapshot, self.history.now(), state.last_base.as_ref())?;
         let Some(mut base) = begun else { return Ok(false) };
         let BaseName { applied, time_us, .. } = base.name;
         let hash = history::own_point(node, applied.index).and_then(|point| point.hash);
@@ -140,30 +155,43 @@ impl Archiver {
             state.position = Some(position);
             self.note_archived(position, position);
         }
-        let dir = self.dir.clone();
-        let keys = self.archive.settings.keys.clone();
-        let compressed_rx =
-            task::spawn_in_background("archive-base", move || base.run(&dir, &keys))?;
-        state.work = BaseWork::Compressing(compressed_rx);
+        let room = state.may_stage.then(|| Room::of_node(node, &self.dir));
+        let (sending, work) = base.split(room, self.archive.settings.keys.clone());
+        task::spawn_in_background("archive-base", work)?;
+        state.begun.lock().insert(sending.name.id);
+        state.work = BaseWork::Sending(Box::new(sending));
         Ok(false)
     }
 
-    /// Sends the next part. `false`: the base is complete.
-    fn send_base(
+    fn send_part(&mut self, sending: &mut Sending) -> Result<(), BackupError> {
+        if sending.is_untouched() {
+            // The destination may have been emptied, or marked by another cluster.
+            self.admitted = None;
+            self.admit()?;
+        }
+        let name = sending.part_name();
+        // Parts shrink after a failure, but one that has arrived nevertheless may be locked.
+        let stored = || self.calls.report.watched(|| stored_bytes(&*self.calls.storage, &name));
+        let stored = sending.is_retry.then(stored).flatten();
+        let stored = stored.filter(|it| (1..=PART_BYTES as u64).contains(it));
+        let part = sending.part(stored.unwrap_or(self.calls.batch_size.bytes() as u64))?;
+        sending.is_retry = true;
+        self.calls.put(&name, &part)?;
+        sending.sent(&part);
+        Ok(())
+    }
+
+    fn complete_base(
         &mut self,
         state: &mut ArchiveState,
-        sending: &mut Sending,
-    ) -> Result<bool, BackupError> {
-        if let Some((name, part)) = sending.next(self.calls.batch_size.bytes())? {
-            self.calls.put(&name, &part)?;
-            sending.sent(&part);
-            return Ok(true);
-        }
+        sending: &Sending,
+    ) -> Result<(), BackupError> {
+        let description = sending.description();
         // The next leader goes on after the newest base. So nothing before it may be missing.
         self.send_log(state)?;
         self.send_rival(&sending.name)?;
         let is_pending = self.send_timeline(&sending.name)?;
-        self.calls.put(&sending.name.text(), &sending.description())?;
+        self.calls.put(&sending.name.text(), &description.encode())?;
         if is_pending {
             self.send_timeline(&sending.name)?;
         }
@@ -171,16 +199,18 @@ impl Archiver {
         let applied = sending.name.applied;
         log::info!(
             target: "archive",
-            "a base backup up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes
+            "a base backup up to {applied} is at {} ({} bytes)", self.calls.report.destination, description.bytes()
         );
         state.bases.push(sending.name.clone());
+        state.last_base = Some(sending.name.clone());
+        state.base_problem = None;
         state.base_wait = Wait::new(self.time_to_next_base(&sending.name));
         state
             .maintenance
             .segments
             .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
         state.chain = Chain::after_base(state.position.is_some());
-        state.base_bytes = Some(sending.bytes);
+        state.base_bytes = Some(description.bytes());
         state.log_bytes = 0;
         if let Some(position) = &mut state.position {
             position.log_chain = applied.index;
@@ -192,7 +222,7 @@ impl Archiver {
             state.base_failures = 0;
             state.old.is_search_due = true;
         }
-        Ok(false)
+        Ok(())
     }
 
     /// An old copy of a data directory must not pass for an ancestor of what the destination holds.
@@ -220,7 +250,9 @@ impl Archiver {
             timeline::record(destination, base.cluster, epoch.as_ref(), peers, since_us, empty_at)
         };
         let (record, is_pending) = self.calls.report.watched(record)?;
-        self.calls.put(&timeline::name(base.cluster), record.as_bytes())?;
+        self.calls
+            .report
+            .watched(|| timeline::put(destination, &timeline::name(base.cluster), &record))?;
         Ok(is_pending)
     }
 
@@ -231,31 +263,34 @@ impl Archiver {
         self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
     }
 
-    fn end_restore_test(&mut self, state: &mut ArchiveState, tested: Result<(), RestoreError>) {
+    fn end_restore_test(&mut self, state: &mut ArchiveState, tested: Result<Depth, RestoreError>) {
         let Some(name) = state.untested.take() else { return };
         let index = name.applied.index;
-        let problem = tested.as_ref().err().map(RestoreError::to_string);
+        let outcome = tested.as_ref().copied().map_err(RestoreError::to_string);
         let backup = format!("the base backup up to entry {index}");
-        self.restore_test = Some(RestoreTest::ended("archive", &backup, index, problem));
+        self.restore_test = Some(RestoreTest::ended("archive", &backup, index, outcome));
         match tested {
-            Ok(()) => {
+            Ok(depth) => {
                 counters::NUM_VERIFIES_OK.add(1);
                 state.base_failures = 0;
                 // If this fails, the next leader tests it once more.
-                let _ = self.calls.put(&name.passed(), b"");
+                let _ = self.calls.put(&name.passed(depth), b"");
+                state.passed = Some(name);
                 // Older ones stay as long as no newer one is known to be good.
                 state.old.is_search_due = true;
             }
             Err(error) => {
                 counters::NUM_VERIFIES_FAIL.add(1);
                 let next = Instant::now() + state.base_retry();
-                if matches!(error, RestoreError::Bad { .. }) {
+                if error.object().is_some() {
                     // A destination that spoils everything must not be flooded with base backups.
                     state.next_base = next;
                     state.bases.retain(|base| *base != name);
+                    state.begun.lock().remove(&name.id);
                     state.chain = Chain::Broken;
                     // The next leader must not rely on it.
-                    state.old.names.push_back(name.text());
+                    let is_bad = matches!(error, RestoreError::Bad { .. });
+                    state.old.names.extend(is_bad.then(|| name.text()));
                 } else {
                     state.next_restore_test = next;
                     state.untested = Some(name);
@@ -266,7 +301,16 @@ impl Archiver {
 }
 
 impl ArchiveState {
-    fn fail_base(&mut self, why: &str) {
+    fn due_test(&self) -> Option<BaseName> {
+        self.untested.clone().filter(|_| Instant::now() >= self.next_restore_test)
+    }
+
+    fn fail_base(&mut self, sending: &Sending, why: &BackupError) {
+        // Its parts would only fill the destination.
+        self.begun.lock().remove(&sending.name.id);
+        self.old.names.extend(sending.part_names());
+        // If the node has needed the room, the next attempt takes none.
+        self.may_stage = !matches!(why, BackupError::Io(error) if Room::is_lacking(error));
         let pause = self.base_retry();
         log::warn!(
             target: "archive",

@@ -9,9 +9,10 @@ use crate::backup::age::{micros, unix_us};
 use crate::backup::continuous::calls::ReportingStorage;
 use crate::backup::continuous::catalog::{Backups, BadObjects};
 use crate::backup::continuous::fingerprint::History;
-use crate::backup::continuous::name::BaseName;
+use crate::backup::continuous::name::{BaseName, SegmentName};
+use crate::backup::continuous::segment::Stored;
 use crate::backup::continuous::{fork_detection, forks};
-use crate::backup::destination::Destination;
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, LogPoint};
 use ferrolite_base::text::time::utc_us;
@@ -134,7 +135,14 @@ impl Backfill {
                 writer: self.writer.clone(),
             };
             let Some(made) = self.source.segment(&request)? else { return Ok(false) };
-            gap.after = made.send(&mut self.calls, &self.destination.keys)?.position;
+            let sent = made.send(&mut self.calls, &self.destination.keys)?;
+            // A locked destination keeps the damaged one.
+            if let Some(name) = self.damaged.get(&sent.name).and_then(|it| SegmentName::parse(it))
+                && let Err(RestoreError::Bad { .. }) = Stored::fetch(&self.destination, &name)
+            {
+                return Ok(false);
+            }
+            gap.after = sent.position;
         }
         log::info!(target: "archive", "the entries {first} to {last} were missing, and are archived now");
         Ok(true)
@@ -145,7 +153,6 @@ impl Backfill {
 mod tests {
     use super::*;
     use crate::backup::continuous::catalog::{Base, Segment};
-    use crate::backup::continuous::name::SegmentName;
 
     /// Segments and gaps are given by their first and last entry.
     fn gaps(bases: &[u64], segments: &[(u64, u64)]) -> Vec<(u64, u64)> {

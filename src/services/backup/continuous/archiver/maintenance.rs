@@ -11,15 +11,18 @@ use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::catalog::BadObjects;
 use crate::backup::continuous::fork_detection::{self, DetectedFork, ForkDetector};
 use crate::backup::continuous::name::{BaseName, LOG};
-use crate::backup::continuous::retention::ExpiredObjects;
+use crate::backup::continuous::retention::{ExpiredObjects, Search};
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
+use crate::backup::schedule::Wait;
 use crate::backup::storage::Error;
-use crate::backup::{history, lineage, task};
+use crate::backup::{age, history, lineage, task};
 use crossbeam_channel::{Receiver, TryRecvError};
 use ferrolite_base::telemetry::vars::archive as counters;
 use ferrolite_base::text::time::utc_us;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Audits are so many times `lag` apart, at least this pause, and at most `look_interval`.
@@ -29,6 +32,10 @@ const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(1);
 const AUDIT_TIME_USUAL: Duration = Duration::from_secs(900);
 /// Between attempts to close gaps whose alarm has ended. A member that starts keeps its log longer.
 const OLD_GAPS_PAUSE: Duration = Duration::from_secs(1800);
+/// The pause between searches for expired objects that no new base backup has caused.
+const SEARCHES_PER_KEEP: u32 = 10;
+const SEARCH_PAUSE_MIN: Duration = Duration::from_secs(1);
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// More names do not wait in memory. Retention finds their objects again.
 const UNDELETED_MAX: usize = 100_000;
 
@@ -76,6 +83,13 @@ pub(super) struct Maintenance {
     /// Gives what is left to do, and the base backups that stay.
     deleting: BackgroundTask<(ExpiredObjects, Vec<BaseName>, Result<(), Error>)>,
     failed_deletes: u32,
+    next_search: Option<Wait>,
+    /// The destination has refused to delete something since the last search began.
+    has_leftovers: bool,
+    /// It protects its young objects.
+    pub is_locked: bool,
+    /// Objects were deleted, so a failed upload may fit now.
+    pub has_freed: bool,
     auditing: BackgroundTask<(Audit, BaseName, Result<(), RestoreError>)>,
     audit: Audit,
     rivalry: Option<String>,
@@ -173,6 +187,7 @@ impl Maintenance {
     pub fn audit_anew(&mut self) {
         self.auditing = BackgroundTask::default();
         self.backfilled.clear();
+        self.deleting.next = None;
     }
 }
 
@@ -204,17 +219,28 @@ impl Archiver {
 
     pub(super) fn delete_old(&self, state: &mut ArchiveState) -> Result<(), BackupError> {
         state.end_deleting();
-        let is_sound = !state.chain.is_broken()
-            && state.untested.is_none()
-            && !self.node.shared().damage.is_proven();
-        let keep = self.archive.settings.keep.filter(|_| state.old.is_search_due && is_sound);
+        let settings = &self.archive.settings;
+        let keep = settings.keep.filter(|keep| {
+            !self.node.shared().damage.is_proven() && state.is_search_due(*keep, self.failures > 0)
+        });
         if !state.maintenance.deleting.is_due() || keep.is_none() && state.old.names.is_empty() {
             return Ok(());
         }
+        let search = keep.map(|keep| {
+            let pause = (keep / SEARCHES_PER_KEEP).clamp(SEARCH_PAUSE_MIN, SEARCH_PAUSE_MAX);
+            state.maintenance.next_search = Some(Wait::new(pause));
+            state.maintenance.has_leftovers = false;
+            Search {
+                cluster: self.node.shared().facts.cluster,
+                keep,
+                verify: settings.verify,
+                passed: state.passed.clone(),
+                begun: Arc::clone(&state.begun),
+            }
+        });
         let mut old = std::mem::take(&mut state.old);
         let mut bases = state.bases.clone();
         let calls = self.calls.for_another_thread();
-        let cluster = self.node.shared().facts.cluster;
         let destination = self.archive.destination.clone();
         let node = self.node.clone();
         state.maintenance.deleting.start("archive-delete", move || {
@@ -229,12 +255,11 @@ impl Archiver {
                     old = ExpiredObjects::default();
                     return Ok(());
                 }
-                if let Some(keep) = keep {
-                    old.find(&calls, cluster, keep, &mut bases)?;
+                if let Some(search) = &search {
+                    old.find(&calls, search, &mut bases)?;
                     old.is_search_due = false;
                 }
-                while old.delete(&calls)? {}
-                Ok(())
+                old.delete(&calls)
             };
             let result = work();
             (old, bases, result)
@@ -327,17 +352,23 @@ impl Archiver {
                 maintenance.auditing.problem = Some(problem);
             }
             // Meanwhile a newer base backup or a joined segment may have made it needless.
-            Err(RestoreError::Bad { name, text }) => {
-                let is_needed = !name.starts_with(LOG) || maintenance.segments.contains_key(&name);
-                if is_needed && state.bases.last() == Some(base) {
-                    self.repair(state, &name, &text);
+            Err(error) => {
+                let is_needed =
+                    |name: &str| !name.starts_with(LOG) || maintenance.segments.contains_key(name);
+                if error.object().is_some_and(|it| is_needed(it.0))
+                    && state.bases.last() == Some(base)
+                {
+                    self.repair(state, &error);
                 }
             }
         }
     }
 
-    /// Goes on with a new base backup, because the object `name` is lost.
-    fn repair(&mut self, state: &mut ArchiveState, name: &str, why: &str) {
+    /// Goes on with a new base backup, because an object is lost or archived.
+    pub(super) fn repair(&mut self, state: &mut ArchiveState, error: &RestoreError) {
+        let Some((name, why)) = error.object() else { return };
+        // An operator can still use what is archived, so it is neither deleted nor sent again.
+        let is_bad = matches!(error, RestoreError::Bad { .. });
         let loss = format!("the destination has lost {name}: {why}");
         log::error!(target: "archive", "{loss}. Making a new base backup");
         counters::NUM_FAILURES.add(1);
@@ -349,15 +380,20 @@ impl Archiver {
             // A destination that loses everything must not be flooded.
             state.next_base = Instant::now() + state.base_retry();
         }
-        if name.starts_with(LOG) {
+        if !name.starts_with(LOG) {
+            if let Some(base) = state.bases.pop().filter(|_| is_bad) {
+                state.begun.lock().remove(&base.id);
+                state.old.names.push_back(base.text());
+            }
+        } else if is_bad {
             state.maintenance.damaged.insert(name.to_owned());
             // An attempt that is under way does not know of it.
             state.maintenance.backfilling.thread = None;
-        } else {
-            state.old.names.extend(state.bases.pop().map(|base| base.text()));
         }
         // A base backup that is under way may have lost parts too.
-        state.work = BaseWork::None;
+        if let BaseWork::Sending(sending) = std::mem::replace(&mut state.work, BaseWork::None) {
+            state.begun.lock().remove(&sending.name.id);
+        }
         state.untested = None;
         state.small = SmallSegments::default();
         state.chain = Chain::Broken;
@@ -366,6 +402,14 @@ impl Archiver {
 }
 
 impl ArchiveState {
+    /// A search lists the whole log, so the clock causes one only if it may find something.
+    fn is_search_due(&self, keep: Duration, is_failing: bool) -> bool {
+        let Maintenance { next_search, has_leftovers, .. } = &self.maintenance;
+        let has_aged = |base: &BaseName| base.time_us <= now_us().saturating_sub(age::micros(keep));
+        let may_find = is_failing || *has_leftovers || self.bases.get(1).is_some_and(has_aged);
+        self.old.is_search_due || may_find && next_search.is_none_or(|it| it.left().is_zero())
+    }
+
     fn end_deleting(&mut self) {
         let maintenance = &mut self.maintenance;
         let Some((mut old, staying, result)) = maintenance.deleting.result() else { return };
@@ -374,6 +418,13 @@ impl ArchiveState {
         old.names.append(&mut self.old.names);
         old.names.truncate(UNDELETED_MAX);
         old.is_search_due |= self.old.is_search_due;
+        maintenance.has_freed |= std::mem::take(&mut old.has_deleted);
+        let is_locked = std::mem::take(&mut old.is_locked);
+        maintenance.has_leftovers |= is_locked || old.refused.is_some();
+        old.is_search_due |= result.is_err();
+        if is_locked && !std::mem::replace(&mut maintenance.is_locked, true) {
+            log::info!(target: "archive", "the destination locks its objects, so they stay until their locks end");
+        }
         // Also without `keep`, small segments must go. Otherwise there are soon too many to list.
         let why = result.err().map(|error| error.to_string()).or(old.refused.take());
         maintenance.deleting.problem =

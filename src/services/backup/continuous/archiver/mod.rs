@@ -35,7 +35,7 @@ use crate::backup::continuous::name::{BaseName, EntryHash, PROBE};
 use crate::backup::continuous::report::{Report, State};
 use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::continuous::settings::Settings;
-use crate::backup::destination::Destination;
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
@@ -45,7 +45,7 @@ use crate::backup::lineage::{self, Running};
 use crate::backup::periodic::settings::mount_guard;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
-use crate::backup::storage::{ASK_TIME_MAX, MountGuard};
+use crate::backup::storage::{ASK_TIME_MAX, Kind, MountGuard};
 use crate::backup::{task, work_dir};
 use bases::BaseWork;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
@@ -59,10 +59,11 @@ use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::coordinator::backup::backup_now::Demand;
 use ferrolite_replica::node::NodeHandle;
 use maintenance::Maintenance;
+use parking_lot::Mutex;
 use raft::{Index, LogId, Term};
 use segments::SmallSegments;
 use states::Chain;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,7 +73,7 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A node with data polls more often for this long after its start, as it may have no backup yet.
 const EAGER_TIME: Duration = Duration::from_secs(10);
-/// The interval of the check whether a base backup is compressed.
+/// The interval of the check whether more of a base backup is compressed.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses after failures: the first, and the longest.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -272,6 +273,13 @@ struct ArchiveState {
     position: Option<Position>,
     /// The complete base backups, in log order.
     bases: Vec<BaseName>,
+    /// The last one that was completed, even if it is lost, and the last that has passed its test.
+    last_base: Option<BaseName>,
+    passed: Option<BaseName>,
+    /// See `Search::begun`.
+    begun: Arc<Mutex<BTreeSet<u64>>>,
+    /// The next base backup may use the disk.
+    may_stage: bool,
     /// The time until the next base backup is due.
     base_wait: Wait,
     /// Why the last base backup failed.
@@ -303,7 +311,7 @@ impl Archiver {
     fn run(mut self, send_rx: &Receiver<Sender<()>>) {
         // A full disk would take a starved upload for a stalled one, and give up its log.
         threads::work_with_pauses();
-        let mut wait = Duration::ZERO;
+        let mut due = Instant::now();
         let mut until = None;
         let mut send_last = |archiver: &mut Archiver| {
             archiver.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));
@@ -312,32 +320,43 @@ impl Archiver {
         let wanted_rx = self.node.upload_wanted();
         let mut stepped = Instant::now();
         loop {
-            select! {
+            let wait = select! {
                 recv(send_rx) -> sent_tx => match sent_tx {
-                    Ok(_sent_tx) => send_last(&mut self),
+                    Ok(_sent_tx) => {
+                        send_last(&mut self);
+                        continue;
+                    }
                     Err(_) => break,
                 },
                 recv(demands_rx) -> demand => {
                     if let Ok(demand) = demand {
                         self.serve_demand(&demand);
                     }
-                    wait = self.step();
+                    self.step()
                 },
                 recv(wanted_rx) -> _ => {
                     // A failing destination is not asked at each poll of a disk.
                     if self.failures > 0 && stepped.elapsed() < RETRY_MIN {
+                        self.make_room();
                         continue;
                     }
                     if let Some(state) = &mut self.state {
                         state.next_log = Instant::now();
                     }
                     let failures = self.failures.max(1);
-                    wait = self.step();
+                    let wait = self.step();
                     // These extra attempts must not lengthen the backoff.
                     self.failures = self.failures.min(failures);
+                    wait
                 },
-                default(wait) => wait = self.step(),
-            }
+                default(due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL)) => {
+                    if Instant::now() < due && !self.make_room() {
+                        continue;
+                    }
+                    self.step()
+                },
+            };
+            due = Instant::now() + wait;
             stepped = Instant::now();
         }
         send_last(&mut self);
@@ -354,8 +373,25 @@ impl Archiver {
         }
     }
 
+    /// Between failed uploads, retention goes on, and the restore test that it may wait for.
+    /// Returns whether an upload is worth another attempt.
+    fn make_room(&mut self) -> bool {
+        if self.failures == 0 || !self.leads() {
+            return self.failures > 0;
+        }
+        let Some(mut state) = self.state.take() else { return false };
+        // They fail only for lack of threads, which the next step reports.
+        let _ = self.work_on_test(&mut state).and_then(|()| self.delete_old(&mut state));
+        self.release_snapshot(&mut state);
+        let has_freed = std::mem::take(&mut state.maintenance.has_freed);
+        self.state = Some(state);
+        self.publish(true);
+        has_freed
+    }
+
     /// Serves a request to back up now. A node that does not lead drops it without a response.
     fn serve_demand(&mut self, demand: &Demand) {
+        self.replace_archived();
         if let Some(sent) = self.send_until(demand.until) {
             self.publish(true);
             let mut checked =
@@ -367,6 +403,22 @@ impl Archiver {
             }
             let _ = demand.done_tx.send(checked.map_err(String::from));
         }
+    }
+
+    /// A demand must not succeed with backups that have been archived since the last audit.
+    fn replace_archived(&mut self) {
+        let Some(mut state) = self.state.take_if(|it| !it.chain.is_broken()) else { return };
+        let base = state.bases.last().into_iter().flat_map(|it| [it.page(0), it.text()]);
+        let oldest_segment = state.maintenance.segments.keys().next().cloned();
+        let has_classes = self.archive.settings.location.kind() == Kind::S3 && self.failures == 0;
+        let archived = base.chain(oldest_segment).filter(|_| has_classes).find(|name| {
+            self.calls.head(name).ok().flatten().is_some_and(|it| it.may_be_archived)
+                && self.calls.is_archived(name).unwrap_or(false)
+        });
+        if let Some(name) = archived {
+            self.repair(&mut state, &RestoreError::Archived { name });
+        }
+        self.state = Some(state);
     }
 
     /// Checks that the newest base and segment still exist, as a demand may have uploaded nothing.
@@ -523,6 +575,7 @@ impl Archiver {
             log::info!(target: "archive", "continuous backups have resumed");
             if let Some(state) = &mut self.state {
                 state.maintenance.audit_anew();
+                state.next_restore_test = Instant::now();
             }
         }
     }
@@ -584,6 +637,9 @@ impl Archiver {
     }
 
     fn lead(&mut self, state: &mut ArchiveState) -> Result<Duration, BackupError> {
+        // It comes before the uploads, which a full destination fails.
+        self.delete_old(state)?;
+        state.maintenance.has_freed = false;
         if Instant::now() >= state.next_log || self.has_many_skips_after(state.position) {
             let next_log = Instant::now() + self.archive.settings.lag;
             self.send_log(state)?;
@@ -592,14 +648,13 @@ impl Archiver {
         }
         self.audit(state)?;
         let has_more = self.work_on_base(state)?;
-        self.delete_old(state)?;
         self.backfill(state)?;
         if has_more {
             return Ok(Duration::ZERO);
         }
         let wait = state.next_log.saturating_duration_since(Instant::now());
         Ok(match state.work {
-            BaseWork::Compressing(_) => wait.min(BUSY_POLL_INTERVAL),
+            BaseWork::Sending(_) => wait.min(BUSY_POLL_INTERVAL),
             _ if state.maintenance.is_busy() => wait.min(BUSY_POLL_INTERVAL),
             _ => wait,
         })

@@ -14,10 +14,12 @@ use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::continuous::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, LogPoint};
+use crate::backup::restore_test::Depth;
 use crate::backup::schedule::{Wait, rest_of};
 use ferrolite_replica::node::history::log_read::LogReadError;
 use ferrolite_replica::node::threads::applier_thread::now_us;
 use raft::LogRange;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long some destinations need until a list shows what was stored last.
@@ -98,7 +100,9 @@ impl Archiver {
             let parts = self.calls.list(&newest.pages())?;
             base_bytes = Some(parts.iter().map(|part| part.bytes).sum());
         }
-        let has_passed = |base: &&BaseName| found.iter().any(|it| it.name == base.passed());
+        let has_passed = |base: &&BaseName| {
+            Depth::ALL.iter().any(|depth| found.iter().any(|it| it.name == base.passed(*depth)))
+        };
         let untested = bases.last().filter(|newest| !has_passed(newest));
         let now = Instant::now();
         let mut maintenance = Maintenance::default();
@@ -107,7 +111,11 @@ impl Archiver {
             chain: Chain::resumed(position.is_some(), has_other_keys),
             position,
             untested: untested.filter(|_| self.archive.settings.verify && !has_other_keys).cloned(),
+            last_base: bases.last().cloned(),
             bases,
+            passed: None,
+            begun: Arc::default(),
+            may_stage: true,
             base_wait: Wait::new(time_to_next_base),
             base_problem: None,
             is_outdated: false,

@@ -119,6 +119,8 @@ impl Archiver {
             return Ok(());
         }
         if count >= JOINED_MIN
+            // Where the small ones must stay, it would only add an object.
+            && !state.maintenance.is_locked
             // If the log is gone, they stay as they are.
             && let Some(request) = self.request(from, end.last.index, PART_BYTES)
             && let Some(made) = source::make(&self.node, &request)?

@@ -5,9 +5,13 @@ use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::audit::Finding;
 use crate::backup::destination::Destination;
 use crate::backup::lineage;
-use crate::backup::periodic::{fetch, objects};
-use crate::backup::restore_test::{Failure, RestoreTest, Restored};
+use crate::backup::periodic::fetch::{fetch, read_back};
+use crate::backup::periodic::objects;
+use crate::backup::periodic::settings::{BackupSettings, Keep};
+use crate::backup::restore_test::{Depth, Failure, RestoreTest, Restored};
+use crate::backup::room::Room;
 use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, TRANSFER_TIME_MAX};
+use ferrolite_base::sys::machine::{loans, sparse};
 use ferrolite_base::telemetry::vars;
 use ferrolite_replica::node::history::epoch::Epoch;
 use raft::Index;
@@ -97,8 +101,11 @@ impl Uploader {
             found.and_then(|it| it.id.as_ref()).is_some_and(|id| id.index != current.index);
         let listed = found.map(|it| &it.entry);
         let exists = || Ok(storage.head(&current.name, ASK_TIME_MAX)?.is_some());
+        let is_archived =
+            listed.is_some_and(|it| it.may_be_archived) && storage.is_archived(&current.name)?;
         let what = match Finding::of(listed, current.listed.as_ref(), Some(current.bytes), exists)?
         {
+            _ if is_archived => "is in an archive storage class",
             Finding::Unlisted => return Ok(()),
             Finding::Missing => "is missing",
             Finding::Resized | Finding::Rewritten => "was changed",
@@ -144,32 +151,50 @@ impl Uploader {
 
     /// Restores the newest backup into a temporary file, if that is still to be done.
     pub(super) fn test_restore(&mut self) {
-        let Some(current) = &mut self.leader_state.current else { return };
+        let Some(current) = &self.leader_state.current else { return };
         let Some(hash) = current.untested else { return };
-        let name = &current.name;
+        let name = &current.name.clone();
         let index = Index(current.index);
         let Destination { storage, keys, cancel } = &self.plan.destination;
-        let fetched = fetch(&**storage, keys, name, &self.dir, TRANSFER_TIME_MAX);
         let failed = |error: Error| match error.is_key() && keys.check().is_ok() {
             // It was made for the recipients of this node, so its header must have changed.
             true => Failure { is_final: true, ..Failure::of(&error) },
             false => Failure::of(&error),
         };
-        let tested = fetched.map_err(failed).and_then(|it| Restored::Load(it).test(Some(&hash)));
+        let restored = self.has_room_for_copy().then(|| {
+            let fetched = fetch(&**storage, keys, name, &self.dir, TRANSFER_TIME_MAX);
+            fetched.map_err(failed).and_then(|it| Restored::Load(it).test(Some(&hash)))
+        });
+        // Others may have taken the room meanwhile.
+        let restored =
+            restored.filter(|it| !it.as_ref().is_err_and(|it| loans::is_cause_of(&it.text)));
+        let tested = match (restored, current.sum) {
+            (Some(restored), _) => restored.map(|()| Depth::Restored),
+            // An earlier leader has made it, and nothing in it would show damage.
+            (None, None) if !self.plan.settings.compress && !keys.encrypts() => {
+                self.leader_state.current = None;
+                self.leader_state.is_urgent = true;
+                return;
+            }
+            (None, sum) => {
+                read_back(&**storage, keys, name, sum).map(|()| Depth::Hashes).map_err(failed)
+            }
+        };
         if cancel.is_cancelled() {
             return;
         }
-        if tested.is_ok() {
+        if let Ok(depth) = tested {
+            let key = if depth == Depth::Restored { objects::PASSED } else { objects::HASHED };
             // Only the list of backups depends on it.
-            let _ = storage.annotate(name, objects::PASSED, &blake3::Hash::from(hash).to_hex());
+            let _ = storage.annotate(name, key, &blake3::Hash::from(hash).to_hex());
         }
-        let problem = tested.as_ref().err().map(|failure| failure.text.clone());
-        let test = RestoreTest::ended("uploader", &format!("the backup {name}"), index, problem);
+        let outcome = tested.as_ref().copied().map_err(|failure| failure.text.clone());
+        let test = RestoreTest::ended("uploader", &format!("the backup {name}"), index, outcome);
         self.report.state.lock().restore_test = Some(test);
         match tested {
-            Ok(()) => {
+            Ok(_) => {
                 vars::uploader::NUM_VERIFIES_OK.add(1);
-                current.untested = None;
+                self.leader_state.current.iter_mut().for_each(|it| it.untested = None);
             }
             Err(failure) => {
                 vars::uploader::NUM_VERIFIES_FAIL.add(1);
@@ -177,6 +202,16 @@ impl Uploader {
                 self.leader_state.current.take_if(|_| failure.is_final);
             }
         }
+    }
+
+    /// Whether the disk can spare a copy of the data, and has dropped its caches for that.
+    pub(super) fn has_room_for_copy(&self) -> bool {
+        // If there is no snapshot, the job itself finds out.
+        let Ok(mut snapshot) = self.node.open_snapshot() else { return true };
+        let (bytes, data_bytes) = (snapshot.source.meta().bytes(), snapshot.source.data_bytes());
+        drop(snapshot);
+        let needed = sparse::room_for(&self.dir, bytes, data_bytes);
+        Room::of_node(&self.node, &self.dir).borrow(needed).is_some()
     }
 
     pub(super) fn delete_old(&mut self) {
@@ -188,10 +223,17 @@ impl Uploader {
         }
         let cluster = self.cluster();
         let LeaderState { current, listing, .. } = &mut self.leader_state;
+        let BackupSettings { keep, timestamp, .. } = self.plan.settings;
+        let has_detours =
+            listing.backups.iter().any(|it| it.metadata.contains_key(objects::DETOUR));
+        // Backups also expire while no new one can be stored.
+        let ages = matches!(keep, Some(Keep::Younger(_)));
         let good = current
             .as_mut()
-            .filter(|it| it.has_older && it.untested.is_none() && it.listed.is_some());
-        let Some((current, keep)) = good.zip(self.plan.settings.keep) else { return };
+            .filter(|it| (it.has_older || ages) && it.untested.is_none() && it.listed.is_some());
+        let Some(current) = good.filter(|_| keep.is_some() || has_detours && !timestamp) else {
+            return;
+        };
         let storage = &*self.plan.destination.storage;
         let now = SystemTime::now();
         let deleted = objects::delete_expired(listing, storage, &current.name, &cluster, keep, now);

@@ -170,6 +170,8 @@ struct LatestBackup {
     listed: Option<Entry>,
     /// The hash of its content, while its restore test is still to be done.
     untested: Option<LogicalHash>,
+    /// The hash of its bytes, if this leader has uploaded them.
+    sum: Option<blake3::Hash>,
     /// Whether retention has yet to delete the backups that this one supersedes.
     has_older: bool,
     /// The voters that it names, whom a restored cluster asks whether this one still runs.
@@ -190,6 +192,8 @@ struct LeaderState {
     detector: ForkDetector,
     /// The next backup does not wait for the interval.
     is_urgent: bool,
+    /// The destination has refused to replace a backup, so each gets a name of its own.
+    is_locked: bool,
 }
 
 impl LeaderState {
@@ -268,6 +272,8 @@ impl Uploader {
             let is_lost = had_one && self.leader_state.current.is_none();
             let is_due = is_due || is_urgent || is_lost || self.outlived().is_some();
             if is_due {
+                // A full destination would fail the upload.
+                self.delete_old();
                 self.back_up();
             }
             for demand in demands {
@@ -307,7 +313,10 @@ impl Uploader {
         let is_displaced = !foreign.is_empty() || self.is_name_taken();
         let newest =
             listing.backups.iter().filter(|it| !foreign.contains(&it.entry.name)).rfind(|it| {
-                it.is_of(&cluster) && (it.stamp_us.is_some() == settings.timestamp || is_displaced)
+                it.is_of(&cluster)
+                    && (it.stamp_us.is_some() == settings.timestamp
+                        || is_displaced
+                        || it.metadata.contains_key(objects::DETOUR))
             });
         let Some((newest, id)) = newest.and_then(|it| Some((it, it.id.as_ref()?))) else {
             return self.first_wait;
@@ -336,6 +345,7 @@ impl Uploader {
             listed: None,
             // The uploading process may have ended before it had tested the backup.
             untested: objects::content(&newest.metadata).filter(|_| settings.verify),
+            sum: None,
             has_older: true,
             voters: newest.voters(),
         });

@@ -14,8 +14,9 @@ use crate::backup::periodic::objects::{self, Id, RECIPIENTS};
 use crate::backup::periodic::pipe::pipe;
 use crate::backup::schedule::retry;
 use crate::backup::storage::{
-    ASK_TIME_MAX, DESCRIPTION, Kind, Metadata, TRANSFER_TIME_MAX, metadata_path,
+    ASK_TIME_MAX, DESCRIPTION, Error, Kind, Metadata, TRANSFER_TIME_MAX, metadata_path,
 };
+use crate::backup::write_once::obstacle;
 use crate::backup::{history, task};
 use ferrolite_base::telemetry::{metrics, vars};
 use ferrolite_base::text::{duration, size};
@@ -54,7 +55,8 @@ impl Uploader {
         let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
         let (mut writer, reader) = pipe(must_end);
         let report = Arc::clone(&self.report);
-        let mut reader = WhileLeading { content: reader, node: self.node.clone(), report };
+        let sum = hash.map(|_| blake3::Hasher::new());
+        let mut reader = WhileLeading { content: reader, node: self.node.clone(), report, sum };
         let recipients = keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned()));
         task::spawn_in_background("backup-read", move || {
             let made = keys.encrypt(&mut writer).and_then(|mut output| {
@@ -83,9 +85,28 @@ impl Uploader {
         } else if let Some(unrestored) = self.unrestored() {
             metadata.insert(UNRESTORED.to_owned(), unrestored.label());
         }
+        if self.leader_state.is_locked && !self.plan.settings.timestamp {
+            metadata.insert(objects::DETOUR.to_owned(), "true".to_owned());
+        }
         let bytes = storage.put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX);
         *self.report.waiting.lock() = None;
-        let bytes = bytes?;
+        let sum = reader.sum.as_ref().map(blake3::Hasher::finalize);
+        drop(reader);
+        let bytes = match bytes {
+            Err(error) if let Some(bytes) = obstacle(&*storage, &name, &error) => {
+                // A request that was repeated is refused if the first one has arrived.
+                let head = storage.head(&name, ASK_TIME_MAX).ok().flatten();
+                let is_new =
+                    self.leader_state.listing.named(&name).is_none_or(|it| it.metadata != metadata);
+                match head.is_some_and(|it| it.metadata == metadata) && is_new {
+                    true => bytes,
+                    false => return self.upload_beside(&name, error, outlives),
+                }
+            }
+            // The credentials can only write.
+            Err(error) if error.is_locked() => return self.upload_beside(&name, error, outlives),
+            bytes => bytes?,
+        };
         if kind == Kind::File {
             self.describe(&name, bytes, &metadata, index, time)?;
         }
@@ -112,10 +133,29 @@ impl Uploader {
             bytes,
             listed: None,
             untested: hash,
+            sum,
             has_older: true,
             voters,
         });
         Ok(())
+    }
+
+    /// The destination has refused to replace the object `name`.
+    fn upload_beside(
+        &mut self,
+        name: &str,
+        refusal: Error,
+        outlives: Option<&Replaced>,
+    ) -> Result<(), BackupError> {
+        if std::mem::replace(&mut self.leader_state.is_locked, true) {
+            return Err(refusal.into());
+        }
+        let uploaded = self.upload(outlives);
+        // Otherwise it was no lock, but a lack of rights.
+        self.leader_state.is_locked = uploaded.is_ok();
+        uploaded.inspect(|()| {
+            log::warn!(target: "uploader", "{name} cannot be replaced, so backups get a time in their names: {refusal}");
+        })
     }
 
     /// The hidden file that identifies a backup after a crash, until the description names it.
@@ -137,7 +177,11 @@ impl Uploader {
 
     fn snapshot(&self) -> Result<LeaderBackup, BackupError> {
         let settings = &self.plan.settings;
-        let format = if settings.vacuum { Format::Vacuumed } else { Format::Wal };
+        let vacuums = settings.vacuum && self.has_room_for_copy();
+        if settings.vacuum && !vacuums {
+            log::warn!(target: "uploader", "the disk has no room for a vacuumed copy, so this backup is not vacuumed");
+        }
+        let format = if vacuums { Format::Vacuumed } else { Format::Wal };
         let options = BackupOptions { format, compress: settings.compress };
         let snapshot = || self.coordinator.backup_as_leader(&options, settings.verify);
         let cancel = &self.plan.destination.cancel;
@@ -190,7 +234,7 @@ impl Uploader {
         let Plan { settings, name, .. } = &self.plan;
         let leader_state = &self.leader_state;
         match &leader_state.current {
-            _ if settings.timestamp => self.free_name(time),
+            _ if settings.timestamp || leader_state.is_locked => self.free_name(time),
             _ if !leader_state.detector.foreign.contains(name) && !self.is_name_taken() => {
                 name.clone()
             }
@@ -203,12 +247,13 @@ impl Uploader {
 
     /// A clock that was set back must not overwrite an older backup.
     fn free_name(&self, mut time: SystemTime) -> String {
-        let LeaderState { listing, current, .. } = &self.leader_state;
+        let LeaderState { listing, current, is_locked, .. } = &self.leader_state;
         loop {
             let name = objects::stamped(&self.plan.name, time);
             // Within one second, a backup replaces the one before it.
             let is_own = current.as_ref().is_some_and(|it| it.name == name);
-            if listing.named(&name).is_none() || is_own && !self.leader_state.is_shared(&name) {
+            let is_free = listing.named(&name).is_none() && !is_own;
+            if is_free || is_own && !is_locked && !self.leader_state.is_shared(&name) {
                 return name;
             }
             time += Duration::from_secs(1);
@@ -222,11 +267,16 @@ struct WhileLeading<R> {
     content: R,
     node: NodeHandle,
     report: Arc<Report>,
+    /// With `verify`: the hash of what has been read.
+    sum: Option<blake3::Hasher>,
 }
 
 impl<R: Read> Read for WhileLeading<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.content.read(buffer)?;
+        if let Some(sum) = &mut self.sum {
+            sum.update(&buffer[..count]);
+        }
         *self.report.waiting.lock() = Some(Instant::now());
         match self.node.is_leader() {
             true => Ok(count),

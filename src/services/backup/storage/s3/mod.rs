@@ -21,7 +21,9 @@ use super::download::Download;
 use super::web::{
     self, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, now_s,
 };
-use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
+use super::{
+    ASK_TIME_MAX, Entry, Error, ErrorKind, Head, Metadata, Skip, Storage, check_name, paging,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use credentials::CredentialsProvider;
@@ -37,7 +39,7 @@ use std::fmt;
 use std::io::{Cursor, Read};
 use std::net::IpAddr;
 use std::sync::{Arc, Once};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use xml::element;
 
 const METADATA_PREFIX: &str = "x-amz-meta-";
@@ -46,6 +48,20 @@ const EQUAL_PARTS: usize = 2000;
 const PARTS_MAX: usize = 10_000;
 /// How much of a body is read to tell whether it is an error document.
 const ERROR_START_BYTES: u64 = 4096;
+
+/// Whether objects of this storage class may be in an archive. Other services have other names.
+fn may_be_archived(class: Option<&str>) -> bool {
+    const READABLE: [&str; 7] = [
+        "",
+        "STANDARD",
+        "STANDARD_IA",
+        "ONEZONE_IA",
+        "GLACIER_IR",
+        "REDUCED_REDUNDANCY",
+        "EXPRESS_ONEZONE",
+    ];
+    class.is_some_and(|class| !READABLE.contains(&class))
+}
 
 /// The size of the part that follows `sent` others. Cloudflare R2 refuses parts of unequal size,
 /// except for a smaller last one.
@@ -283,6 +299,7 @@ impl S3 {
         let url = format!("{scheme_and_host}{path}{question}{query}");
         let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         web::send(client, call.method, &url, headers, call.body, until)
+            .inspect(|response| self.clients.note_clock(response))
     }
 
     /// Corrects the clock offset from an error response. Returns whether it was wrong.
@@ -324,6 +341,54 @@ impl S3 {
     fn refused(&self, key: &str, refusal: &ErrorResponse) -> Error {
         Error::new(refusal.kind(), format_args!("{}: {refusal}", self.display_url(key)))
             .denial_if(refusal.code == "AccessDenied")
+            .locked_if(refusal.is_locked())
+            .archived_if(refusal.code == "InvalidObjectState")
+    }
+
+    /// With `skip`, the list is flat.
+    fn list_pages(
+        &self,
+        prefix: &str,
+        skip: Option<Skip>,
+        until: Instant,
+    ) -> Result<Vec<Entry>, Error> {
+        let prefix = format!("{}{prefix}", self.prefix);
+        paging::join(skip, |token, after| {
+            let after = after.map(|name| format!("{}{name}", self.prefix));
+            let mut query = Vec::from_iter(token.map(|token| ("continuation-token", token)));
+            query.extend(skip.map(|_| ("delimiter", "/")));
+            query.extend([("encoding-type", "url"), ("list-type", "2"), ("prefix", &*prefix)]);
+            query.extend(after.as_deref().map(|key| ("start-after", key)));
+            let call = Call { method: "GET", key: "", query: &query, headers: &[], body: &[] };
+            self.read_page(&self.text(&call, "ListBucketResult", until)?)
+        })
+    }
+
+    fn read_page(&self, page: &str) -> Result<paging::Page, Error> {
+        let is_encoded = element(page, "EncodingType") == Some("url");
+        let name = |found: &str, field: &str| {
+            let key = xml::key(element(found, field)?, is_encoded)?;
+            key.strip_prefix(&self.prefix).map(str::to_owned)
+        };
+        let entry = |found: &str| {
+            Some(Entry {
+                name: name(found, "Key").filter(|name| check_name(name).is_ok())?,
+                bytes: element(found, "Size").and_then(|size| size.parse().ok()).unwrap_or(0),
+                modified: web::time(element(found, "LastModified").and_then(parse_utc)),
+                may_be_archived: may_be_archived(element(found, "StorageClass")),
+            })
+        };
+        let token = element(page, "NextContinuationToken").filter(|token| !token.is_empty());
+        // A list that is cut off looks like a destination where objects are missing.
+        if token.is_none() && element(page, "IsTruncated") == Some("true") {
+            return Err(self.unexpected_response("no NextContinuationToken"));
+        }
+        let folders = xml::elements(page, "CommonPrefixes").filter_map(|it| name(it, "Prefix"));
+        Ok(paging::Page {
+            entries: xml::elements(page, "Contents").filter_map(entry).collect(),
+            folders: folders.collect(),
+            token: token.map(xml::unescape),
+        })
     }
 
     fn display_url(&self, key: &str) -> String {
@@ -372,7 +437,9 @@ impl S3 {
         let own = |(name, value): (&str, &str)| {
             Some((name.strip_prefix(METADATA_PREFIX)?.to_owned(), value.to_owned()))
         };
-        Ok(Some(Head { bytes, metadata: response.headers().filter_map(own).collect() }))
+        let metadata = response.headers().filter_map(own).collect();
+        let may_be_archived = may_be_archived(response.header("x-amz-storage-class"));
+        Ok(Some(Head { bytes, metadata, may_be_archived }))
     }
 
     /// Begins an upload in parts and returns its id.
@@ -393,8 +460,8 @@ impl S3 {
     }
 
     fn is_last_upload(&self, key: &str, bytes: u64, metadata: &Metadata, until: Instant) -> bool {
-        let wanted = Head { bytes, metadata: metadata.clone() };
-        self.head_object(key, until).is_ok_and(|found| found == Some(wanted))
+        let found = self.head_object(key, until).ok().flatten();
+        found.is_some_and(|it| it.bytes == bytes && it.metadata == *metadata)
     }
 
     /// Uploads the parts of an object: the first one, which is in `object`, and all that follow.
@@ -537,43 +604,25 @@ impl Storage for S3 {
     }
 
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
-        let until = end_of(timeout);
-        let prefix = format!("{}{prefix}", self.prefix);
-        let mut entries = Vec::new();
-        let mut token = None::<String>;
-        loop {
-            let mut query = Vec::new();
-            query.extend(token.as_deref().map(|token| ("continuation-token", token)));
-            query.extend([("encoding-type", "url"), ("list-type", "2"), ("prefix", &*prefix)]);
-            let call = Call { method: "GET", key: "", query: &query, headers: &[], body: &[] };
-            let page = self.text(&call, "ListBucketResult", until)?;
-            let is_encoded = element(&page, "EncodingType") == Some("url");
-            for found in xml::elements(&page, "Contents") {
-                let key = element(found, "Key").unwrap_or_default();
-                let Some(key) = xml::key(key, is_encoded) else { continue };
-                let Some(name) = key.strip_prefix(&self.prefix) else { continue };
-                if check_name(name).is_err() {
-                    continue;
-                }
-                let size = element(found, "Size").and_then(|size| size.parse().ok());
-                entries.push(Entry {
-                    name: name.to_owned(),
-                    bytes: size.unwrap_or(0),
-                    modified: web::time(element(found, "LastModified").and_then(parse_utc)),
-                });
-            }
-            let more = element(&page, "NextContinuationToken").filter(|token| !token.is_empty());
-            token = more.map(xml::unescape);
-            if token.is_none() {
-                // A list that is cut off looks like a destination where objects are missing.
-                if element(&page, "IsTruncated") == Some("true") {
-                    return Err(self.unexpected_response("no NextContinuationToken"));
-                }
-                break;
-            }
+        self.list_pages(prefix, None, end_of(timeout))
+    }
+
+    fn list_flat(&self, prefix: &str, skip: Skip, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        self.list_pages(prefix, Some(skip), end_of(timeout))
+    }
+
+    /// Only a read tells: a class may have tiers, and an object may have been fetched for a while.
+    fn is_archived(&self, name: &str) -> Result<bool, Error> {
+        let (key, headers) = (self.key(name)?, &[("range", "bytes=0-0")]);
+        let call = Call { method: "GET", key: &key, query: &[], headers, body: &[] };
+        match self.send(&self.clients.usual, &call, end_of(ASK_TIME_MAX)) {
+            Err(error) if error.may_pass() => Err(error),
+            response => Ok(response.is_err_and(|error| error.is_archived())),
         }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(entries)
+    }
+
+    fn clock(&self) -> Option<SystemTime> {
+        self.clients.clock()
     }
 
     fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {

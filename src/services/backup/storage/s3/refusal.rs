@@ -54,6 +54,7 @@ impl ErrorResponse {
     pub fn kind(&self) -> ErrorKind {
         match self.code.as_str() {
             "NoSuchBucket" => ErrorKind::Refused,
+            _ if self.is_locked() => ErrorKind::Refused,
             code if TRANSIENT.contains(&code) => ErrorKind::Temporary,
             _ => web::by_status(self.status),
         }
@@ -62,6 +63,12 @@ impl ErrorResponse {
     /// Whether it passes, although its status has not made the HTTP client repeat the request.
     pub fn needs_retry(&self) -> bool {
         self.kind() == ErrorKind::Temporary && !matches!(self.status, 408 | 429 | 500 | 502..=504)
+    }
+
+    /// R2 and gateways to Azure have codes for it. MinIO and others tell it only in the message.
+    pub fn is_locked(&self) -> bool {
+        ["ObjectLocked", "BlobImmutable"].iter().any(|code| self.code.starts_with(code))
+            || ["WORM protected", "by object lock"].iter().any(|text| self.message.contains(text))
     }
 
     pub fn may_be_wrong_region(&self) -> bool {
