@@ -6,6 +6,7 @@
 
 #![allow(dead_code, reason = "each of the two test targets uses a part")]
 
+pub mod bucket;
 pub mod changes;
 pub mod databases;
 pub mod destinations;

@@ -1,6 +1,7 @@
 //! Backup destinations through losses, outages and several generations of a cluster.
 
 mod alarms;
+mod buckets;
 mod empty_start;
 mod encrypted;
 mod forks;
@@ -8,3 +9,4 @@ mod freeze;
 mod gaps;
 mod minio;
 mod order;
+mod room;

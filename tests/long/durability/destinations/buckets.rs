@@ -1,0 +1,92 @@
+//! Backups in a bucket that locks its objects, archives them, or is shared with other programs.
+
+use crate::support::bucket::{Bucket, Object};
+use crate::support::destinations::{
+    LIMIT, back_up, continuous, now_us, periodic, stamped, wait_for_restore_test, with,
+};
+use crate::support::{Node, poll};
+use serde_json::json;
+
+fn address(node: &Node) -> String {
+    format!("127.0.0.1:{}", node.port())
+}
+
+#[test]
+fn backups_go_on_in_a_locked_bucket_and_expire_when_their_locks_end() {
+    let by_age = json!({"continuous": true, "lag": "100ms", "base_interval": "1s", "keep": "1s"});
+    let by_count = json!({"interval": "200ms", "timestamp": true, "keep": 2, "verify": true});
+    for (keys, part) in [(by_age, "/pages/"), (by_count, "_db"), (periodic(), "_db")] {
+        let (site, bucket) = Bucket::site(&keys);
+        bucket.lock().locked_after_us = Some(0);
+        // So each upload is repeated, and meets its own object.
+        bucket.lock().drops_responses = true;
+        let node = site.launch("node").start();
+        let has_more_than = |count| {
+            back_up(&node, 1);
+            (bucket.names(part).len() > count).then_some(())
+        };
+        poll("several backups", LIMIT, || has_more_than(2));
+        let (old, until_us) = (bucket.names(part), now_us());
+        poll("younger backups", LIMIT, || has_more_than(old.len() + 2));
+        back_up(&node, 7);
+        site.run(&["backup-now", &address(&node)]).expect("it has all writes");
+        assert_eq!(site.restore(&[]), Ok(7), "{keys}");
+        node.wait_for_alarms("no alarms");
+
+        bucket.lock().locked_after_us = Some(until_us);
+        poll("the oldest to go", LIMIT, || {
+            back_up(&node, 3);
+            bucket.names(part).iter().all(|it| !old.contains(it)).then_some(())
+        });
+        assert_eq!(site.restore(&[]), Ok(3), "{keys}");
+    }
+}
+
+#[test]
+fn the_newest_backup_is_replaced_if_it_is_archived_and_only_then() {
+    let kinds = [(continuous(), "/pages/"), (continuous(), "/log/"), (continuous(), "db/")];
+    for (keys, part) in kinds.into_iter().chain([(with(stamped(), "verify"), "_db")]) {
+        let (site, bucket) = Bucket::site(&keys);
+        let node = site.launch("node").start();
+        wait_for_restore_test(&node, back_up(&node, 1));
+        let index = back_up(&node, 3);
+        wait_for_restore_test(&node, if part == "_db" { index } else { 0 });
+        let copies = || bucket.names(if part == "_db" { part } else { "/pages/" });
+        let (old, before) = (bucket.names(part), copies());
+        let move_to = |class, is_archived| {
+            for (_, object) in bucket.lock().objects.iter_mut().filter(|it| old.contains(it.0)) {
+                (object.class, object.is_archived) = (class, is_archived);
+            }
+        };
+        for class in ["STANDARD_IA", "GLACIER_IR", "INTELLIGENT_TIERING"] {
+            move_to(class, false);
+            site.run(&["backup-now", &address(&node)]).expect("it has all writes");
+            assert_eq!(copies(), before, "{part} in {class}");
+        }
+        // The list stays as it is.
+        move_to("INTELLIGENT_TIERING", true);
+        poll("another backup", LIMIT, || (copies() != before).then_some(()));
+        node.wait_for_alarms("no alarms");
+        assert_eq!(site.restore(&[]), Ok(3), "{part}");
+        assert!(old.iter().all(|it| bucket.names(part).contains(it)), "nothing is deleted");
+    }
+}
+
+#[test]
+fn commands_list_few_objects_of_other_programs() {
+    for keys in [continuous(), periodic(), stamped()] {
+        let (site, bucket) = Bucket::site(&keys);
+        back_up(&site.launch("node").start(), 2);
+        for start in ["1999/", "2026/01/", "2026-01-01-", "20a", "db-uploads/", "db-", "db.log."] {
+            let others = (0..5000).map(|it| (format!("{start}{it:04}"), Object::default()));
+            bucket.lock().objects.extend(others);
+        }
+        bucket.lock().listed_rows = 0;
+        assert_eq!(site.restore(&[]), Ok(2), "{keys}");
+        for command in ["backups", "verify"] {
+            site.run(&[command, "backup.json"]).expect(command);
+        }
+        let rows = bucket.lock().listed_rows;
+        assert!(rows < 2000, "{rows} of 35000: {keys}");
+    }
+}
