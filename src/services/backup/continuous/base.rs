@@ -379,6 +379,10 @@ pub fn restore(
     mut progress: impl FnMut(u64),
 ) -> Result<Incoming, RestoreError> {
     let mut target = SnapshotWriter::create(dir, &description.meta).map_err(on_disk)?;
+    // A sparse copy would reserve in a second file, which a recall could not free.
+    if description.room_in(dir) == description.meta.bytes() {
+        target.reserve(description.meta.bytes()).map_err(on_disk)?;
+    }
     if pace == Pace::Full {
         target = target.without_pauses();
     }
