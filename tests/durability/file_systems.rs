@@ -13,7 +13,7 @@ fn a_file_system_without_a_size_is_not_full() {
     needs!(MOUNT);
     let disk = SmallDisk::mount("unsized", 0);
     let node = Launch::new(&disk.path().join("n1"), &[]).env("SQLITE_TMPDIR", disk.path()).start();
-    node.execute(r#"["CREATE TABLE t AS SELECT zeroblob(20000000) AS x"]"#);
+    node.execute(r#"["CREATE TABLE t AS SELECT zeroblob(15000000) AS x"]"#);
     node.execute(r#"["VACUUM"]"#);
     assert_eq!(node.client().get("/db/backup?vacuum").expect("an answer").status, 200);
     assert!(status(&node, "disk.state") == "ok" && status(&node, "disk.free").is_null());

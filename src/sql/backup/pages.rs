@@ -101,7 +101,8 @@ impl StrippedSnapshot {
         let mut out = io::BufWriter::with_capacity(BUFFER_BYTES, out);
         let pages = self.overlay.pages();
         let source = &mut |page, out: &mut [u8]| self.overlay.read_page(page, out);
-        let free = FreePages::for_copy(self.page_bytes, pages, source);
+        let free = FreePages::for_copy(self.page_bytes, pages, source)
+            .map_err(|error| io::Error::other(format!("reading the free pages: {error}")))?;
         let mut layout = None;
         for number in 1..=pages {
             // The source also calls this, but not for pages of the overlay.

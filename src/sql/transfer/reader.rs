@@ -264,7 +264,9 @@ impl SnapshotReader {
         let SnapshotReader { free, pages, meta, .. } = self;
         let free = free.get_or_insert_with(|| {
             let source = &mut |page, out: &mut [u8]| pages.read(page, out);
+            // A receiver reads its own database too, and goes on after a page that it cannot read.
             FreePages::for_copy(meta.page_bytes as usize, meta.pages as u32, source)
+                .unwrap_or_default()
         });
         (free, pages)
     }

@@ -8,7 +8,11 @@ const TABLES: [&str; 3] = ["t", "w", "d"];
 const MARKER_BYTES: usize = 9;
 
 fn markers(bytes: &[u8]) -> BTreeSet<&[u8]> {
-    bytes.windows(MARKER_BYTES).filter(|it| it.starts_with(b"<m") && it.ends_with(b">")).collect()
+    let is_marker = |it: &&[u8]| match it {
+        [b'<', b'm', number @ .., b'>'] => number.iter().all(u8::is_ascii_digit),
+        _ => false,
+    };
+    bytes.windows(MARKER_BYTES).filter(is_marker).collect()
 }
 
 #[test]

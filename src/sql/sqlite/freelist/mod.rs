@@ -80,7 +80,11 @@ impl FreePages {
     }
 
     /// The list for [`FreePages::copy`]. If it cannot be trusted, no page counts as free.
-    pub fn for_copy(page_bytes: usize, pages: u32, source: PageSource) -> FreePages {
+    pub fn for_copy(
+        page_bytes: usize,
+        pages: u32,
+        source: PageSource,
+    ) -> Result<FreePages, SqliteError> {
         let trusted = FreePages::read(page_bytes, pages, source).and_then(|free| {
             let data_bytes = u64::from(pages) * page_bytes as u64 - free.hole_bytes();
             if data_bytes <= VERIFIED_AHEAD_BYTES_MAX || HAS_FAILED.load(Ordering::Relaxed) {
@@ -88,13 +92,14 @@ impl FreePages {
             }
             Ok(free)
         });
-        trusted.unwrap_or_else(|error| {
-            // The copy comes to an unreadable page too, and reports it.
-            if matches!(error, Damaged(_)) {
-                log::warn!("a copy of the database includes its free pages, because {error}");
+        match trusted {
+            Ok(free) => Ok(free),
+            Err(Unreadable(error)) => Err(error),
+            Err(damage) => {
+                log::warn!("a copy of the database includes its free pages, because {damage}");
+                Ok(FreePages::default())
             }
-            FreePages::default()
-        })
+        }
     }
 
     fn add(&mut self, layout: &Layout, page: u32) -> Result<(), FreelistError> {

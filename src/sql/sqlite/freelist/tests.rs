@@ -23,7 +23,10 @@ fn database(settings: &str) -> Vec<u8> {
 }
 
 fn shape(file: &[u8]) -> (usize, u32) {
-    let page_bytes = usize::from(BE::read_u16(&file[16..]).wrapping_sub(1)) + 1;
+    let page_bytes = match BE::read_u16(&file[16..]) {
+        1 => 65_536,
+        bytes => usize::from(bytes),
+    };
     (page_bytes, (file.len() / page_bytes) as u32)
 }
 
@@ -92,7 +95,7 @@ fn a_damaged_list_never_costs_a_page() {
         if let Ok(free) = read(&file) {
             assert!(copied(&file, &free).is_err(), "{value} at {at} is found on the way");
         }
-        let free = FreePages::for_copy(page_bytes, pages, &mut source(&file));
+        let free = FreePages::for_copy(page_bytes, pages, &mut source(&file)).unwrap();
         assert!(copied(&file, &free).unwrap() == file, "{value} at {at}");
     }
 }
