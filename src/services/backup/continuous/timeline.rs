@@ -12,6 +12,7 @@ use crate::backup::age::unix_us;
 use crate::backup::destination::{Destination, LIST_TIME_MAX};
 use crate::backup::lineage::{self, Replaced, Running, Timeline};
 use crate::backup::storage::{ASK_TIME_MAX, Entry, Error, ErrorKind, Metadata, Storage};
+use crate::backup::write_once::obstacle;
 use ferrolite_replica::node::history::epoch::Epoch;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
@@ -105,7 +106,12 @@ pub fn put(destination: &Destination, name: &str, content: &Value) -> Result<(),
         return Ok(());
     }
     let last = listed.iter().filter_map(|it| revision(it, name)).max().unwrap_or(0);
-    put(&format!("{name}.{:06}", last.saturating_add(1)))
+    let next = format!("{name}.{:06}", last.saturating_add(1));
+    // A request that was repeated meets its own object.
+    put(&next).or_else(|error| match obstacle(storage, &next, &error) == Some(text.len() as u64) {
+        true => Ok(()),
+        false => Err(error),
+    })
 }
 
 /// Records the successors that this running cluster has [`lineage::outlived`], if there are any.
