@@ -30,5 +30,7 @@ pub fn stored_bytes(storage: &dyn Storage, name: &str) -> Option<u64> {
 
 /// The size of the object that stands in the way of an upload that has failed with `error`.
 pub fn obstacle(storage: &dyn Storage, name: &str, error: &Error) -> Option<u64> {
-    (error.kind() == ErrorKind::Refused).then(|| stored_bytes(storage, name)).flatten()
+    let bytes = (error.kind() == ErrorKind::Refused).then(|| stored_bytes(storage, name))??;
+    // A folder of this name has a size too, but no list shows it.
+    (!matches!(storage.entry(name, ASK_TIME_MAX), Ok(None))).then_some(bytes)
 }
