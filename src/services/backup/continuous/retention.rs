@@ -96,6 +96,8 @@ impl ExpiredObjects {
         let named = found.iter().filter_map(|found| BaseName::parse(&found.name));
         let (old, staying): (Vec<_>, Vec<_>) = named.partition(|base| Some(base.applied) < first);
         let mut staying = BTreeSet::from_iter(staying.iter().map(|it| it.id));
+        // A part that is still locked may outlast its description, and must be found again.
+        search.begun.lock().retain(|id| old.iter().all(|it| it.id != *id));
         staying.extend(search.begun.lock().iter());
         // Without any part, nothing would show that this cluster has lost its backups.
         let has_others = last_parts.keys().any(|id| staying.contains(id));
