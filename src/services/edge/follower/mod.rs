@@ -162,12 +162,17 @@ fn watch_alarms(
     alarm_registry.watch(Alarm::OtherHistory, move || rivals.alarm(clock::boot_now()));
 }
 
-/// The thread `disk` of an edge replica raises no alarm, and starts only with its database.
+/// An edge replica is short of space by the rule for members, which counts free pages and caches.
+/// Before it has a database, there are none of those, and no thread `disk` measures for it.
 fn watch_disk(coordinator: &Coordinator, options: &NodeOptions) {
     let dir = options.data_dir.clone();
     let min = options.disk_free_min;
     let is_short = AtomicBool::new(false);
+    let weak = Arc::downgrade(&coordinator.shared_self());
     coordinator.alarm_registry().watch(Alarm::DiskSpace, move || {
+        if let Some(coordinator) = weak.upgrade().filter(|it| it.replica.opened().is_some()) {
+            return coordinator.shortage();
+        }
         let enough = loans::enough(min, is_short.load(Ordering::Relaxed));
         let free = free_bytes(&dir).ok().filter(|free| *free < enough);
         is_short.store(free.is_some(), Ordering::Relaxed);
