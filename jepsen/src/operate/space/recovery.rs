@@ -84,8 +84,15 @@ impl World {
         rows(&answer).concat().iter().map(|it| it.as_u64()).collect()
     }
 
+    /// The leader, once it has applied all that it can. A new one may still lack acknowledged rows.
+    pub(super) fn settled_leader(&self) -> Option<usize> {
+        let (at, _, last) = self.leader()?;
+        let is_stalled = || self.alarms(at).iter().any(|it| it.contains("applier_stopped"));
+        (self.applied(at) >= Some(last) || is_stalled()).then_some(at)
+    }
+
     pub(super) fn number_of_leader(&self, sql: &str) -> Option<u64> {
-        self.numbers(self.leader()?.0, sql)?.pop()
+        self.numbers(self.settled_leader()?, sql)?.pop()
     }
 
     pub(super) fn live_bytes(&self, at: usize) -> Option<u64> {
@@ -95,7 +102,7 @@ impl World {
 
     fn live_bytes_of_leader(&mut self) -> Result<u64, Failure> {
         self.patiently("no leader answers", |world| {
-            world.leader().and_then(|it| world.live_bytes(it.0)).ok_or(String::new())
+            world.settled_leader().and_then(|at| world.live_bytes(at)).ok_or(String::new())
         })
     }
 
@@ -113,6 +120,9 @@ impl World {
 
     /// Returns whether all that the end states promise was due, and has come true.
     pub(super) fn settle(&mut self) -> Result<bool, Failure> {
+        if !self.is_calm() {
+            return Ok(false);
+        }
         let half = self.share_of_disk(50);
         // The history of changes is no reason to refuse writes, because it can be shortened.
         let rows = self.patiently("no leader answers", |world| {
@@ -120,7 +130,7 @@ impl World {
                 .number_of_leader("SELECT coalesce(sum(length(body)), 0) FROM rows")
                 .ok_or(String::new())
         })?;
-        if rows > half || !self.is_calm() {
+        if rows > half {
             return Ok(false);
         }
         self.await_write()?;

@@ -106,7 +106,7 @@ impl World {
     pub(super) fn retain(&mut self, percent: u64, expiry: Expiry) -> Result<(), Failure> {
         let sql = format!("SELECT DISTINCT id / {MIB} FROM rows");
         let batches = self.patiently("a read fails", |world| {
-            world.leader().and_then(|it| world.numbers(it.0, &sql)).ok_or("no answer".into())
+            world.settled_leader().and_then(|at| world.numbers(at, &sql)).ok_or("no answer".into())
         })?;
         let (count, kept) = (batches.len() as u64, self.share_of_disk(percent) / MIB);
         let (expired, spared) = match expiry {
