@@ -69,8 +69,9 @@ impl ScratchFile {
     /// Frees a part that will not be read again. The parts before it must be freed already.
     pub fn free(&self, offset: u64, bytes: u64) {
         if let Ok(file) = self.file() {
-            writeback::free(&file, offset, bytes);
-            self.loan.shrink_to(self.bytes - offset - bytes);
+            // This takes a while, and bytes that are both free and lent would count twice as room.
+            let shrink = |end| self.loan.shrink_to(self.bytes - end);
+            writeback::free_and_tell(&file, offset, bytes, shrink);
         }
     }
 

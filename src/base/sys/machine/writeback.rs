@@ -88,6 +88,11 @@ pub fn next_portion(bytes: u64, took: Duration) -> u64 {
 ///
 /// If the file system does not support it, the space is freed with the file.
 pub fn free(file: &File, offset: u64, bytes: u64) {
+    free_and_tell(file, offset, bytes, |_| {});
+}
+
+/// The same. After each portion, `freed_to` hears the offset of its end.
+pub fn free_and_tell(file: &File, offset: u64, bytes: u64, mut freed_to: impl FnMut(u64)) {
     let portion = (bytes / FREED_PORTIONS_MAX).max(FREED_BYTES_MIN);
     for start in (offset..offset + bytes).step_by(usize::try_from(portion).unwrap_or(usize::MAX)) {
         let now = Instant::now();
@@ -97,6 +102,7 @@ pub fn free(file: &File, offset: u64, bytes: u64) {
         if super::sparse::punch(file, start, portion).is_err() || file.sync_all().is_err() {
             return;
         }
+        freed_to(start + portion);
         rest(now.elapsed());
     }
 }
@@ -186,7 +192,13 @@ mod tests {
             crate::sys::machine::disk::unnamed_file(&std::env::temp_dir()).expect("a file");
         let part = vec![7; 100_000];
         (0..50).for_each(|_| file.write_all(&part).expect("there is space"));
-        free(&file, 100_000, 4_800_000);
+        let mut ends = Vec::new();
+        free_and_tell(&file, 100_000, 4_800_000, |end| {
+            let held = file.metadata().expect("it is open").blocks() * 512;
+            assert!(held.abs_diff(5_100_000 - end) < 100_000, "{held} bytes are left at {end}");
+            ends.push(end);
+        });
+        assert_eq!((ends.len(), ends.last()), (5, Some(&4_900_000)));
         let blocks = file.metadata().expect("it is open").blocks();
         assert!(blocks * 512 < 300_000, "{blocks} blocks are left");
         for (offset, left) in [(0, 7), (99_999, 7), (100_000, 0), (4_899_999, 0), (4_900_000, 7)] {
