@@ -91,6 +91,12 @@ impl Destination {
         bases
     }
 
+    /// The number of parts of the newest base backup, complete or not.
+    pub(super) fn newest_parts(&self) -> usize {
+        let bases = entries(&self.file(BUCKET).join("pages")).flat_map(|it| entries(&it));
+        bases.max().map_or(0, |it| entries(&it).count())
+    }
+
     fn file(&self, name: &str) -> PathBuf {
         self.configuration.with_file_name(name)
     }

@@ -230,7 +230,7 @@ impl World {
     pub(super) fn rest(&mut self, seconds: u64) -> Result<(), Failure> {
         // For each disk: its least or most free bytes, whether a job holds some, and the attempts.
         let mut seen = Vec::from_iter(self.disks.values().map(|it| (it.bytes().1, false, 0)));
-        let (began, mut achieved) = (Instant::now(), None);
+        let (began, mut achieved, mut parts) = (Instant::now(), None, 0);
         while began.elapsed().as_secs() < seconds {
             self.pass(POLL / 8)?;
             let mut has_ended = false;
@@ -248,7 +248,9 @@ impl World {
                 continue;
             }
             let applied = Vec::from_iter(self.nodes.iter().map(|at| self.applied(*at)));
-            let now = Some((applied, self.backups.as_ref().map(|it| it.bases().pop_last())));
+            // A base backup is staged piece by piece. One that starts over gets no further.
+            parts = parts.max(self.backups.as_ref().map_or(0, |it| it.newest_parts()));
+            let now = Some((applied, parts, self.backups.as_ref().map(|it| it.bases().pop_last())));
             if achieved.is_some() && now != achieved {
                 seen.iter_mut().for_each(|it| it.2 = 0);
             }
