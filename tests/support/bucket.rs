@@ -27,6 +27,8 @@ pub struct Contents {
     pub locked_after_us: Option<i64>,
     /// The first upload of each object is stored, but gets no response.
     pub drops_responses: bool,
+    /// The start of the names whose uploads fail, and the status and code of that.
+    pub upload_error: Option<(&'static str, &'static str, &'static str)>,
     pub uploads: usize,
     pub listed_rows: usize,
 }
@@ -79,6 +81,12 @@ impl Contents {
             _ if query.contains_key("uploadId") => reply("200 OK", "", ""),
             _ if name.is_empty() => reply("200 OK", "", &self.list(&query)),
             ("PUT" | "DELETE", _) if is_locked => error("409 No", "ObjectLockedByBucketPolicy"),
+            ("PUT", _)
+                if let Some((_, status, code)) =
+                    self.upload_error.filter(|it| name.starts_with(it.0)) =>
+            {
+                error(status, code)
+            }
             ("PUT", _) => {
                 let lines = seen.head.lines().filter(|it| it.starts_with("x-amz-meta-"));
                 let headers = lines.flat_map(|it| [it, "\r\n"]).collect();

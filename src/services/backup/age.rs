@@ -49,6 +49,13 @@ pub fn expired(stored: &[SystemTime], now: Option<SystemTime>, keep: Duration) -
     expired
 }
 
+/// Whether a backup that was read at this time is still known to be whole, so that retention may
+/// delete older ones. `keep`: for how long backups stay, if that is a time.
+pub fn is_fresh(read: Instant, keep: Option<Duration>) -> bool {
+    let (least, most) = (Duration::from_secs(1), Duration::from_secs(24 * 3600));
+    read.elapsed() < keep.map_or(most, |keep| (keep / 10).clamp(least, most))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,11 +5,12 @@
 //! |---|---|
 //! | a part, a description, a segment, a marker | its name stands for its content, so the one that is there counts |
 //! | the record of a timeline | the new content gets a name of its own, and readers take the latest |
-//! | a periodic backup without a time in its name | it gets a name with a time |
+//! | a periodic backup without a time in its name | it gets a name with a time for this round, if the service names a lock |
 //! | one that has expired | it stays until a later round of retention, which begins with the oldest |
 //!
-//! Services report a lock in many ways, and some like missing rights. So an upload asks only
-//! whether the object is there. Object Lock of S3 refuses nothing, because it keeps versions.
+//! Services report a lock in many ways, and some like missing rights. So where either name
+//! serves all readers, an upload asks only whether the object is there.
+//! Object Lock of S3 refuses nothing, because it keeps versions.
 
 use super::storage::{ASK_TIME_MAX, Error, ErrorKind, Storage};
 

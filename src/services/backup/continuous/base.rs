@@ -17,6 +17,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::files::read_chunks;
 use crate::backup::restore_test::{Depth, Failure, Restored};
 use crate::backup::room::Room;
+use crate::backup::storage::Entry;
 use crate::backup::work_dir::WorkDir;
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use ferrolite_base::sys::machine::loans::{self, Loan};
@@ -493,6 +494,38 @@ pub fn test_on_node(
         }
     }
     compare_hashes(destination, name, &description).map(|()| Depth::Hashes)
+}
+
+/// Whether all parts are still there and can be read at once. `listed` has their entries. With
+/// `verify` it compares their hashes, and else only their sizes. It needs no key.
+pub fn check_parts(
+    destination: &Destination,
+    name: &BaseName,
+    listed: &[Entry],
+    verify: bool,
+) -> Result<(), RestoreError> {
+    let is_archived = |it: &&Entry| {
+        it.may_be_archived && destination.storage.is_archived(&it.name).unwrap_or(false)
+    };
+    if let Some(part) = listed.iter().find(is_archived) {
+        return Err(RestoreError::Archived { name: part.name.clone() });
+    }
+    if verify {
+        let parts = &Description::fetch(destination, name)?.parts;
+        let load =
+            |number| Parts { destination, name, parts, number, now: None }.load(parts[number]);
+        return (0..parts.len()).try_for_each(|number| load(number).map(drop));
+    }
+    let bytes = destination.read_if_permitted(&name.text(), DESCRIPTION_BYTES_MAX);
+    let bytes = bytes.map_err(|error| RestoreError::Failed(error.to_string()))?;
+    let Some(bytes) = bytes else { return Ok(()) };
+    for (number, (bytes, _)) in Description::decode(name, &bytes)?.parts.iter().enumerate() {
+        let part = name.page(number);
+        if !listed.iter().any(|it| it.name == part && it.bytes == *bytes) {
+            return Err(RestoreError::bad(&part, "it is missing or has another size"));
+        }
+    }
+    Ok(())
 }
 
 /// Needs no disk. The parts must be those that were sent, and give the pages of the snapshot.

@@ -2,24 +2,35 @@
 //! that were never completed, and small objects of the log that were joined.
 //!
 //! It waits for no upload, so a full destination empties itself. The newest base that is verified
-//! always stays, with the log after it.
+//! always stays, with the log after it. Older ones go only for a base that is whole now.
 
 use super::calls::ReportingStorage;
 use super::name::{BaseName, PAGES, SegmentName, base_of_page, is_folder};
 use crate::backup::age;
+use crate::backup::destination::RestoreError;
 use crate::backup::restore_test::Depth;
-use crate::backup::storage::{Entry, Error};
+use crate::backup::storage::{Entry, Error, ErrorKind};
 use crate::backup::write_once::REFUSALS_MAX;
 use ferrolite_replica::node::threads::applier_thread::now_us;
 use parking_lot::Mutex;
 use raft::ClusterId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A base of another leader that has got no part for `keep`, within these limits, is abandoned.
 const ABANDONED_MIN: Duration = Duration::from_secs(10);
 const ABANDONED_MAX: Duration = Duration::from_secs(3600);
+
+/// Checks a base, given the entries of its parts. See `base::check_parts`.
+pub type Check = Box<dyn Fn(&BaseName, &[Entry]) -> Result<(), RestoreError> + Send>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Whole,
+    Archived,
+    Damaged,
+}
 
 /// What a leader tells the search for expired objects.
 pub struct Search {
@@ -31,6 +42,7 @@ pub struct Search {
     pub passed: Option<BaseName>,
     /// The ids of the bases that this leader has begun and not given up, also during the search.
     pub begun: Arc<Mutex<BTreeSet<u64>>>,
+    pub check: Check,
 }
 
 /// What is to be deleted.
@@ -42,10 +54,66 @@ pub struct ExpiredObjects {
     pub refused: Option<String>,
     pub is_locked: bool,
     pub has_deleted: bool,
+    /// The names that the destination has refused, and those that were not tried after them.
+    pub left: Vec<String>,
+    /// Bases that were replaced wait for the first one to age.
+    pub has_replaced: bool,
+    /// The checks of bases by their ids: when, with which parts, and the result.
+    pub checked: Checks,
+}
+
+#[derive(Default)]
+pub struct Checks(BTreeMap<u64, (Instant, Vec<Entry>, Health)>);
+
+impl Checks {
+    /// Reads a base, unless that was just done, or has shown damage, and its parts are the same.
+    fn health(
+        &mut self,
+        search: &Search,
+        base: &BaseName,
+        pages: &[Entry],
+    ) -> Result<Health, Error> {
+        let prefix = base.pages();
+        let parts = Vec::from_iter(pages.iter().filter(|it| it.name.starts_with(&prefix)).cloned());
+        if let Some((at, listed, health)) = self.0.get(&base.id)
+            && *listed == parts
+            && (*health == Health::Damaged || age::is_fresh(*at, Some(search.keep)))
+        {
+            return Ok(*health);
+        }
+        let health = match (search.check)(base, &parts) {
+            Ok(()) => Health::Whole,
+            Err(RestoreError::Archived { .. }) => Health::Archived,
+            Err(error @ RestoreError::Bad { .. }) => {
+                log::error!(target: "archive", "older backups stay, because a base backup is damaged: {error}");
+                Health::Damaged
+            }
+            Err(error) => return Err(Error::new(ErrorKind::Temporary, error)),
+        };
+        self.0.insert(base.id, (Instant::now(), parts, health));
+        Ok(health)
+    }
+
+    /// Whether the first of `bases` makes older ones needless. A lifecycle rule may archive each
+    /// base before it expires, so a later one can vouch for it.
+    fn vouch(
+        &mut self,
+        search: &Search,
+        bases: &[BaseName],
+        pages: &[Entry],
+    ) -> Result<bool, Error> {
+        let health = self.health(search, &bases[0], pages)?;
+        for later in bases[1..].iter().rev().filter(|_| health == Health::Archived) {
+            if self.health(search, later, pages)? == Health::Whole {
+                return Ok(true);
+            }
+        }
+        Ok(health == Health::Whole)
+    }
 }
 
 impl ExpiredObjects {
-    /// What the destination refuses is left for the next search.
+    /// What the destination refuses is `left` for a later round.
     pub fn delete(&mut self, calls: &ReportingStorage) -> Result<(), Error> {
         let mut refusals = 0;
         while let Some(name) = self.names.front().filter(|_| refusals < REFUSALS_MAX) {
@@ -54,6 +122,7 @@ impl ExpiredObjects {
                 Err(error) if error.may_pass() => return Err(error),
                 Err(error) => {
                     refusals += 1;
+                    self.left.push(name.clone());
                     self.is_locked |= error.is_locked();
                     if !error.is_locked() {
                         self.refused = Some(error.to_string());
@@ -62,7 +131,7 @@ impl ExpiredObjects {
             }
             self.names.pop_front();
         }
-        self.names.clear();
+        self.left.extend(self.names.drain(..));
         Ok(())
     }
 
@@ -88,14 +157,31 @@ impl ExpiredObjects {
                 *last = page.modified.max(*last);
             }
         }
-        let kept = search.first_kept(bases, &found, &last_parts, now);
-        let kept_since = kept.map(|(_, stored)| stored);
+        let named = found.iter().filter_map(|it| Some((BaseName::parse(&it.name)?, it.modified)));
+        let named = Vec::from_iter(named);
         // The index does not tell what is old: after a recovery by hand, the log may go on from an
-        // earlier entry.
+        // earlier entry. And an idle cluster replaces a base by one of the same entry.
+        let precedes = |(base, stored): &(BaseName, SystemTime),
+                        (at, since): (usize, SystemTime)| {
+            (base.applied, *stored) <= (bases[at].applied, since) && !bases[at..].contains(base)
+        };
+        self.checked.0.retain(|id, _| last_parts.contains_key(id));
+        let mut kept = search.first_kept(bases, &found, &last_parts, now);
+        while let Some((at, since)) = kept
+            && named.iter().any(|it| precedes(it, (at, since)))
+            && !self.checked.vouch(search, &bases[at..], &pages)?
+        {
+            kept = search.first_kept(&bases[..at], &found, &last_parts, now);
+        }
+        let kept_since = kept.map(|(_, stored)| stored);
         let first = kept.map(|(at, _)| bases[at].applied);
-        let named = found.iter().filter_map(|found| BaseName::parse(&found.name));
-        let (old, staying): (Vec<_>, Vec<_>) = named.partition(|base| Some(base.applied) < first);
-        let mut staying = BTreeSet::from_iter(staying.iter().map(|it| it.id));
+        let (old, staying): (Vec<_>, Vec<_>) =
+            named.into_iter().partition(|it| kept.is_some_and(|kept| precedes(it, kept)));
+        let old = Vec::from_iter(old.into_iter().map(|(base, _)| base));
+        self.has_replaced = bases.get(kept.map_or(0, |(at, _)| at)).is_some_and(|first| {
+            staying.iter().any(|(it, _)| it.applied <= first.applied && !bases.contains(it))
+        });
+        let mut staying = BTreeSet::from_iter(staying.iter().map(|(it, _)| it.id));
         // A part that is still locked may outlast its description, and must be found again.
         search.begun.lock().retain(|id| old.iter().all(|it| it.id != *id));
         staying.extend(search.begun.lock().iter());
@@ -118,8 +204,11 @@ impl ExpiredObjects {
             let is_old_log =
                 |it: &Entry| SegmentName::parse(&it.name).is_some_and(|it| it.last <= first);
             expired.extend(calls.list(&prefixes[1])?.into_iter().filter(is_old_log));
-            let is_old_base =
-                |it: &Entry| BaseName::of_object(&it.name).is_some_and(|it| it.applied < first);
+            let is_old_base = |it: &Entry| {
+                BaseName::of_object(&it.name).is_some_and(|it| {
+                    it.applied < first || it.applied == first && !staying.contains(&it.id)
+                })
+            };
             expired.extend(found.into_iter().filter(is_old_base));
         }
         // The oldest go first, because a lock ends for them first.
@@ -182,7 +271,15 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
     fn search(verify: bool) -> Search {
-        Search { cluster: CLUSTER, keep: 7 * DAY, verify, passed: None, begun: Arc::default() }
+        let check: Check = Box::new(|_, _| Ok(()));
+        Search {
+            cluster: CLUSTER,
+            keep: 7 * DAY,
+            verify,
+            passed: None,
+            begun: Arc::default(),
+            check,
+        }
     }
 
     fn put(calls: &mut ReportingStorage, scratch: &Scratch, name: &str, stored: SystemTime) {
@@ -253,6 +350,54 @@ mod tests {
         assert_eq!(staying(&calls, passed()), 2);
         calls.delete(&all[2].page(0)).expect("it can go");
         assert_eq!(staying(&calls, passed()), 3, "it has lost its parts since its test");
+    }
+
+    #[test]
+    fn older_bases_go_only_for_one_that_is_whole_now() {
+        let scratch = Scratch::new();
+        let wanted = [(id(10, 1), 12), (id(20, 1), 11), (id(30, 1), 10), (id(40, 1), 0)];
+        let (calls, all) = destination(&scratch, &wanted, 0);
+        let cases: [(&[u64], &[u64], usize); 5] = [
+            (&[], &[], 2),
+            (&[30], &[], 3),
+            (&[20, 30], &[], 4),
+            (&[], &[10, 20, 30], 2),
+            (&[40], &[30], 3),
+        ];
+        for (damaged, archived, staying) in cases {
+            let read = Arc::new(Mutex::new(BTreeSet::new()));
+            let check: Check = Box::new(move |base, _| {
+                assert!(read.lock().insert(base.id), "each is read once");
+                match (damaged.contains(&base.id), archived.contains(&base.id)) {
+                    (true, _) => Err(RestoreError::bad(&base.page(0), "it is cut off")),
+                    (_, true) => Err(RestoreError::Archived { name: base.page(0) }),
+                    _ => Ok(()),
+                }
+            });
+            let (mut old, search) = (ExpiredObjects::default(), Search { check, ..search(false) });
+            for _ in 0..2 {
+                let mut bases = all.clone();
+                old.find(&calls, &search, &mut bases).expect("the disk works");
+                assert_eq!(bases.len(), staying, "{damaged:?} {archived:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_base_expires_with_the_one_of_the_same_entry_that_has_replaced_it() {
+        for (days, has_expired) in [(6, false), (8, true)] {
+            let scratch = Scratch::new();
+            let (mut calls, replaced) = destination(&scratch, &[(id(10, 1), 9)], 0);
+            let mut bases = vec![BaseName { id: 11, ..replaced[0].clone() }];
+            for name in [bases[0].page(0), bases[0].text()] {
+                put(&mut calls, &scratch, &name, SystemTime::now() - DAY * days);
+            }
+            let mut old = ExpiredObjects::default();
+            old.find(&calls, &search(false), &mut bases).expect("the disk works");
+            let mut expected = vec![replaced[0].page(0), replaced[0].text()];
+            expected.retain(|_| has_expired);
+            assert_eq!((Vec::from(old.names), old.has_replaced), (expected, !has_expired));
+        }
     }
 
     #[test]

@@ -119,20 +119,20 @@ pub(super) fn next_stamp(last: &str) -> Onward {
     Onward::After(name.into_iter().chain([byte]).map(char::from).collect())
 }
 
-/// Deletes the backups that need not be kept, and returns their number. Only those of `cluster` are
+/// The backups that need not be kept, from the newest to the oldest. Only those of `cluster` are
 /// ever deleted: what another cluster has left may be all that there is of it. `made`, the newest
 /// one, always stays. Without `keep`, only detours go, as each would have replaced the last one.
-pub(crate) fn delete_expired(
+pub(crate) fn expired(
     listing: &BackupListing,
     storage: &dyn Storage,
     made: &str,
     cluster: &str,
     keep: Option<Keep>,
     now: SystemTime,
-) -> Result<usize, Error> {
+) -> Result<Vec<String>, Error> {
     // The backups of a clone have the same cluster.
     if !listing.forks_of(cluster).is_empty() {
-        return Ok(0);
+        return Ok(Vec::new());
     }
     let is_candidate =
         |it: &&PeriodicBackup| it.stamp_us.is_some() || keep.is_none() && it.entry.name == made;
@@ -141,10 +141,7 @@ pub(crate) fn delete_expired(
     stamped.retain(|it| it.id.is_none() || it.is_of(cluster));
     stamped.sort_by_key(|it| (it.entry.name == made, it.is_of(cluster)));
     let entries = stamped.into_iter().map(|it| it.entry.clone()).collect();
-    let may_go = |metadata: &Metadata| {
-        Id::from_metadata(metadata).is_some_and(|id| id.cluster == cluster)
-            && (keep.is_some() || metadata.contains_key(DETOUR))
-    };
+    let may_go = |metadata: &Metadata| may_go(metadata, cluster, keep);
     let clock = matches!(keep, Some(Keep::Younger(_))).then(|| storage.clock()).flatten();
     let mut expired = Vec::new();
     let mut foreign = 0;
@@ -163,6 +160,25 @@ pub(crate) fn delete_expired(
             break;
         }
     }
+    Ok(expired)
+}
+
+fn may_go(metadata: &Metadata, cluster: &str, keep: Option<Keep>) -> bool {
+    Id::from_metadata(metadata).is_some_and(|id| id.cluster == cluster)
+        && (keep.is_some() || metadata.contains_key(DETOUR))
+}
+
+/// Deletes the backups that have [`expired`], and returns their number.
+pub(crate) fn delete_expired(
+    listing: &BackupListing,
+    storage: &dyn Storage,
+    made: &str,
+    cluster: &str,
+    keep: Option<Keep>,
+    now: SystemTime,
+) -> Result<usize, Error> {
+    let expired = expired(listing, storage, made, cluster, keep, now)?;
+    let may_go = |metadata: &Metadata| may_go(metadata, cluster, keep);
     // The oldest go first, because a lock ends for them first.
     let (mut deleted, mut refusals) = (0, Vec::new());
     for old in expired.iter().rev() {

@@ -2,7 +2,8 @@
 
 use crate::support::bucket::{Bucket, Object};
 use crate::support::destinations::{
-    LIMIT, back_up, continuous, now_us, periodic, stamped, wait_for_restore_test, with,
+    LIMIT, back_up, backups, continuous, now_us, periodic, stamped, wait_for_restore_test, with,
+    write,
 };
 use crate::support::{Node, poll};
 use serde_json::json;
@@ -40,6 +41,61 @@ fn backups_go_on_in_a_locked_bucket_and_expire_when_their_locks_end() {
         });
         assert_eq!(site.restore(&[]), Ok(3), "{keys}");
     }
+}
+
+#[test]
+fn only_a_lock_diverts_a_periodic_backup_and_only_while_it_lasts() {
+    let (site, bucket) = Bucket::site(&periodic());
+    let node = site.launch("node").start();
+    back_up(&node, 1);
+    bucket.lock().upload_error = Some(("db", "403 No", "AccessDenied"));
+    write(&node, 2);
+    assert!(site.run(&["backup-now", &address(&node)]).is_err());
+    assert!(bucket.names("_db").is_empty());
+    bucket.lock().upload_error = None;
+    back_up(&node, 3);
+
+    bucket.lock().locked_after_us = Some(0);
+    back_up(&node, 4);
+    assert!(!bucket.names("_db").is_empty());
+    // Nothing is written any more.
+    bucket.lock().locked_after_us = None;
+    poll("the plain name alone", LIMIT, || bucket.names("_db").is_empty().then_some(()));
+    assert_eq!(site.restore(&[]), Ok(4));
+}
+
+#[test]
+fn joined_segments_go_when_their_locks_end_also_without_keep() {
+    let (site, bucket) = Bucket::site(&json!({"continuous": true, "lag": "10ms"}));
+    bucket.lock().locked_after_us = Some(0);
+    let node = site.launch("node").start();
+    while bucket.names("/log/").len() < 110 {
+        back_up(&node, 1);
+    }
+    back_up(&node, 2);
+    bucket.lock().locked_after_us = None;
+    poll("the small ones to go", LIMIT, || (bucket.names("/log/").len() < 50).then_some(()));
+    assert_eq!(site.restore(&[]), Ok(2));
+}
+
+#[test]
+fn a_periodic_backup_that_is_damaged_after_its_test_lets_no_older_one_expire() {
+    let keys = json!({"interval": "100ms", "timestamp": true, "keep": "10s", "verify": true});
+    let (site, bucket) = Bucket::site(&keys);
+    let node = site.launch("node").start();
+    poll("two backups", LIMIT, || {
+        wait_for_restore_test(&node, back_up(&node, 1));
+        (bucket.names("_db").len() > 1).then_some(())
+    });
+    bucket.lock().upload_error = Some(("", "403 No", "QuotaExceeded"));
+    let names = bucket.names("_db");
+    // No list shows this.
+    bucket.lock().objects.get_mut(&names[names.len() - 1]).expect("it is there").content.fill(7);
+    poll("another test", LIMIT, || {
+        let verified = &backups(&node)["verified"];
+        (verified["ok"] == false).then_some(())
+    });
+    assert_eq!(bucket.names("_db"), names);
 }
 
 #[test]

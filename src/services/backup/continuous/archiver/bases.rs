@@ -204,6 +204,7 @@ impl Archiver {
         state.bases.push(sending.name.clone());
         state.last_base = Some(sending.name.clone());
         state.base_problem = None;
+        state.may_stage = true;
         state.base_wait = Wait::new(self.time_to_next_base(&sending.name));
         state
             .maintenance

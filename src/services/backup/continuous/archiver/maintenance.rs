@@ -8,13 +8,14 @@ use super::source::Source;
 use super::states::{Chain, ForkStep, Visibility};
 use super::{ArchiveState, Archiver, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
+use crate::backup::continuous::base::check_parts;
 use crate::backup::continuous::catalog::BadObjects;
 use crate::backup::continuous::fork_detection::{self, DetectedFork, ForkDetector};
 use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::{ExpiredObjects, Search};
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
-use crate::backup::schedule::Wait;
+use crate::backup::schedule::{Wait, backoff};
 use crate::backup::storage::Error;
 use crate::backup::{age, history, lineage, task};
 use crossbeam_channel::{Receiver, TryRecvError};
@@ -87,7 +88,12 @@ pub(super) struct Maintenance {
     /// The destination has refused to delete something since the last search began.
     has_leftovers: bool,
     /// It protects its young objects.
-    pub is_locked: bool,
+    is_locked: bool,
+    /// Without `keep`, no search finds again what the destination has refused to delete.
+    postponed: Vec<String>,
+    /// The attempts to delete them since the last success, and the pause after the last one.
+    retries: u32,
+    next_retry: Option<Wait>,
     /// Objects were deleted, so a failed upload may fit now.
     pub has_freed: bool,
     auditing: BackgroundTask<(Audit, BaseName, Result<(), RestoreError>)>,
@@ -127,6 +133,22 @@ impl Maintenance {
 
     pub fn finds_nothing_lost(&self) -> bool {
         self.loss.is_none() && self.auditing.problem.is_none()
+    }
+
+    /// With `keep`, small segments that are locked stay until they expire.
+    pub fn can_delete_joined(&self, has_keep: bool) -> bool {
+        !self.is_locked || !has_keep && self.postponed.len() < UNDELETED_MAX
+    }
+
+    /// The postponed names, if another attempt is due.
+    fn take_postponed(&mut self) -> Vec<String> {
+        if self.postponed.is_empty() || self.next_retry.is_some_and(|it| !it.left().is_zero()) {
+            return Vec::new();
+        }
+        self.retries = self.retries.saturating_add(1);
+        self.next_retry =
+            Some(Wait::new(backoff(self.retries, SEARCH_PAUSE_MIN, SEARCH_PAUSE_MAX)));
+        std::mem::take(&mut self.postponed)
     }
 
     pub fn is_busy(&self) -> bool {
@@ -218,8 +240,14 @@ impl Archiver {
     }
 
     pub(super) fn delete_old(&self, state: &mut ArchiveState) -> Result<(), BackupError> {
-        state.end_deleting();
         let settings = &self.archive.settings;
+        state.end_deleting(settings.keep.is_some());
+        if state.maintenance.deleting.is_due() {
+            // The oldest go first, because a lock ends for them first.
+            for name in state.maintenance.take_postponed().into_iter().rev() {
+                state.old.names.push_front(name);
+            }
+        }
         let keep = settings.keep.filter(|keep| {
             !self.node.shared().damage.is_proven() && state.is_search_due(*keep, self.failures > 0)
         });
@@ -230,12 +258,14 @@ impl Archiver {
             let pause = (keep / SEARCHES_PER_KEEP).clamp(SEARCH_PAUSE_MIN, SEARCH_PAUSE_MAX);
             state.maintenance.next_search = Some(Wait::new(pause));
             state.maintenance.has_leftovers = false;
+            let (destination, verify) = (self.archive.destination.clone(), settings.verify);
             Search {
                 cluster: self.node.shared().facts.cluster,
                 keep,
-                verify: settings.verify,
+                verify,
                 passed: state.passed.clone(),
                 begun: Arc::clone(&state.begun),
+                check: Box::new(move |base, parts| check_parts(&destination, base, parts, verify)),
             }
         });
         let mut old = std::mem::take(&mut state.old);
@@ -410,7 +440,7 @@ impl ArchiveState {
         self.old.is_search_due || may_find && next_search.is_none_or(|it| it.left().is_zero())
     }
 
-    fn end_deleting(&mut self) {
+    fn end_deleting(&mut self, has_keep: bool) {
         let maintenance = &mut self.maintenance;
         let Some((mut old, staying, result)) = maintenance.deleting.result() else { return };
         let first = self.bases.iter().position(|base| staying.first() == Some(base));
@@ -418,9 +448,14 @@ impl ArchiveState {
         old.names.append(&mut self.old.names);
         old.names.truncate(UNDELETED_MAX);
         old.is_search_due |= self.old.is_search_due;
+        maintenance.postponed.extend(old.left.drain(..).filter(|_| !has_keep));
+        maintenance.postponed.truncate(UNDELETED_MAX);
+        if old.has_deleted {
+            maintenance.retries = 0;
+        }
         maintenance.has_freed |= std::mem::take(&mut old.has_deleted);
         let is_locked = std::mem::take(&mut old.is_locked);
-        maintenance.has_leftovers |= is_locked || old.refused.is_some();
+        maintenance.has_leftovers |= is_locked || old.refused.is_some() || old.has_replaced;
         old.is_search_due |= result.is_err();
         if is_locked && !std::mem::replace(&mut maintenance.is_locked, true) {
             log::info!(target: "archive", "the destination locks its objects, so they stay until their locks end");

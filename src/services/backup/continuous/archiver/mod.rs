@@ -373,7 +373,7 @@ impl Archiver {
         }
     }
 
-    /// Between failed uploads, retention goes on, and the restore test that it may wait for.
+    /// Between failed uploads, retention and audits go on, and the restore test.
     /// Returns whether an upload is worth another attempt.
     fn make_room(&mut self) -> bool {
         if self.failures == 0 || !self.leads() {
@@ -382,6 +382,7 @@ impl Archiver {
         let Some(mut state) = self.state.take() else { return false };
         // They fail only for lack of threads, which the next step reports.
         let _ = self.work_on_test(&mut state).and_then(|()| self.delete_old(&mut state));
+        let _ = self.audit(&mut state);
         self.release_snapshot(&mut state);
         let has_freed = std::mem::take(&mut state.maintenance.has_freed);
         self.state = Some(state);

@@ -120,7 +120,7 @@ impl Archiver {
         }
         if count >= JOINED_MIN
             // Where the small ones must stay, it would only add an object.
-            && !state.maintenance.is_locked
+            && state.maintenance.can_delete_joined(self.archive.settings.keep.is_some())
             // If the log is gone, they stay as they are.
             && let Some(request) = self.request(from, end.last.index, PART_BYTES)
             && let Some(made) = source::make(&self.node, &request)?

@@ -2,6 +2,7 @@
 
 use super::{LeaderState, Plan, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
+use crate::backup::age;
 use crate::backup::audit::Finding;
 use crate::backup::destination::Destination;
 use crate::backup::lineage;
@@ -16,7 +17,7 @@ use ferrolite_base::telemetry::vars;
 use ferrolite_replica::node::history::epoch::Epoch;
 use raft::Index;
 use std::sync::Once;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 impl Uploader {
     /// Lists what the destination holds now, and forgets a backup that it has lost.
@@ -194,7 +195,9 @@ impl Uploader {
         match tested {
             Ok(_) => {
                 vars::uploader::NUM_VERIFIES_OK.add(1);
-                self.leader_state.current.iter_mut().for_each(|it| it.untested = None);
+                if let Some(current) = &mut self.leader_state.current {
+                    (current.untested, current.passed) = (None, Some(Instant::now()));
+                }
             }
             Err(failure) => {
                 vars::uploader::NUM_VERIFIES_FAIL.add(1);
@@ -214,10 +217,36 @@ impl Uploader {
         Room::of_node(&self.node, &self.dir).borrow(needed).is_some()
     }
 
+    /// Older backups go only for one that is whole now, so a test of long ago is repeated first.
+    /// Returns false if none would go, or that is not known.
+    fn renew_test(&mut self) -> bool {
+        let (cluster, keep) = (self.cluster(), self.plan.settings.keep);
+        let LeaderState { current: Some(current), listing, .. } = &mut self.leader_state else {
+            return true;
+        };
+        let period = if let Some(Keep::Younger(period)) = keep { Some(period) } else { None };
+        if current.untested.is_some()
+            || !current.has_older && period.is_none()
+            || current.passed.is_none_or(|at| age::is_fresh(at, period))
+        {
+            return true;
+        }
+        let (storage, now) = (&*self.plan.destination.storage, SystemTime::now());
+        let expired = objects::expired(listing, storage, &current.name, &cluster, keep, now);
+        if !expired.is_ok_and(|it| !it.is_empty()) {
+            return false;
+        }
+        current.untested =
+            listing.named(&current.name).and_then(|it| objects::content(&it.metadata));
+        self.test_restore();
+        true
+    }
+
     pub(super) fn delete_old(&mut self) {
         if self.leader_state.detector.has_fork()
             || self.unrestored().is_some()
             || self.node.shared().damage.is_proven()
+            || !self.renew_test()
         {
             return;
         }

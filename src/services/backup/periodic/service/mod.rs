@@ -170,6 +170,8 @@ struct LatestBackup {
     listed: Option<Entry>,
     /// The hash of its content, while its restore test is still to be done.
     untested: Option<LogicalHash>,
+    /// When it has last passed that test.
+    passed: Option<std::time::Instant>,
     /// The hash of its bytes, if this leader has uploaded them.
     sum: Option<blake3::Hash>,
     /// Whether retention has yet to delete the backups that this one supersedes.
@@ -192,7 +194,7 @@ struct LeaderState {
     detector: ForkDetector,
     /// The next backup does not wait for the interval.
     is_urgent: bool,
-    /// The destination has refused to replace a backup, so each gets a name of its own.
+    /// A lock has refused the first name of this round, so the backup gets one of its own.
     is_locked: bool,
 }
 
@@ -345,6 +347,7 @@ impl Uploader {
             listed: None,
             // The uploading process may have ended before it had tested the backup.
             untested: objects::content(&newest.metadata).filter(|_| settings.verify),
+            passed: None,
             sum: None,
             has_older: true,
             voters: newest.voters(),
@@ -387,13 +390,25 @@ impl Uploader {
         current.is_some_and(|it| it.voters != lineage::voters(&self.node))
     }
 
-    /// Makes a backup if there is something new.
-    fn back_up(&mut self) {
-        let current = &self.leader_state.current;
+    fn has_news(&self) -> bool {
         // An empty database needs no backup.
-        let is_covered = self.changed_index() <= current.as_ref().map_or(0, |it| it.index);
+        self.changed_index() > self.leader_state.current.as_ref().map_or(0, |it| it.index)
+            || self.outlived().is_some()
+            || self.names_other_voters()
+    }
+
+    /// Whether the newest backup has another name than it should, because that was locked.
+    fn is_detoured(&self) -> bool {
+        let LeaderState { current, listing, .. } = &self.leader_state;
+        let listed = current.as_ref().and_then(|it| listing.named(&it.name));
+        !self.plan.settings.timestamp
+            && listed.is_some_and(|it| it.metadata.contains_key(objects::DETOUR))
+    }
+
+    /// Makes a backup if there is something new, or the plain name has older data.
+    fn back_up(&mut self) {
         let outlives = self.outlived();
-        if is_covered && outlives.is_none() && !self.names_other_voters() {
+        if !self.has_news() && !self.is_detoured() {
             vars::uploader::NUM_UPLOADS_SKIPPED.add(1);
             self.report.state.lock().problem = None;
             return;

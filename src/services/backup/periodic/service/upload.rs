@@ -92,19 +92,19 @@ impl Uploader {
         *self.report.waiting.lock() = None;
         let sum = reader.sum.as_ref().map(blake3::Hasher::finalize);
         drop(reader);
+        // A request that was repeated is refused if the first one has arrived.
+        let has_arrived = |_: &u64| {
+            let head = storage.head(&name, ASK_TIME_MAX).ok().flatten();
+            let is_new =
+                self.leader_state.listing.named(&name).is_none_or(|it| it.metadata != metadata);
+            head.is_some_and(|it| it.metadata == metadata) && is_new
+        };
+        let bytes =
+            bytes.or_else(|it| obstacle(&*storage, &name, &it).filter(has_arrived).ok_or(it));
         let bytes = match bytes {
-            Err(error) if let Some(bytes) = obstacle(&*storage, &name, &error) => {
-                // A request that was repeated is refused if the first one has arrived.
-                let head = storage.head(&name, ASK_TIME_MAX).ok().flatten();
-                let is_new =
-                    self.leader_state.listing.named(&name).is_none_or(|it| it.metadata != metadata);
-                match head.is_some_and(|it| it.metadata == metadata) && is_new {
-                    true => bytes,
-                    false => return self.upload_beside(&name, error, outlives),
-                }
+            Err(error) if error.is_locked() && !self.leader_state.is_locked => {
+                return self.upload_beside(&name, &error, outlives);
             }
-            // The credentials can only write.
-            Err(error) if error.is_locked() => return self.upload_beside(&name, error, outlives),
             bytes => bytes?,
         };
         if kind == Kind::File {
@@ -120,9 +120,10 @@ impl Uploader {
         metrics::BACKUP_TIME.store(seconds, Ordering::Relaxed);
         vars::uploader::LAST_UPLOAD_BYTES.set(bytes);
         vars::uploader::TOTAL_UPLOAD_BYTES.add(bytes);
+        let renamed = if name == self.plan.name { String::new() } else { format!(", as {name}") };
         log::info!(
             target: "uploader",
-            "completed auto upload of {} to {} in {}",
+            "completed auto upload of {} to {} in {}{renamed}",
             size::friendly(bytes), self.report.destination, duration::format(took)
         );
         self.report.access.prove();
@@ -133,6 +134,7 @@ impl Uploader {
             bytes,
             listed: None,
             untested: hash,
+            passed: None,
             sum,
             has_older: true,
             voters,
@@ -140,22 +142,23 @@ impl Uploader {
         Ok(())
     }
 
-    /// The destination has refused to replace the object `name`.
+    /// The object `name` is locked. The next round tries it again.
     fn upload_beside(
         &mut self,
         name: &str,
-        refusal: Error,
+        refusal: &Error,
         outlives: Option<&Replaced>,
     ) -> Result<(), BackupError> {
-        if std::mem::replace(&mut self.leader_state.is_locked, true) {
-            return Err(refusal.into());
+        if !self.has_news() {
+            return Ok(());
         }
+        if !self.is_detoured() && !self.plan.settings.timestamp {
+            log::warn!(target: "uploader", "{name} is locked, so backups get a time in their names until that ends: {refusal}");
+        }
+        self.leader_state.is_locked = true;
         let uploaded = self.upload(outlives);
-        // Otherwise it was no lock, but a lack of rights.
-        self.leader_state.is_locked = uploaded.is_ok();
-        uploaded.inspect(|()| {
-            log::warn!(target: "uploader", "{name} cannot be replaced, so backups get a time in their names: {refusal}");
-        })
+        self.leader_state.is_locked = false;
+        uploaded
     }
 
     /// The hidden file that identifies a backup after a crash, until the description names it.
