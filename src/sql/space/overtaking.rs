@@ -84,10 +84,7 @@ impl Overtaken {
         let touches = |table: &&String| {
             is_written(table) || tables.iter().any(|it| it.eq_ignore_ascii_case(table))
         };
-        // Without the new rows, a query might take rows of another table for unused.
-        let needs_rows =
-            self.inserted.iter().filter(touches).any(|it| verb.is("drop") || !is_written(it));
-        // Two deletes commute if each looks only at the row that it deletes.
+        // Then it looks only at the row that it deletes, and commutes with another such delete.
         let is_plain = || {
             verb.is("delete")
                 && check_text(sql).is_ok()
@@ -95,6 +92,12 @@ impl Overtaken {
                     written.iter().all(|it| check_schema(connection, &it.1, &verb).is_ok())
                 })
         };
+        // Without the new rows, a query or a trigger might take other rows for unused. The
+        // authorizer reports the statement's own target first.
+        let is_target =
+            |table: &str| written.first().is_some_and(|it| it.1.eq_ignore_ascii_case(table));
+        let needs_rows =
+            self.inserted.iter().filter(touches).any(|it| !is_target(it) || !is_plain());
         match needs_rows || self.deleted.iter().any(|it| touches(&it)) && !is_plain() {
             true => Err(Obstacle::IsNeeded),
             false => Ok(()),
@@ -164,6 +167,8 @@ mod tests {
             "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, x UNIQUE)",
             "CREATE TABLE other(x); CREATE TABLE logged(x); CREATE TABLE copied(x)",
             "CREATE TABLE counted(x); CREATE TABLE latest(x UNIQUE ON CONFLICT REPLACE)",
+            "CREATE TABLE doc(x)",
+            "CREATE TRIGGER e AFTER DELETE ON doc BEGIN DELETE FROM other WHERE x = old.x; END",
             "CREATE TABLE child(parent REFERENCES t)",
             "CREATE TRIGGER a AFTER INSERT ON logged BEGIN INSERT INTO other VALUES(new.x); END",
             "CREATE TRIGGER b AFTER DELETE ON logged BEGIN INSERT INTO other SELECT x FROM t; END",
@@ -173,9 +178,13 @@ mod tests {
         let readers = Readers::open(&node.scratch.file(), ReaderOptions::default());
         let (old, plain) = ("DELETE FROM t WHERE id < 9", "INSERT INTO t(x) VALUES(?), (2)");
         let newest = "DELETE FROM t WHERE id < (SELECT max(id) - 9 FROM t)";
-        let table: [(&str, &str, Result<(), Obstacle>); 23] = [
+        let table: [(&str, &str, Result<(), Obstacle>); 27] = [
             (plain, old, Ok(())),
-            (plain, newest, Ok(())),
+            (plain, newest, Err(IsNeeded)),
+            (plain, "DELETE FROM t WHERE id NOT IN (SELECT x FROM t)", Err(IsNeeded)),
+            ("INSERT INTO doc VALUES(1)", "DELETE FROM doc WHERE x < 9", Ok(())),
+            ("INSERT INTO other VALUES(1)", "DELETE FROM doc WHERE x < 9", Err(IsNeeded)),
+            ("INSERT INTO other VALUES(1)", "DELETE FROM doc WHERE x NOT IN other", Err(IsNeeded)),
             (plain, "DROP TABLE other", Ok(())),
             ("INSERT OR IGNORE INTO t(x) VALUES(replace('from', 'a', randomblob(9)))", old, Ok(())),
             ("INSERT INTO logged VALUES(1)", old, Ok(())),
