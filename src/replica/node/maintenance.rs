@@ -4,6 +4,7 @@
 //! connections. Only the leader proposes something.
 
 use super::history::change_list::{AGE_FOR_RECEIVER, for_receiver};
+use super::history::lowered_limit;
 use super::threads::applier_thread::now_us;
 use super::{NodeError, NodeHandle};
 use crossbeam_channel::select;
@@ -175,12 +176,13 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop: &Cancel) 
     node.shared().changes_stuck.store(is_stuck, Ordering::Relaxed);
     // While the disks are short of space, the list has a lower limit (`coordinator::space`).
     let is_short = kept.is_some() && node.shared().space.refusal().is_some();
-    let would_rise =
-        kept.is_some() && options.changes.is_some_and(|it| it.bytes_max > limits.bytes_max);
+    let configured = options.changes.or_else(|| {
+        Some(KeepChanges { bytes_max: lowered_limit::configured(limits.bytes_max)?, ..limits })
+    });
+    let would_rise = kept.is_some() && configured.is_some_and(|it| it.bytes_max > limits.bytes_max);
     let stays_low = is_short || would_rise && !has_room_for_history(node);
     let bytes_max = if stays_low { limits.bytes_max } else { u64::MAX };
-    let wanted =
-        options.changes.map(|it| KeepChanges { bytes_max: it.bytes_max.min(bytes_max), ..it });
+    let wanted = configured.map(|it| KeepChanges { bytes_max: it.bytes_max.min(bytes_max), ..it });
     let missing = match wanted.map(|it| if is_stuck { for_receiver(it) } else { it }) {
         Some(wanted) if wanted != limits => Action::KeepChanges(wanted),
         _ if wait && options.receiver == ReceiverOfChanges::Gone => {
@@ -189,7 +191,8 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop: &Cancel) 
             Action::ChangesSent(sent.map_or(Index(u64::MAX), Delivery::stop_after))
         }
         // The backlog stays for a receiver that may come back, until the disks need its space.
-        None if is_short
+        _ if is_short
+            && options.changes.is_none()
             && options.receiver == ReceiverOfChanges::Gone
             && limits.age_max == AGE_FOR_RECEIVER =>
         {

@@ -20,6 +20,7 @@ pub(super) mod write_limits;
 use super::Coordinator;
 use super::status::Service;
 use crate::node::NodeHandle;
+use crate::node::history::lowered_limit::lower;
 use crate::node::leadership::candidates::{Among, successor, survey};
 use crate::node::snapshots::snapshot_in;
 use crate::node::space::admission::Shortage;
@@ -235,7 +236,7 @@ impl Watcher {
         } else {
             (is_idle && kept.limits.bytes_max > bytes + slack).then_some(bytes + slack / 2)
         };
-        if let Some(bytes_max) = bytes_max {
+        if let Some(bytes_max) = bytes_max.and_then(|it| lower(kept.limits.bytes_max, it)) {
             let limits = KeepChanges { bytes_max, ..kept.limits };
             let size = friendly(limits.bytes_max);
             log::warn!(target: "store", "the disk is nearly full: the change stream keeps only {size}");

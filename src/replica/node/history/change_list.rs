@@ -47,7 +47,8 @@ pub fn limits(config: &Config) -> Option<KeepChanges> {
             .then_some(KeepChanges { bytes_max: KEPT_BYTES, age_max: AGE_FOR_RECEIVER });
     };
     let seconds = age_max.map_or(0, |age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX));
-    let limits = KeepChanges { bytes_max, age_max: seconds };
+    // Odd limits belong to `lowered_limit`.
+    let limits = KeepChanges { bytes_max: bytes_max & !1, age_max: seconds };
     Some(if has_receiver(config) { for_receiver(limits) } else { limits })
 }
 

@@ -7,3 +7,4 @@ pub mod change_list;
 pub mod clock;
 pub mod epoch;
 pub mod log_read;
+pub(crate) mod lowered_limit;
