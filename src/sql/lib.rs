@@ -145,7 +145,7 @@ pub use read::reader::TEXT_READ_CANCELLED;
 pub(crate) use read::reader::TEXT_READ_MEMORY;
 pub use snapshot::{check_integrity, check_integrity_of_loan, check_pages, last_write};
 pub use space::growth::{
-    TEXT_USE_BATCHES, announce_delete, announces_delete, frees_space, has_delete,
+    TEXT_USE_BATCHES, announce_delete, announces_delete, deletes_of, frees_space, has_delete,
     is_one_transaction, is_only_vacuum, may_grow, statements_may_grow, steps_may_grow,
 };
 pub use space::overtaking::Obstacle;

@@ -59,6 +59,16 @@ pub fn frees_space(statements: &[Statement]) -> bool {
         && statements.iter().any(|it| has_verb(it, &["delete", "drop"]))
 }
 
+/// The statements that delete rows or drop something.
+pub fn deletes_of(statements: &[Statement]) -> impl Iterator<Item = &str> {
+    use crate::language::tokens::mentions;
+    // The search for a word spares most strings the search for their statements.
+    let strings =
+        statements.iter().filter(|it| mentions(&it.sql, "delete") || mentions(&it.sql, "drop"));
+    let deletes = |sql: &&str| verb(sql).is_some_and(|it| it.is("delete") || it.is("drop"));
+    strings.flat_map(|it| split::each(&it.sql)).filter(deletes)
+}
+
 /// Whether the action has a DELETE.
 pub fn has_delete(action: &Action) -> bool {
     let deletes = |string: &Statement| has_verb(string, &["delete"]);

@@ -77,12 +77,36 @@ fn a_delete_never_overtakes_a_copy() {
         queue(node, params, "DELETE FROM t");
         node.wait_for_alarms("a queued delete must wait for an earlier write: it reads a table");
         assert_eq!(number(node, "SELECT count(*) FROM t"), 50 * 512);
+        assert_eq!(post(node, &path, &["INSERT INTO archive(id) VALUES(1)"]).status, 507);
         disks[0].resize(1 << 30);
         poll("the delete", LIMIT, || (number(node, "SELECT count(*) FROM t") == 0).then_some(()));
         assert_eq!(number(node, "SELECT count(*) FROM archive"), 50 * 512);
         node.wait_cleared("queue_held");
         assert_eq!(node.has_alarm("queue_dropped"), Some(false));
     }
+}
+
+#[test]
+fn a_stop_gives_up_only_a_refused_write_and_the_deletes_that_need_it() {
+    needs!(MOUNT);
+    let flags = ["-write-queue-timeout=0", "-write-queue-batch-size=3"];
+    let (disks, mut group) = cluster("queue-stop", &[128 << 20], &flags);
+    let node = group.node(0);
+    fill(node, 50);
+    node.execute(&json!([ARCHIVE]).to_string());
+    leave(disks[0].path(), 48 << 20);
+    let path = "/db/execute?queue&keep_going";
+    let update = "UPDATE t SET kind = 9, body = randomblob(2100)";
+    poll("a queued update", LIMIT, || (post(node, path, &[update]).status == 200).then_some(()));
+    let mixed = ["DELETE FROM t WHERE kind <> 9 AND id < 9", "INSERT INTO archive(id) VALUES(1)"];
+    assert_eq!(post(node, path, &mixed).status, 200);
+    queue(node, "&keep_going", "INSERT INTO archive(id) VALUES(2)");
+    node.wait_for_alarms("a queued delete must wait for an earlier write");
+    group.stop(0);
+    group.restart(0);
+    let node = group.node(0);
+    assert_eq!(number(node, "SELECT count(*) FROM t WHERE kind <> 9"), 50 * 512);
+    assert_eq!(number(node, "SELECT sum(id) FROM archive"), 2);
 }
 
 #[test]

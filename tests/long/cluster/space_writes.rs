@@ -140,13 +140,10 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
         post(node, "/db/execute?queue&wait&keep_going", &["CREATE TABLE queued(x)", &insert(60)]);
     assert!(reply.status == 507 && reply.text().contains("committed before"), "{}", reply.text());
     assert_eq!(node.number("SELECT count(*) FROM queued"), 0);
-    // One that is acknowledged waits for room, and so do those behind it.
-    for sql in [&insert(60), "INSERT INTO t(kind) VALUES(7)"] {
-        assert_eq!(post(node, "/db/execute?queue", &[sql]).status, 200);
-    }
-    node.wait_raised("queue_held");
-    assert_eq!(node.number("SELECT count(*) FROM t WHERE kind = 7"), 0);
-    let rows = node.number("SELECT count(*) FROM t");
+    assert_eq!(post(node, "/db/execute?queue", &[&insert(60)]).status, 200);
+    let after = post(node, "/db/execute?queue&wait", &["INSERT INTO t(kind) VALUES(7)"]);
+    assert_eq!((after.status, node.number("SELECT count(*) FROM t WHERE kind = 7")), (200, 1));
+    node.wait_raised("queue_dropped");
 
     // The key is not used up.
     let keyed = |node: &Node| {
@@ -158,14 +155,11 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
         })
     };
     assert_refused(&keyed(node));
-    disks[0].resize(1 << 30);
-    assert_eq!(post(node, "/db/execute?queue&wait&timeout=80s", &[]).status, 200);
-    assert_eq!(node.number("SELECT count(*) FROM t"), rows + 60 * 512 + 1);
-    assert_eq!(node.has_alarm("queue_dropped"), Some(false));
     wait_equal(&edge, node);
     group.kill(0);
     group.restart(0);
     let node = group.node(0);
+    disks[0].resize(1 << 30);
     let rows = node.number("SELECT count(*) FROM t");
     assert_eq!((keyed(node).status, keyed(node).status), (200, 200));
     assert_eq!(node.number("SELECT count(*) FROM t"), rows + 60 * 512);

@@ -30,6 +30,8 @@ pub(super) struct Admission {
     pub of_deletes: Arc<Capacity>,
     /// Only deletes enter a channel that holds so many requests.
     pub inbox_max: AtomicUsize,
+    /// A delete waits for a write that does not fit, so other writes are refused.
+    pub is_pinned: AtomicBool,
     /// False: no request waits for a full batch.
     pub collects: AtomicBool,
 }
@@ -95,6 +97,7 @@ impl Admission {
             capacity: Arc::default(),
             of_deletes: Arc::default(),
             inbox_max: AtomicUsize::new(usize::MAX),
+            is_pinned: AtomicBool::new(false),
             collects: AtomicBool::new(true),
         })
     }

@@ -40,6 +40,9 @@ use waiter::Waiter;
 /// The memory for deletes that find the queue full. They may be what it is waiting for.
 const DELETES_BYTES_MAX: usize = 256 << 10;
 
+const TEXT_PINNED: &str = "the queue takes no writes: the disk has no room for a queued write, \
+                           and a queued delete must wait for it";
+
 /// The response to a queued request.
 pub struct Receipt {
     pub sequence: u64,
@@ -173,6 +176,10 @@ impl QueueHandle {
         let take =
             |deadline| self.admission.capacity.take(bytes, budget::get().queue_bytes, deadline);
         let frees_space = ferrolite_sql::frees_space(&statements);
+        let is_pinned = self.admission.is_pinned.load(Ordering::Relaxed);
+        if is_pinned && !frees_space && !statements.is_empty() {
+            return done(Err(Error::NoSpace(TEXT_PINNED.to_owned())));
+        }
         let of_deletes = || {
             let may = frees_space && bytes <= DELETES_BYTES_MAX;
             may.then(|| self.admission.of_deletes.take(bytes, DELETES_BYTES_MAX, Instant::now()))?

@@ -134,6 +134,7 @@ impl QueueThread {
                 admission.inbox_max.store(self.inbox_max(), Ordering::Relaxed);
                 admission.admit();
             }
+            self.shorten_pause();
             self.flush_if_due();
             self.hurry_at_stop();
         }
@@ -304,6 +305,9 @@ impl QueueThread {
                 self.note_failures(&written.results);
                 vars::http::QUEUED_EXECUTIONS_OK.add(self.under_way as u64);
                 self.finish();
+            }
+            Err(Error::NoSpace(why)) if shortage::has_run(&why) && self.under_way > 1 => {
+                self.write_one_by_one();
             }
             Err(Error::NoSpace(why)) => {
                 vars::http::QUEUED_EXECUTIONS_UNKNOWN_ERROR.add(1);

@@ -1,11 +1,14 @@
-//! What the queue does with writes for which the disks have no room. It drops none that it has
-//! acknowledged, and a delete behind them must not wait for the space that it would free.
+//! What the queue does with writes for which the disks have no room. A shortage drops none that it
+//! has acknowledged, and a delete behind them must not wait for the space that it would free.
 //!
 //! 1. The queue is *held*: it retries its first writes, and still lets deletes in when it is full.
 //! 2. If a delete is behind them, it says so, and the leader lets them use the space between
 //!    `-disk-min-free` and half of that. So the order holds.
 //! 3. If they do not fit even then, the delete overtakes them, unless they could notice
 //!    (`sql::space::overtaking`). It keeps its place, so that its client is answered in order.
+//! 4. A write that does not fit although the cluster is not short is *oversized*. It fails once
+//!    other writes wait behind it, unless a delete that may not overtake it *pins* it.
+//! 5. A stop gives up what cannot be written, with the deletes that pin it, and writes the rest.
 
 use super::{QueueInput, QueueThread, RETRY_INTERVAL, Stage};
 use super::{count_failure, is_refusal, may_pass, result_count};
@@ -17,11 +20,18 @@ use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{Leading, has_effect, leading, mentions};
-use ferrolite_sql::{NoSpace, Obstacle, TEXT_NO_SPACE, TEXT_USE_BATCHES};
+use ferrolite_sql::{NoSpace, Obstacle, TEXT_NO_SPACE, TEXT_USE_BATCHES, deletes_of};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// A write that has run before it was refused has worn the disks, so its pause doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// So much more room ends that pause.
+const GROWTH_BYTES_MIN: u64 = 1 << 20;
+
+/// A stop waits for a shortage to end, except for this time, in which the rest is written.
+const STOP_RESERVE: Duration = Duration::from_secs(5);
 
 /// Without `-write-queue-tx`, the statements of a request commit one by one.
 const TEXT_STATEMENT_REFUSED: &str = "the disk has no room for a statement of the queued write: \
@@ -37,6 +47,14 @@ pub(super) struct Hold {
     has_told: bool,
     /// The position of the delete that is being written ahead of its turn.
     overtaker: Option<usize>,
+    has_overtaken: bool,
+    /// When the last attempt was refused, if it had run.
+    undone_at: Option<Instant>,
+    /// The most room that an attempt has had.
+    room: u64,
+    /// How often the first write was undone since it has proved to be oversized.
+    oversized: u32,
+    is_pinned: bool,
 }
 
 impl QueueThread {
@@ -47,10 +65,43 @@ impl QueueThread {
     }
 
     pub(super) fn collect_behind_refusal(&mut self, queued: Queued) {
-        if queued.frees_space {
-            self.stage = Stage::Retry { at: Instant::now() };
-        }
+        let is_delete = queued.frees_space;
         self.batch.push(queued);
+        let Some(hold) = self.hold.as_ref().filter(|_| is_delete) else { return };
+        match hold.has_told && hold.undone_at.is_some() {
+            true => self.pass_or_wait(),
+            false => self.stage = Stage::Retry { at: Instant::now() },
+        }
+    }
+
+    /// Shortens the pause of a write that was undone, if another attempt can decide something.
+    pub(super) fn shorten_pause(&mut self) {
+        let (Stage::Retry { at }, Some(hold)) = (&self.stage, &self.hold) else { return };
+        let Some(undone_at) = hold.undone_at else { return };
+        if self.is_stopping()
+            || self.is_in_the_way()
+            || self.room() > hold.room.saturating_add(GROWTH_BYTES_MIN)
+        {
+            self.stage = Stage::Retry { at: (*at).min(undone_at + RETRY_INTERVAL) };
+        }
+    }
+
+    fn room(&self) -> u64 {
+        self.coordinator.replica.opened().map_or(0, |node| {
+            let reusable = node.readers().file_space().map_or(0, |file| file.reusable);
+            node.shared().space_of_quorum().saturating_add(reusable)
+        })
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stop_by.get().is_some() || self.coordinator.restart.stopping.has_begun()
+    }
+
+    /// Whether the first write is oversized and holds up others for no reason.
+    fn is_in_the_way(&self) -> bool {
+        let writes = |it: &Queued| !it.frees_space && !it.statements.is_empty();
+        self.hold.as_ref().is_some_and(|hold| hold.oversized > 0 && !hold.is_pinned)
+            && self.batch.iter().skip(1).any(writes)
     }
 
     /// How many requests the inbox may hold, apart from deletes.
@@ -68,21 +119,26 @@ impl QueueThread {
             let kind = |it: &Queued| (it.frees_space, it.statements.is_empty());
             return front.iter().take(most).take_while(|it| kind(it) == kind(&front[0])).count();
         }
-        if self.is_transaction() || !front.iter().any(|it| it.frees_space) {
+        if self.is_transaction() {
             return count;
         }
-        // A large copy can be refused at any time, and its source must not be deleted then.
-        let copies = |it: &Queued| {
-            !it.frees_space && it.statements.iter().any(|string| mentions(&string.sql, "select"))
+        // Any write can be refused, so a delete begins a new entry. Simple ones commute.
+        let is_simple = |it: &&Queued| {
+            it.frees_space && !it.statements.iter().any(|string| mentions(&string.sql, "select"))
         };
-        let copy = front.iter().position(copies).unwrap_or(count);
-        (copy..count).find(|at| front[*at].frees_space).unwrap_or(count)
+        let shared = front.iter().take_while(is_simple).count().max(1);
+        let deletes = |at: &usize| deletes_of(&front[*at].statements).next().is_some();
+        (shared..count).find(deletes).unwrap_or(count)
     }
 
     /// Whether the attempt that begins now tells the leader of a delete behind it.
     pub(super) fn tells_of_delete(&mut self) -> bool {
+        let is_undone = self.hold.as_ref().is_some_and(|hold| hold.undone_at.is_some());
+        let room = if is_undone { self.room() } else { 0 };
         let Some(hold) = &mut self.hold else { return false };
-        hold.has_told = self.batch[1..].iter().any(|it| it.frees_space);
+        hold.room = hold.room.max(room);
+        hold.undone_at = None;
+        hold.has_told = self.batch[1..].iter().any(is_waiting_delete);
         hold.has_told
     }
 
@@ -90,6 +146,7 @@ impl QueueThread {
     pub(super) fn relax_hold(&mut self) {
         if self.hold.is_some() {
             self.hold = (!self.batch.is_empty()).then(Hold::default);
+            self.set_pinned(false);
             self.coordinator.alarm_registry().clear(Alarm::QueueHeld, "");
         }
     }
@@ -97,7 +154,20 @@ impl QueueThread {
     /// Keeps the first writes, for which there is no room. `has_run`: they were tried and undone.
     pub(super) fn hold_back(&mut self, why: &str, has_run: bool) {
         let is_new = self.hold.is_none();
+        // In a shortage, the leader runs only deletes and the writes that they wait for.
+        let node = self.coordinator.replica.opened();
+        let is_short = self.batch[0].frees_space
+            && node.is_some_and(|node| node.shared().space.refusal().is_some());
+        let room = if has_run { self.room() } else { 0 };
         let hold = self.hold.get_or_insert_default();
+        hold.room = hold.room.max(room);
+        hold.undone_at = has_run.then(Instant::now);
+        if has_run && !is_short && (!hold.has_told || hold.oversized > 0) {
+            hold.oversized += 1;
+        }
+        if is_short {
+            hold.oversized = 0;
+        }
         let pause = if has_run { 2 * hold.pause } else { Duration::ZERO };
         hold.pause = pause.clamp(RETRY_INTERVAL, PAUSE_MAX);
         hold.refusal = Some(why.to_owned());
@@ -110,20 +180,93 @@ impl QueueThread {
                 Ok(QueueInput::Wake) | Err(_) => {}
             }
         }
-        let is_untold = !has_told && self.batch[1..].iter().any(|it| it.frees_space);
+        let is_untold = !has_told && self.batch[1..].iter().any(is_waiting_delete);
         let is_promising = is_untold || is_new && self.batch[0].frees_space && !has_run;
         self.stage =
             Stage::Retry { at: Instant::now() + if is_promising { Duration::ZERO } else { pause } };
         if is_promising {
             return;
         }
-        let mut text = format!("queued writes wait for disk space: {why}");
-        match self.next_overtaker() {
-            Some((at, Ok(()))) => return self.overtake(at),
-            Some((_, Err(obstacle))) => {
-                text += &format!("; a queued delete must wait for an earlier write: {obstacle}");
+        self.set_pinned(has_run && self.pin().is_some());
+        if !self.must_give_up() {
+            return self.pass_or_wait();
+        }
+        let error = Error::NoSpace(why.to_owned());
+        if self.is_stopping() {
+            log::warn!(target: "http", "the node stops: it gives up a queued write that has no room, and writes the rest");
+            self.give_up_dependents(0, &error);
+        }
+        self.give_up(0, error);
+        self.under_way = 1;
+        self.finish();
+    }
+
+    /// Whether the refusal that the first write has just got is its last.
+    fn must_give_up(&self) -> bool {
+        let Some(hold) = &self.hold else { return false };
+        // One refusal may be due to the files of the write before.
+        let is_oversized = hold.undone_at.is_some() && hold.oversized > 1;
+        let is_late = self.stop_by.get().is_some_and(|by| Instant::now() + STOP_RESERVE >= *by);
+        (is_late || is_oversized && (self.is_stopping() || self.is_in_the_way()))
+            && !self.batch[0].statements.is_empty()
+            && (hold.has_overtaken || !matches!(self.next_overtaker(), Some((_, Ok(())))))
+    }
+
+    /// While the first write is pinned, the queue acknowledges only deletes.
+    fn set_pinned(&mut self, is_pinned: bool) {
+        if let Some(hold) = &mut self.hold {
+            hold.is_pinned = is_pinned;
+        }
+        if let Some(admission) = self.admission.upgrade() {
+            admission.is_pinned.store(is_pinned, Ordering::Relaxed);
+        }
+    }
+
+    /// Why a request that deletes must not run without the first write.
+    fn pin(&self) -> Option<Obstacle> {
+        let first: Vec<_> = self.batch[0].statements.iter().collect();
+        self.batch[1..].iter().find_map(|it| self.obstacle(it, &first))
+    }
+
+    /// Why the deletes of a request, if it has any, must not run without these statements.
+    fn obstacle(&self, queued: &Queued, earlier: &[&Statement]) -> Option<Obstacle> {
+        let of = |sql: &str| Statement { sql: sql.to_owned(), parameters: Vec::new() };
+        let deletes: Vec<_> = deletes_of(&queued.statements).map(of).collect();
+        if deletes.is_empty() { None } else { self.may_overtake(&deletes, earlier).err() }
+    }
+
+    fn may_overtake(&self, delete: &[Statement], earlier: &[&Statement]) -> Result<(), Obstacle> {
+        let node = self.coordinator.replica.opened().ok_or(Obstacle::Unknown)?;
+        node.readers().may_overtake(delete, earlier)
+    }
+
+    /// Gives up the requests whose deletes must not run without the one at `at`.
+    fn give_up_dependents(&mut self, at: usize, error: &Error) {
+        let mut lost = self.batch[at].statements.clone();
+        for later in self.under_way.max(at + 1)..self.batch.len() {
+            let earlier: Vec<_> = lost.iter().collect();
+            if self.obstacle(&self.batch[later], &earlier).is_some() {
+                lost.append(&mut self.batch[later].statements);
+                let why = format!("it deletes rows, and an earlier write was dropped: {error}");
+                self.give_up(later, Error::NoSpace(why));
             }
-            None => {}
+        }
+    }
+
+    /// Lets the next delete overtake the refused writes, or says why all wait.
+    fn pass_or_wait(&mut self) {
+        let obstacle = match self.next_overtaker() {
+            Some((at, Ok(()))) => return self.overtake(at),
+            Some((_, Err(obstacle))) => Some(obstacle),
+            None => None,
+        };
+        let Some(hold) = &self.hold else { return };
+        let why = hold.refusal.as_deref().unwrap_or_default();
+        let mut text = format!("queued writes wait for disk space: {why}");
+        let pin = hold.undone_at.and_then(|_| self.pin());
+        self.set_pinned(pin.is_some());
+        if let Some(obstacle) = pin.or(obstacle) {
+            text += &format!("; a queued delete must wait for an earlier write: {obstacle}");
         }
         self.coordinator.alarm_registry().raise(Alarm::QueueHeld, "", &text);
         if self.held_logged.may(10) {
@@ -133,14 +276,9 @@ impl QueueThread {
 
     /// The first delete that has not been tried, and whether it may overtake all before it.
     fn next_overtaker(&self) -> Option<(usize, Result<(), Obstacle>)> {
-        let waits = |it: &Queued| it.frees_space && !it.is_too_large && !it.statements.is_empty();
-        let at = 1 + self.batch[1..].iter().position(waits)?;
+        let at = 1 + self.batch[1..].iter().position(is_waiting_delete)?;
         let earlier: Vec<_> = self.batch[..at].iter().flat_map(|it| &it.statements).collect();
-        let verdict = match self.coordinator.replica.opened() {
-            Some(node) => node.readers().may_overtake(&self.batch[at].statements, &earlier),
-            None => Err(Obstacle::Unknown),
-        };
-        Some((at, verdict))
+        Some((at, self.may_overtake(&self.batch[at].statements, &earlier)))
     }
 
     fn overtake(&mut self, at: usize) {
@@ -158,7 +296,12 @@ impl QueueThread {
     }
 
     pub(super) fn settle_overtaker(&mut self, at: usize, response: Result<Written, Error>) {
-        self.stage = Stage::Retry { at: Instant::now() };
+        let hold = self.hold.get_or_insert_default();
+        hold.has_overtaken = true;
+        // A write that was undone runs again only after its pause, or with more room.
+        let retry_at = hold.undone_at.map(|at| at + hold.pause);
+        let mut goes_on = retry_at.is_some();
+        self.stage = Stage::Retry { at: retry_at.unwrap_or_else(Instant::now) };
         let is_transaction = self.options.transaction || self.batch[at].company != Company::Lenient;
         match response {
             Ok(Written { results, .. }) if results.iter().any(is_refusal) => {
@@ -179,6 +322,7 @@ impl QueueThread {
             }
             Err(error) if may_pass(&error) => {
                 count_failure(&error);
+                goes_on = false;
                 let text = format!("queued writes wait, and so does a queued delete: {error}");
                 self.coordinator.alarm_registry().raise(Alarm::QueueHeld, "", text);
                 let pause = self.hold.as_ref().map_or(RETRY_INTERVAL, |hold| hold.pause);
@@ -187,6 +331,9 @@ impl QueueThread {
             Err(error) => self.give_up(at, error),
         }
         self.forget_done();
+        if goes_on {
+            self.pass_or_wait();
+        }
     }
 
     /// Frees the memory of requests that are done and have nothing to report. The last one stays
@@ -263,7 +410,12 @@ impl QueueThread {
                 queued.statements.drain(..committed);
                 queued.is_too_large = true;
             }
-            None => self.give_up(at, error),
+            None => {
+                if !is_vacuum(&queued.statements) {
+                    self.give_up_dependents(at, &error);
+                }
+                self.give_up(at, error);
+            }
         }
     }
 
@@ -288,7 +440,7 @@ pub(super) fn has_run(why: &str) -> bool {
 /// How many strings of a request are committed, if the one at `refused` has found no room. `None`:
 /// the rest cannot run again by itself, or is not worth holding up the queue.
 fn committed_strings(strings: &[Statement], refused: usize, is_transaction: bool) -> Option<usize> {
-    if matches!(strings, [only] if leading(&only.sql) == Leading::Vacuum && is_single(only)) {
+    if is_vacuum(strings) {
         return None;
     }
     if is_transaction {
@@ -308,6 +460,14 @@ fn committed_strings(strings: &[Statement], refused: usize, is_transaction: bool
     let is_apart = !before.iter().flat_map(|it| split::each(&it.sql)).any(leaves_state)
         && !rest.iter().any(needs_state);
     is_apart.then_some(refused)
+}
+
+fn is_waiting_delete(queued: &Queued) -> bool {
+    queued.frees_space && !queued.is_too_large && !queued.statements.is_empty()
+}
+
+fn is_vacuum(strings: &[Statement]) -> bool {
+    matches!(strings, [only] if leading(&only.sql) == Leading::Vacuum && is_single(only))
 }
 
 fn is_single(string: &Statement) -> bool {
