@@ -66,7 +66,7 @@ fn only_a_lock_diverts_a_periodic_backup_and_only_while_it_lasts() {
 
 #[test]
 fn joined_segments_go_when_their_locks_end_also_without_keep() {
-    let (site, bucket) = Bucket::site(&json!({"continuous": true, "lag": "10ms"}));
+    let (site, bucket) = Bucket::site(&continuous());
     bucket.lock().locked_after_us = Some(0);
     let node = site.launch("node").start();
     while bucket.names("/log/").len() < 110 {
@@ -89,6 +89,8 @@ fn a_periodic_backup_that_is_damaged_after_its_test_lets_no_older_one_expire() {
     });
     bucket.lock().upload_error = Some(("", "403 No", "QuotaExceeded"));
     let names = bucket.names("_db");
+    // This bucket has no clock, so the newest backup tells the time.
+    bucket.lock().objects.get_mut(&names[0]).expect("it is there").stored_us -= 60_000_000;
     // No list shows this.
     bucket.lock().objects.get_mut(&names[names.len() - 1]).expect("it is there").content.fill(7);
     poll("another test", LIMIT, || {
