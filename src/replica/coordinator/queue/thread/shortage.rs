@@ -113,9 +113,10 @@ impl QueueThread {
     /// How many of the first `count` requests may share an entry, if the leader might refuse some.
     pub(super) fn separable(&self, count: usize) -> usize {
         let front = &self.batch[..count];
-        if self.hold.is_some() {
+        if let Some(hold) = &self.hold {
             // Outside of a transaction, later requests would run after a refused one.
-            let most = if self.is_transaction() { self.options.batch_size.max(1) } else { 1 };
+            let shares = self.is_transaction() && hold.undone_at.is_none();
+            let most = if shares { self.options.batch_size.max(1) } else { 1 };
             let kind = |it: &Queued| (it.frees_space, it.statements.is_empty());
             return front.iter().take(most).take_while(|it| kind(it) == kind(&front[0])).count();
         }
@@ -197,6 +198,7 @@ impl QueueThread {
             self.give_up_dependents(0, &error);
         }
         self.give_up(0, error);
+        self.requests_max = usize::MAX;
         self.under_way = 1;
         self.finish();
     }
