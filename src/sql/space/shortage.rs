@@ -68,9 +68,9 @@ impl Writer {
             self.applier.singly_to = last;
         } else if let Some(id) = large.needs_alone().filter(|_| is_refusable) {
             self.applier.needs_alone = Some(id);
-        } else if has_gained && self.retried.replace((entry, done)) != Some((entry, done)) {
-            self.applier.singly_to = entry;
-        } else if !is_elsewhere && self.punch_for_retry((entry, done), bytes)? {
+        } else if has_gained && self.retried.replace((entry, done)) != Some((entry, done))
+            || !is_elsewhere && self.punch_for_retry((entry, done), bytes)?
+        {
             self.applier.singly_to = entry;
         } else {
             let refusal = large.refusal();
