@@ -177,7 +177,7 @@ impl QueueHandle {
             |deadline| self.admission.capacity.take(bytes, budget::get().queue_bytes, deadline);
         let frees_space = ferrolite_sql::frees_space(&statements);
         let is_pinned = self.admission.is_pinned.load(Ordering::Relaxed);
-        if is_pinned && !frees_space && !statements.is_empty() {
+        if is_pinned && !wait && !frees_space && !statements.is_empty() {
             return done(Err(Error::NoSpace(TEXT_PINNED.to_owned())));
         }
         let of_deletes = || {
