@@ -39,7 +39,7 @@ fn a_clone_is_found_and_set_aside(keys: &Value) {
     node.wait_for_alarms(ALARM);
     other.wait_for_alarms(ALARM);
     other.terminate();
-    let id = history_of(&site, "clone");
+    history_of(&site, "clone");
     assert_eq!(choices(&site), [3, 20]);
 
     // Retention would have deleted all that the clone needs by now.
@@ -50,6 +50,8 @@ fn a_clone_is_found_and_set_aside(keys: &Value) {
     }
     drop(node);
     assert_eq!(choices(&site), [3, 23]);
+    // Later backups can show that the histories parted earlier, which changes their ids.
+    let id = history_of(&site, "clone");
     assert!(site.run(&["verify", "backup.json"]).is_err_and(|it| it.contains("2 histories")));
     site.run(&["verify", "-history", &id, "backup.json"]).expect("it is whole");
     let exit = site.launch_with("new", &["-auto-restore"]).spawn().wait_exit();
