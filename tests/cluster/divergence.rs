@@ -88,9 +88,9 @@ fn the_result_that_a_client_was_told_is_kept_and_backed_up() {
     group.assert_equal_copies(&["t"]);
     assert_eq!(local_rows(group.node(victim), "t"), json!([[2, "other"]]));
 
-    poll("a base backup after the repair", LIMIT, || {
+    let base = poll("a base backup after the repair", LIMIT, || {
         let base = status(group.node(group.leader()), "continuous_backups.copy_index").as_u64()?;
-        (base > written).then_some(())
+        (base > written).then_some(base)
     });
     let newest = dir.path().join("newest");
     let (code, text) = restore(&place, &newest, &[]);
@@ -105,17 +105,26 @@ fn the_result_that_a_client_was_told_is_kept_and_backed_up() {
     assert!(text.contains("had other results") && (good.0..written).contains(&named), "{text}");
 
     // An undo of an earlier write says so too, and skips to the newer base backup only on request.
-    for (flags, status) in [(&[][..], 1), (&["-by-values"], 0)] {
-        let mut undo = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
-        let output =
-            undo.arg("undo").args(flags).arg(&place).arg(&mistake).output().expect("it runs");
-        let text = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{text}");
-        assert!(
-            text.contains("is -to-index") && text.contains("-by-values") == (status == 1),
-            "{text}"
-        );
+    let assert_undo = || {
+        for (flags, status) in [(&[][..], 1), (&["-by-values"], 0)] {
+            let mut undo = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+            let output =
+                undo.arg("undo").args(flags).arg(&place).arg(&mistake).output().expect("it runs");
+            let text = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(status), "{text}");
+            assert!(
+                text.contains("is -to-index") && text.contains("-by-values") == (status == 1),
+                "{text}"
+            );
+        }
+    };
+    assert_undo();
+    // That also holds if the archive ends with that base backup, so that no entry is skipped.
+    drop(group);
+    for log in std::fs::read_dir(place.join("log")).expect("a folder").flatten() {
+        let _ = std::fs::remove_dir_all(log.path().join(format!("{base:016}")));
     }
+    assert_undo();
 }
 
 /// What each way to read answers.

@@ -243,6 +243,7 @@ impl<'a> Undo<'a> {
         // A newer base backup may have the cluster's results.
         if let Some(difference) = self.replay.as_ref().and_then(|it| it.checks.difference()) {
             (self.report)(&format!("Warning: {difference}"));
+            self.journal.note_gap();
             self.replay = None;
         }
         self.reach(index)

@@ -180,6 +180,13 @@ fn with_recorder<T>(work: impl FnOnce(&mut Recorder) -> T) -> Option<T> {
 }
 
 impl Recorder {
+    fn note_gap(&mut self) {
+        self.cut(self.committed);
+        self.add(Event::default());
+        self.committed = self.length();
+        self.after = self.index.max(self.after);
+    }
+
     fn length(&self) -> u64 {
         self.flushed + self.buffer.len() as u64
     }
@@ -260,6 +267,11 @@ impl Journal {
         });
     }
 
+    /// Records that the events so far do not lead to the state with which the replay goes on.
+    pub fn note_gap(&self) {
+        with_recorder(Recorder::note_gap);
+    }
+
     pub(crate) fn ignore(&self, tables: BTreeSet<String>) {
         with_recorder(|it| it.ignored = tables);
     }
@@ -319,10 +331,7 @@ impl Journaling {
             connection.number_column_sets(number_column_set);
             // A load has replaced the database, or the replay begins again at a base backup.
             if it.file.is_some() && applied != it.index {
-                it.cut(it.committed);
-                it.add(Event::default());
-                it.committed = it.length();
-                it.after = it.index.max(it.after);
+                it.note_gap();
             }
         });
         Journaling { is_on: opened.is_some() }
