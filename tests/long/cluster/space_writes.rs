@@ -654,7 +654,7 @@ fn deletes_are_refused_before_the_backlog_of_a_webhook_stops_the_log() {
 }
 
 #[test]
-fn a_backup_on_command_says_at_once_that_its_base_has_no_room() {
+fn a_backup_on_command_needs_no_room_for_its_base() {
     needs!(MOUNT);
     let dir = TempDir::new("room-backup");
     let (config, store) = (dir.path().join("backup.json"), dir.path().join("store"));
@@ -673,14 +673,10 @@ fn a_backup_on_command_says_at_once_that_its_base_has_no_room() {
     group.stop(0);
     group.replan(0, &[FLAG, &flag]);
     group.restart(0);
-    let back_up = || {
-        let mut client = group.node(0).client().with_timeout(LIMIT);
-        client.post("/backups?timeout=1h", "").expect("an answer")
-    };
-    let reply = back_up();
-    assert!(reply.status != 200 && reply.text().contains("no space"), "{}", reply.text());
-    disks[0].resize(4 * DISK_BYTES);
-    assert_eq!(back_up().status, 200);
+    let mut client = group.node(0).client().with_timeout(LIMIT);
+    let reply = client.post("/backups?timeout=1h", "").expect("an answer");
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    assert_eq!(group.node(0).has_alarm("disk_space"), Some(true));
 }
 
 #[test]
