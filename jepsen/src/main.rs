@@ -33,7 +33,7 @@ const MODES: [(&str, Mode, &str); 8] = [
     (
         "operate",
         operate::main,
-        "--about members|life|histories|space|stops --sequences 100 | --seconds S | --steps 'STEP; ..' --seed S --side 2 --timings fast --known FILE",
+        "--about members|life|histories|losses|memory|space|stops --sequences 100 | --seconds S | --steps 'STEP; ..' --seed S --side 2 --timings fast --known FILE",
     ),
 ];
 

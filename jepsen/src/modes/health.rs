@@ -22,7 +22,7 @@ pub(crate) const ALARMS: [&str; 3] =
     [DIFFERS, "claims to lead term", "had acknowledged the log up to"];
 const DIFFERS: &str = "differs from the majority";
 /// An edge replica repairs itself, which would hide that it had diverged or was damaged.
-const EDGE_REPAIRS: [&str; 3] =
+pub(crate) const EDGE_REPAIRS: [&str; 3] =
     ["had other results here", "is repaired from the source", "its intact pages are reused"];
 
 /// With `repairs`, a replica may have differed earlier in the run.

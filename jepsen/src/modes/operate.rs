@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::operate::play::{Played, Setting, play};
 use crate::operate::shrink::{contains, shrink};
 use crate::operate::text::{line, parse};
-use crate::operate::{Failure, Step, histories, life, losses, members, space, stops};
+use crate::operate::{Failure, Step, histories, life, losses, members, memory, space, stops};
 use crate::report::{Report, spread_ms};
 use crate::settings::Settings;
 use serde_json::json;
@@ -81,11 +81,12 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         "losses" => operate::<losses::Step>(args, "fast", report),
         // Large writes keep the processors busy.
         "space" => operate::<space::Step>(args, "default", report),
+        "memory" => operate::<memory::Step>(args, "default", report),
         // An election that no stop has caused would fail requests.
         "stops" => operate::<stops::Step>(args, "default", report),
-        other => {
-            Err(format!("--about {other:?}: members, life, histories, losses, space or stops"))
-        }
+        other => Err(format!(
+            "--about {other:?}: members, life, histories, losses, memory, space or stops"
+        )),
     }
 }
 

@@ -2,14 +2,15 @@
 //!
 //! The framework makes a sequence from a seed with [`dice`], writes and reads it as [`text`], runs
 //! it ([`play`]), and finds the fewest steps that still fail ([`shrink`]). Each of [`members`],
-//! [`life`], [`histories`], [`losses`], [`space`] and [`stops`] gives it a kind of [`Step`], and a
-//! [`World`] that carries those out and judges the result.
+//! [`life`], [`histories`], [`losses`], [`memory`], [`space`] and [`stops`] gives it a kind of
+//! [`Step`], and a [`World`] that carries those out and judges the result.
 
 mod dice;
 pub(crate) mod histories;
 pub(crate) mod life;
 pub(crate) mod losses;
 pub(crate) mod members;
+pub(crate) mod memory;
 pub(crate) mod play;
 pub(crate) mod shrink;
 pub(crate) mod space;
