@@ -30,3 +30,4 @@ mod transactions;
 mod transfers;
 mod users;
 mod verdicts;
+mod write_memory;

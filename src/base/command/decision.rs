@@ -2,7 +2,7 @@
 //! and its bytes. Pure functions.
 //!
 //! Layout (integers little-endian): entry u64, statement u32, ending u8 (0 done, 1 cancelled,
-//! 2 timed out, 3 no space, 4 fits, 5 exempt).
+//! 2 timed out, 3 no space, 4 fits, 5 exempt, 6 no memory).
 
 use super::DecodeError;
 use super::bytes::Input;
@@ -32,6 +32,8 @@ pub enum Ending {
     /// Level 7. It says nothing about this statement. The later transactions of its entry that
     /// begin before it need no decision unless they are large. It replaces an earlier exemption.
     Exempt = 5,
+    /// Level 9. It has passed the memory limit on the leader, so it fails without being compiled.
+    NoMemory = 6,
 }
 
 impl Ending {
@@ -43,8 +45,14 @@ impl Ending {
             Ending::NoSpace,
             Ending::Fits,
             Ending::Exempt,
+            Ending::NoMemory,
         ];
         all.into_iter().find(|it| *it as u8 == code)
+    }
+
+    /// Replicas may have run the statement already, and must roll back and begin anew.
+    pub fn restarts(self) -> bool {
+        matches!(self, Ending::NoSpace | Ending::NoMemory)
     }
 
     /// The statement fails, so a replay must know the decision.
@@ -73,7 +81,10 @@ impl Decision {
     /// [`Ending::NoSpace`]. A cancellation stops some of them before their transaction is large.
     pub fn rules_out_refusal(&self, of: StatementId) -> bool {
         self.fits_to() > Some(of)
-            || self.ending.cancels() && self.statement.entry == of.entry && self.statement >= of
+            || self.ending.cancels()
+                && self.ending != Ending::NoMemory
+                && self.statement.entry == of.entry
+                && self.statement >= of
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

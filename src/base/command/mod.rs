@@ -50,7 +50,7 @@ pub use reservation::{Reservation, RowidRange};
 pub use response_limit::ResponseLimit;
 pub use result::{Column, ResultSink, SinkFull, StatementResult};
 pub use script::{LoadScript, ScriptPart};
-pub use settings::{FeatureLevel, Settings};
+pub use settings::{FeatureLevel, MemoryLimit, Settings};
 pub use sql_error::{Code, SqlError};
 pub use statement::{
     Action, Command, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Parameter, Request,

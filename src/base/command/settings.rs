@@ -1,6 +1,6 @@
 //! What decides how entries are applied. It belongs to the cluster and changes at one index.
 
-use super::bytes::Input;
+use super::bytes::{Input, encode_bytes};
 use super::{DecodeError, Zone};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -70,6 +70,28 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
+/// The memory that one statement of a write may take, and the member that has no more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemoryLimit {
+    pub mib: u16,
+    pub member: String,
+}
+
+impl MemoryLimit {
+    pub fn bytes(&self) -> usize {
+        usize::from(self.mib) << 20
+    }
+
+    /// The error of a statement that needs more. Outcomes store it, so it belongs to level 9.
+    pub fn refusal(&self) -> String {
+        format!(
+            "the statement needs too much memory: a write may take {} MiB, because of the \
+             -memory-budget of node {}. Split the statement, or give that node more memory",
+            self.mib, self.member
+        )
+    }
+}
+
 /// The replicated settings. At level 1 they are not in the log, and each node uses its own flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
@@ -84,6 +106,8 @@ pub struct Settings {
     pub requires_users: bool,
     /// `-time-zone`. UTC below level 9.
     pub zone: Zone,
+    /// From level 9 on. `None`: a statement has the fixed limit of earlier levels.
+    pub write_memory: Option<MemoryLimit>,
 }
 
 impl Settings {
@@ -107,6 +131,7 @@ impl Settings {
             self.lacks_fk_choice = false;
             self.requires_users = false;
             self.zone = Zone::default();
+            self.write_memory = None;
             if self.keys_max == Settings::KEYS_UNLIMITED {
                 self.keys_max = Settings::KEYS_EVICTED_AFTER;
             }
@@ -133,7 +158,8 @@ impl Settings {
     }
 
     /// Level u8, foreign keys u8. The level says what follows it: from level 4 on, `keys_max` u64,
-    /// and from level 9 on, `requires_users` u8 and the zone.
+    /// and from level 9 on, `requires_users` u8, the zone, and the MiB of a write u16, with
+    /// their member unless they are 0.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![self.level.0, self.fk_choice().map_or(Self::FK_UNCHOSEN, u8::from)];
         if self.level >= FeatureLevel::FOURTH {
@@ -142,6 +168,11 @@ impl Settings {
         if self.level >= FeatureLevel::NINTH {
             bytes.push(self.requires_users.into());
             self.zone.encode(&mut bytes);
+            let limit = self.write_memory.as_ref();
+            bytes.extend_from_slice(&limit.map_or(0, |it| it.mib).to_le_bytes());
+            if let Some(limit) = limit {
+                encode_bytes(&mut bytes, limit.member.as_bytes());
+            }
         }
         bytes
     }
@@ -173,6 +204,10 @@ impl Settings {
                 other => return Err(DecodeError::Tag(other)),
             };
             settings.zone = Zone::decode(&mut input)?;
+            settings.write_memory = match input.u16()? {
+                0 => None,
+                mib => Some(MemoryLimit { mib, member: input.text()? }),
+            };
         }
         input.end()?;
         Ok(settings)
@@ -212,6 +247,7 @@ mod tests {
             lacks_fk_choice: true,
             requires_users: true,
             zone,
+            write_memory: Some(MemoryLimit { mib: 88, member: "a".into() }),
             ..Settings::new(FeatureLevel::NINTH, false)
         };
         let bytes = ninth.encode();

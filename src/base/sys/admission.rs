@@ -12,6 +12,7 @@
 use super::semaphore::{CLIENT, Kind};
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 pub use super::capacity::{Capacity, Reserved};
 pub(crate) use super::semaphore::Semaphore;
@@ -40,6 +41,9 @@ pub static RESULT_GROWTH: Semaphore = Semaphore::of(Kind::Data, usize::MAX);
 pub static TRANSACTION_BODIES: Semaphore = Semaphore::of(Kind::Urgent, usize::MAX);
 /// Held by a read for which SQLite needs much memory.
 pub static LARGE_READS: Semaphore = Semaphore::of(Kind::Read, 1);
+/// Held by a statement of the log or of a transaction for which SQLite needs much memory.
+static LARGE_WRITES: Semaphore = Semaphore::of(Kind::Urgent, 1);
+const LARGE_WRITE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Held by a backup until it is sent. A backup holds a snapshot, and SQLite cannot reset its WAL
 /// before the snapshot ends.
 pub static BACKUPS: Semaphore = Semaphore::new(2);
@@ -55,6 +59,8 @@ static OVERLOADS: AtomicU64 = AtomicU64::new(0);
 thread_local! {
     /// See [`hold_large_rows`].
     static HELD: RefCell<Vec<Permit>> = const { RefCell::new(Vec::new()) };
+    /// See [`begin_large_write`].
+    static WRITING: RefCell<Option<Permit>> = const { RefCell::new(None) };
 }
 
 /// This thread starts or stops working for a client.
@@ -74,6 +80,28 @@ pub fn hold_large_rows(bytes: usize) -> bool {
                 held.len() > step
             })
         })
+}
+
+/// Reserves `bytes` for this thread's statement, until [`end_large_write`]. False: other large
+/// writes have not ended in time.
+///
+/// The memory may be held by the request that waits for this very statement. So a statement goes on
+/// without it, and one of the log (`is_logged`) waits only for other large writes.
+pub fn begin_large_write(bytes: usize, is_logged: bool) -> bool {
+    let waits = [LARGE_WRITE_WAIT_MAX, Duration::ZERO];
+    let (for_memory, for_turn) = (waits[usize::from(is_logged)], waits[usize::from(!is_logged)]);
+    WRITING.with_borrow_mut(|permit| {
+        if permit.is_none() {
+            *permit = LARGE_WRITES
+                .reserve(bytes, for_memory)
+                .or_else(|| LARGE_WRITES.enter_within(for_turn));
+        }
+        permit.is_some()
+    })
+}
+
+pub fn end_large_write() {
+    drop(WRITING.take());
 }
 
 /// All HTTP workers are blocked, and no further one may be started.

@@ -19,6 +19,10 @@ const PROGRAM_BYTES: usize = 24 * MIB;
 const UNITS: usize = 21;
 /// With this unit every single request fits, so more memory goes mainly to caches.
 const UNIT_BYTES_MAX: usize = 48 * MIB;
+/// A write gets so many of them: the longest row, as a literal, needs ten of the standard size.
+const WRITE_UNITS: usize = 11;
+/// No limit of a write is lower, so that the longest value can be stored as a parameter.
+pub const WRITE_BYTES_MIN: usize = 36 * MIB;
 /// A process of 32 bits has no addresses for more.
 const BYTES_MAX: usize = usize::MAX / 3;
 
@@ -81,6 +85,13 @@ impl Shares {
     /// What one request may take if it runs alone.
     pub fn work_bytes(&self) -> usize {
         self.total_bytes - PROGRAM_BYTES
+    }
+
+    /// The memory that this node has for one statement that writes, in whole MiB. The cluster's
+    /// limit is that of its smallest member.
+    pub fn write_bytes_max(&self) -> usize {
+        let bytes = self.work_bytes() / UNITS * WRITE_UNITS;
+        bytes.clamp(WRITE_BYTES_MIN, 1024 * MIB) / MIB * MIB
     }
 
     /// Whether a request with so many parameters may take `bytes` of memory. Like the limit of a
@@ -171,6 +182,12 @@ pub fn set(bytes: Option<u64>, limits_bodies: bool) {
     }
     // Of several servers in one process, the first decides.
     let _ = SHARES.set(shares);
+}
+
+/// What is left of the limit of a write beside its log entry, which each replica holds twice.
+pub fn write_bytes_beside(limit: usize, entry_bytes: usize) -> usize {
+    let left = (limit / WRITE_UNITS * UNITS).saturating_sub(entry_bytes.saturating_mul(2));
+    left.min(limit).max(WRITE_BYTES_MIN)
 }
 
 /// The largest commit that fits into the memory that this process may use, whatever its budget.

@@ -45,12 +45,14 @@ pub struct EdgeReplica {
     disk: Periodic,
     /// Why the next entry could not be applied, and when.
     shortage: Option<(SpaceShortage, Instant)>,
+    lacks_memory: bool,
 }
 
 /// Why no more entries were applied.
 enum StopReason {
     /// This program, its flags or its disk cannot apply the next one.
     Unfit(String),
+    NoMemory,
     Failed(Fatal),
 }
 
@@ -145,7 +147,15 @@ impl EdgeReplica {
             spawn_critical("scrub", move || scrub::run(&scrubbed)).map_err(|it| text(&it))?;
         let disk = watch_disk(handle.clone()).map_err(|it| text(&it))?;
         log::info!(target: "store", "the database of this edge replica holds index {applied}");
-        Ok(Some(EdgeReplica { database, handle, level_max, scrub, disk, shortage: None }))
+        Ok(Some(EdgeReplica {
+            database,
+            handle,
+            level_max,
+            scrub,
+            disk,
+            shortage: None,
+            lacks_memory: false,
+        }))
     }
 
     pub fn handle(&self) -> &NodeHandle {
@@ -200,6 +210,11 @@ impl EdgeReplica {
         room.free().saturating_sub(floor)
     }
 
+    /// Whether the last attempt has stopped at a write that only a snapshot gets this node past.
+    pub fn take_lack_of_memory(&mut self) -> bool {
+        std::mem::take(&mut self.lacks_memory)
+    }
+
     /// The entry for which the disk had no room at the last attempt.
     pub fn stalled_at(&self) -> Option<raft::Index> {
         self.shortage.map(|(shortage, _)| shortage.entry)
@@ -225,7 +240,7 @@ impl EdgeReplica {
         cancelled: &[Decision],
         digests: &[DigestAt],
     ) -> Result<(), String> {
-        let applying = Arc::new(Applying::of_replay(cancelled.iter().copied()));
+        let applying = Arc::new(Applying::of_edge(cancelled.iter().copied()));
         let supervised = Supervised::by(&applying);
         self.handle.readers.expected_digests().set(digests);
         let applied = self.apply_all(entries, skipped);
@@ -239,6 +254,10 @@ impl EdgeReplica {
         match applied {
             Ok(()) => Ok(()),
             Err(StopReason::Unfit(why)) => Err(why),
+            Err(StopReason::NoMemory) => {
+                self.lacks_memory = true;
+                Ok(())
+            }
             Err(StopReason::Failed(fatal)) if fatal.is_damage() => {
                 log::error!(target: "store", "{fatal}: the database is repaired from the source");
                 self.database.abandon_transaction();
@@ -330,6 +349,9 @@ impl EdgeReplica {
             self.check_digests(self.database.digests());
             self.publish();
             self.check_space()?;
+            if ferrolite_sql::lacks_memory() {
+                return Err(StopReason::NoMemory);
+            }
             self.database.tidy_up(self.handle.state.copy.pins.is_any())?;
         }
         Ok(())

@@ -19,6 +19,7 @@ use crate::apply::limits::disk_limit;
 use crate::apply::limits::large::{self, LargeTransaction};
 use crate::apply::limits::marks;
 use crate::apply::limits::step_budget;
+use crate::apply::limits::write_memory::WriteMemory;
 use crate::apply::loads::load_parts::LoadParts;
 use crate::apply::loads::restored_tables::RestoredTables;
 use crate::apply::observers::Observers;
@@ -81,6 +82,7 @@ pub struct Applier {
     /// Entries up to this index get one transaction each, because the disk has little room.
     pub(crate) singly_to: Index,
     pub(crate) large: LargeTransaction,
+    pub(crate) memory: WriteMemory,
     /// Foreign keys of a client's table point to the reserved table; see
     /// [`Applier::with_foreign_keys_off`].
     pub(super) own_table_is_parent: bool,
@@ -321,6 +323,7 @@ impl Applier {
         let mut applier = Applier {
             statements,
             rules,
+            memory: WriteMemory::new(&settings, !applies_entries),
             settings,
             observers: Observers {
                 counters: Counters::open(&connection)?,
@@ -377,6 +380,7 @@ impl Applier {
         let full_tables = rowids::scoped(std::mem::take(&mut self.observers.full_tables.0));
         let names = shadow::scoped(std::mem::take(&mut self.observers.schema.names));
         let result = apply(self);
+        self.memory.rest();
         self.observers.full_tables.0 = full_tables.take();
         self.observers.schema.names = names.take();
         result

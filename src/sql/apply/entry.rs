@@ -55,6 +55,7 @@ impl Entry<'_> {
         item: &Item,
         may_split: bool,
     ) -> Result<InGroup, Fatal> {
+        self.db.memory.note_item(item);
         let item = item.open(self.id)?;
         let inputs = EntryInputs::of(&self.db.record, item.command());
         let guard = EntryGuard::enter(EntryInputs { may_split, ..inputs });
@@ -303,6 +304,7 @@ impl Entry<'_> {
     /// Applies an entry in transactions of its own. No transaction is open before and after.
     pub fn apply_alone(&mut self, item: &Item) -> Result<Outcome, Fatal> {
         let id = self.id;
+        self.db.memory.note_item(item);
         let item = item.open(id)?;
         let Item::Command(command) = &*item else {
             return Err(Fatal::new(format!(
@@ -435,7 +437,8 @@ impl Entry<'_> {
         );
         let id = self.id;
         let progress = self.db.record.progress;
-        let refusals = supervision::entry_begins(id, command, self.db.rules);
+        let mut refusals = supervision::entry_begins(id, command, self.db.rules);
+        self.db.memory.entry_begins(id.index, command, refusals.memory.take());
         large::entry_begins(self.db, id, command, is_alone, refusals)?;
         self.note_time(command.unix_time_us);
         // A request that writes no row returns the counters of the previous write, by any user. A

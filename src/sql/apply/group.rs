@@ -158,7 +158,7 @@ impl Groups<'_> {
                         || is_marked(item) != is_marked(&entries[done].1)
                         // Only a transaction with a single entry can be refused.
                         || is_marked(item) && !supervision::groups_marked()
-                        || may_split && large::is_half_full()
+                        || may_split && (large::is_half_full() || self.db.memory.must_wait)
                         || clock::since(began) >= TRANSACTION_TIME_MAX)
                 {
                     upto = done;

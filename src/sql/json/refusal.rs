@@ -66,6 +66,7 @@ const STARTS: &[&str] = &[
     "the request was ",
     "the results before it",
     "the rows were dropped",
+    "the statement needs too much memory",
     "the statement was cancelled",
     "the transaction is rolled back",
     "the write was ",

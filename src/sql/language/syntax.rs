@@ -50,7 +50,8 @@ impl SyntaxChecker {
     /// its syntax, such as a missing table: SQLite notices that only after it has read the whole
     /// statement.
     pub fn check(&self, sql: &str) -> Result<(), SyntaxError> {
-        let _budget = Budget::begin();
+        // Many workers may check at once. A text that needs more memory passes unchecked.
+        let _budget = Budget::begin_small_read(0);
         let mut statements = rusqlite::Batch::new(&self.connection, sql);
         loop {
             let (message, offset) = match statements.next() {

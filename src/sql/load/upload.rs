@@ -219,7 +219,7 @@ impl Upload {
         let overlay = Arc::new(Overlay::spilling(&spill, page_bytes, pages, Box::new(read)));
         let mut upload =
             Upload { overlay, page_bytes, given: 0, extensions, warning: None, settings: None };
-        let _budget = Budget::begin();
+        let _budget = Budget::begin_check();
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));
         let writer_version = BE::read_i32(&header[96..]);

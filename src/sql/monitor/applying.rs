@@ -10,7 +10,8 @@
 //!
 //! From level 6 on, a large transaction also waits for a decision before it commits
 //! (`apply::limits::large`). That is a case of its own: a statement that is done may still be
-//! refused.
+//! refused. From level 9 on, so may a statement that needs much memory
+//! (`apply::limits::write_memory`).
 
 use crate::monitor::slow::beginning;
 use crate::sqlite::files::disk_space;
@@ -111,6 +112,25 @@ pub struct SpaceRequest {
 pub(crate) struct Refusals {
     pub statements: Vec<u32>,
     pub fits_to: Option<StatementId>,
+    /// `None`: the entry is not supervised.
+    pub memory: Option<MemoryVerdicts>,
+}
+
+/// What is decided about the memory of an entry's statements when it begins.
+pub(crate) struct MemoryVerdicts {
+    pub refused: Vec<u32>,
+    /// The leader has got past the statements before this one.
+    pub approved_to: u32,
+    /// False: no snapshot could replace the entry, so it must run whatever it takes.
+    pub is_bounded: bool,
+}
+
+/// A statement that has needed more memory than it had here.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryRequest {
+    pub statement: StatementId,
+    /// It is too late to refuse it, so this node is too small for it.
+    pub is_approved: bool,
 }
 
 /// What the applier does after it has put an entry down.
@@ -188,6 +208,9 @@ struct State {
     measured_at: StatementId,
     /// The last [`Ending::Exempt`] of each entry that is still in the log.
     exempt_to: BTreeMap<Index, u32>,
+    memory_request: Option<MemoryRequest>,
+    /// The approved statements of entries up to here have no limit of memory.
+    unbounded_to: Index,
     /// Something was refused that the applier may have run already. It must begin anew.
     is_stale: bool,
 }
@@ -217,6 +240,21 @@ impl State {
         (refusal.is_some() || !case.is_short).then_some(SpaceRequest { refusal, ..case })
     }
 
+    /// The first statement that can still be refused for its memory.
+    fn approved_to(&self) -> StatementId {
+        let after = |id: StatementId| StatementId { number: id.number.saturating_add(1), ..id };
+        self.fits_to.max(self.decided_to.map(after)).unwrap_or_default()
+    }
+
+    /// The case, unless another attempt may get further.
+    fn open_memory_request(&self) -> Option<MemoryRequest> {
+        self.memory_request.filter(|it| match it.is_approved {
+            _ if self.is_stale => false,
+            true => it.statement.entry > self.unbounded_to,
+            false => it.statement >= self.approved_to(),
+        })
+    }
+
     fn ending(&self, id: StatementId) -> Option<Ending> {
         let cancellation = self.cancellations.iter().rev().find(|it| it.statement == id);
         cancellation.map(|it| it.ending).or((Some(id) <= self.decided_to).then_some(Ending::Done))
@@ -236,7 +274,8 @@ impl State {
     }
 
     fn has_cancelled(&self, reach: &RangeInclusive<StatementId>) -> bool {
-        self.cancellations.iter().any(|it| reach.contains(&it.statement))
+        let stops_request = |it: &&Decision| it.ending != Ending::NoMemory;
+        self.cancellations.iter().filter(stops_request).any(|it| reach.contains(&it.statement))
     }
 
     /// A request cancels one statement: the rest of an entry of queued writes belongs to others.
@@ -254,6 +293,7 @@ impl State {
         let prepared = self.open_space_request().filter(|it| !it.is_short).map(|it| it.commit);
         let undecided =
             self.suspended.filter(|id| !self.is_stale && self.ending(*id).is_none()).or(prepared);
+        let undecided = undecided.or(self.open_memory_request().map(|it| it.statement));
         let stalled = self.space_request.filter(|it| it.is_short).map(|it| it.commit);
         self.is_discarding |= undecided.or(stalled).is_some_and(|id| id.entry <= self.obsolete_to);
         match undecided {
@@ -300,6 +340,7 @@ impl Applying {
         state.is_stale = false;
         state.suspended = None;
         state.space_request = None;
+        state.memory_request = None;
     }
 
     pub(crate) fn entry_begins(
@@ -315,9 +356,23 @@ impl Applying {
         state.terms = terms;
         state.running = None;
         state.request = request.cloned();
-        let refusals = state.cancellations.iter().filter(|it| it.ending == Ending::NoSpace);
-        let statements = refusals.map(|it| it.statement).filter(|it| it.entry == id.index);
-        Refusals { statements: statements.map(|it| it.number).collect(), fits_to: state.fits_to }
+        let refused = |ending| -> Vec<u32> {
+            let all = state.cancellations.iter().filter(|it| it.ending == ending);
+            all.filter(|it| it.statement.entry == id.index).map(|it| it.statement.number).collect()
+        };
+        let approved = state.approved_to();
+        let approved_to = match approved.entry.cmp(&id.index) {
+            std::cmp::Ordering::Less => 0,
+            std::cmp::Ordering::Equal => approved.number,
+            std::cmp::Ordering::Greater => u32::MAX,
+        };
+        let is_bounded = id.index > state.unbounded_to;
+        let memory = MemoryVerdicts { refused: refused(Ending::NoMemory), approved_to, is_bounded };
+        Refusals {
+            statements: refused(Ending::NoSpace),
+            fits_to: state.fits_to,
+            memory: Some(memory),
+        }
     }
 
     /// Shows an entry whose work is no SQL, and cannot be cancelled.
@@ -421,6 +476,18 @@ impl Applying {
         fits
     }
 
+    /// Waits until another attempt at the statement may get further, or none is needed.
+    pub(crate) fn await_memory(&self, case: MemoryRequest) {
+        self.state.lock().memory_request = Some(case);
+        self.is_eventful.store(true, Ordering::Release);
+        self.wake_raft.get().inspect(|wake| wake(()));
+        if !self.is_replay && !clock::is_simulated() {
+            let is_settled = |state: &State| state.open_memory_request().is_none().then_some(());
+            let pause = if case.is_approved { REMINDER_INTERVAL } else { FIRST_SPACE_REMINDER };
+            self.await_decision(case.statement.entry, pause, is_settled);
+        }
+    }
+
     /// The least and the most that the entry has added to the database, which now has `bytes`. A
     /// new attempt continues the count, but a restart loses it.
     pub(crate) fn growth(&self, id: LogId, bytes: u64, at: StatementId) -> Range<u64> {
@@ -509,6 +576,7 @@ impl Applying {
         state.running = None;
         state.suspended = None;
         state.is_discarding = false;
+        state.memory_request = None;
         state.space_request = None;
     }
 }
@@ -521,7 +589,30 @@ impl Applying {
         let last = StatementId { entry: Index(u64::MAX), number: u32::MAX };
         applying.decided([Decision { statement: last, ending: Ending::Done }]);
         applying.decided(cancellations);
+        applying.lift_memory_limit(Index(u64::MAX));
         applying
+    }
+
+    /// As [`Applying::of_replay`], for a replica that can take a snapshot instead.
+    pub fn of_edge(cancellations: impl IntoIterator<Item = Decision>) -> Applying {
+        let applying = Applying::of_replay(cancellations);
+        applying.lift_memory_limit(Index(0));
+        applying
+    }
+
+    /// Lets the approved statements of entries up to here take any memory.
+    pub fn lift_memory_limit(&self, upto: Index) {
+        self.state.lock().unbounded_to = upto;
+        self.changed.notify_all();
+    }
+
+    pub fn open_memory_request(&self) -> Option<MemoryRequest> {
+        self.lock_if_eventful()?.open_memory_request()
+    }
+
+    /// Whether this node is too small for the entry that it must apply next.
+    pub fn lacks_memory(&self) -> bool {
+        self.open_memory_request().is_some_and(|it| it.is_approved)
     }
 
     pub fn current(&self) -> Option<Running> {
@@ -599,7 +690,7 @@ impl Applying {
                 state.decided_to = state.decided_to.max(Some(statement));
             }
             if ending.cancels() && !state.cancellations.contains(&decision) {
-                state.is_stale |= ending == Ending::NoSpace && statement.entry <= state.entry.index;
+                state.is_stale |= ending.restarts() && statement.entry <= state.entry.index;
                 state.cancellations.push(decision);
             }
         }

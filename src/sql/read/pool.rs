@@ -442,7 +442,8 @@ impl Readers {
     pub(crate) fn use_settings(&self, settings: &Settings) {
         let before = std::mem::replace(&mut *self.settings.lock(), settings.clone());
         let has_new_zone = before.zone != settings.zone;
-        if has_new_zone || before.fk_choice() != settings.fk_choice() {
+        let has_new_limit = before.write_memory != settings.write_memory;
+        if has_new_zone || has_new_limit || before.fk_choice() != settings.fk_choice() {
             self.renew_connections();
         }
         if has_new_zone {

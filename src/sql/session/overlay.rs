@@ -18,6 +18,7 @@ use crate::own_table::record::{self, Record};
 use crate::policy::{grants, shadow};
 use crate::space::spill::Spill;
 use crate::sqlite::checksums;
+use crate::sqlite::memory::Excess;
 use crate::sqlite::overlay::Overlay;
 use crate::sqlite::pages::PageReader;
 use crate::sqlite::wal::squash::Wal;
@@ -239,6 +240,7 @@ impl SessionOverlay {
             checksums::without_cache(|| session.run_step(applier, step))
         };
         let stepped = self.file.with_temporary_files(|| self.applier.in_context(run));
+        self.check_memory()?;
         if let Some(error) = self.file.spill_failure() {
             return Err(error.into());
         }
@@ -257,6 +259,21 @@ impl SessionOverlay {
             }
             Err(error) if [Code::INTERRUPT, Code::NOMEM].contains(&error.code) => Err(error),
             result => self.keep_budget().map(|()| result),
+        }
+    }
+
+    /// Ends the transaction if SQLite has found no memory, even if it has gone on without.
+    fn check_memory(&mut self) -> Result<(), SqlError> {
+        match self.applier.memory.take_excess() {
+            None => Ok(()),
+            Some(Excess::OverLimit) => {
+                Err(SqlError::new(Code::NOMEM, self.applier.memory_refusal()))
+            }
+            Some(Excess::Busy) => {
+                let text = "the node is busy with other large statements (-memory-budget): try \
+                            again, or split the statement";
+                Err(SqlError::new(Code::UNAVAILABLE, text))
+            }
         }
     }
 
@@ -347,6 +364,7 @@ impl SessionOverlay {
         let _guard = self.enter_step();
         let session = &mut self.session;
         let described = self.applier.in_context(|applier| session.describe_step(applier, sql));
+        self.check_memory()?;
         if self.applier.connection.is_autocommit() {
             return Err(SqlError::new(Code::ERROR, "a statement could not be prepared"));
         }

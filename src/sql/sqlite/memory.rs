@@ -6,16 +6,15 @@
 //! end it again at each start.
 
 use super::SqliteError;
-use ferrolite_base::sys::budget;
+use ferrolite_base::sys::{admission, budget};
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 
-/// The memory budget of a statement in the log, in bytes, while it is compiled and run. Ordinary
-/// statements need far less. It is equal on all nodes, because the machine must not decide whether
-/// a statement fails. Caches count too, so the number is not exact, but they are smaller than a
+/// The memory budget of a statement in a log that has no limit of its own (`write_memory`), while
+/// it is compiled or run. Caches count too, so the number is not exact, but they are smaller than a
 /// hundredth of it.
 pub const STATEMENT_BYTES_MAX: i64 =
     if cfg!(test) { 128 * 1024 * 1024 } else { 1024 * 1024 * 1024 };
@@ -26,9 +25,11 @@ const LARGE_READ_BYTES_PER_SQL_BYTE: usize = 32;
 /// A small read has this much beside its page cache. If it needs more, it takes portions of this
 /// size from the common share of the node's memory budget.
 const PORTION_BYTES: i64 = MIB / 4;
+/// A write has this much before it takes such portions. An open transaction's cache counts too.
+const SMALL_WRITE_BYTES: i64 = MIB + PORTION_BYTES;
 
-/// What an allocation uses in addition to its size. This is counted only for reads, because most of
-/// their allocations are tiny. For statements of the log, the way of counting must not change.
+/// What an allocation uses in addition to its size. Most allocations are tiny. Where the count
+/// decides a result of the log, this is left out, and the way of counting must not change.
 const OVERHEAD_BYTES: i64 = 24;
 
 /// What all small reads have taken from the common share.
@@ -76,26 +77,87 @@ struct Account {
 #[derive(Clone, Copy)]
 enum Kind {
     Write,
+    /// A write within the cluster's limit. It grows like a small read, and then as a large write.
+    Limited(Limited),
     /// With the part of `most` that is taken from the common share.
     SmallRead(usize),
     LargeRead,
 }
 
-impl Account {
-    /// Makes at least `bytes` available, if the read may take them from the common share.
-    fn extend(&mut self, bytes: i64) -> bool {
-        let Kind::SmallRead(taken) = &mut self.kind else { return false };
-        let missing = (bytes - self.left + PORTION_BYTES - 1) / PORTION_BYTES * PORTION_BYTES;
-        let bytes_max = budget::get().common_bytes / 2;
-        // Any read must fail at the limit of a large one, however large the share is.
-        if *taken + missing as usize > bytes_max.min(budget::get().read_bytes_max / 2)
-            || !budget::take_common(&SMALL_READS_USED, missing as u64, bytes_max as u64)
-        {
-            return false;
+#[derive(Clone, Copy)]
+struct Limited {
+    bytes_max: i64,
+    /// The part of `most` that is taken from the common share.
+    taken: usize,
+    is_private: bool,
+    peak: i64,
+    excess: Option<Excess>,
+}
+
+/// Why a write has found no memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Excess {
+    OverLimit,
+    /// Other large writes are running. A statement of the log never fails for that.
+    Busy,
+}
+
+/// What a write has taken.
+pub(crate) struct Used {
+    pub held: i64,
+    pub peak: i64,
+    pub excess: Option<Excess>,
+}
+
+/// Takes portions of the common share for at least `bytes`, and returns their sum.
+fn take_portions(taken: &mut usize, bytes: i64) -> Option<i64> {
+    let missing = (bytes + PORTION_BYTES - 1) / PORTION_BYTES * PORTION_BYTES;
+    let bytes_max = budget::get().common_bytes / 2;
+    // Any read must fail at the limit of a large one, however large the share is.
+    if *taken as i64 + missing > bytes_max.min(budget::get().read_bytes_max / 2) as i64
+        || !budget::take_common(&SMALL_READS_USED, missing as u64, bytes_max as u64)
+    {
+        return None;
+    }
+    *taken += missing as usize;
+    Some(missing)
+}
+
+impl Limited {
+    /// How much an account of `most` bytes grows, if it may have `missing` more.
+    fn grow(&mut self, most: i64, missing: i64) -> Option<i64> {
+        let rest = self.bytes_max - most;
+        if missing > rest {
+            self.excess = Some(Excess::OverLimit);
         }
-        *taken += missing as usize;
-        self.left += missing;
-        self.most += missing;
+        if self.excess.is_some() {
+            return None;
+        }
+        if let Some(portions) = take_portions(&mut self.taken, missing) {
+            return Some(portions.min(rest));
+        }
+        let reserved = self.bytes_max.min(budget::get().write_bytes_max() as i64) as usize;
+        if !admission::begin_large_write(reserved, !self.is_private) && self.is_private {
+            self.excess = Some(Excess::Busy);
+            return None;
+        }
+        Some(rest)
+    }
+}
+
+impl Account {
+    /// Makes at least `bytes` available, if the statement may grow.
+    #[cold]
+    fn extend(&mut self, bytes: i64) -> bool {
+        let missing = bytes - self.left;
+        let growth = match &mut self.kind {
+            Kind::SmallRead(taken) => take_portions(taken, missing),
+            Kind::Limited(limited) => limited.grow(self.most, missing),
+            Kind::Write | Kind::LargeRead => None,
+        };
+        let Some(growth) = growth else { return false };
+        self.left += growth;
+        self.most += growth;
         true
     }
 }
@@ -183,16 +245,57 @@ pub(super) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
 
 /// Whether a client's read runs on this thread.
 pub(super) fn is_read_running() -> bool {
-    ACCOUNT.get().is_some_and(|account| !matches!(account.kind, Kind::Write))
+    ACCOUNT
+        .get()
+        .is_some_and(|account| matches!(account.kind, Kind::SmallRead(_) | Kind::LargeRead))
 }
 
 /// Limits the memory that SQLite may allocate on this thread, until this value is dropped.
-pub struct Budget(());
+pub struct Budget {
+    /// It is a part of a write that has its budget already.
+    is_inner: bool,
+}
 
 impl Budget {
-    /// Begins the budget of a statement of the log.
+    /// Begins the fixed budget of a statement of the log, unless it has the cluster's.
     pub fn begin() -> Budget {
-        Budget::of(WRITE_BYTES_MAX.get(), Kind::Write)
+        match ACCOUNT.get() {
+            Some(_) => Budget { is_inner: true },
+            None => Budget::of(WRITE_BYTES_MAX.get(), Kind::Write),
+        }
+    }
+
+    /// Begins the budget for the check of a database that a client has sent.
+    pub(crate) fn begin_check() -> Budget {
+        match budget::get() {
+            // This is no node, so nothing is known of its memory.
+            shares if shares.source == "default" => Budget::begin(),
+            shares => Budget::of(shares.write_bytes_max() as i64, Kind::Write),
+        }
+    }
+
+    /// Begins a phase of a write that holds `held` bytes. `is_private`: it belongs to an open
+    /// transaction. `None`: a phase is running already.
+    pub(crate) fn begin_write(bytes_max: i64, held: i64, is_private: bool) -> Option<Budget> {
+        if ACCOUNT.get().is_some() {
+            return None;
+        }
+        let lowered = Some(WRITE_BYTES_MAX.get()).filter(|it| *it < STATEMENT_BYTES_MAX);
+        let bytes_max = lowered.unwrap_or(bytes_max);
+        let most = SMALL_WRITE_BYTES.min(bytes_max);
+        let kind =
+            Kind::Limited(Limited { bytes_max, taken: 0, is_private, peak: 0, excess: None });
+        IS_LARGE.set(false);
+        ACCOUNT.set(Some(Account { left: most - held, most, kind }));
+        Some(Budget { is_inner: false })
+    }
+
+    /// Ends what [`Budget::begin_write`] has begun.
+    pub(crate) fn end(self) -> Used {
+        let Some(Account { left, most, kind: Kind::Limited(limited) }) = ACCOUNT.get() else {
+            unreachable!("the budget is that of a write")
+        };
+        Used { held: most - left, peak: limited.peak, excess: limited.excess }
     }
 
     /// Begins the budget of a small read. If it is exceeded, either the read needs more than small
@@ -211,18 +314,24 @@ impl Budget {
         IS_EXCEEDED.set(false);
         IS_LARGE.set(false);
         ACCOUNT.set(Some(Account { left: bytes, most: bytes, kind }));
-        Budget(())
+        Budget { is_inner: false }
     }
 }
 
 impl Drop for Budget {
     fn drop(&mut self) {
+        if self.is_inner {
+            return;
+        }
         let account = ACCOUNT.take();
         // First, so that the next read does not add to memory that the system has not got back.
         if IS_LARGE.get() {
             ferrolite_base::sys::machine::memory::release();
         }
-        if let Some(Account { kind: Kind::SmallRead(taken @ 1..), .. }) = account {
+        if let Some(
+            Kind::SmallRead(taken @ 1..) | Kind::Limited(Limited { taken: taken @ 1.., .. }),
+        ) = account.map(|it| it.kind)
+        {
             budget::return_common(&SMALL_READS_USED, taken as u64);
         }
     }
@@ -269,9 +378,13 @@ fn take(bytes: i64) -> bool {
     let Some(mut account) = ACCOUNT.get() else { return true };
     if bytes > account.left && !account.extend(bytes) {
         IS_EXCEEDED.set(true);
+        ACCOUNT.set(Some(account));
         return false;
     }
     account.left -= bytes;
+    if let Kind::Limited(limited) = &mut account.kind {
+        limited.peak = limited.peak.max(account.most - account.left);
+    }
     ACCOUNT.set(Some(account));
     if account.most - account.left > LARGE_STATEMENT_BYTES {
         IS_LARGE.set(true);

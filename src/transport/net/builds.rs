@@ -52,6 +52,8 @@ pub struct Profile {
     pub fitness: Option<Fitness>,
     /// See `budget::commit_bytes_max`.
     pub commit_bytes_max: Option<u64>,
+    /// See `Shares::write_bytes_max`. Releases up to 0.7.0 do not tell it.
+    pub write_mib_max: Option<u16>,
 }
 
 /// Whether a node would be a good leader, as it judges itself.
@@ -139,6 +141,7 @@ impl Profile {
             leader_priority: reported["leader_priority"].as_u64().and_then(|it| it.try_into().ok()),
             fitness: Fitness::of(&reported),
             commit_bytes_max: reported["commit_bytes_max"].as_u64(),
+            write_mib_max: reported["write_mib_max"].as_u64().and_then(|it| it.try_into().ok()),
             run,
         })
     }
@@ -236,6 +239,7 @@ impl Builds {
                 let mut reported = own.to_json();
                 reported["leader_priority"] = json!(own.leader_priority);
                 reported["commit_bytes_max"] = json!(own.commit_bytes_max);
+                reported["write_mib_max"] = json!(own.write_mib_max);
                 self.fitness.get().map(|tell| tell()).unwrap_or_default().add_to(&mut reported);
                 reported["clock_us"] =
                     json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64);

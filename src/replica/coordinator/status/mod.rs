@@ -182,6 +182,9 @@ impl Coordinator {
         parts.push(("alarms", alarms));
         let limits = |node| write_limits::status(node, self.settings.write_steps_max);
         parts.extend(self.replica.member().and_then(limits).map(|it| ("write_limits", it)));
+        let memory = self.replica.opened().and_then(|node| node.settings().write_memory);
+        let memory = memory.map(|it| json!({"bytes": it.bytes(), "set_by": it.member}));
+        parts.extend(memory.map(|it| ("write_memory", it)));
         if !conflicts.is_empty() {
             parts.push(("conflicts", conflicts.into()));
         }

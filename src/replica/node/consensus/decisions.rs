@@ -15,7 +15,7 @@ use super::Consensus;
 use ferrolite_base::command::{Action, Command, Decision, Ending, StatementId, codec};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_sql::REFUSABLE_BYTES;
-use ferrolite_sql::monitor::applying::{SpaceRequest, UndecidedStatement};
+use ferrolite_sql::monitor::applying::{MemoryRequest, SpaceRequest, UndecidedStatement};
 use raft::{Append, Entry, Index, NodeId, Term};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -100,9 +100,12 @@ impl Consensus {
         let reminder = applying.take_reminder();
         self.skips.decisions.due_at = None;
         // Let a pending refusal or exemption settle first: either changes what is left to decide.
-        let changes_cases = |it: Decision| matches!(it.ending, Ending::NoSpace | Ending::Exempt);
+        let changes_cases = |it: Decision| it.ending.restarts() || it.ending == Ending::Exempt;
         if !self.replica.is_leader() || self.skips.decisions.all().any(changes_cases) {
             return;
+        }
+        if let Some(case) = applying.open_memory_request() {
+            return self.decide_memory(case);
         }
         if let Some(case) = applying.open_space_request()
             && self.knows_room()
@@ -126,6 +129,17 @@ impl Consensus {
             self.log_decision(statement, Ending::TimedOut);
         } else {
             self.skips.decisions.due_at = deadline;
+        }
+    }
+
+    /// Refuses a statement that has passed the limit here. If it is too late for that, the leader
+    /// must try, because nobody sends it a snapshot.
+    fn decide_memory(&mut self, MemoryRequest { statement, is_approved }: MemoryRequest) {
+        if is_approved {
+            log::warn!(target: "store", "log entry {} needs more memory than -memory-budget allows", statement.entry);
+            self.state.applying.lift_memory_limit(statement.entry);
+        } else {
+            self.log_decision(statement, Ending::NoMemory);
         }
     }
 
@@ -242,7 +256,11 @@ impl Consensus {
         let is_proposed = self.propose_decision(Decision { statement, ending });
         if is_proposed && ending != Ending::Done {
             let StatementId { entry, number } = statement;
-            let why = if ending == Ending::TimedOut { "-db-write-timeout" } else { "a request" };
+            let why = match ending {
+                Ending::TimedOut => "-db-write-timeout",
+                Ending::NoMemory => "the memory limit of a write",
+                _ => "a request",
+            };
             log::warn!(target: "store", "{why} cancels statement {number} of log entry {entry}");
         }
     }

@@ -1,5 +1,6 @@
-//! A follower without room for the entries that its leader has applied asks for their result, a
-//! snapshot, until one fits (`snapshot_space`). It goes on trying them meanwhile. Thread `repair`.
+//! A follower without the disk space or memory for entries that its leader has applied asks for
+//! their result, a snapshot, until one fits (`snapshot_space`). It goes on trying them meanwhile.
+//! Thread `repair`.
 
 use super::snapshot_space::{keep_placeholder_room, release_placeholder_room};
 use crate::node::NodeHandle;
@@ -27,7 +28,9 @@ impl Bypass {
         let now = Instant::now();
         let is_stuck = !node.is_leader()
             && !node.is_quarantined()
-            && (state.space.stall().is_some() || state.space.declined() > 0);
+            && (state.space.stall().is_some()
+                || state.space.declined() > 0
+                || state.applying.lacks_memory());
         let dir = state.space.disk().dir.as_path();
         if !snapshot_in::is_receiving() && state.space.room().is_some() {
             if is_stuck {

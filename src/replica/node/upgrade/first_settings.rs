@@ -31,6 +31,7 @@ pub fn note_restore(dir: &Path, source: Option<&Settings>) -> io::Result<()> {
         level,
         keys_max: Settings::KEYS_UNLIMITED,
         requires_users: false,
+        write_memory: None,
         ..it.clone()
     };
     durable::replace(dir, FILE, &source.map(newest).as_ref().map_or(Vec::new(), Settings::encode))

@@ -17,6 +17,7 @@
 //! - `-fk`, `-time-zone`, `-idempotency-keys-max` and the extensions change when all members
 //!   agree.
 //! - Whether members need `-auth` follows the voters. It changes no result, but must outlast them.
+//! - The memory of a write follows the smallest member, without waiting for absent ones.
 //! - `-changes-size` and `-changes-age` are the leader's, which also logs each scheduled vacuum.
 //! - `-write-steps-max` and `-write-queue-tx` are those of the node that receives the request.
 
@@ -95,6 +96,18 @@ impl UpgradeState {
                 "the transaction is over the limit of {} MiB that the memory of node {member} \
                  allows (split it into smaller transactions, or give that node more memory)",
                 limit >> 20
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses any other entry that a member could not hold twice.
+    pub(crate) fn check_entry(&self, bytes: usize) -> Result<(), String> {
+        match &self.in_force.lock().write_memory {
+            Some(limit) if bytes > limit.bytes() => Err(format!(
+                "the request is over the limit of {} MiB that the -memory-budget of node {} \
+                 allows (split it into smaller requests, or give that node more memory)",
+                limit.mib, limit.member
             )),
             _ => Ok(()),
         }
@@ -221,6 +234,7 @@ impl Upgrade {
             leader_priority: Some(config.leader_priority),
             fitness: None,
             commit_bytes_max: budget::commit_bytes_max(),
+            write_mib_max: u16::try_from(budget::get().write_bytes_max() >> 20).ok(),
         });
         net.builds().require(level);
         let build = LastBuild { version, level, engine, engine_after };
@@ -327,6 +341,9 @@ impl Upgrade {
         if !has_applied_log(node) {
             return false;
         }
+        if self.lead_memory(node) {
+            return true;
+        }
         if is_new(node) {
             self.of_new_cluster.get_or_insert_with(first_settings::of_new_cluster);
         }
@@ -396,6 +413,12 @@ impl Upgrade {
         let Some(settings) = choose(self.flags.zone.as_ref(), origin) else { return false };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         verify::propose(node, Action::Configure(settings), deadline).is_ok()
+    }
+
+    /// Proposes a new limit for the memory of a write, which needs nobody's confirmation.
+    fn lead_memory(&self, node: &NodeHandle) -> bool {
+        let Some(settings) = self.roster(node).change_of_memory() else { return false };
+        verify::propose(node, Action::Configure(settings), Instant::now() + PROPOSE_TIMEOUT).is_ok()
     }
 
     /// Proposes what the voters alone decide, so that a read replica that is away delays nothing.

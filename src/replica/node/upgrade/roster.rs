@@ -2,7 +2,7 @@
 //! from [`Roster::read`].
 
 use crate::node::NodeHandle;
-use ferrolite_base::command::{FeatureLevel, Settings, Zone};
+use ferrolite_base::command::{FeatureLevel, MemoryLimit, Settings, Zone};
 use ferrolite_transport::net::{NetHandle, Profile};
 use raft::{Member, NodeId, Suffrage};
 
@@ -152,6 +152,7 @@ impl Roster {
             keys_max: self.keys_max(level),
             requires_users: self.requires_users(),
             zone: zone.clone(),
+            write_memory: self.write_memory(),
         };
         Some(wanted.within_level()).filter(|it| level.is_served() && *it != self.in_force)
     }
@@ -160,6 +161,23 @@ impl Roster {
     pub fn change_of_users(&self) -> Option<Settings> {
         let wanted = Settings { requires_users: self.requires_users(), ..self.in_force.clone() };
         Some(wanted.within_level()).filter(|it| *it != self.in_force)
+    }
+
+    /// The part of [`Roster::change`] that follows the smallest member.
+    pub fn change_of_memory(&self) -> Option<Settings> {
+        let wanted = Settings { write_memory: self.write_memory(), ..self.in_force.clone() };
+        Some(wanted.within_level()).filter(|it| *it != self.in_force)
+    }
+
+    /// The member that sets the limit keeps doing so while it is away, and among equals.
+    fn write_memory(&self) -> Option<MemoryLimit> {
+        let limits = self.entries.iter().filter_map(|entry| {
+            let member = &*entry.member.id.0;
+            let logged = self.in_force.write_memory.as_ref().filter(|it| it.member == member);
+            let told = entry.profile.as_ref().and_then(|it| it.write_mib_max);
+            Some((told.or(logged.map(|it| it.mib))?, logged.is_none(), member))
+        });
+        limits.min().map(|(mib, _, member)| MemoryLimit { mib, member: member.to_owned() })
     }
 
     fn requires_users(&self) -> bool {
@@ -414,6 +432,23 @@ pub(super) mod tests {
         assert_eq!(with(8, 8, [Settings::KEYS_UNLIMITED; 3]), (None, 0));
         let unlimited = Settings::KEYS_UNLIMITED;
         assert_eq!(with(8, 9, [unlimited, 2000, 2000]), (Some(unlimited), 0));
+    }
+
+    #[test]
+    fn the_memory_of_a_write_follows_the_smallest_member_even_while_that_is_away() {
+        let next = |told: &[Option<u16>]| {
+            let mut roster = roster(9, false, &vec![(9, false); told.len()]);
+            roster.in_force.write_memory = Some(MemoryLimit { mib: 88, member: "1".into() });
+            for (entry, mib) in roster.entries.iter_mut().zip(told) {
+                entry.profile = mib.map(|_| Profile { write_mib_max: *mib, ..Profile::default() });
+            }
+            roster.change_of_memory().and_then(|it| it.write_memory).map(|it| (it.mib, it.member))
+        };
+        assert_eq!(next(&[Some(88), Some(88), None]), None);
+        assert_eq!(next(&[Some(400), None, Some(400)]), None);
+        assert_eq!(next(&[Some(400), None, Some(20)]), Some((20, "2".into())));
+        assert_eq!(next(&[Some(400), Some(300), None]), Some((300, "1".into())));
+        assert_eq!(next(&[Some(400)]), Some((400, "0".into())));
     }
 
     /// A cluster at `level` whose members allow level 9, and have these values of `-fk`.

@@ -553,6 +553,9 @@ impl Following {
             "entries are applied without a gap, each once"
         );
         let applied = self.replica().apply(&entries, &head.skips(), &head.cancelled, &head.digests);
+        if self.replica().take_lack_of_memory() {
+            self.bypass_large_segment();
+        }
         if self.replica().applied() != head.name.last || self.replica().needs_repair() {
             let last = self.replica().applied();
             let hash = entries.iter().find(|entry| entry.id == last).map(EntryHash::of);

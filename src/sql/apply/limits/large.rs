@@ -215,6 +215,7 @@ pub(in crate::apply) fn entry_begins(
 }
 
 pub(in crate::apply) fn committed(db: &mut Applier) -> Result<(), Fatal> {
+    db.memory.committed();
     db.large.committed(db.record.progress.statements > 0);
     mark_next(db)
 }
@@ -264,12 +265,17 @@ pub(in crate::apply) fn refuse_with(
 /// it needs, and then waits for the decision.
 pub(in crate::apply) fn before_commit(db: &mut Applier) -> Result<(), Fatal> {
     check_space()?;
+    db.memory.check()?;
     let Some(Subject { id, .. }) = db.large.subject else { return Ok(()) };
     let point = db
         .large
         .point_bytes()
         .filter(|bytes| !db.rules.has_marks && disk_space::bytes_max() > *bytes);
-    let waits = db.large.must_wait || is_large() || point.is_some() || db.large.mark.is_some();
+    let waits = db.large.must_wait
+        || db.memory.must_wait
+        || is_large()
+        || point.is_some()
+        || db.large.mark.is_some();
     if !waits || !supervision::has_clients() {
         return Ok(());
     }
@@ -305,7 +311,8 @@ pub(in crate::apply) fn before_vacuum(db: &mut Applier, next: u64) -> Result<(),
     let used = pages("PRAGMA page_count")?.saturating_sub(pages("PRAGMA freelist_count")?);
     let bytes = disk_space::announce_vacuum(used);
     check_space()?;
-    let waits = is_large() || db.large.mark.is_some();
+    db.memory.check()?;
+    let waits = is_large() || db.large.mark.is_some() || db.memory.must_wait;
     let case = SpaceRequest { is_vacuum: true, ..case(db, statement(id, next), bytes) };
     if waits { await_decision(case) } else { Ok(()) }
 }

@@ -12,7 +12,7 @@ use crate::apply::limits::step_budget::STEPS_PER_PORTION;
 use crate::apply::rules::Rules;
 use crate::fatal::Fatal;
 use crate::monitor::applying::{
-    Applying, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps,
+    Applying, MemoryRequest, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps,
 };
 use crate::scoped::Scoped;
 use crate::sqlite::files::disk_space;
@@ -178,6 +178,16 @@ pub(in crate::apply) fn entry_begins(id: LogId, command: &Command, rules: Rules)
 /// Waits until a large transaction may commit. False: the entry must be rolled back.
 pub(in crate::apply) fn await_fit(case: SpaceRequest) -> bool {
     with(|applying| applying.await_fit(case)) != Some(false)
+}
+
+/// See [`Applying::await_memory`].
+pub(in crate::apply) fn await_memory(case: MemoryRequest) {
+    with(|applying| applying.await_memory(case));
+}
+
+/// Whether this node is too small for the entry that this thread has put down.
+pub fn lacks_memory() -> bool {
+    with(Applying::lacks_memory) == Some(true)
 }
 
 /// See [`Applying::growth`].

@@ -68,6 +68,7 @@ impl RequestRun<'_> {
         let counters = self.db.save_counters();
         let written = self.scope.used.bytes.written();
         let digest = self.db.record.digest;
+        let memory = self.db.memory.statement;
         self.db.begin()?;
         let mut trial = RequestRun {
             db: self.db,
@@ -96,6 +97,7 @@ impl RequestRun<'_> {
         self.db.roll_back()?;
         self.db.restore_counters(&counters);
         self.db.record.digest = digest;
+        self.db.memory.statement = memory;
         self.scope.used.bytes = self.scope.used.bytes.set_back_to(written);
         Ok(end)
     }

@@ -143,7 +143,7 @@ impl RequestRun<'_> {
                 Ok(plan) => plan,
                 Err(text) => return Ok(failed(text, false)),
             };
-            let mut compiled = match self.core().compile(&mut script) {
+            let mut compiled = match self.core().compile_next(&mut script) {
                 Ok(Some(compiled)) => compiled,
                 Ok(None) => break,
                 Err(error) => {
@@ -172,7 +172,7 @@ impl RequestRun<'_> {
                 }
             };
             has_statements = true;
-            let bound = binder.bind(&mut compiled.statement);
+            let bound = self.core().limited(|_| binder.bind(&mut compiled.statement));
             let ran =
                 match bound.and_then(|()| binder.check_surplus(&string.sql, script.position())) {
                     Ok(()) => {

@@ -317,7 +317,7 @@ impl SessionRun {
         {
             return Ok(Err(Stepped::Done(Err(error))));
         }
-        Ok(match self.core(db).compile(&mut Script::new(sql)) {
+        Ok(match self.core(db).compile_next(&mut Script::new(sql)) {
             Ok(Some(compiled)) => Ok(compiled),
             Ok(None) => Err(Stepped::Done(Err(statement::no_statement()))),
             Err(error) => {
@@ -371,11 +371,14 @@ impl SessionRun {
         let leader_decides = db.rules.leader_decides;
         let Statement { parameters, .. } = step;
         let checks = if db.rules.binds_exactly { Checks::All } else { Checks::Count };
+        let budget = db.memory.begin();
         let bound = match (self.state.is_native, leader_decides) {
             (true, _) => statement::bind_natively(&mut compiled.statement, parameters, checks),
             (false, true) => statement::bind(&mut compiled.statement, parameters),
             (false, false) => statement::bind_all(&mut compiled.statement, parameters),
         };
+        db.memory.end(budget);
+        db.memory.check()?;
         if let Err(error) = bound {
             self.core(db).pass_over();
             return Ok(Stepped::Done(Err(error)));

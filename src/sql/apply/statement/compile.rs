@@ -1,5 +1,5 @@
 //! Compiles a client's statement under the authorizer, or takes it from the cache. Requests and
-//! sessions call `reset_for`, `compile` and `admit` before a statement runs, and `keep` after it.
+//! sessions call `reset_for`, `compile_next` and `admit` before a statement runs, and then `keep`.
 //!
 //! The authorizer refuses forbidden SQL and collects *facts*: what the statement reads and writes.
 //! Caches and page numbers differ between replicas, so neither may affect a write. An entry is
@@ -24,10 +24,37 @@ impl Core<'_> {
     }
 
     /// Compiles the script's next statement, if any. Pass an error to [`Core::compile_error`].
+    pub fn compile_next(
+        &mut self,
+        script: &mut Script<'_>,
+    ) -> Result<Option<Compiled>, SqliteError> {
+        // What follows the last statement of a string has the number of the next string's first.
+        if let Err(refusal) = self.db.memory.statement_begins(self.scope.statements)
+            && tokens::has_statement(script.rest())
+        {
+            return Err(refusal);
+        }
+        if let Some(payload) = &self.db.memory.payload {
+            script.share(payload);
+        }
+        self.compile(script)
+    }
+
+    /// Runs a phase of the statement within its memory (`write_memory`).
+    pub fn limited<T>(&mut self, phase: impl FnOnce(&mut Self) -> T) -> T {
+        let budget = self.db.memory.begin();
+        let result = phase(self);
+        self.db.memory.end(budget);
+        result
+    }
+
+    /// As [`Core::compile_next`], for SQL of our own on behalf of the statement.
     pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
         let start = script.position();
         let Some(mut compiled) = self.compile_for_schema(script)? else { return Ok(None) };
-        if let Err(refusal) = self.check_compiled(&mut compiled) {
+        let is_checked = grants::in_force().is_some() || self.db.rules.refuses_copied_names;
+        if is_checked && let Err(refusal) = self.limited(|core| core.check_compiled(&mut compiled))
+        {
             script.resume(start);
             return Err(refusal);
         }
@@ -82,7 +109,9 @@ impl Core<'_> {
         let start = script.position();
         let mut shows_pages = false;
         loop {
-            let Some(compiled) = self.take(script, shows_pages)? else { return Ok(None) };
+            let Some(compiled) = self.limited(|core| core.take(script, shows_pages))? else {
+                return Ok(None);
+            };
             let meta = &compiled.meta;
             // SQLite would recompile a stale statement while it runs, without updating its facts.
             let is_stale = meta.was_cached
@@ -127,6 +156,7 @@ impl Core<'_> {
 
     /// The text for the client whose statement does not compile. `None`: the entry must be alone.
     pub fn compile_error(&mut self, error: SqliteError) -> Result<Option<String>, Fatal> {
+        self.db.memory.check()?;
         if !self.scope.is_alone && error_cause(&error) == ErrorCause::Unclear {
             return Ok(None);
         }
@@ -146,7 +176,8 @@ impl Core<'_> {
 
     /// Compiles the statement again if its values call for another plan. Whether they do depends on
     /// the cache, so this uses no steps, and the facts of the first compilation stay.
-    fn plan_for_values(&self, compiled: &mut Compiled) -> Result<(), SqliteError> {
+    fn plan_for_values(&mut self, compiled: &mut Compiled) -> Result<(), SqliteError> {
+        self.db.memory.renumber(self.scope.statements)?;
         if !self.db.rules.plans_with_values || compiled.statement.check_plan() {
             return Ok(());
         }
@@ -154,8 +185,10 @@ impl Core<'_> {
         let shows_pages = may_see_pages(&compiled.meta, policy.is_session());
         let _guard =
             AuthorityGuard::compiling(Authority::Client, !shows_pages, policy.allows_temporary);
-        let _budget = Budget::begin();
-        compiled.statement.replan()
+        self.limited(|_| {
+            let _budget = Budget::begin();
+            compiled.statement.replan()
+        })
     }
 
     /// Plans and counts the bound statement. Gives its result if it must not run at all.
@@ -182,6 +215,9 @@ impl Core<'_> {
 
     /// Puts a statement that has run into the cache, if it may be used again.
     pub fn keep(&mut self, mut compiled: Compiled) {
+        if self.db.memory.statement.is_heavy {
+            return;
+        }
         let policy = self.scope.policy;
         let schema = &mut self.db.observers.schema;
         let facts = &compiled.meta.facts;

@@ -16,6 +16,8 @@ use std::ops::Range;
 
 /// Each reported column of a statement costs a compilation.
 const REPORTED_MAX: usize = 16;
+/// The tokens of a longer statement would take too much memory.
+const REPORTED_SQL_BYTES_MAX: usize = 256 * 1024;
 
 /// A token, and where it is in the text.
 type SpannedToken<'a> = (Token<'a>, Range<usize>);
@@ -98,6 +100,9 @@ impl Core<'_> {
 
     /// Notes the columns that `sql` has filled with their names. Its result stays as it is.
     pub(super) fn report_copied_names(&mut self, sql: &str) -> Result<(), Fatal> {
+        if sql.len() > REPORTED_SQL_BYTES_MAX {
+            return Ok(());
+        }
         match self.note_copied_names(sql) {
             Err(error) if error_cause(&error) == ErrorCause::Machine => {
                 Err(Fatal::sqlite("looking for copied names", &error))

@@ -17,7 +17,7 @@ use crate::apply::rules::Rules;
 use crate::builtins::vector_index;
 use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
-use crate::language::tokens::Leading;
+use crate::language::tokens::{self, Leading};
 use crate::limits::{ENTRY_RESULT_BYTES_MAX, response_too_large};
 use crate::monitor::applying::long_steps;
 use crate::own_table::catalogue;
@@ -91,7 +91,11 @@ impl Core<'_> {
         // Earlier writes of virtual tables go into the digest now, not as this statement's.
         self.db.digest_flushes();
 
-        let mut executed = self.step(compiled);
+        let mut executed = match meta.leading {
+            Leading::Vacuum => self.step(compiled),
+            _ => self.limited(|core| core.step(compiled)),
+        };
+        self.db.memory.check()?;
 
         let (metered, mut captured) = guard.end_run(&self.db.connection);
         executed.is_stopped = self.count_steps(metered);
@@ -223,14 +227,20 @@ impl Core<'_> {
         } else {
             "main"
         };
-        Ok(match added_column::table_with_new_column(sql) {
+        let budget = db.memory.begin();
+        let mut followed = match added_column::table_with_new_column(sql) {
             Some(table) => added_column::rebuild_indexes(&db.connection, schema, &table),
             None if new_trigger::is_create_trigger(sql) => {
                 new_trigger::check(&db.connection, db.rules)
             }
             None if db.extensions.has_vectors => vector_index::check_new(&db.connection, sql),
             None => Ok(()),
-        })
+        };
+        if followed.is_ok() && tokens::begins_with(sql, &["create", "alter"]) {
+            followed = db.memory.charge_schema(&db.connection);
+        }
+        db.memory.end(budget);
+        db.memory.check().map(|()| followed)
     }
 
     /// Limits the statement to the rest of the entry's step budget. VACUUM has no limit: its

@@ -56,7 +56,7 @@ use crate::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::policy::{authorizer, change_counts, random};
 use crate::sqlite::{Aftermath, Cached, SqliteError, code};
 use execute::{Executed, Stepped, schema_steps};
-use ferrolite_base::command::Ending;
+use ferrolite_base::command::{Ending, MemoryLimit};
 use guard::{StatementGuard, StatementInputs};
 
 pub const TEXT_FOREIGN_KEY: &str = ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
@@ -73,7 +73,7 @@ const TEXT_TIMED_OUT: &str =
 pub(crate) type Compiled = Cached<StatementInfo>;
 
 /// The connection as one statement of a client finds it. A front end calls [`Core::reset_for`] and
-/// [`Core::compile`], binds the values, and then calls [`Core::admit`], [`Core::run`] and
+/// [`Core::compile_next`], binds the values, and then calls [`Core::admit`], [`Core::run`] and
 /// [`Core::keep`].
 pub(crate) struct Core<'a> {
     pub db: &'a mut Applier,
@@ -96,6 +96,13 @@ enum Undo {
     Nothing,
     Statement,
     Transaction,
+}
+
+impl Applier {
+    /// The error of a statement that needs more memory than it may take.
+    pub(crate) fn memory_refusal(&self) -> String {
+        self.settings.write_memory.as_ref().map_or(TEXT_MEMORY.to_owned(), MemoryLimit::refusal)
+    }
 }
 
 impl Core<'_> {
@@ -344,6 +351,7 @@ impl Core<'_> {
     /// Gives the text for the client if the error is the client's. The open transaction may be
     /// rolled back then.
     pub fn sql_error(&mut self, error: SqliteError) -> Result<String, Fatal> {
+        self.db.memory.check()?;
         self.scope.sqlite_code = Some(error.code);
         if error.primary() == code::SQLITE_AUTH
             && let Some(refusal) = authorizer::take_refusal()
@@ -359,7 +367,7 @@ impl Core<'_> {
             }
         }
         Ok(match error.primary() {
-            code::SQLITE_NOMEM => TEXT_MEMORY.to_owned(),
+            code::SQLITE_NOMEM => self.db.memory_refusal(),
             _ => {
                 self.db.with_question(extensions::explain(error.text, &self.db.extensions.refused))
             }

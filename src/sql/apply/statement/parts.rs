@@ -35,10 +35,14 @@ impl Core<'_> {
         self.scope.statements += u64::from(may_be_long);
         let random_position = (parts == Parts::Write).then_some(self.scope.statements);
         self.scope.statements += u64::from(parts == Parts::Write);
+        if let Err(refusal) = self.db.memory.renumber(number) {
+            return self.sql_error(refusal).map(Err);
+        }
         let before = self.db.save_counters();
         let inputs = StatementInputs { sql, number, may_be_long, random_position, limit: None };
         let guard = StatementGuard::enter(self, inputs);
         let result = work(self)?;
+        self.db.memory.check()?;
         match guard.finish(false)?.ending {
             Ending::Done => Ok(result),
             ending => self.undo_cancelled(ending, &before).map(Err),
@@ -61,9 +65,11 @@ impl Core<'_> {
         sql: &str,
         mut visit: impl FnMut(&PreparedStatement) -> bool,
     ) -> Result<(), SqliteError> {
+        self.db.memory.forget_held();
         let compiled = self.compile(&mut Script::new(sql))?;
         let mut compiled = compiled.expect("SQL of our own is not empty");
         let _guard = AuthorityGuard::new(Authority::Altering);
+        let limited = self.db.memory.begin();
         let _budget = Budget::begin();
         let metering = self.limit_steps(&mut compiled).map(|limit| self.begin_metering(limit));
         let stepped = loop {
@@ -72,6 +78,7 @@ impl Core<'_> {
                 last => break last,
             }
         };
+        self.db.memory.end(limited);
         let metered = metering.map(|metering| metering.end(&self.db.connection));
         if self.count_steps(metered.unwrap_or_default()) {
             return Err(SqliteError { code: code::SQLITE_ERROR, text: TEXT_WRITE_TIMEOUT.into() });
