@@ -36,7 +36,7 @@ pub(super) fn nodes(list: &str, count: usize) -> Result<Vec<usize>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{histories, life, losses, members, space, stops};
+    use super::super::{histories, life, losses, members, memory, space, stops};
     use super::*;
 
     /// Checks the sequences of many seeds, and returns a checksum of their text.
@@ -67,6 +67,7 @@ mod tests {
             repeat::<space::Step>(&["disk n1", "disk n8 8", "fill much", "fail n1 write"]),
             repeat::<stops::Step>(&["voters 0", "stop", "stop n1", "roll wait", "delay long"]),
             repeat::<losses::Step>(&["lose all", "wipe"]),
+            repeat::<memory::Step>(&["voters", "read rows 1 by weak", "write rows 1M by weak"]),
         ];
         assert_eq!(
             checksums,
@@ -76,7 +77,8 @@ mod tests {
                 146126966419696,
                 67741328885578,
                 116653945498954,
-                210091297680478
+                210091297680478,
+                263169487121800
             ],
             "a plan has changed: so have the seeds that the README names"
         );

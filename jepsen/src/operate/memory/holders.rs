@@ -11,6 +11,9 @@ use std::time::Duration;
 
 /// After so long, a client stops waiting for the node, and keeps its connection.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Just below the limits of `store_sql`, for one text and for all texts of a stream.
+const STORED_TEXT_BYTES: usize = 60 << 10;
+const STORED_BYTES: usize = 2 << 20;
 const PIPELINE: &str = "POST /v2/pipeline?level=none";
 /// Only transactions that never commit write to it.
 pub(super) const DRAFTS: &str = "CREATE TABLE drafts(a, b)";
@@ -37,8 +40,10 @@ impl Holder {
         let wire = &mut self.wire;
         let query = format!("SELECT *, {number} FROM ({}), one", rows(bytes));
         let statements = [Statement::from(query.clone())];
-        let long = || format!("SELECT {number}, '{}'", "x".repeat(bytes));
-        let store = || format!(r#"{{"type":"store_sql","sql_id":1,"sql":"{}"}}"#, long());
+        let stores = (0..bytes.min(STORED_BYTES) / STORED_TEXT_BYTES).map(|id| {
+            let sql = format!("SELECT {number}, '{}'", "x".repeat(STORED_TEXT_BYTES));
+            format!(r#"{{"type":"store_sql","sql_id":{id},"sql":"{sql}"}}"#)
+        });
         let is_socket = matches!(held, Held::Sockets | Held::SocketResponses | Held::SocketUploads);
         if is_socket && wire.upgrade("/?level=none")?.error().is_some() {
             return Ok(false);
@@ -50,9 +55,14 @@ impl Holder {
                 let steps = batch(&["BEGIN CONCURRENT".to_owned().into(), insert.into()], true);
                 return self.open_stream(&[&format!(r#"{{"type":"batch",{steps}}}"#)]);
             }
-            Held::StoredSql => return self.open_stream(&[&store()]),
+            Held::StoredSql => return self.open_stream(&[&Vec::from_iter(stores).join(",")]),
             Held::Sockets => {
-                return Ok(wire.exchange(&socket_request(&store()))?.error().is_none());
+                for store in stores {
+                    if wire.exchange(&socket_request(&store))?.error().is_some() {
+                        return Ok(false);
+                    }
+                }
+                return Ok(true);
             }
             Held::Subscribers => wire.send("GET /db/changes", ""),
             Held::LiveQueries => wire.send(&format!("GET /db/changes?q={}", encode(&query)), ""),

@@ -5,6 +5,8 @@ use super::step::{Crowd, FORMATS, HELD, Held, ROUTES, Route, Shape, Size, Step, 
 use crate::operate::dice::Dice;
 
 const M: usize = 1024;
+/// Half of the requests take one of these routes.
+const USUAL: [Route; 4] = [Route::Execute, Route::Execute, Route::Session, Route::StrongRequest];
 /// The routes that an edge replica serves.
 const ON_EDGE: [Route; 6] =
     [Route::None, Route::Exact, Route::Pipeline, Route::Cursor, Route::Socket, Route::Outbox];
@@ -33,7 +35,14 @@ const COMPILED: Family = Family {
     total: 40 * M,
 };
 const NUMEROUS: Family = Family {
-    shapes: &[Shape::Statements, Shape::Parameters, Shape::Cells, Shape::Document, Shape::Words],
+    shapes: &[
+        Shape::Statements,
+        Shape::Lists,
+        Shape::Parameters,
+        Shape::Cells,
+        Shape::Document,
+        Shape::Words,
+    ],
     alone: &[128, 1600, 4 * M, 11 * M, 15 * M, 24 * M],
     in_crowd: &[64, 300, 1600],
     total: 40 * M,
@@ -45,7 +54,14 @@ const LONG: Family = Family {
     total: 400 * M,
 };
 const RESULTS: Family = Family {
-    shapes: &[Shape::Rows, Shape::Rows, Shape::LargeRows],
+    shapes: &[
+        Shape::Rows,
+        Shape::Rows,
+        Shape::Rows,
+        Shape::LargeRows,
+        Shape::Columns,
+        Shape::Updates,
+    ],
     alone: &[128, 5 * M, 12 * M, 20 * M, 100 * M],
     in_crowd: &[200, M, 5 * M, 5 * M, 12 * M],
     total: 320 * M,
@@ -67,7 +83,7 @@ const HUNGRY: Family = Family {
     total: 500 * M,
 };
 const IN_SCHEMA: Family = Family {
-    shapes: &[Shape::Views, Shape::Views, Shape::Triggers],
+    shapes: &[Shape::Views, Shape::Nesting, Shape::Triggers],
     alone: &[128, M, 4 * M, 16 * M, 64 * M],
     in_crowd: &[128, M, 2 * M],
     total: 40 * M,
@@ -97,7 +113,7 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
         }
     }
     if dice.one_in(5) {
-        steps.push(Step::Schema(dice.pick(&[500, 500, 1500])));
+        steps.push(Step::Schema(dice.pick(&[500, 500, 750])));
         let crowd = Crowd { clients: dice.pick(&[60, 250]), via: dice.pick(&nodes), ..Crowd::ONE };
         steps.push(match dice.one_in(3) {
             true => hold(&mut dice, &nodes),
@@ -150,7 +166,8 @@ fn send(dice: &mut Dice, nodes: &[Who], is_crowd: bool, is_beside: bool) -> Step
     }
     let work = loop {
         let verb = dice.pick(&[Verb::Read, Verb::Read, Verb::Write, Verb::Write, Verb::Return]);
-        let route = dice.pick(if via == Who::Edge { &ON_EDGE } else { ROUTES });
+        let routes = dice.pick(&[ROUTES, &USUAL]);
+        let route = dice.pick(if via == Who::Edge { &ON_EDGE } else { routes });
         let work = Work { verb, shape, size: Size(kib), route };
         let is_served = match via {
             Who::Edge => verb == Verb::Read || route == Route::Outbox,

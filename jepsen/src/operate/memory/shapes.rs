@@ -6,6 +6,7 @@ use std::fmt::Write;
 
 /// A table with the row (1, 1).
 pub(super) const ONE: &str = "CREATE TABLE one AS SELECT 1 AS a, 1 AS b";
+const LIST_BYTES: usize = 16 << 10;
 const ROW_BYTES: usize = 128;
 const LARGE_ROW_BYTES: usize = 4 << 20;
 
@@ -95,17 +96,22 @@ pub(super) fn program(work: Work, table: &str) -> Program {
             let (text, rows) = pairs(bytes);
             plain(format!("VALUES{text}"), rows)
         }
+        // SQLite takes quadratic time for many constant expressions, so these shapes have none.
         Shape::Expressions => {
-            let (text, rows) = list(bytes, ',', |text, i| write!(text, "({i}+1,abs(-{i}))"));
+            let (text, rows) = list(bytes, ',', |text, i| write!(text, "({i},random()%2)"));
             plain(format!("VALUES{text}"), rows)
         }
         Shape::Keys => single(format!("SELECT * FROM one WHERE (a, b) IN ({})", pairs(bytes).0)),
         Shape::Ids => single(format!("SELECT * FROM one WHERE a IN ({})", numbers(bytes))),
         Shape::Cases => {
-            let (text, _) = list(bytes, ' ', |text, i| write!(text, "WHEN {i} THEN b+{i}"));
+            let (text, _) = list(bytes, ' ', |text, i| write!(text, "WHEN b THEN {i}"));
             single(format!("SELECT a, CASE a {text} END FROM one"))
         }
         Shape::Statements => ("VALUES(1, 'one of many')".to_owned().into(), 1, bytes / 48),
+        Shape::Lists => {
+            let sql = format!("SELECT * FROM one WHERE (a, b) IN ({})", pairs(LIST_BYTES).0);
+            (sql.into(), 1, bytes.div_ceil(LIST_BYTES))
+        }
         Shape::Parameters => {
             let sql = format!("VALUES{}", ["(?,?)"; 100].join(","));
             (Statement { sql, parameters: vec!["p".into(); 200] }, 100, bytes.div_ceil(1400))
@@ -137,10 +143,15 @@ pub(super) fn program(work: Work, table: &str) -> Program {
              SELECT count(*), max(i) FROM r",
             filler(each)
         )),
-        Shape::Arguments => {
-            let all = (0..100).map(|k| format!("hex(zeroblob({} + a)) || {k}", bytes / 200));
-            single(format!("SELECT a, length(max({})) FROM one", Vec::from_iter(all).join(", ")))
+        Shape::Arguments => single(format!("SELECT a, length(max({})) FROM one", hundred(bytes))),
+        Shape::Columns => single(format!("SELECT {} FROM one", hundred(bytes))),
+        // SQLite flattens the subqueries, and each doubles the expression.
+        Shape::Nesting => {
+            single((0..depth(bytes) + 5).fold("SELECT * FROM one".into(), |inner, _| {
+                format!("SELECT a | a AS a, b FROM ({inner})")
+            }))
         }
+        Shape::Updates => single("VALUES(1, 1)".into()),
         Shape::Views => single(format!("SELECT count(*), max(b) FROM {table}_{}", depth(bytes))),
         Shape::Triggers => single("VALUES(1, 1)".into()),
         Shape::Cascade => single(format!("SELECT 1, hex(zeroblob({}))", bytes / 200)),
@@ -152,7 +163,20 @@ pub(super) fn program(work: Work, table: &str) -> Program {
         statement.sql.push_str(" RETURNING *");
     }
     let setup = setup(work.shape, bytes, table);
-    Program { setup, statements: vec![statement; times], rows: rows * times }
+    let mut statements = vec![statement; times];
+    if work.shape == Shape::Lists {
+        // A cache of statements cannot share them.
+        for (at, statement) in statements.iter_mut().enumerate() {
+            statement.sql += &format!(" /* {at} */");
+        }
+    }
+    Program { setup, statements, rows: rows * times }
+}
+
+/// A list of 100 expressions whose values have so many bytes together.
+fn hundred(bytes: usize) -> String {
+    Vec::from_iter((0..100).map(|k| format!("hex(zeroblob({} + a)) || {k}", bytes / 200)))
+        .join(", ")
 }
 
 /// How often a view of 4 KiB must be doubled.
@@ -181,6 +205,14 @@ fn setup(shape: Shape, bytes: usize, table: &str) -> Vec<String> {
         Shape::Triggers => {
             let body = format!("SELECT 1 WHERE new.a IN ({})", numbers(bytes.min(256 << 10)));
             all.extend((0..bytes.div_ceil(256 << 10)).map(|at| trigger(at, &body)));
+        }
+        // One short statement changes many large rows.
+        Shape::Updates => {
+            let (count, each) = layout(Shape::LargeRows, bytes);
+            all.extend([
+                format!("CREATE TABLE {table}_old AS {}", generated(count, &filler(each))),
+                trigger(0, &format!("UPDATE {table}_old SET t = t || 'x'")),
+            ]);
         }
         // Each of 100 nested triggers has its own copy of the value.
         Shape::Cascade => {

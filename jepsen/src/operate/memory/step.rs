@@ -35,6 +35,7 @@ named! {
         Ids = "ids",
         Cases = "cases",
         Statements = "statements",
+        Lists = "lists",
         Parameters = "parameters",
         Literal = "literal",
         Value = "value",
@@ -44,6 +45,7 @@ named! {
         Rows = "rows",
         Cells = "cells",
         LargeRows = "large-rows",
+        Columns = "columns",
         // The size is that of what a short statement handles.
         Json = "json",
         Concat = "concat",
@@ -52,9 +54,11 @@ named! {
         Window = "window",
         Recursion = "recursion",
         Arguments = "arguments",
+        Nesting = "nesting",
         Views = "views",
         Triggers = "triggers",
         Cascade = "cascade",
+        Updates = "updates",
     }
 }
 
@@ -184,9 +188,10 @@ impl Work {
         use {Route as R, Shape as S};
         let has_parameters =
             matches!(self.shape, S::Parameters | S::Value | S::Document | S::Words);
-        let needs_write = matches!(self.shape, S::Words | S::Triggers | S::Cascade);
+        let needs_write = matches!(self.shape, S::Words | S::Triggers | S::Cascade | S::Updates);
         match (self.route, self.verb) {
             (_, Verb::Read) if needs_write => false,
+            (_, Verb::Write | Verb::Return) if self.shape == S::Columns => false,
             (R::Csv | R::Json, verb) => {
                 verb == Verb::Write && matches!(self.shape, S::Rows | S::LargeRows | S::Value)
             }
