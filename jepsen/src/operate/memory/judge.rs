@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The latest refusal, after the end of the upload.
 pub(super) const REFUSAL_LIMIT: Duration = Duration::from_secs(5);
 /// A refusal names its cause with one of these.
-const CAUSES: [&str; 12] = [
+const CAUSES: [&str; 13] = [
     "memory",
     "limit",
     "too large",
@@ -19,6 +19,7 @@ const CAUSES: [&str; 12] = [
     "too much",
     "exceed",
     "larger than",
+    "more than",
     "overloaded",
     "is full",
     "at most",

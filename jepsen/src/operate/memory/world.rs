@@ -304,7 +304,7 @@ impl World {
         }
     }
 
-    /// Repeats a late refusal while no other sequence sends. If one client alone is refused at once,
+    /// Repeats a late refusal while no other sequence sends. If a client alone is refused at once,
     /// the others have only waited for their turn. If it is served, the crowd was the cause.
     fn repeat_late(&mut self, volleys: &[Volley], at: usize) -> Result<(), Failure> {
         let _turn = TURN.write();
