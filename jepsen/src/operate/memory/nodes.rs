@@ -43,6 +43,14 @@ pub(super) struct Nodes {
 /// For each thread of the nodes, how long it has waited for a processor.
 pub(super) struct Delays(HashMap<PathBuf, u64>);
 
+impl Node {
+    /// Whether it has committed entries that it has not applied yet.
+    pub(super) fn is_applying(&self) -> bool {
+        let raft = self.machine.status("store.raft").unwrap_or_default();
+        raft["commit_index"].as_u64() > raft["applied_index"].as_u64()
+    }
+}
+
 impl Delays {
     /// The most that one thread has waited since `earlier`.
     pub(super) fn since(&self, earlier: &Delays) -> Duration {

@@ -145,7 +145,7 @@ pub(crate) enum Step {
     Join(Who, u64),
     /// SIGKILL. The node stays away until the next restart.
     Away(Who),
-    /// SIGKILL for all, and a start.
+    /// SIGKILL for all while the last write runs once more, and a start.
     Restart,
     /// So many further tables.
     Schema(usize),

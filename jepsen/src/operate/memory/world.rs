@@ -47,6 +47,8 @@ pub(crate) struct World {
     nodes: Nodes,
     holders: Vec<Holder>,
     waiting: Vec<Volley>,
+    /// The last step that wrote.
+    last_write: Option<Volley>,
     accounts: Vec<Account>,
     /// How many names of tables are taken.
     names: usize,
@@ -63,6 +65,7 @@ impl operate::World<Step> for World {
             site,
             holders: Vec::new(),
             waiting: Vec::new(),
+            last_write: None,
             accounts: Vec::new(),
             names: 0,
             has_large_schema: false,
@@ -85,8 +88,7 @@ impl operate::World<Step> for World {
             Step::Join(who, mib) => self.nodes.add(*who, *mib)?,
             Step::Away(who) => self.nodes.kill(*who)?,
             Step::Restart => {
-                self.site.note("# SIGKILL for all");
-                self.nodes.kill_all();
+                self.crash()?;
                 self.holders.clear();
                 self.nodes.start_all()?;
             }
@@ -298,10 +300,35 @@ impl World {
                 self.blame("a modest request is refused", format!("{step}: {text}"));
             }
         }
-        match told.iter().position(|all| judge::late(all, held_up).is_some()) {
-            Some(at) => self.repeat_late(&volleys, at),
-            None => Ok(()),
+        if let Some(at) = told.iter().position(|all| judge::late(all, held_up).is_some()) {
+            self.repeat_late(&volleys, at)?;
         }
+        let write = volleys.into_iter().rfind(|it| it.account.is_some());
+        self.last_write = write.or(self.last_write.take());
+        Ok(())
+    }
+
+    /// Kills all nodes while the leader applies the last write once more, so that they replay it.
+    fn crash(&mut self) -> Result<(), Failure> {
+        let (leader, _turn) = (self.nodes.find(Who::Leader)?, TURN.read());
+        if let Some(Volley { request, crowd, account: Some(at), is_final, .. }) = &self.last_write {
+            let (to, nodes) = (self.nodes.address(crowd.via)?, &mut self.nodes);
+            let told = scope(|scope| {
+                let client = scope.spawn(|| request.send(to, false));
+                let mut watch = nodes.watch();
+                while watch.is_ok() && !client.is_finished() && !nodes.all[leader].is_applying() {
+                    sleep(WATCH_PAUSE);
+                    watch = nodes.watch();
+                }
+                nodes.kill_all();
+                watch.map(|()| client.join().expect("no client panics"))
+            })?;
+            self.site.note(format!("#   the last write again: {told:?}"));
+            self.accounts[*at].record(&told, *is_final);
+        }
+        self.site.note("# SIGKILL for all");
+        self.nodes.kill_all();
+        Ok(())
     }
 
     /// Repeats a late refusal while no other sequence sends. If a client alone is refused at once,
