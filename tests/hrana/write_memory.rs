@@ -110,6 +110,25 @@ fn the_limit_follows_a_restart_and_covers_the_schema_and_the_entry() {
 }
 
 #[test]
+fn a_node_holds_a_long_statement_twice_even_if_it_forwards_it() {
+    let group = Group::start("write-memory-copies", 2, &["-memory-budget=192MiB"]);
+    group.node(0).execute(TABLE);
+    // SQLite keeps nothing of a comment behind the statement.
+    let long = format!("INSERT INTO t VALUES(1, 1); -- {}", "x".repeat(32 << 20));
+    let before = [0, 1].map(|at| group.node(at).usage().peak_rss_bytes);
+    group.node(group.follower()).execute(&json!([long]).to_string());
+    group.assert_equal_copies(&["t"]);
+    for (at, before) in before.into_iter().enumerate() {
+        let growth = group.node(at).usage().peak_rss_bytes - before;
+        assert!(growth < 88 << 20, "n{} took {growth} bytes", at + 1);
+    }
+    let longer = json!([long, long[..8 << 20]]).to_string();
+    let refusal = group.node(group.follower()).client().post("/db/execute", &longer);
+    assert!(refusal.expect("an answer").text().contains("over the limit of 36 MiB"));
+    assert_eq!(group.node(0).number("SELECT count(*) FROM t"), 2);
+}
+
+#[test]
 fn a_later_member_and_an_edge_replica_take_a_snapshot_instead_of_a_larger_write() {
     let mut group = Group::start("write-memory-later", 1, &[LARGE]);
     group.node(0).execute(TABLE);

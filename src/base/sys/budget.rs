@@ -184,6 +184,12 @@ pub fn set(bytes: Option<u64>, limits_bodies: bool) {
     let _ = SHARES.set(shares);
 }
 
+/// The longest log entry under this limit of a write. While a member of a cluster applies one, it
+/// may be receiving two more. The longest statement always fits.
+pub fn entry_bytes_max(limit: usize, is_alone: bool) -> usize {
+    if is_alone { limit } else { (limit / 3).max(WRITE_BYTES_MIN) }
+}
+
 /// What is left of the limit of a write beside its log entry, which each replica holds twice.
 pub fn write_bytes_beside(limit: usize, entry_bytes: usize) -> usize {
     let left = (limit / WRITE_UNITS * UNITS).saturating_sub(entry_bytes.saturating_mul(2));

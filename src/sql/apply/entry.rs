@@ -55,7 +55,7 @@ impl Entry<'_> {
         item: &Item,
         may_split: bool,
     ) -> Result<InGroup, Fatal> {
-        self.db.memory.note_item(item);
+        self.db.memory.note_item(self.id.index, item)?;
         let item = item.open(self.id)?;
         let inputs = EntryInputs::of(&self.db.record, item.command());
         let guard = EntryGuard::enter(EntryInputs { may_split, ..inputs });
@@ -304,7 +304,7 @@ impl Entry<'_> {
     /// Applies an entry in transactions of its own. No transaction is open before and after.
     pub fn apply_alone(&mut self, item: &Item) -> Result<Outcome, Fatal> {
         let id = self.id;
-        self.db.memory.note_item(item);
+        self.db.memory.note_item(id.index, item)?;
         let item = item.open(id)?;
         let Item::Command(command) = &*item else {
             return Err(Fatal::new(format!(

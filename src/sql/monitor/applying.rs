@@ -606,6 +606,10 @@ impl Applying {
         self.changed.notify_all();
     }
 
+    pub(crate) fn bounds_memory(&self, entry: Index) -> bool {
+        entry > self.state.lock().unbounded_to
+    }
+
     pub fn open_memory_request(&self) -> Option<MemoryRequest> {
         self.lock_if_eventful()?.open_memory_request()
     }

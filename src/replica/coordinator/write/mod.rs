@@ -4,11 +4,12 @@
 //! A write that may be sent twice gets a request id, by which replicas apply it only once, and
 //! `submit` retries it. `outbox` takes the writes of edge replicas. `idempotency` reports how long
 //! ids are kept, and `decision_requests` asks the leader whether a long statement commits. `strict`
-//! prepares a write under `-strict-requests`.
+//! prepares a write under `-strict-requests`, and `spill` keeps a long one on disk.
 
 pub(super) mod decision_requests;
 pub mod idempotency;
 pub mod outbox;
+mod spill;
 pub mod strict;
 pub(super) mod submit;
 

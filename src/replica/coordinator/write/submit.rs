@@ -3,6 +3,7 @@
 //! the write here, forwards it to the leader, or sets the timer for a retry.
 
 use super::WriteDone;
+use super::spill::Spilled;
 use crate::activity::{Activity, Client, TEXT_WITHDRAWN};
 use crate::coordinator::machine::write::{Step, Write};
 use crate::coordinator::routing::leader::Route;
@@ -22,6 +23,8 @@ pub struct Submission {
     callers: Callers,
     /// Lists the write for operators, who may cancel it. `None` if the store is not open.
     activity: Option<Activity>,
+    /// Between its attempts, a long write is only here.
+    spilled: Option<Spilled>,
     may_block: bool,
     /// Until when it waits for the feature level to rise.
     held_until: Instant,
@@ -54,6 +57,7 @@ impl Submission {
             write,
             callers,
             activity,
+            spilled: None,
             may_block: true,
             held_until,
             done,
@@ -78,8 +82,10 @@ impl Submission {
             Route::Here(node) if node.is_quarantined() => Err(Error::Quarantined),
             route => Ok(route),
         });
+        let route = route.and_then(|route| self.restore().map(|()| route));
         let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
-        match (self.write.attempt(clock::now(), destination), route) {
+        let step = self.write.attempt(clock::now(), destination);
+        match (self.make_room(step), route) {
             (Step::Propose { payload, may_block }, Ok(Route::Here(node))) => {
                 // Later attempts run on the timer's thread, which must not block.
                 let node =
@@ -103,6 +109,33 @@ impl Submission {
         }
     }
 
+    /// Refuses a write that is too long before the leader has to receive it, and spills a long one.
+    fn make_room(&mut self, step: Step) -> Step {
+        if let Step::Propose { payload, .. } | Step::Forward { payload, .. } = &step
+            && Spilled::suits(payload)
+        {
+            let node = self.coordinator.replica.opened();
+            if let Some(Err(why)) = node.map(|node| node.check_entry(payload.len())) {
+                return self.write.attempt(clock::now(), Err(Error::NoSpace(why)));
+            }
+            if self.spilled.is_none() {
+                // Without disk space it stays in memory, because it may be a delete.
+                self.spilled = Spilled::new(&self.coordinator.settings.data_dir, payload).ok();
+            }
+        }
+        if self.spilled.is_some() {
+            self.write.drop_statements();
+        }
+        step
+    }
+
+    fn restore(&mut self) -> Result<(), Error> {
+        if let Some(spilled) = &self.spilled {
+            self.write.restore(spilled.read()?);
+        }
+        Ok(())
+    }
+
     /// Makes another attempt, unless somebody has tried to cancel the write. The leader may have
     /// confirmed that cancellation while its response to the write was lost.
     fn retry(mut self: Box<Self>) {
@@ -118,7 +151,8 @@ impl Submission {
             Step::Propose { .. } | Step::Forward { .. } => unreachable!("only an attempt sends"),
             Step::RetryAt(at) => drop(self.coordinator.timer().clone().at(at, || self.retry())),
             Step::DrawId { after } => {
-                let step = self.write.renew_id(clock::now(), random_id(), after);
+                let random = self.restore().and_then(|()| random_id());
+                let step = self.write.renew_id(clock::now(), random, after);
                 if let Some(activity) = &self.activity {
                     activity.sent_as(self.write.request());
                 }

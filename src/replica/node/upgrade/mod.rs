@@ -101,18 +101,6 @@ impl UpgradeState {
         }
     }
 
-    /// Refuses any other entry that a member could not hold twice.
-    pub(crate) fn check_entry(&self, bytes: usize) -> Result<(), String> {
-        match &self.in_force.lock().write_memory {
-            Some(limit) if bytes > limit.bytes() => Err(format!(
-                "the request is over the limit of {} MiB that the -memory-budget of node {} \
-                 allows (split it into smaller requests, or give that node more memory)",
-                limit.mib, limit.member
-            )),
-            _ => Ok(()),
-        }
-    }
-
     /// Publishes the settings that the applier has put in force.
     pub(super) fn show(&self, in_force: Settings) {
         let mut shown = self.in_force.lock();
@@ -144,6 +132,22 @@ impl NodeHandle {
     /// The settings at the applied index.
     pub fn settings(&self) -> Settings {
         self.state.upgrade.in_force.lock().clone()
+    }
+
+    /// Refuses an entry, other than a commit, that is too long for the smallest member.
+    pub(crate) fn check_entry(&self, bytes: usize) -> Result<(), String> {
+        let Some(limit) = self.settings().write_memory else { return Ok(()) };
+        let is_alone = self.state.raft.members.lock().len() <= 1;
+        let bytes_max = budget::entry_bytes_max(limit.bytes(), is_alone);
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        Err(format!(
+            "the request is over the limit of {} MiB that the -memory-budget of node {} allows \
+             (split it into smaller requests, or give that node more memory)",
+            bytes_max >> 20,
+            limit.member
+        ))
     }
 
     /// Whether this is a member without `-auth` in a cluster that has users.

@@ -17,7 +17,7 @@ use crate::monitor::applying::{
 use crate::scoped::Scoped;
 use crate::sqlite::files::disk_space;
 use ferrolite_base::command::{Action, Command, Ending, StatementId};
-use raft::LogId;
+use raft::{Index, LogId};
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
@@ -183,6 +183,11 @@ pub(in crate::apply) fn await_fit(case: SpaceRequest) -> bool {
 /// See [`Applying::await_memory`].
 pub(in crate::apply) fn await_memory(case: MemoryRequest) {
     with(|applying| applying.await_memory(case));
+}
+
+/// Whether a snapshot could replace the entry if this node is too small for it.
+pub(in crate::apply) fn bounds_memory(entry: Index) -> bool {
+    with(|applying| applying.bounds_memory(entry)) == Some(true)
 }
 
 /// Whether this node is too small for the entry that this thread has put down.

@@ -19,7 +19,7 @@ use crate::fatal::Fatal;
 use crate::monitor::applying::{MemoryRequest, MemoryVerdicts};
 use crate::sqlite::memory::{Budget, Excess, MemoryCharge};
 use crate::sqlite::{Connection, SqliteError, code};
-use ferrolite_base::command::{Action, Command, Settings, StatementId};
+use ferrolite_base::command::{Action, Command, Settings, StatementId, codec};
 use ferrolite_base::sys::{admission, budget};
 use raft::Index;
 use std::sync::Arc;
@@ -68,11 +68,27 @@ impl WriteMemory {
         WriteMemory { limit, is_private, ..WriteMemory::default() }
     }
 
-    pub fn note_item(&mut self, item: &Item) {
+    /// Call it before the entry is decoded, which doubles it.
+    ///
+    /// # Errors
+    /// The entry was written for larger members than this one, and is put down.
+    pub fn note_item(&mut self, entry: Index, item: &Item) -> Result<(), Fatal> {
         self.payload = match item {
             Item::Encoded(bytes) if bytes.len() >= LONG_ENTRY_BYTES => Some(Arc::clone(bytes)),
             _ => None,
         };
+        let is_too_long = |payload: &Arc<[u8]>| {
+            payload.len() > budget::get().write_bytes_max() && !codec::is_commit(payload)
+        };
+        if self.limit.is_some()
+            && self.payload.as_ref().is_some_and(is_too_long)
+            && supervision::bounds_memory(entry)
+        {
+            let statement = StatementId { entry, number: 0 };
+            supervision::await_memory(MemoryRequest { statement, is_approved: true });
+            return Err(Fatal::undecided());
+        }
+        Ok(())
     }
 
     pub fn entry_begins(&mut self, index: Index, of: &Command, verdicts: Option<MemoryVerdicts>) {

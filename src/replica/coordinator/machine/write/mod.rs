@@ -97,6 +97,21 @@ impl Write {
         &self.request
     }
 
+    /// Frees the statements. [`Write::restore`] must precede the next attempt or new id.
+    pub fn drop_statements(&mut self) {
+        match &mut self.action {
+            Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
+                request.statements = Vec::new()
+            }
+            Action::Batch(batch) => batch.steps = Vec::new(),
+            _ => {}
+        }
+    }
+
+    pub fn restore(&mut self, action: Action) {
+        self.action = action;
+    }
+
     /// Makes one attempt, here or on the leader.
     pub fn attempt(&mut self, now: Instant, destination: Result<Destination, Error>) -> Step {
         if self.may_be_logged {

@@ -1,0 +1,41 @@
+//! Keeps a long write on disk while it may have to be sent again. Its node meanwhile needs the
+//! memory to apply that same write, and those before it.
+
+use crate::coordinator::Error;
+use ferrolite_base::command::{Action, Command, codec};
+use ferrolite_base::sys::descriptors::{self, Descriptors};
+use ferrolite_base::sys::machine::unnamed::ScratchFile;
+use std::io::{self, Write};
+use std::path::Path;
+
+/// A shorter write stays in memory.
+const LONG_BYTES: usize = 4 << 20;
+
+pub struct Spilled {
+    file: ScratchFile,
+    _descriptor: Descriptors,
+}
+
+impl Spilled {
+    /// Whether an encoded write is worth a file. A commit has a limit of its own.
+    pub fn suits(payload: &[u8]) -> bool {
+        payload.len() > LONG_BYTES && codec::has_sql(payload) && !codec::is_commit(payload)
+    }
+
+    pub fn new(dir: &Path, payload: &[u8]) -> io::Result<Spilled> {
+        let _descriptor = descriptors::take(1)?;
+        let mut file = ScratchFile::new(dir)?;
+        file.write_all(payload)?;
+        Ok(Spilled { file, _descriptor })
+    }
+
+    /// Fails if the disk has needed the space meanwhile.
+    pub fn read(&self) -> Result<Action, Error> {
+        let mut payload = vec![0; self.file.bytes() as usize];
+        let read = self.file.read_exact_at(&mut payload, 0);
+        let command = read.and_then(|()| Command::decode(&payload).map_err(io::Error::other));
+        command
+            .map(|it| it.action)
+            .map_err(|error| Error::Request(format!("the write cannot be sent again: {error}")))
+    }
+}
