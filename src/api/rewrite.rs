@@ -7,6 +7,12 @@
 //! do not change. Pure functions.
 
 use ferrolite_sql::language::tokens::{Token as Kind, pieces};
+use std::collections::VecDeque;
+
+/// The tokens of the longest call that is replaced.
+const CALL_TOKENS_MAX: usize = 4;
+/// SQLite refuses SQL that is nested so deeply.
+const DEPTH_MAX: usize = 10_000;
 
 /// Most bytes of a `randomblob` that is replaced.
 const BLOB_BYTES_MAX: usize = 4096;
@@ -32,9 +38,9 @@ pub struct Replacements<'a> {
 
 #[derive(Clone, Copy, Debug)]
 struct Token<'a> {
-    /// `None`: white space or a comment.
-    kind: Option<Kind<'a>>,
+    kind: Kind<'a>,
     text: &'a str,
+    at: usize,
 }
 
 impl Token<'_> {
@@ -45,7 +51,7 @@ impl Token<'_> {
 
     /// `'now'`, `"now"` or `now`.
     fn is_now(&self) -> bool {
-        matches!(self.kind, Some(Kind::Word(it) | Kind::Quoted(it)) if it.eq_ignore_ascii_case("now"))
+        matches!(self.kind, Kind::Word(it) | Kind::Quoted(it) if it.eq_ignore_ascii_case("now"))
     }
 }
 
@@ -65,17 +71,24 @@ struct Scope {
 /// Returns `sql` with its calls replaced. Definitions (`CREATE`) do not change. The terms of an
 /// `ORDER BY` keep their calls of random, because a number there would mean a column.
 pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
-    let all = tokens(sql);
-    let significant: Vec<usize> = (0..all.len()).filter(|&at| all[at].kind.is_some()).collect();
-    let token = |n: usize| significant.get(n).map(|&at| all[at]);
-    // The replacement of each significant token, if it has one. If a call is replaced, its further
-    // tokens become empty.
-    let mut replaced: Vec<Option<String>> = vec![None; significant.len()];
+    // Only a few tokens are held at a time, because all would take many times the text.
+    let mut tokens = tokens(sql);
+    let mut ahead = VecDeque::new();
+    let mut previous = None;
+    let mut out = String::new();
+    let mut copied = 0;
+    let mut replace = |token: Token<'_>, text: &str| {
+        out.push_str(&sql[copied..token.at]);
+        out.push_str(text);
+        copied = token.at + token.text.len();
+    };
     let mut levels = vec![Scope::default()];
     let mut is_first = true;
-    let mut n = 0;
-    while let Some(current) = token(n) {
-        let next = |distance: usize| token(n + distance);
+    while levels.len() <= DEPTH_MAX {
+        ahead.extend(tokens.by_ref().take(CALL_TOKENS_MAX - ahead.len()));
+        let Some(current) = ahead.pop_front() else { break };
+        let before = previous.replace(current);
+        let next = |distance: usize| ahead.get(distance - 1).copied();
         if is_first && current.is("create") {
             break;
         }
@@ -86,7 +99,7 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
             levels = vec![Scope::default()];
         } else if current.is("(") {
             let is_order_by = level.is_order_by;
-            let now_arguments = n.checked_sub(1).and_then(token).map_or(&[][..], now_arguments);
+            let now_arguments = before.map_or(&[][..], now_arguments);
             levels.push(Scope { is_order_by, now_arguments, argument: 0, starts_argument: true });
         } else if current.is(")") {
             // A parenthesis too many must not remove the outermost level.
@@ -100,16 +113,15 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
             level.is_order_by = true;
         } else if current.is("limit") {
             level.is_order_by = false;
-        } else if matches!(current.kind, Some(Kind::Word(_)))
+        } else if matches!(current.kind, Kind::Word(_))
             && next(1).is_some_and(|token| token.is("("))
         {
             if let Some(random) = values.random.as_mut().filter(|_| !level.is_order_by)
                 && let Some((literal, length)) = random_literal(current.text, &next, random)
             {
-                replaced[n] = Some(literal);
-                replaced[n + 1..n + length].fill(Some(String::new()));
-                n += length;
-                continue;
+                replace(current, &literal);
+                previous = next(length - 1);
+                ahead.drain(..length - 1).for_each(|token| replace(token, ""));
             }
         } else if let Some(julian_day) = values.julian_day
             && starts_argument
@@ -117,24 +129,10 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
             && current.is_now()
             && next(1).is_some_and(|token| token.is(",") || token.is(")"))
         {
-            replaced[n] = Some(format!("{julian_day:.6}"));
+            replace(current, &format!("{julian_day:.6}"));
         }
-        n += 1;
     }
-    assemble(&all, &significant, &replaced)
-}
-
-fn assemble(all: &[Token<'_>], significant: &[usize], replaced: &[Option<String>]) -> String {
-    let mut out = String::new();
-    let mut from = 0;
-    for (&at, replacement) in significant.iter().zip(replaced) {
-        let Some(replacement) = replacement else { continue };
-        all[from..at].iter().for_each(|token| out.push_str(token.text));
-        out.push_str(replacement);
-        from = at + 1;
-    }
-    all[from..].iter().for_each(|token| out.push_str(token.text));
-    out
+    out + &sql[copied..]
 }
 
 /// The value for a call of `random` or `randomblob`, and the number of tokens of the call.
@@ -163,9 +161,13 @@ fn now_arguments(name: Token<'_>) -> &'static [usize] {
         .map_or(&[], |(_, arguments)| *arguments)
 }
 
-/// Splits SQL into tokens. Together they are the whole text.
-fn tokens(sql: &str) -> Vec<Token<'_>> {
-    pieces(sql).map(|(kind, text)| Token { kind, text }).collect()
+/// The tokens of SQL, without white space and comments.
+fn tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
+    let mut end = 0;
+    pieces(sql).filter_map(move |(kind, text)| {
+        end += text.len();
+        Some(Token { kind: kind?, text, at: end - text.len() })
+    })
 }
 
 #[cfg(test)]
@@ -249,7 +251,7 @@ mod tests {
             "é'ü",
             "1.5e3+.5",
         ] {
-            let text: String = tokens(sql).iter().map(|token| token.text).collect();
+            let text: String = pieces(sql).map(|(_, text)| text).collect();
             assert_eq!(text, sql);
         }
     }
