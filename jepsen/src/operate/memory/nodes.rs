@@ -52,11 +52,14 @@ impl Node {
 }
 
 impl Delays {
-    /// The most that one thread has waited since `earlier`.
-    pub(super) fn since(&self, earlier: &Delays) -> Duration {
+    /// How long a request may have been held up since `earlier`. One that runs alone may have
+    /// passed through every thread. In a crowd, the threads also wait for each other, so only the
+    /// longest wait counts.
+    pub(super) fn since(&self, earlier: &Delays, is_alone: bool) -> Duration {
         let grown =
             |(thread, ns): (_, &u64)| ns.saturating_sub(*earlier.0.get(thread).unwrap_or(&0));
-        Duration::from_nanos(self.0.iter().map(grown).max().unwrap_or(0))
+        let all = self.0.iter().map(grown);
+        Duration::from_nanos(if is_alone { all.sum() } else { all.max().unwrap_or(0) })
     }
 }
 

@@ -269,7 +269,7 @@ impl World {
         });
         let mut told = vec![Vec::new(); volleys.len()];
         answers?.into_iter().for_each(|(at, answer)| told[at].push(answer));
-        let held_up = self.nodes.delays().since(&before);
+        let held_up = self.nodes.delays().since(&before, clients.len() == 1);
         for (volley, all) in volleys.iter().zip(&told) {
             self.site.note(format!("#   {}", judge::summary(all)));
             if let Some(at) = volley.account {
