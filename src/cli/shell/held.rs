@@ -7,6 +7,7 @@
 //! fails if a command has needed more than that.
 
 use super::counters::changes_rows;
+use super::errors::NothingKept;
 use super::pragmas::Pragmas;
 use super::printer::{Showing, Statement, texts};
 use super::results::{self, Failure, SqlError, Value};
@@ -30,16 +31,6 @@ const IMPORT_BYTES_MAX: u64 = 128 << 20;
 /// How to split a transaction that cannot hold its import.
 pub const TEXT_SPLIT_IMPORT: &str =
     "Import the file into a spare table before BEGIN, and copy its rows within the transaction";
-
-/// An error that has cost a script its transaction. `Session::note` says so.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct NothingKept(pub String);
-
-/// The one error that does not abort a transaction.
-#[derive(Debug, thiserror::Error)]
-#[error("{0} rows were refused")]
-pub struct RefusedRows(pub u64);
 
 /// Why the held statements must run now.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -243,7 +234,8 @@ impl Held {
     pub fn commit(mut self, session: &mut Session, commit: &Statement) -> Result<()> {
         if self.has_failed {
             let text = "not committed, because of an earlier error";
-            bail!(session.explain(text, Some(commit)).of_sqlite().undoing(!self.is_implicit));
+            let error = session.explain(text, Some(commit)).of_sqlite(true);
+            return Err(NothingKept::when(!self.is_implicit, error));
         }
         // What is deleted after an export must stay if the export fails.
         let exports = self.pending().iter().any(|it| session.exports(it));
@@ -258,7 +250,7 @@ impl Held {
             if self.has_exported && self.has_writes() {
                 session.confirm_export().map_err(|error| match self.is_implicit {
                     true => error,
-                    false => anyhow!(NothingKept(error.to_string())),
+                    false => NothingKept(anyhow!("{error}")).into(),
                 })?;
             }
             return session.commit();

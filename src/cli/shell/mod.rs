@@ -7,6 +7,7 @@
 //! | `editor` | the prompt, with completion and history |
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
+//! | `errors` | the errors that decide how a script goes on |
 //! | `transaction` | an interactive transaction |
 //! | `held` | a script's transaction, buffered until COMMIT |
 //! | `spelling` | `BEGIN WORK` and the like |
@@ -19,6 +20,7 @@
 mod commands;
 mod counters;
 mod editor;
+mod errors;
 mod flags;
 mod format;
 mod held;

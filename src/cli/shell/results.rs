@@ -35,11 +35,6 @@ impl SqlError<'_> {
     }
 }
 
-/// An error that `sqlite3` gives too, so that a script may go on after it.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct OfSqlite(pub String);
-
 /// Passes results to the printer, and notes what the session needs of them.
 pub struct Noting<'a> {
     pub printer: Printer<'a>,

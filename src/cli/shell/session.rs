@@ -9,25 +9,24 @@
 use super::commands;
 use super::counters::{self, Counters};
 use super::editor::KEYWORDS;
+use super::errors::{NothingKept, OfSqlite, RefusedRows, StatementError, TEXT_NOTHING_KEPT};
 use super::flags::Flags;
 use super::format::{Mode, Style};
-use super::held::{Held, Need, NothingKept, RefusedRows};
+use super::held::{Held, Need};
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
 use super::pragmas::{self, Pragmas};
 use super::printer::{Look, Printer, Showing, Statement, print_count, texts};
-use super::results::{self, Done, Failure, Noting, OfSqlite, Results, SqlError, Value};
+use super::results::{self, Done, Failure, Noting, Results, Value};
 use super::sanitize::for_terminal;
 use super::script::Input;
 use super::spelling;
-use super::suggest::closest;
 use super::temporaries::Temporaries;
 use super::transaction::{self, Transaction};
 use anyhow::{Result, anyhow, bail, ensure};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
-use ferrolite_sql::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::PragmaSetting;
 use ferrolite_sql::session::kind::{Control, Kind};
@@ -47,36 +46,6 @@ pub enum Flavor {
     /// Scripts for rqlite's shell see what they know: its greeting, its modes, a statement on each
     /// line, and the status 0 unless the script was cut short.
     Rqlite,
-}
-
-const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
-
-/// An error of SQL. Unlike other errors, it begins with `Error` in rqlite's shell too.
-#[derive(Debug, thiserror::Error)]
-#[error("Error{location}: {text}")]
-pub struct StatementError {
-    location: String,
-    pub text: String,
-    is_of_sqlite: bool,
-    /// It has cost a script its transaction.
-    is_undoing: bool,
-}
-
-impl StatementError {
-    /// Says that `sqlite3` would give an error too.
-    pub fn of_sqlite(self) -> StatementError {
-        StatementError { is_of_sqlite: true, ..self }
-    }
-
-    pub fn undoing(self, is_undoing: bool) -> StatementError {
-        StatementError { is_undoing, ..self }
-    }
-}
-
-/// Whether the error has cost a script its transaction.
-pub fn is_undoing(error: &anyhow::Error) -> bool {
-    error.is::<NothingKept>()
-        || error.downcast_ref().is_some_and(|it: &StatementError| it.is_undoing)
 }
 
 #[derive(Clone, Debug)]
@@ -218,7 +187,7 @@ impl Session {
 
     /// Reports the error of a statement or command.
     pub fn note(&mut self, done: Result<()>) {
-        let Err(error) = done else { return };
+        let Err((error, is_undoing)) = done.map_err(NothingKept::split) else { return };
         let is_script = !self.is_at_prompt();
         // SQLite would have run a COMMIT that still waits.
         let stops = self.settings.stops_at_error || self.last_commit.is_some();
@@ -231,7 +200,7 @@ impl Session {
         }
         let mut text = format!("{error:#}");
         let abandons = ends && !self.has_abandoned_script;
-        if is_undoing(&error) || abandons && self.held.is_some() {
+        if is_undoing || abandons && self.held.is_some() {
             text += TEXT_NOTHING_KEPT;
         }
         if abandons && !self.settings.stops_at_error && !self.is_interrupted() {
@@ -310,7 +279,7 @@ impl Session {
     /// The error of a script's transaction whose results cannot be written.
     pub fn lose_output(&mut self, error: io::Error) -> anyhow::Error {
         self.stop_writing(&error);
-        anyhow!(NothingKept("the results were not written completely".to_owned()))
+        NothingKept(anyhow!("the results were not written completely")).into()
     }
 
     /// A line for people, which is not part of the results.
@@ -387,7 +356,7 @@ impl Session {
                     let advice =
                         if self.has_failed_begin { ". Leave it with ROLLBACK" } else { "" };
                     let text = format!("{TEXT_NOT_BEGUN}{advice}");
-                    bail!(self.explain(&text, Some(&self.prepare(sql, line))).of_sqlite())
+                    bail!(self.explain(&text, Some(&self.prepare(sql, line))).of_sqlite(true))
                 }
             }
         }
@@ -470,17 +439,19 @@ impl Session {
             self.temporaries.end();
         }
         let commits = self.commits(sql);
-        let done = match self.check_state(sql) {
+        let done = match self.check_state(sql).map_err(NothingKept::split) {
             Ok(()) => self.dispatch(sql, line),
             // The script's transaction ends with this COMMIT in any case.
-            Err(error) if commits && self.held.is_some() && error.is::<StatementError>() => {
+            Err((error, is_undoing))
+                if commits && self.held.is_some() && error.is::<StatementError>() =>
+            {
                 self.abort();
                 self.held = None;
-                Err(error)
+                Err(NothingKept::when(is_undoing, error))
             }
-            Err(error) => {
+            Err((error, is_undoing)) => {
                 let explained = self.explain(&format!("{error:#}"), Some(&self.prepare(sql, line)));
-                Err(explained.undoing(is_undoing(&error)).into())
+                Err(NothingKept::when(is_undoing, explained))
             }
         };
         if !self.is_in_transaction() {
@@ -790,11 +761,11 @@ impl Session {
                 let statement = statements.get(at).or(statements.last());
                 let misses = statement.is_some_and(|it| self.temporaries.are_missed_by(&it.sql));
                 let is_of_sqlite = is_of_sqlite && !misses;
-                let error = self.explain(&text, statement).undoing(is_transaction);
-                bail!(StatementError { is_of_sqlite, ..error })
+                let error = self.explain(&text, statement).of_sqlite(is_of_sqlite);
+                Err(NothingKept::when(is_transaction, error))
             }),
             Err(Failure::Request(text)) => {
-                bail!(StatementError { is_of_sqlite, ..self.explain(&text, statements.first()) })
+                bail!(self.explain(&text, statements.first()).of_sqlite(is_of_sqlite))
             }
             // In a transaction, rows arrive only when the statement has ended.
             Err(_) if self.is_interrupted() && self.open.is_some() => bail!("interrupted"),
@@ -832,42 +803,6 @@ impl Session {
             _ if only_reads => anyhow!("interrupted"),
             Ok(()) => anyhow!("interrupted: the statement was cancelled"),
             Err(error) => error.context("interrupted, but the write may take effect"),
-        }
-    }
-
-    /// An error of SQL with its line in the script, and with what was perhaps meant.
-    pub fn explain(&self, text: &str, statement: Option<&Statement>) -> StatementError {
-        let script = statement.and_then(|it| it.look.script.as_ref());
-        let script = script.filter(|_| self.flavor == Flavor::Ferrolite);
-        let location = script.zip(statement).map(|(script, Statement { sql, line, .. })| {
-            let comments = tokens::pieces(sql).next().filter(|(token, _)| token.is_none());
-            let comments = comments.map_or("", |(_, text)| text);
-            format!(" near {script}{}", line + comments.matches('\n').count() as u64)
-        });
-        let location = location.unwrap_or_default();
-        let names = self.names.iter().map(String::as_str);
-        let meant = match SqlError::classify(text) {
-            Some(SqlError::UnknownName(name)) => {
-                name.rsplit('.').next().and_then(|name| closest(name, names))
-            }
-            Some(SqlError::Syntax(word)) => closest(word, KEYWORDS.iter().copied())
-                .filter(|found| !found.eq_ignore_ascii_case(word)),
-            Some(SqlError::TooLarge) if self.flavor == Flavor::Ferrolite => {
-                let value = VALUE_BYTES_MAX >> 20;
-                let sql = SQL_BYTES_MAX >> 20;
-                let text = format!(
-                    "{text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
-                );
-                return StatementError { location, text, is_of_sqlite: false, is_undoing: false };
-            }
-            _ => None,
-        };
-        let advice = meant.map(|meant| format!(". Do you mean {meant}?")).unwrap_or_default();
-        StatementError {
-            location,
-            text: format!("{text}{advice}"),
-            is_of_sqlite: false,
-            is_undoing: false,
         }
     }
 

@@ -1,9 +1,9 @@
 //! An interactive transaction. A node rolls a silent one back after a while, so a thread sends
 //! keep-alives while the person thinks or a file is read.
 
+use super::errors::OfSqlite;
 use super::nodes::{Call, Nodes, refusal};
 use super::pragmas::Pragmas;
-use super::results::OfSqlite;
 use super::session::{has_word, json};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};

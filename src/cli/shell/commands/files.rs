@@ -2,9 +2,10 @@
 
 use super::sql_file;
 use crate::cli::access::{load_error, reason};
+use crate::cli::shell::errors::OfSqlite;
 use crate::cli::shell::held::Need;
 use crate::cli::shell::nodes::{Call, Refused};
-use crate::cli::shell::results::{OfSqlite, Value as Cell};
+use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
 use anyhow::{Context, Result, anyhow, bail, ensure};

@@ -12,8 +12,8 @@ mod sql_file;
 
 pub use files::{encode, run_lines};
 
+use super::errors::{NothingKept, OfSqlite};
 use super::held::Need;
-use super::results::OfSqlite;
 use super::session::{Flavor, Session};
 use super::suggest::closest;
 use anyhow::{Context, Result, bail, ensure};
@@ -41,7 +41,7 @@ impl Command {
         let done = (self.run)(session, arguments);
         let lacks_file = arguments.is_empty()
             && (session.flavor == Flavor::Rqlite || !self.arguments.starts_with("[FILE"));
-        let is_undone = done.as_ref().is_err_and(super::session::is_undoing);
+        let is_undone = done.as_ref().is_err_and(|error| error.is::<NothingKept>());
         match self.arguments.contains("FILE") && !lacks_file || is_undone {
             true => done,
             false => done.map_err(|error| OfSqlite(format!("{error:#}")).into()),

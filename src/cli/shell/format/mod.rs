@@ -1,5 +1,5 @@
-//! The shell's output modes. `Style::format` makes the printer of one result: `table` collects rows
-//! to find the column widths, and `rows` prints each row as it arrives.
+//! The shell's output modes. `Style::format` makes the printer of one result: `table` collects some
+//! rows to find the column widths, and `rows` prints each row as it arrives.
 
 mod rows;
 mod table;

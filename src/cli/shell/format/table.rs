@@ -1,5 +1,8 @@
 //! Tables. On a terminal they fit its width: long texts are wrapped and cut, columns without space
 //! are left out, and so are rows after the first ones. A last line says what is missing.
+//!
+//! A file or a pipe gets all rows, piece by piece. The first piece sets the widths. A column widens
+//! from a later piece on if that has a wider value, so that nothing is cut or wrapped.
 
 use super::{Format, Mode, Style, without_controls};
 use crate::cli::shell::results::Value;
@@ -15,21 +18,26 @@ const WIDE: usize = 16;
 /// What a column needs besides its text: two blanks and a line.
 const FRAME: usize = 3;
 
-/// A file or a pipe gets all rows. The library lays out so many at once, because it needs some
-/// hundred bytes for each cell.
+/// A piece has at most so many rows, because the library needs some hundred bytes for each cell.
 const ROWS_EACH: usize = 1000;
+/// It also ends with so many bytes of values.
+const BYTES_EACH: usize = 4 << 20;
 
 pub struct Table {
     style: Style,
     columns: Vec<String>,
+    /// The rows that are not printed yet, and the bytes of their values.
     rows: Vec<Vec<Value>>,
+    bytes: usize,
+    /// The widths of the columns. `None`: nothing is printed yet.
+    widths: Option<Vec<u16>>,
     /// All rows, with those that are not kept.
     count: u64,
 }
 
 impl Table {
     pub fn new(style: Style) -> Table {
-        Table { style, columns: Vec::new(), rows: Vec::new(), count: 0 }
+        Table { style, columns: Vec::new(), rows: Vec::new(), bytes: 0, widths: None, count: 0 }
     }
 
     fn cell(&self, value: &Value) -> String {
@@ -106,13 +114,37 @@ impl Table {
         Ok(())
     }
 
+    /// Prints the rows that wait, in their first `shown` columns.
+    fn print_piece(&mut self, out: &mut dyn Write, shown: usize, is_last: bool) -> io::Result<()> {
+        let is_first = self.widths.is_none();
+        let mut grid = self.grid(&self.rows, shown, is_first);
+        if !(is_first && is_last) {
+            let widths = self.widths.get_or_insert_with(|| vec![0; shown]);
+            let found = grid.column_max_content_widths();
+            for ((column, width), found) in grid.column_iter_mut().zip(widths).zip(found) {
+                *width = found.max(*width);
+                let width = Width::Fixed(width.saturating_add(column.padding_width()));
+                column.set_constraint(ColumnConstraint::Absolute(width));
+            }
+        }
+        let mut lines: Vec<String> = grid.lines().collect();
+        // A plain table has a rule below each row. Without rows, it ends with the header's.
+        let is_plain = self.style.mode == Mode::Column;
+        let has_last_line = if is_plain { !self.rows.is_empty() } else { is_last };
+        if !has_last_line {
+            lines.pop();
+        }
+        // The first line is a rule, which stands only above the first piece.
+        self.print(out, &lines[usize::from(!is_first)..])
+    }
+
     fn note(&self, shown_columns: usize) -> Option<String> {
         let all_columns = self.columns.len();
         let shown_rows = self.rows.len() as u64;
         let columns = (shown_columns < all_columns)
             .then(|| format!("{shown_columns} of {all_columns} columns"));
-        let rows =
-            (shown_rows < self.count).then(|| format!("{shown_rows} of {} rows", self.count));
+        let rows = (self.style.width.is_some() && shown_rows < self.count)
+            .then(|| format!("{shown_rows} of {} rows", self.count));
         let tip = match (columns.is_some(), rows.is_some()) {
             (false, false) => return None,
             (true, false) => ".mode line shows all columns",
@@ -132,48 +164,26 @@ impl Format for Table {
         Ok(())
     }
 
-    fn row(&mut self, _: &mut dyn Write, values: Vec<Value>) -> io::Result<()> {
+    fn row(&mut self, out: &mut dyn Write, values: Vec<Value>) -> io::Result<()> {
         self.count += 1;
-        if self.style.width.is_none() || self.rows.len() < self.style.rows_max {
-            self.rows.push(values);
+        // A terminal shows few rows, and their widths depend on each other.
+        if self.style.width.is_some() {
+            self.rows.extend((self.rows.len() < self.style.rows_max).then_some(values));
+            return Ok(());
         }
+        if self.rows.len() >= ROWS_EACH || self.bytes >= BYTES_EACH {
+            self.print_piece(out, self.columns.len(), false)?;
+            self.rows.clear();
+            self.bytes = 0;
+        }
+        self.bytes += values.iter().map(|value| self.style.text(value).len()).sum::<usize>();
+        self.rows.push(values);
         Ok(())
     }
 
     fn end(&mut self, out: &mut dyn Write) -> io::Result<()> {
         let shown = self.columns_that_fit();
-        let is_plain = self.style.mode == Mode::Column;
-        // A terminal shows few rows, and their widths depend on each other.
-        let rows_each = if self.style.width.is_some() { usize::MAX } else { ROWS_EACH };
-        let mut pieces: Vec<&[Vec<Value>]> = self.rows.chunks(rows_each).collect();
-        if pieces.is_empty() {
-            pieces.push(&[]);
-        }
-        let mut widths = vec![0; shown];
-        if pieces.len() > 1 {
-            for (number, rows) in pieces.iter().enumerate() {
-                let found = self.grid(rows, shown, number == 0).column_max_content_widths();
-                widths.iter_mut().zip(found).for_each(|(width, found)| *width = found.max(*width));
-            }
-        }
-        for (number, rows) in pieces.iter().enumerate() {
-            let mut grid = self.grid(rows, shown, number == 0);
-            if pieces.len() > 1 {
-                for (column, width) in grid.column_iter_mut().zip(&widths) {
-                    let width = Width::Fixed(width.saturating_add(column.padding_width()));
-                    column.set_constraint(ColumnConstraint::Absolute(width));
-                }
-            }
-            let mut lines: Vec<String> = grid.lines().collect();
-            let is_last = number + 1 == pieces.len();
-            // A plain table has a rule below each row. Without rows, it ends with the header's.
-            let has_last_line = if is_plain { !rows.is_empty() } else { is_last };
-            if !has_last_line {
-                lines.pop();
-            }
-            // The first line is a rule, which stands only above the first piece.
-            self.print(out, &lines[usize::from(number > 0)..])?;
-        }
+        self.print_piece(out, shown, true)?;
         match self.note(shown) {
             Some(note) => writeln!(out, "{note}"),
             None => Ok(()),

@@ -124,15 +124,35 @@ fn a_table_fits_the_terminal_and_says_what_is_missing() {
 
 #[test]
 fn a_long_table_looks_like_a_short_one() {
-    // The widest text is in the last row.
+    // The widest text is in the first row.
     let rows: Vec<_> =
-        (0..2500).map(|n| vec![number(&format!("{}", 4_u64.pow(n / 100)))]).collect();
+        (0..2500).rev().map(|n| vec![number(&format!("{}", 4_u64.pow(n / 100)))]).collect();
     for (mode, rules) in [(Mode::Table, 3), (Mode::Column, 2502)] {
         let shown = printed(&style(mode), &["a\nb"], &rows);
         let lines: Vec<&str> = shown.lines().collect();
         assert_eq!(lines.len(), 2502 + rules, "{mode:?}");
         let widths = lines.iter().map(|line| line.chars().count());
         assert_eq!(widths.clone().min(), widths.max(), "{mode:?}");
+    }
+}
+
+#[test]
+fn a_long_table_is_printed_while_it_arrives_and_widens_for_a_later_value() {
+    let wide = "a late value that is much wider than all before it";
+    for mode in [Mode::Table, Mode::Column] {
+        let (mut out, mut format) = (Vec::new(), style(mode).format());
+        format.begin(&mut out, vec!["a".to_owned()]).expect("memory");
+        for n in 0..3500 {
+            let value = if n == 1500 { text(wide) } else { text(&format!("<{n:04}>")) };
+            format.row(&mut out, vec![value]).expect("memory");
+        }
+        assert!(String::from_utf8_lossy(&out).contains("<2999>"), "{mode:?}");
+        format.end(&mut out).expect("memory");
+        let shown = String::from_utf8(out).expect("UTF-8");
+        assert_eq!(shown.matches('<').count(), 3499);
+        let width = |part| shown.lines().find(|it| it.contains(part)).expect(part).chars().count();
+        assert_eq!([width("<0000>"), width(wide), width("<3499>")], [10, 54, 54], "{mode:?}");
+        assert!(!shown.contains(" rows"), "nothing is missing");
     }
 }
 

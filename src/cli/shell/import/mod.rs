@@ -7,7 +7,8 @@
 mod dump;
 mod target;
 
-use super::held::{Need, NothingKept, RefusedRows, TEXT_SPLIT_IMPORT};
+use super::errors::{NothingKept, RefusedRows};
+use super::held::{Need, TEXT_SPLIT_IMPORT};
 use super::results::{SqlError, Value as Cell};
 use super::session::Session;
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -234,8 +235,8 @@ fn finish(
 ) -> Result<()> {
     if let Some(error) = outcome.error.as_ref().filter(|_| session.held.is_some()) {
         let text = located(file, error.clone());
-        ensure!(SqlError::is_limit(&text), NothingKept(text));
-        bail!(NothingKept(format!("{text}. {TEXT_SPLIT_IMPORT}")));
+        ensure!(SqlError::is_limit(&text), NothingKept(anyhow!(text)));
+        bail!(NothingKept(anyhow!("{text}. {TEXT_SPLIT_IMPORT}")));
     }
     let state = outcome.state(table);
     let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;
