@@ -13,12 +13,10 @@ use crate::reply::{self, ApiReply};
 use crate::returned_rows::{RETURNED_ROWS, Slot};
 use ferrolite_base::command::{Request, ResponseLimit, StatementResult, strict};
 use ferrolite_base::sys::budget;
+use ferrolite_base::sys::held::Returned;
 use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
-use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder, after_write};
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder, drop_rows};
 use ferrolite_sql::language::tokens::mentions;
-
-const TEXT_ROWS_DROPPED: &str =
-    "the rows were dropped: too many writes return large results at once (-memory-budget)";
 
 /// Waits for a slot if the SQL has one of `keywords` and so may return rows. Slots limit the rows
 /// that await encoding. Such a write also gets the limit of its response, so that replicas roll it
@@ -48,7 +46,8 @@ pub(crate) fn admit_write(
     slot.map(Some).ok_or_else(|| reply::text_error(503, text))
 }
 
-/// Returns the callback that responds to a write. It may run on the applier, so it never blocks.
+/// Returns the callback that responds to a write. It may run on the applier, so it only waits
+/// for a moment, and only while the rows of other writes fill the memory.
 pub(crate) fn when_written(
     call: ApiCall,
     reply: ApiReply,
@@ -61,18 +60,17 @@ pub(crate) fn when_written(
     Box::new(move |mut outcome| {
         let fates = outline.zip(outcome.as_ref().ok()).map(|(it, ran)| it.fates(&ran.results));
         let is_undone = has_added_transaction && is_undone(&call, &outcome);
+        let mut rows = None;
         if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome) {
             let bytes = results.iter().map(StatementResult::row_bytes).sum();
-            let fits = slot.count(bytes, budget::get().work_bytes());
-            if !fits {
-                for result in results.iter_mut().filter(|result| result.row_bytes() > 0) {
-                    let text = after_write(TEXT_ROWS_DROPPED);
-                    *result = StatementResult::Error { text, is_read: false };
-                }
+            slot.count(bytes);
+            rows = Returned::admit(bytes);
+            if rows.is_none() {
+                drop_rows(results);
             }
         }
         reply.send_with(move || {
-            let _slot = slot;
+            let _held = (slot, rows);
             if let (true, Ok(Written { results, .. })) = (is_undone, &mut outcome) {
                 advise_on_vacuum(results);
                 strict::fail_all(results, call.statements);

@@ -79,21 +79,15 @@ impl ReturnedRows {
 }
 
 impl Slot {
-    /// Counts the rows of the write, without waiting. False: with those of other writes they exceed
-    /// `bytes_max`, and must be dropped.
-    pub fn count(&mut self, bytes: usize, bytes_max: usize) -> bool {
+    /// Counts the rows of the write, without waiting.
+    pub fn count(&mut self, bytes: usize) {
         self.is_large = bytes > LARGE_RESULT_BYTES;
-        if !self.is_large {
-            return true;
-        }
-        let mut state = self.rows.state.lock();
-        state.window = WINDOW_MIN;
-        let fits = state.bytes == 0 || state.bytes + bytes <= bytes_max;
-        if fits {
+        if self.is_large {
+            let mut state = self.rows.state.lock();
+            state.window = WINDOW_MIN;
             state.bytes += bytes;
             self.bytes = bytes;
         }
-        fits
     }
 }
 
@@ -120,8 +114,7 @@ mod tests {
         const LARGE: usize = 2 * LARGE_RESULT_BYTES;
         drop(ROWS.enter(0, 0));
         let mut slots: Vec<_> = (0..3).map(|_| ROWS.enter(1, 0).expect("a slot")).collect();
-        let kept: Vec<_> = slots.iter_mut().map(|slot| slot.count(LARGE, 2 * LARGE)).collect();
-        assert_eq!(kept, [true, true, false]);
+        slots.iter_mut().for_each(|slot| slot.count(LARGE));
         slots.pop();
         assert!(ROWS.enter(0, LARGE).is_none());
         let waiter = std::thread::spawn(|| ROWS.enter(1, 0).is_some());
@@ -136,7 +129,7 @@ mod tests {
         static ROWS: ReturnedRows = ReturnedRows::new(Duration::ZERO);
         let mut slots: Vec<_> =
             (0..=WINDOW_MIN).map(|_| ROWS.enter(1, 0).expect("a slot")).collect();
-        assert!(slots[0].count(2 * LARGE_RESULT_BYTES, usize::MAX));
+        slots[0].count(2 * LARGE_RESULT_BYTES);
         ROWS.state.lock().freed_at = Some(Instant::now() + Duration::from_secs(3600));
         let waiter = std::thread::spawn(|| ROWS.enter(1, usize::MAX).is_some());
         while ROWS.state.lock().waiting == 0 {

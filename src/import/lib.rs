@@ -12,6 +12,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | `options`, `message` | what the user decides, and what is reported |
+//! | `memory` | reserves what large rows and schemas take on a node |
 //! | `read` | turns the bytes of any format into `record`s |
 //! | `sample`, `dialect`, `header`, `names`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
@@ -43,6 +44,7 @@ mod infer;
 mod layout;
 mod literal;
 mod load;
+pub mod memory;
 mod message;
 mod names;
 mod number;

@@ -1,5 +1,6 @@
 //! A line of CSV, an object of JSON or a row of a sheet.
 
+use crate::memory;
 use crate::message::Message;
 
 /// The longest row that the database takes, in hexadecimal digits.
@@ -101,6 +102,7 @@ impl Record {
         if at >= FIELDS_MAX || self.text.len() + text.len() > RECORD_BYTES_MAX {
             return Err(too_large(self.line));
         }
+        memory::reserve_row(self.text.len() + text.len())?;
         self.cells.resize(self.len().max(at + 1), Default::default());
         self.cells[at] = (kind, self.text.len(), self.text.len() + text.len());
         self.text.push_str(text);

@@ -39,6 +39,9 @@ pub const WORKER_STACK_BYTES: usize =
 /// them.
 pub const ENTRY_RESULT_BYTES_MAX: usize = ferrolite_base::command::outcome::VALUES_BYTES_MAX;
 
+/// Collected rows are in memory as values and as their response.
+pub const ROW_COPIES: usize = 2;
+
 pub(crate) fn result_too_large(limit: usize) -> String {
     format!(
         "result larger than {limit} bytes (-db-max-result-size): select fewer rows or columns, or \

@@ -1,4 +1,5 @@
-//! Prevents: a transaction is lost because other requests have the memory that it needs.
+//! Prevents: a transaction is lost because other requests have the memory that it needs, and the
+//! memory of a node grows with the number of its clients.
 
 use crate::support::hrana::{LIMIT, Socket, Stream, create_table, execute};
 use crate::support::{Node, TempDir, poll};
@@ -110,4 +111,92 @@ fn very_many_parameters_run_if_they_fit_and_are_refused_otherwise() {
     }
     // Ten million parameters take 560 MB.
     assert!(node.usage().peak_rss_bytes < 250 << 20);
+}
+
+/// Sends statements as one pipeline that leaves its stream open, and returns the response.
+fn pipeline(node: &Node, statements: &[&str]) -> String {
+    let requests = Vec::from_iter(statements.iter().map(|sql| execute(sql)));
+    let body = json!({ "requests": requests }).to_string();
+    node.client().with_timeout(LIMIT).post("/v2/pipeline", &body).expect("an answer").text()
+}
+
+/// Asserts that all of `clients` at once are served or told why not, and returns how many are.
+fn served(clients: usize, ask: impl Fn() -> String + Sync) -> usize {
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter((0..clients).map(|_| scope.spawn(&ask)));
+        let texts = threads.into_iter().map(|thread| thread.join().expect("no panic"));
+        let refusals = texts.filter(|text| text.contains("\"error\""));
+        let named = |text: &String| assert!(text.contains("(-memory-budget)"), "{text:.500}");
+        clients - refusals.inspect(named).count()
+    })
+}
+
+#[test]
+fn rows_that_many_transactions_read_reserve_their_memory() {
+    let dir = TempDir::new("memory-rows");
+    let node = Node::start(&dir.path().join("data"), &[]);
+    let rows = "WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 2000)";
+    let fill = format!("CREATE TABLE wide AS {rows} SELECT n, hex(zeroblob(2000)) AS v FROM s");
+    node.execute(&json!([fill]).to_string());
+    // Together they have 320 MB of rows.
+    assert!(served(40, || pipeline(&node, &["BEGIN", "SELECT * FROM wide", "COMMIT"])) >= 2);
+    assert!(node.usage().peak_rss_bytes < 220 << 20);
+    poll("the memory is free", LIMIT, || (bytes_used(&node, "large") == 0).then_some(()));
+}
+
+#[test]
+fn rows_stay_counted_while_their_request_waits_for_the_write_lock() {
+    let dir = TempDir::new("memory-parked");
+    let node = Node::start(&dir.path().join("data"), &["-write-lock-idle=60s"]);
+    create_table(&node);
+    let large = "SELECT hex(zeroblob(2000000))";
+    let mut holder = Stream::of(&node);
+    holder.run("BEGIN IMMEDIATE");
+    holder.run("INSERT INTO t VALUES(0)");
+    std::thread::scope(|scope| {
+        let ask = || pipeline(&node, &[large, "INSERT INTO t VALUES(random())"]);
+        let waiters = [(); 3].map(|()| scope.spawn(ask));
+        poll("three results wait", LIMIT, || {
+            holder.run("SELECT 1");
+            (bytes_used(&node, "lasting") > 24_000_000).then_some(())
+        });
+        // They have left the gate, at which there is room for two.
+        assert!(holder.run(large).to_string().len() > 4_000_000);
+        holder.run("COMMIT");
+        for waiter in waiters {
+            assert!(!waiter.join().expect("no panic").contains("\"error\""));
+        }
+    });
+    assert_eq!(node.number("SELECT count(*) FROM t"), 4);
+    assert!(bytes_used(&node, "lasting") < 8_000_000);
+}
+
+#[test]
+fn a_large_schema_allows_fewer_open_transactions() {
+    let dir = TempDir::new("memory-schema");
+    let node = Node::start(&dir.path().join("data"), &["-memory-budget=64MB"]);
+    let columns = Vec::from_iter((0..200).map(|n| format!("c{n} TEXT DEFAULT ''"))).join(",");
+    let tables = Vec::from_iter((0..40).map(|n| format!("CREATE TABLE t{n}({columns})")));
+    node.execute(&json!(tables).to_string());
+    let opened = served(60, || pipeline(&node, &["BEGIN", "SELECT count(*) FROM t1"]));
+    assert!((2..30).contains(&opened), "{opened}");
+    assert!(bytes_used(&node, "lasting") < 24_000_000);
+    assert_eq!(node.number("SELECT count(*) FROM t1"), 0);
+}
+
+#[test]
+fn stored_sql_reserves_the_memory_of_its_copies() {
+    let dir = TempDir::new("memory-stored");
+    let node = Node::start(&dir.path().join("data"), &[]);
+    let sql = format!("SELECT 1 /* {} */", "x".repeat(60_000));
+    let step = json!({"condition": {"type": "ok", "step": 0}, "stmt": {"sql_id": 1}});
+    let mut steps = vec![json!({"stmt": {"sql": "SELECT 1"}})];
+    steps.resize(200, step);
+    let store = json!({"type": "store_sql", "sql_id": 1, "sql": sql});
+    let batch = json!({"type": "batch", "batch": {"steps": steps}});
+    let body = json!({"requests": [store, batch, {"type": "close"}]}).to_string();
+    // Each body of 70 kB stands for 12 MB.
+    let ask = || node.client().with_timeout(LIMIT).post("/v2/pipeline", &body);
+    assert!(served(40, || ask().expect("an answer").text()) >= 2);
+    assert!(node.usage().peak_rss_bytes < 160 << 20);
 }

@@ -148,6 +148,7 @@ const PARTS: &[(&str, &[&str])] = &[
             "capacity",
             "semaphore",
             "admission",
+            "held",
             "user_file",
         ],
     ),

@@ -2,6 +2,7 @@
 //! passed, and starts and ends workers. It never reads from or writes to a connection, and it never
 //! waits for a worker.
 
+use super::config::ENCRYPTED_CONNECTION_BYTES;
 use super::config::{WORKER_STACK_BYTES, count};
 use super::conn::{Conn, ConnStage, SURPLUS_WAIT_MS};
 use super::drain::ignore_new_connections;
@@ -12,6 +13,7 @@ use super::shared::{EngineShared, WorkerJob};
 use super::slots::{LATE, NEVER, Phase};
 use super::socket::Socket;
 use super::worker::Worker;
+use ferrolite_base::sys::budget;
 use ferrolite_base::sys::byte_budget::Charge;
 use ferrolite_base::sys::descriptors;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
@@ -174,7 +176,10 @@ impl Acceptor {
             return;
         }
         let descriptor = descriptors::take(1);
-        let is_full = descriptor.is_err() || shared.slots.in_use() >= shared.config.connections_max;
+        let is_full = descriptor.is_err()
+            || shared.slots.in_use() >= shared.config.connections_max
+            || shared.config.encryption.is_some()
+                && !budget::may_fit_lasting(ENCRYPTED_CONNECTION_BYTES);
         let is_surplus = is_full && shared.evict(Phase::Idle, 1) == 0;
         let descriptor = descriptor.or_else(|_| descriptors::borrow()).ok();
         let Some(token) = descriptor.as_ref().and_then(|_| shared.slots.take()) else {
@@ -190,6 +195,7 @@ impl Acceptor {
         conn.deadline_ms =
             shared.now_ms() + if is_surplus { SURPLUS_WAIT_MS } else { deadlines.idle_ms };
         if shared.config.encryption.is_some() {
+            conn.memory.set(ENCRYPTED_CONNECTION_BYTES);
             conn.stage = ConnStage::Handshake(Handshake::default());
             conn.deadline_ms = shared.now_ms() + deadlines.handshake_ms;
         }

@@ -43,6 +43,8 @@ pub(crate) const SLICE_READS_MAX: u32 = 32;
 /// Most TLS handshakes that have begun and wait for their clients. For a further one, the oldest is
 /// ended. Each needs some ten kilobytes.
 pub const HANDSHAKES_MAX: usize = 512;
+/// The memory of an encrypted connection. A plain one takes less than a kilobyte.
+pub(crate) const ENCRYPTED_CONNECTION_BYTES: usize = 20 * 1024;
 /// Connections above `connections_max` that get a probe's response or status 503.
 /// Further ones are closed without a response.
 pub const REFUSALS_MAX: usize = 32;

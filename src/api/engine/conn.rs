@@ -22,6 +22,7 @@ use super::socket::Socket;
 use super::spare;
 use super::websocket::OpenWebSocket;
 use super::worker::Worker;
+use ferrolite_base::sys::budget::Lasting;
 use ferrolite_base::sys::byte_budget::Charge;
 use ferrolite_base::sys::descriptors::{self, Descriptors, Exhausted};
 use std::net::SocketAddr;
@@ -37,6 +38,8 @@ pub struct Conn {
     /// Received bytes that are not used yet, while no worker works on the connection.
     parked: Vec<u8>,
     pub(super) parked_charge: Charge,
+    /// The state of its encryption.
+    pub(super) memory: Lasting,
     pub(super) stage: ConnStage,
     pub(super) flow: Flow,
     /// The deadline of the current stage, in milliseconds since the engine's start.
@@ -140,6 +143,7 @@ impl Conn {
             peer,
             parked: Vec::new(),
             parked_charge,
+            memory: Lasting::default(),
             stage: ConnStage::Head(HeadScan::default(), None),
             flow: Flow { readable: false, hangup: false, ended: false },
             deadline_ms: NEVER,

@@ -3,6 +3,7 @@
 
 use super::config::WORKER_STACK_BYTES;
 use super::shared::{EngineShared, WorkerJob};
+use ferrolite_base::sys::held;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::sync::{Arc, Weak};
 
@@ -37,6 +38,10 @@ impl Executor {
 
     /// If the engine has stopped, `work` is dropped.
     pub fn run(&self, work: Work) {
+        let work = Box::new(move || {
+            let _work = held::Work::begin_unnamed();
+            work();
+        });
         match self.shared.as_ref().map(Weak::upgrade) {
             Some(Some(shared)) => shared.post(WorkerJob::Run(work)),
             Some(None) => {}

@@ -8,7 +8,9 @@ use super::shared::{EngineShared, WorkerJob};
 use super::slots::{ConnToken, RESUME};
 use super::socket::Socket;
 use super::worker::Worker;
+use ferrolite_base::sys::admission::LARGE_RESULT_BYTES;
 use ferrolite_base::sys::byte_budget::{ByteBudget, Charge};
+use ferrolite_base::sys::held;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -22,8 +24,8 @@ const SIZE_LINE_BYTES: usize = 10;
 /// Makes the pieces of a response. One worker at a time calls it.
 pub trait Feed: Send {
     /// Adds the next piece to `out`, or says what to wait for. It may read the database, but must
-    /// not wait for anything else. Pieces should have at most some ten kilobytes: a slow client's
-    /// piece stays in memory.
+    /// wait for nothing else but memory. Pieces should have at most some ten kilobytes: a
+    /// slow client's piece stays in memory.
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep;
 
     /// False: the response is complete only with its last piece. A stop does not end it in an
@@ -81,7 +83,9 @@ pub(super) fn write_all(
     let bell = Bell(Target::Thread(std::thread::current()));
     let mut piece = Vec::new();
     while !is_over() {
+        let work = held::Work::begin_unnamed();
         let step = feed.next(&mut piece, &bell);
+        drop(work);
         out.write_all(&piece)?;
         out.flush()?;
         piece.clear();
@@ -167,12 +171,12 @@ impl Feeding {
     }
 
     /// Whether there is room for the piece to wait. The client of an endless feed can resume it,
-    /// but a cursor would fail at the same large row again, so that goes to a scratch file.
+    /// but it or a cursor would fail at the same large row again, so that goes to a scratch file.
     fn keep_piece(&mut self, worker: &mut Worker) -> bool {
         if self.spilled.is_some() || self.charge.set(self.piece.capacity() as u64) {
             return true;
         }
-        if !self.feed.is_endless() {
+        if !self.feed.is_endless() || self.piece.len() > LARGE_RESULT_BYTES {
             self.spilled = worker.keep_output(&[], std::mem::take(&mut self.piece), self.sent);
         }
         self.spilled.is_some()
@@ -232,7 +236,9 @@ impl Conn {
                 None
             } else {
                 worker.enter_handler();
+                let work = held::Work::begin(self.token.0);
                 let step = catch_unwind(AssertUnwindSafe(|| feeding.fill(&bell)));
+                drop(work);
                 worker.leave_handler();
                 match step {
                     Ok(FeedStep::Wait(time)) => Some(time),

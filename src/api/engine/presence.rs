@@ -7,7 +7,7 @@
 
 use super::shared::EngineShared;
 use super::slots::{BROKEN, CUT, ConnToken, HANGUP};
-use ferrolite_base::sys::{admission, cancel};
+use ferrolite_base::sys::{cancel, held};
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -44,11 +44,10 @@ pub(super) fn working_for<T>(token: ConnToken, work: impl FnOnce() -> T) -> T {
     impl Drop for Ends {
         fn drop(&mut self) {
             CLIENT.set(None);
-            admission::work_for(None);
         }
     }
     CLIENT.set(Some(Client { token, since: None, sends_nothing_more: false }));
-    admission::work_for(Some(token.0));
+    let _work = held::Work::begin(token.0);
     let _ends = Ends;
     work()
 }

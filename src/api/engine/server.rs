@@ -2,10 +2,12 @@
 
 use super::Handler;
 use super::acceptor::Acceptor;
+use super::config::ENCRYPTED_CONNECTION_BYTES;
 use super::config::{CounterValues, EngineConfig};
 use super::executor::Executor;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{CUT, Phase, STOP, WRITABLE};
+use ferrolite_base::sys::budget;
 use ferrolite_base::sys::descriptors;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use rustix::net::sockopt;
@@ -57,6 +59,10 @@ impl Engine {
         let addresses =
             listeners.iter().map(TcpListener::local_addr).collect::<io::Result<Vec<_>>>()?;
         config.connections_max = config.connections_max.clamp(1, connections_possible());
+        if config.encryption.is_some() {
+            let fitting = budget::get().total_bytes / 3 / ENCRYPTED_CONNECTION_BYTES;
+            config.connections_max = config.connections_max.min(fitting);
+        }
         let shared = Arc::new(EngineShared::new(config, handler)?);
         let mut acceptor = Acceptor::new(Arc::clone(&shared), listeners)?;
         let mut engine = Engine { shared, acceptor: None, addresses };

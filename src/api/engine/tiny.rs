@@ -26,6 +26,7 @@ use super::slots::ConnToken;
 use super::{Handler, Headers, HttpRequest, Responder, Response, ResponseBody};
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use ferrolite_base::sys::byte_budget::ByteBudget;
+use ferrolite_base::sys::held::Work;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -353,6 +354,7 @@ impl Worker {
         let handler = Arc::clone(&self.shared.handler);
         let mut panicked = false;
         let immediate = run_handler(token, || {
+            let _work = Work::begin(token.0);
             panicked = catch_unwind(AssertUnwindSafe(|| handler.handle(ours, responder))).is_err();
         });
         if panicked {
@@ -369,6 +371,7 @@ impl Worker {
     /// dropped.
     fn finish(&mut self, pending: Pending) {
         let Pending { request, mode, completion } = pending;
+        let work = Work::begin_unnamed();
         let response = match completion {
             Completion::Ready(response) => response,
             Completion::Resume(_) | Completion::Upgrade(..) => reply::plain(501),
@@ -377,6 +380,7 @@ impl Worker {
                 reply::plain(500)
             }),
         };
+        drop(work);
         let mut writer = request.into_writer();
         let written = catch_unwind(AssertUnwindSafe(|| self.write(&mut *writer, response, mode)));
         if !matches!(written, Ok(Ok(()))) {

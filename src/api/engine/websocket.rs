@@ -13,7 +13,9 @@ use super::shared::{EngineShared, WorkerJob};
 use super::slots::{ConnToken, RESUME};
 use super::socket::Socket;
 use super::worker::Worker;
+use ferrolite_base::sys::admission::PERMIT_WAIT_MAX;
 use ferrolite_base::sys::byte_budget::Charge;
+use ferrolite_base::sys::held;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -140,6 +142,7 @@ impl OpenWebSocket {
     /// Hands the messages that have arrived to the subprotocol. Returns what is to be sent, and
     /// whether more input is wanted.
     fn exchange(&mut self, worker: &mut Worker) -> (Vec<u8>, bool) {
+        let _work = held::Work::begin(self.handle.token.0);
         let mut replies = Vec::new();
         let received = self.receive(worker, &mut replies);
         let mut out = self.subprotocol.collect(&self.handle);
@@ -203,7 +206,7 @@ impl OpenWebSocket {
         // The delay is not the client's fault.
         self.window = None;
         let now = shared.now_ms();
-        let wait_ms = shared.config.deadlines.window_ms;
+        let wait_ms = shared.config.deadlines.window_ms.min(PERMIT_WAIT_MAX.as_millis() as u64);
         if now < *self.memory_wait_ends_ms.get_or_insert(now + wait_ms) {
             return Ok(false);
         }

@@ -14,7 +14,7 @@ use crate::{headers, results};
 use ferrolite_base::auth::{AccessDecision, Credentials, Origin, Permission};
 use ferrolite_base::command::change::Change;
 use ferrolite_base::command::{Grants, Request, Right, Statement};
-use ferrolite_base::sys::oneshot;
+use ferrolite_base::sys::{held, oneshot};
 use ferrolite_base::text::quote;
 use ferrolite_replica::coordinator::routing::peers::NodeReport;
 use ferrolite_replica::coordinator::{Consistency, ReadPurpose, RequestOptions};
@@ -311,6 +311,7 @@ impl Changes {
             Next::Gone(_) if is_new => {}
             Next::Off => return Err(reply::text_error(404, TEXT_OFF)),
             Next::Gone(after) => return Err(reply::text_error(410, gone(after))),
+            Next::NotReady if held::was_refused() => {}
             Next::NotReady => return Err(reply::text_error(503, "store not open")),
             Next::Changes(_) | Next::Nothing => {}
         }
@@ -465,7 +466,8 @@ impl Source for LiveQuery {
         let Some(basis) = hub.basis(&self.request) else { return FeedStep::Wait(RETRY_TIME) };
         let response = self.run_query();
         let ResponseBody::Bytes(body) = response.body else { return FeedStep::Wait(RETRY_TIME) };
-        if response.status != 200 {
+        // The result is in memory once more as an event.
+        if response.status != 200 || !held::reserve(2 * body.len()) || held::was_refused() {
             return FeedStep::Wait(RETRY_TIME);
         }
         // An error may have another reason than the content. So may a column of this name, which

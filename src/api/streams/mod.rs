@@ -31,8 +31,8 @@ use ferrolite_base::command::SessionState;
 use ferrolite_base::command::request_id::Lifetime;
 use ferrolite_base::config::Config;
 use ferrolite_base::sys::admission::Permit;
-use ferrolite_base::sys::budget;
 use ferrolite_base::sys::byte_budget::ByteBudget;
+use ferrolite_base::sys::{budget, held};
 use ferrolite_replica::coordinator::routing::relay::{NodeTag, node_tag};
 use ferrolite_replica::coordinator::{Answer, Coordinator, Progress, RequestOptions, Session};
 use ferrolite_transport::net::AnswerSender;
@@ -297,8 +297,14 @@ fn when_done(
     }
     match progress {
         Progress::Done(session, result) => then(session, result, reply_to),
-        Progress::Waits(waiting) => waiting.then(move |ready| {
-            reply_to.resume(move |reply_to| when_done(ready.resume(), reply_to, then))
-        }),
+        Progress::Waits(waiting) => {
+            let parked = held::park();
+            waiting.then(move |ready| {
+                reply_to.resume(move |reply_to| {
+                    parked.resume();
+                    when_done(ready.resume(), reply_to, then);
+                })
+            })
+        }
     }
 }

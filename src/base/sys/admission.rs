@@ -5,18 +5,18 @@
 //! sockets in `src/api/engine/config.rs`. This module knows nothing of what it admits: it only
 //! counts.
 //!
-//! Two requests and two responses over 1 MiB, and one large read, may run at once; with a large
-//! budget up to 16, 16 and 8. Others wait up to 15 s. Requests of open transactions skip the
+//! Two large requests, two large responses and one large read may run at once; with a large
+//! budget up to 16, 16 and 8. Others wait up to 4 s. Requests of open transactions skip the
 //! queues, because the writes in those may be waiting for the transaction's write lock.
 
-use super::semaphore::{CLIENT, Kind};
+use super::semaphore::Kind;
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use super::capacity::{Capacity, Reserved};
 pub(crate) use super::semaphore::Semaphore;
-pub use super::semaphore::{PERMIT_WAIT_MAX, Permit, reserved_bytes};
+pub use super::semaphore::{PERMIT_WAIT_MAX, Permit, is_lasting_wanted, reserved_bytes};
 
 /// A request body of this size or more is large. It is in memory three times: as text, as a log
 /// entry and as SQLite's copy.
@@ -25,25 +25,23 @@ pub const LARGE_BODY_BYTES: u64 = 1024 * 1024;
 pub const LARGE_RESULT_BYTES: usize = 1024 * 1024;
 /// Large results that are made at the same time, with a small memory budget.
 pub const LARGE_RESULTS_MAX: usize = 2;
-/// A large result reserves its memory in steps of this size.
-pub const RESULT_STEP_BYTES: usize = 16 * 1024 * 1024;
 /// The error of a statement whose result has found no memory.
 pub const TEXT_RESULTS_BUSY: &str =
     "the node is busy with other large results (-memory-budget): try again, or select less";
 
 /// Held by a large request until it has its response.
 pub static LARGE_BODIES: Semaphore = Semaphore::of(Kind::Data, 2);
-/// Held while a large result is made. What is made and not yet sent goes to a scratch file.
-pub static LARGE_RESULTS: Semaphore = Semaphore::of(Kind::Data, LARGE_RESULTS_MAX);
-/// Held for each further step of a large result.
-pub static RESULT_GROWTH: Semaphore = Semaphore::of(Kind::Data, usize::MAX);
 /// As [`LARGE_BODIES`], in an open transaction. The others may be waiting for its write lock.
 pub static TRANSACTION_BODIES: Semaphore = Semaphore::of(Kind::Urgent, usize::MAX);
 /// Held by a read for which SQLite needs much memory.
 pub static LARGE_READS: Semaphore = Semaphore::of(Kind::Read, 1);
 /// Held by a statement of the log or of a transaction for which SQLite needs much memory.
 static LARGE_WRITES: Semaphore = Semaphore::of(Kind::Urgent, 1);
+/// Counts the memory of one that could not wait for it, so that no further work is admitted.
+static OVERDRAWN_WRITES: Semaphore = Semaphore::of(Kind::Due, usize::MAX);
 const LARGE_WRITE_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Held while a transaction opens its connection. It may have the write lock already.
+pub static NEW_OVERLAYS: Semaphore = Semaphore::of(Kind::Urgent, usize::MAX);
 /// Held by a backup until it is sent. A backup holds a snapshot, and SQLite cannot reset its WAL
 /// before the snapshot ends.
 pub static BACKUPS: Semaphore = Semaphore::new(2);
@@ -57,29 +55,8 @@ pub static IMPORTS: Semaphore = Semaphore::new(2);
 static OVERLOADS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    /// See [`hold_large_rows`].
-    static HELD: RefCell<Vec<Permit>> = const { RefCell::new(Vec::new()) };
     /// See [`begin_large_write`].
-    static WRITING: RefCell<Option<Permit>> = const { RefCell::new(None) };
-}
-
-/// This thread starts or stops working for a client.
-pub fn work_for(client: Option<u64>) {
-    CLIENT.set(client);
-    drop(HELD.take());
-}
-
-/// Reserves memory for `bytes` of rows and their encoding, while this thread works for a client.
-/// False: it was not free in time.
-pub fn hold_large_rows(bytes: usize) -> bool {
-    CLIENT.get().is_none()
-        || HELD.with_borrow_mut(|held| {
-            (held.len()..bytes.div_ceil(RESULT_STEP_BYTES)).all(|step| {
-                let gate = if step == 0 { &LARGE_RESULTS } else { &RESULT_GROWTH };
-                held.extend(gate.reserve(2 * RESULT_STEP_BYTES, PERMIT_WAIT_MAX));
-                held.len() > step
-            })
-        })
+    static WRITING: RefCell<Vec<Permit>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Reserves `bytes` for this thread's statement, until [`end_large_write`]. False: other large
@@ -90,13 +67,17 @@ pub fn hold_large_rows(bytes: usize) -> bool {
 pub fn begin_large_write(bytes: usize, is_logged: bool) -> bool {
     let waits = [LARGE_WRITE_WAIT_MAX, Duration::ZERO];
     let (for_memory, for_turn) = (waits[usize::from(is_logged)], waits[usize::from(!is_logged)]);
-    WRITING.with_borrow_mut(|permit| {
-        if permit.is_none() {
-            *permit = LARGE_WRITES
-                .reserve(bytes, for_memory)
-                .or_else(|| LARGE_WRITES.enter_within(for_turn));
+    WRITING.with_borrow_mut(|permits| {
+        if permits.is_empty() {
+            permits.extend(LARGE_WRITES.reserve(bytes, for_memory));
         }
-        permit.is_some()
+        if permits.is_empty()
+            && let Some(turn) = LARGE_WRITES.enter_within(for_turn)
+        {
+            permits.push(turn);
+            permits.extend(OVERDRAWN_WRITES.reserve(bytes, Duration::ZERO));
+        }
+        !permits.is_empty()
     })
 }
 

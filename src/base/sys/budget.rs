@@ -2,8 +2,13 @@
 //!
 //! A share says when work spills to disk or waits. It differs between nodes, so it must never
 //! decide the result of a write. Nothing is allocated in advance.
+//!
+//! The common and the large share form one pool, from which *lasting* memory is taken too: what
+//! stays in use for as long as a client likes, such as the schema of an open transaction. The
+//! three never wait for each other's limits, but each gets only what the other two have left.
 
 use super::machine::memory_limit::{self, Bound};
+use super::reservations::Room;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -23,6 +28,8 @@ const UNIT_BYTES_MAX: usize = 48 * MIB;
 const WRITE_UNITS: usize = 11;
 /// No limit of a write is lower, so that the longest value can be stored as a parameter.
 pub const WRITE_BYTES_MIN: usize = 36 * MIB;
+/// So much lasting memory keeps out no work, and is always granted.
+const LITTLE_LASTING_BYTES: usize = 12 * MIB;
 /// A process of 32 bits has no addresses for more.
 const BYTES_MAX: usize = usize::MAX / 3;
 
@@ -107,10 +114,39 @@ impl Shares {
         free.min(self.total_bytes / 2).max(self.page_cache_bytes)
     }
 
-    /// The SQLite connections of open transactions. They come on top of the shares, because a node
-    /// with so many transactions hardly has the largest requests at the same time.
+    /// What common, large and lasting memory have together.
+    fn pool_bytes(&self) -> usize {
+        self.common_bytes + self.large_bytes
+    }
+
+    /// The most lasting memory for the SQLite connections of open transactions.
     pub fn overlay_bytes(&self) -> usize {
-        self.total_bytes / 2
+        (self.total_bytes / 2).min(self.pool_bytes() / 4 * 3)
+    }
+
+    /// The most lasting memory for the read connections.
+    pub fn reader_bytes(&self) -> usize {
+        self.pool_bytes() / 4
+    }
+
+    /// The most common memory while large and lasting memory take `other_bytes`. A quarter always
+    /// remains, so that small requests go on.
+    fn common_bytes_beside(&self, other_bytes: usize) -> usize {
+        let left = self.pool_bytes().saturating_sub(other_bytes);
+        left.clamp(self.common_bytes / 4, self.common_bytes)
+    }
+
+    /// What large work may reserve beside so much common and lasting memory. Of the latter,
+    /// `own` bytes belong to that work.
+    fn room_beside(&self, common_bytes: usize, lasting_bytes: usize, own: usize) -> Room {
+        let alone = self.pool_bytes().saturating_sub(lasting_bytes);
+        let first = alone.saturating_sub(common_bytes.max(self.common_bytes / 4));
+        let of_others = lasting_bytes.saturating_sub(own);
+        Room {
+            share: first.min(self.large_bytes),
+            first,
+            alone: if of_others <= LITTLE_LASTING_BYTES { usize::MAX } else { alone },
+        }
     }
 
     /// The most that one cache of prepared statements holds. A statement takes 2 to 10 kB.
@@ -125,7 +161,7 @@ impl Shares {
     }
 
     /// The shares by name, and their use where it is counted.
-    pub fn list(&self, large_used: usize) -> [(&'static str, usize, Option<usize>); 8] {
+    pub fn list(&self, large_used: usize) -> [(&'static str, usize, Option<usize>); 9] {
         [
             ("program", PROGRAM_BYTES, None),
             ("writer_cache", self.writer_cache_bytes, None),
@@ -135,6 +171,8 @@ impl Shares {
             ("queue", self.queue_bytes, None),
             ("common", self.common_bytes, Some(COMMON_USED.load(Ordering::Relaxed) as usize)),
             ("large", self.large_bytes, Some(large_used)),
+            // It borrows from the two above.
+            ("lasting", 0, Some(lasting_bytes())),
         ]
     }
 }
@@ -157,6 +195,9 @@ const fn lesser(a: usize, b: usize) -> usize {
 
 static SHARES: OnceLock<Shares> = OnceLock::new();
 static COMMON_USED: AtomicU64 = AtomicU64::new(0);
+static LASTING_USED: AtomicUsize = AtomicUsize::new(0);
+/// What large work has reserved.
+pub(super) static LARGE_USED: AtomicUsize = AtomicUsize::new(0);
 /// The shared page cache counts its bytes here.
 pub static PAGE_CACHE_USED: AtomicUsize = AtomicUsize::new(0);
 
@@ -223,7 +264,7 @@ fn default_for(memory: u64) -> u64 {
 pub fn take_common(used: &AtomicU64, bytes: u64, bytes_max: u64) -> bool {
     let own = used.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
     let all = COMMON_USED.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
-    let fits = own <= bytes_max / 16 || own <= bytes_max && all <= get().common_bytes as u64;
+    let fits = own <= bytes_max / 16 || own <= bytes_max && all <= common_bytes_max();
     if !fits {
         return_common(used, bytes);
     }
@@ -238,7 +279,70 @@ pub fn return_common(used: &AtomicU64, bytes: u64) {
 
 /// Whether half of the common share is in use, so that input which can wait should.
 pub fn is_common_scarce() -> bool {
-    COMMON_USED.load(Ordering::Relaxed) > get().common_bytes as u64 / 2
+    COMMON_USED.load(Ordering::Relaxed) > common_bytes_max() / 2
+}
+
+fn common_bytes_max() -> u64 {
+    get().common_bytes_beside(LARGE_USED.load(Ordering::Relaxed) + lasting_bytes()) as u64
+}
+
+/// What large work may reserve now.
+pub(super) fn room(own_lasting_bytes: usize) -> Room {
+    get().room_beside(
+        COMMON_USED.load(Ordering::Relaxed) as usize,
+        lasting_bytes(),
+        own_lasting_bytes,
+    )
+}
+
+pub(super) fn lasting_bytes() -> usize {
+    LASTING_USED.load(Ordering::Relaxed)
+}
+
+pub(super) fn is_lasting_little() -> bool {
+    lasting_bytes() <= LITTLE_LASTING_BYTES
+}
+
+/// Whether the pool has room for `bytes` more of lasting memory.
+pub fn fits_lasting(bytes: usize) -> bool {
+    lasting_bytes() + bytes <= LITTLE_LASTING_BYTES
+        || LARGE_USED.load(Ordering::Relaxed) + bytes <= room(0).first
+}
+
+/// As [`fits_lasting`], but for when large and common work have ended.
+pub fn may_fit_lasting(bytes: usize) -> bool {
+    bytes <= get().room_beside(0, lasting_bytes(), 0).first
+}
+
+/// Lasting memory that is in use already. It leaves less for new work until this is dropped.
+#[derive(Debug, Default)]
+pub struct Lasting(usize);
+
+impl Lasting {
+    pub fn of(bytes: usize) -> Lasting {
+        let mut lasting = Lasting(0);
+        lasting.set(bytes);
+        lasting
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0
+    }
+
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.0, bytes);
+        if bytes != before {
+            LASTING_USED.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Lasting {
+    #[inline]
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 #[cfg(test)]
@@ -258,6 +362,20 @@ mod tests {
             // Rounding may take a few bytes.
             assert!(list.iter().zip(before).all(|(now, was)| now.1 + 64 >= was.1), "{shares:?}");
             before = list;
+        }
+    }
+
+    #[test]
+    fn common_large_and_lasting_memory_stay_in_their_pool_in_any_order() {
+        for shares in [256, 1024].map(|mib| Shares::for_memory(mib << 20)) {
+            let pool = shares.pool_bytes();
+            assert!(shares.overlay_bytes() + shares.reader_bytes() <= pool);
+            for lasting in (0..=shares.overlay_bytes()).step_by(MIB) {
+                let large = shares.room_beside(0, lasting, 0).first;
+                assert!(lasting + large + shares.common_bytes_beside(lasting + large) <= pool);
+                let common = shares.common_bytes_beside(lasting);
+                assert!(lasting + common + shares.room_beside(common, lasting, 0).first <= pool);
+            }
         }
     }
 

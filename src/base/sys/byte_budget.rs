@@ -1,6 +1,6 @@
 //! Counts bytes against a limit. Whoever holds bytes keeps a [`Charge`] for them. Any thread.
 
-use super::budget::{return_common, take_common};
+use super::budget::{Lasting, return_common, take_common};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -11,15 +11,27 @@ pub struct ByteBudget {
     max: u64,
     /// The bytes also count in the common share of the node's memory budget.
     is_common: bool,
+    /// What [`Charge::record`] counts is also lasting memory of that budget.
+    is_lasting: bool,
 }
 
 impl ByteBudget {
     pub fn new(max: u64) -> Arc<ByteBudget> {
-        Arc::new(ByteBudget { used: AtomicU64::new(0), max, is_common: false })
+        Arc::new(ByteBudget { used: AtomicU64::new(0), max, is_common: false, is_lasting: false })
     }
 
     pub fn common(max: usize) -> Arc<ByteBudget> {
-        Arc::new(ByteBudget { used: AtomicU64::new(0), max: max as u64, is_common: true })
+        Arc::new(ByteBudget {
+            used: AtomicU64::new(0),
+            max: max as u64,
+            is_common: true,
+            is_lasting: false,
+        })
+    }
+
+    pub fn lasting(max: usize) -> Arc<ByteBudget> {
+        let max = max as u64;
+        Arc::new(ByteBudget { used: AtomicU64::new(0), max, is_common: false, is_lasting: true })
     }
 
     pub fn used(&self) -> u64 {
@@ -44,7 +56,7 @@ impl ByteBudget {
         let bytes = bytes as u64;
         let add = |used| Some(used + bytes).filter(|sum| used == 0 || *sum <= self.max);
         self.used.fetch_update(Relaxed, Relaxed, add).ok()?;
-        Some(Charge { budget: Arc::clone(self), bytes })
+        Some(Charge { budget: Arc::clone(self), bytes, lasting: Lasting::default() })
     }
 
     fn take(&self, bytes: u64) -> bool {
@@ -70,11 +82,12 @@ impl ByteBudget {
 pub struct Charge {
     budget: Arc<ByteBudget>,
     bytes: u64,
+    lasting: Lasting,
 }
 
 impl Charge {
     pub fn none(budget: &Arc<ByteBudget>) -> Charge {
-        Charge { budget: Arc::clone(budget), bytes: 0 }
+        Charge { budget: Arc::clone(budget), bytes: 0, lasting: Lasting::default() }
     }
 
     /// Changes the number of bytes. `false` if the budget does not allow it; nothing changes then.
@@ -95,6 +108,7 @@ impl Charge {
         let before = std::mem::replace(&mut self.bytes, bytes as u64);
         if self.bytes != before {
             self.budget.used.fetch_add(self.bytes.wrapping_sub(before), Relaxed);
+            self.lasting.set(if self.budget.is_lasting { bytes } else { 0 });
         }
     }
 }

@@ -7,6 +7,7 @@
 //! - `backoff`: the growing pauses between retries
 //! - `budget`: the memory budget, and its shares
 //! - `byte_budget`: counts bytes against a limit
+//! - [`held`]: the memory that a thread holds for the rows and the response of its client
 //! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash
 //! - `record`: small JSON objects as derived types
@@ -31,6 +32,7 @@ pub mod clock;
 pub mod descriptors;
 pub mod durable;
 pub mod files;
+pub mod held;
 pub mod machine;
 pub mod mutant;
 pub mod oneshot;

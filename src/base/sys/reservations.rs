@@ -3,8 +3,8 @@
 //! A request may reserve again while it holds memory: a large body can be a large read with a large
 //! result. If all that hold memory wait for more, one of them exceeds the share.
 //!
-//! The first owner at each gate may fill the share twice, which is still within the budget. So one
-//! kind of work, such as a long read, does not keep out the others.
+//! The first owner at each gate may borrow what the common share does not use. So one kind of work,
+//! such as a long read, does not keep out the others.
 
 use std::thread::ThreadId;
 
@@ -18,6 +18,16 @@ pub(super) enum Owner {
     Thread(ThreadId),
 }
 
+/// The most that may be reserved in all, with a new claim.
+#[derive(Clone, Copy)]
+pub(super) struct Room {
+    pub share: usize,
+    /// If its owner is the first at its gate.
+    pub first: usize,
+    /// If nothing else is reserved, or all owners wait.
+    pub alone: usize,
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct Claim {
     /// At most `at_once` claims of one gate are admitted.
@@ -27,6 +37,8 @@ pub(super) struct Claim {
     pub is_strict: bool,
     /// The holders may be waiting for its owner, so it waits for no older claim.
     pub is_urgent: bool,
+    /// Its work cannot be refused, and frees memory. So the first owner at its gate needs no room.
+    pub is_due: bool,
     pub owner: Owner,
     pub bytes: usize,
 }
@@ -66,9 +78,9 @@ impl Ledger {
     }
 
     /// Admits a waiting claim, if it may begin now.
-    pub fn admit(&mut self, id: u64, share: usize) -> bool {
+    pub fn admit(&mut self, id: u64, room: Room) -> bool {
         let at = self.position(id);
-        let may_begin = self.may_begin(at, share);
+        let may_begin = self.may_begin(at, room);
         if may_begin {
             let (id, claim) = self.waiting.remove(at);
             debug_assert!(
@@ -84,12 +96,17 @@ impl Ledger {
         self.waiting.iter().position(|entry| entry.0 == id).expect("the claim waits")
     }
 
-    fn may_begin(&self, at: usize, share: usize) -> bool {
+    fn may_begin(&self, at: usize, room: Room) -> bool {
         let claim = &self.waiting[at].1;
         let holders = || self.admitted.iter().filter(|it| it.1.bytes > 0).map(|it| it.1.owner);
         let waits = |owner| self.waiting.iter().any(|(_, other)| other.owner == owner);
         let is_holder = holders().any(|owner| owner == claim.owner);
-        if is_holder && holders().all(waits) {
+        let reserved = self.reserved_bytes();
+        let total = reserved.saturating_add(claim.bytes);
+        if claim.is_due && self.is_first_at_gate(claim) {
+            return true;
+        }
+        if is_holder && holders().all(waits) && total <= room.alone {
             return !(claim.is_strict && self.is_gate_full(claim));
         }
         if self.is_gate_full(claim) {
@@ -97,16 +114,19 @@ impl Ledger {
         }
         // In order, or a stream of small claims would keep a large one out.
         let is_first = claim.is_urgent || self.is_first_at_gate(claim);
-        let is_due = |(_, older): &(u64, Claim)| {
+        let is_ahead = |(_, older): &(u64, Claim)| {
             older.bytes > 0
+                && older.bytes <= room.alone
                 && !self.is_gate_full(older)
                 && (!is_first || self.is_first_at_gate(older))
         };
-        let is_next = is_holder || claim.is_urgent || !self.waiting[..at].iter().any(is_due);
-        let reserved = self.reserved_bytes();
-        let bytes_max = if is_first { share.saturating_mul(2) } else { share };
-        claim.bytes == 0
-            || is_next && (reserved == 0 || reserved.saturating_add(claim.bytes) <= bytes_max)
+        let is_next = is_holder || claim.is_urgent || !self.waiting[..at].iter().any(is_ahead);
+        let bytes_max = match reserved {
+            0 => room.alone,
+            _ if is_first => room.first,
+            _ => room.share,
+        };
+        claim.bytes == 0 || is_next && total <= bytes_max
     }
 
     fn is_first_at_gate(&self, claim: &Claim) -> bool {
@@ -123,11 +143,19 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    const SHARE: usize = 100;
+    const SHARE: Room = Room { share: 100, first: 200, alone: usize::MAX };
 
     fn data(client: u64, bytes: usize) -> Claim {
         let owner = Owner::Client(client);
-        Claim { gate: 1, at_once: 9, is_strict: false, is_urgent: false, owner, bytes }
+        Claim {
+            gate: 1,
+            at_once: 9,
+            is_strict: false,
+            is_urgent: false,
+            is_due: false,
+            owner,
+            bytes,
+        }
     }
 
     fn read(client: u64, bytes: usize) -> Claim {
@@ -153,6 +181,21 @@ mod tests {
         assert!(!ledger.admit(late, SHARE));
         ledger.remove(huge);
         assert!(ledger.admit(late, SHARE));
+    }
+
+    #[test]
+    fn lasting_memory_keeps_out_what_does_not_fit_except_for_one_owner_of_due_work() {
+        const TIGHT: Room = Room { share: 10, first: 10, alone: 20 };
+        let mut ledger = Ledger::new();
+        let mut is_admitted = |claim| {
+            let id = ledger.enqueue(claim);
+            ledger.admit(id, TIGHT)
+        };
+        assert!(!is_admitted(data(1, 21)));
+        assert!(is_admitted(data(2, 20)), "a claim that cannot fit holds up no other");
+        assert!(!is_admitted(data(2, 1)));
+        let due = |client| Claim { gate: 3, is_urgent: true, is_due: true, ..data(client, 50) };
+        assert!(is_admitted(due(3)) && is_admitted(due(3)) && !is_admitted(due(4)));
     }
 
     #[test]

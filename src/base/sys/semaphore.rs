@@ -6,26 +6,42 @@ use super::machine::memory;
 use super::reservations::{Claim, Ledger, Owner};
 use parking_lot::{Condvar, Mutex};
 use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// For each multiple of this in the large share, as much large work again runs at the same time.
 const SCALE_BYTES: usize = 80 * 1024 * 1024;
 const SCALE_MAX: usize = 8;
 
-/// How long a large request or result waits for a permit.
-pub const PERMIT_WAIT_MAX: Duration = Duration::from_secs(15);
+/// How long a client's work waits for memory in all, so that a refusal comes within 5 s.
+pub const PERMIT_WAIT_MAX: Duration = Duration::from_secs(4);
+/// Nothing signals that common or lasting memory is free.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 static LEDGER: Mutex<Ledger> = Mutex::new(Ledger::new());
 static LEDGER_CHANGED: Condvar = Condvar::new();
+static WAITERS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     /// The client for which this thread works.
     pub(super) static CLIENT: Cell<Option<u64>> = const { Cell::new(None) };
+    /// How long that work has waited.
+    pub(super) static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// The part of the large share that is reserved now.
 pub fn reserved_bytes() -> usize {
-    LEDGER.lock().reserved_bytes()
+    budget::LARGE_USED.load(Relaxed)
+}
+
+/// Whether large work waits, perhaps for lasting memory that is only kept for reuse.
+pub fn is_lasting_wanted() -> bool {
+    WAITERS.load(Relaxed) > 0 && !budget::is_lasting_little()
+}
+
+fn announce(ledger: &Ledger) {
+    budget::LARGE_USED.store(ledger.reserved_bytes(), Relaxed);
+    LEDGER_CHANGED.notify_all();
 }
 
 /// Lets in a limited number at a time.
@@ -41,6 +57,8 @@ pub(super) enum Kind {
     Data,
     Urgent,
     Read,
+    /// For work that cannot be refused any more.
+    Due,
 }
 
 /// The right to be inside. Dropping it lets the next one in.
@@ -72,10 +90,23 @@ impl Semaphore {
 
     /// As [`Semaphore::enter_within`], and also waits until `bytes` of memory are free.
     pub fn reserve(&'static self, bytes: usize, wait_max: Duration) -> Option<Permit> {
-        let deadline = Instant::now() + wait_max;
+        self.reserve_beside(0, bytes, wait_max)
+    }
+
+    /// As [`Semaphore::reserve`], for work that has `own` bytes of lasting memory.
+    pub(super) fn reserve_beside(
+        &'static self,
+        own: usize,
+        bytes: usize,
+        wait_max: Duration,
+    ) -> Option<Permit> {
+        let began = Instant::now();
+        let is_refusable = bytes > 0 && self.kind != Kind::Due && CLIENT.get().is_some();
+        let left = PERMIT_WAIT_MAX.saturating_sub(WAITED.get());
+        let deadline = began + if is_refusable { wait_max.min(left) } else { wait_max };
         let share = budget::get().large_bytes;
         let scale = match self.kind {
-            Kind::Fixed => 1,
+            Kind::Fixed | Kind::Due => 1,
             Kind::Data | Kind::Urgent | Kind::Read => (share / SCALE_BYTES).clamp(1, SCALE_MAX),
         };
         let thread = || Owner::Thread(std::thread::current().id());
@@ -83,26 +114,32 @@ impl Semaphore {
             gate: std::ptr::from_ref(self).addr(),
             at_once: self.at_once.saturating_mul(scale),
             is_strict: self.kind != Kind::Data,
-            is_urgent: self.kind == Kind::Urgent,
+            is_urgent: matches!(self.kind, Kind::Urgent | Kind::Due),
+            is_due: self.kind == Kind::Due,
             owner: CLIENT.get().map_or_else(thread, Owner::Client),
             bytes,
         };
         let mut ledger = LEDGER.lock();
         let id = ledger.enqueue(claim);
-        let mut is_admitted = ledger.admit(id, share);
+        let mut is_admitted = ledger.admit(id, budget::room(own));
         if !is_admitted && !ledger.is_queue_full(id) {
             // That this owner waits may let another one go on.
             LEDGER_CHANGED.notify_all();
+            WAITERS.fetch_add(1, Relaxed);
             let mut is_late = false;
             while !is_admitted && !is_late {
-                is_late = LEDGER_CHANGED.wait_until(&mut ledger, deadline).timed_out();
-                is_admitted = ledger.admit(id, share);
+                let until = deadline.min(Instant::now() + POLL_INTERVAL);
+                LEDGER_CHANGED.wait_until(&mut ledger, until);
+                is_late = Instant::now() >= deadline;
+                is_admitted = ledger.admit(id, budget::room(own));
             }
+            WAITERS.fetch_sub(1, Relaxed);
+            WAITED.set(WAITED.get() + began.elapsed());
         }
         if !is_admitted {
             ledger.remove(id);
         }
-        LEDGER_CHANGED.notify_all();
+        announce(&ledger);
         is_admitted.then(|| Permit { id })
     }
 }
@@ -110,15 +147,16 @@ impl Semaphore {
 impl Drop for Permit {
     fn drop(&mut self) {
         memory::release();
-        LEDGER.lock().remove(self.id);
-        LEDGER_CHANGED.notify_all();
+        let mut ledger = LEDGER.lock();
+        ledger.remove(self.id);
+        announce(&ledger);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::Ordering;
 
     #[test]
     fn no_more_are_inside_than_may_be_and_all_get_a_permit() {

@@ -9,6 +9,7 @@ use super::schema::{Column, Role, RuleKind, Schema};
 use super::table_parser::{Context, before_start, ignores_case, steps_by_one};
 use super::tokens::{Name, Namespace, Words};
 use super::value::Type;
+use crate::memory;
 use crate::message::{Message, Occurrences, counted};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -180,7 +181,7 @@ impl Definitions {
                 "the dump has too many definitions: dump fewer tables at a time",
             ));
         }
-        Ok(())
+        memory::reserve(self.bytes)
     }
 
     /// Whether one of the tables that `DROP TABLE` names has rows so far.

@@ -4,6 +4,7 @@
 use super::engine::{CHATTER, Engine, is_header, is_trailer};
 use super::sql_or_table::has_cr_lines;
 use crate::escape::unescape;
+use crate::memory;
 use crate::message::Message;
 use crate::record::{RECORD_BYTES_MAX, too_large};
 use encoding_rs::{Encoding, UTF_8};
@@ -134,6 +135,7 @@ impl<'a> Lexer<'a> {
             if out.len() > RECORD_BYTES_MAX {
                 return Err(too_large(self.line));
             }
+            memory::reserve_row(out.len())?;
             self.advance(count);
             if found.is_some() || has_ended {
                 return Ok(!has_ended);

@@ -3,6 +3,7 @@
 
 use super::text::{Text, line_ends};
 use crate::escape::decoded;
+use crate::memory;
 use crate::message::Message;
 use crate::options::Quote;
 use crate::record::{FIELDS_MAX, Kind, RECORD_BYTES_MAX, Record, Visit, too_large};
@@ -63,7 +64,10 @@ pub fn read(mut text: Text, dialect: Dialect, visit: &mut Visit) -> Result<(), M
                 }
             }
             None if text.rest().len() > RECORD_BYTES_MAX => return Err(too_large(line)),
-            None => drop(text.extend()?),
+            None => {
+                memory::reserve_row(text.rest().len())?;
+                text.extend()?;
+            }
         }
     }
     Ok(())

@@ -2,6 +2,7 @@
 //! standard: comments, a comma behind the last item, `NaN` and `Infinity`.
 
 use super::text::{Text, line_ends};
+use crate::memory;
 use crate::message::{Message, shown};
 use crate::number::span;
 use crate::record::{Kind, RECORD_BYTES_MAX, too_large};
@@ -25,6 +26,9 @@ impl<'a> Tokens<'a> {
             let found = find(self.text.rest());
             if found.is_none() && self.text.rest().len() > RECORD_BYTES_MAX {
                 return Err(too_large(self.line));
+            }
+            if found.is_none() {
+                memory::reserve_row(self.text.rest().len())?;
             }
             if found.is_some() || !self.text.extend()? {
                 return Ok(found);

@@ -3,6 +3,7 @@
 use super::Choice;
 use super::input::{Input, UNPACKED_BYTES_MAX, Unpacked, damaged};
 use super::merges::Merges;
+use crate::memory;
 use crate::message::Message;
 use crate::options::Options;
 use crate::record::{Kind, Record, Visit};
@@ -194,6 +195,7 @@ fn check_sizes(input: Input) -> io::Result<Features> {
     let mut archive = ZipArchive::new(input).map_err(damaged)?;
     let mut left = UNPACKED_BYTES_MAX;
     let mut text = Vec::new();
+    let mut kept_bytes = 0;
     for index in 0..archive.len() {
         let part = archive.by_index(index).map_err(damaged)?;
         let name = part.name().map_err(damaged)?.to_lowercase();
@@ -215,6 +217,8 @@ fn check_sizes(input: Input) -> io::Result<Features> {
                 }
                 Err(error) => return Err(in_part(&error)),
             }
+            kept_bytes += if is_kept { text.len() } else { 0 };
+            memory::reserve(kept_bytes).map_err(|error| io::Error::other(error.text))?;
             let tag = text.split(|byte| b" >/".contains(byte)).next().unwrap_or_default();
             match tag.rsplit(|byte| *byte == b':').next() {
                 Some(b"f") => features.has_formulas = true,

@@ -55,7 +55,14 @@ impl ChangeCache {
 
     pub fn after(&self, cursor: Cursor) -> Vec<Arc<ListedChange>> {
         let at = self.changes.partition_point(|(change, _)| change.place <= cursor);
-        self.changes.range(at..).take(PORTION_MAX).map(|(change, _)| Arc::clone(change)).collect()
+        let mut bytes = 0;
+        let has_room = |(_, more): &&(Arc<ListedChange>, usize)| {
+            let before = bytes;
+            bytes += more;
+            before < super::PAGE_BYTES
+        };
+        let portion = self.changes.range(at..).take(PORTION_MAX).take_while(has_room);
+        portion.map(|(change, _)| Arc::clone(change)).collect()
     }
 
     /// A follower has seen everything up to this position. If nobody else waits, the range begins
@@ -117,7 +124,7 @@ impl ChangeCache {
 }
 
 /// About how much memory a change needs.
-fn bytes_of(record: &ListedChange) -> usize {
+pub fn bytes_of(record: &ListedChange) -> usize {
     const FIXED_BYTES: usize = 128;
     FIXED_BYTES
         + match &record.change {

@@ -19,6 +19,7 @@ pub use visible::is_visible;
 use cache::ChangeCache;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::Request;
+use ferrolite_base::sys::held;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::history::epoch;
@@ -65,7 +66,7 @@ pub enum Next {
     Gone(Index),
     /// The nodes keep no changes.
     Off,
-    /// This node cannot read its database now.
+    /// This node cannot read its database now, or has no memory for the changes.
     NotReady,
 }
 
@@ -322,7 +323,10 @@ impl Hub {
             if cache.reaches_back_to(*cursor) {
                 let found = cache.after(*cursor);
                 if !found.is_empty() {
-                    return Next::Changes(found);
+                    drop(cache);
+                    let bytes: usize = found.iter().map(|it| cache::bytes_of(it)).sum();
+                    let is_held = held::reserve(changes::CHANGE_COPIES * bytes);
+                    return if is_held { Next::Changes(found) } else { Next::NotReady };
                 }
                 *cursor = cache.end().max(*cursor);
                 cache.followers.insert(number, wake);

@@ -14,10 +14,12 @@ use crate::own_table::changes::{
 use crate::own_table::lost_indexes;
 use crate::own_table::record;
 use crate::read::pool::ReadError;
+use crate::sqlite::code;
 use crate::sqlite::{Connection, SqliteError};
 use crate::{Fatal, Readers, Writer, table_info};
 use ferrolite_base::command::KeepChanges;
 use ferrolite_base::command::change::{Changes, ChunkHead};
+use ferrolite_base::sys::held;
 use raft::{Index, LogId};
 
 pub use crate::changes::cursor::{Cursor, ListedChange};
@@ -40,6 +42,9 @@ pub struct Kept {
     /// The last log entry whose changes were delivered. `None`: there is no receiver.
     pub sent: Option<Index>,
 }
+
+/// A change that is sent to a subscriber is in memory as a chunk, as values, and as JSON.
+pub const CHANGE_COPIES: usize = 3;
 
 /// The list can hold the entries below this index.
 pub const INDEX_END: u64 = 1 << 49;
@@ -197,6 +202,12 @@ pub(crate) fn find(
         return Ok(ChangesFound::Gone(setting.after));
     }
     let applied = record::read(connection).ok().flatten().ok_or_else(unreadable)?.applied.index;
+    if held::has_client() {
+        let [first, next] = [cursor.index, cursor.index.next()].map(|index| row_of(index, 0));
+        if !held::reserve(CHANGE_COPIES * Chunks::longest(connection, first, next, bytes_max)?) {
+            return Err(SqliteError::from_code(code::SQLITE_NOMEM));
+        }
+    }
     let mut changes = Vec::new();
     let mut bytes = 0;
     let mut chunks = Chunks::between(connection, row_of(cursor.index, 0), ROW_CHUNK_BEHIND)?;

@@ -28,7 +28,7 @@ mod text;
 mod time;
 mod value;
 
-pub use crate::unfit_rows::{after_write, invalid_text};
+pub use crate::unfit_rows::{after_write, drop_rows, invalid_text};
 pub use advice::with_limit;
 pub use blob::write_encoded;
 pub use change::{Values, write_change, write_event};

@@ -119,6 +119,31 @@ impl Chunks {
         Ok(Chunks(statement))
     }
 
+    /// The size of the longest chunk for a reader that begins at rowid `first`, and goes on until
+    /// it has `bytes_max` from rowid `last` on. It loads no chunk.
+    pub fn longest(
+        connection: &Connection,
+        first: i64,
+        last: i64,
+        bytes_max: usize,
+    ) -> Result<usize, SqliteError> {
+        let sql = format!(
+            "SELECT id, length(value) FROM {RESERVED_TABLE} WHERE id >= {first} \
+             AND id < {ROW_CHUNK_BEHIND} ORDER BY id"
+        );
+        let mut statement = connection.prepare_internal(&sql)?;
+        let (mut longest, mut bytes) = (0, 0);
+        while statement.step()? == Step::Row {
+            let length = statement.column_integer(1).unwrap_or(0) as usize;
+            longest = longest.max(length);
+            if bytes >= bytes_max {
+                break;
+            }
+            bytes += if statement.column_integer(0) >= Some(last) { length } else { 0 };
+        }
+        Ok(longest)
+    }
+
     pub fn next(&mut self) -> Result<Option<(i64, &[u8])>, SqliteError> {
         match self.0.step()? {
             Step::Row => Ok(Some((self.0.column_integer(0).unwrap_or(0), self.0.column_bytes(1)))),

@@ -6,6 +6,7 @@
 
 pub mod catalogue_overlay;
 mod dependencies;
+mod footprint;
 pub mod policy;
 pub mod pool;
 pub mod reader;

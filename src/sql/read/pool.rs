@@ -27,8 +27,9 @@ use crate::sqlite::{Connection, Interrupter, SqliteError};
 use ferrolite_base::command::{
     Description, Extensions, Request, ResultSink, Settings, SqlError, Statement, StepResult,
 };
+use ferrolite_base::sys::byte_budget::ByteBudget;
 use ferrolite_base::sys::descriptors::{self, Descriptors};
-use ferrolite_base::sys::{budget, clock};
+use ferrolite_base::sys::{admission, budget, clock};
 use ferrolite_base::telemetry::vars::db as vars;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -54,8 +55,13 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 const DESCRIPTORS_EACH: usize = 1 + read_files::PREPAID;
 /// This many connections use the reserve of descriptors, so that reads always go on.
 const RESERVED_CONNECTIONS: usize = 4;
+/// So many are allowed however large the schema is, so that one slow read does not stop all.
+const CONNECTIONS_MIN: usize = 2;
 /// The page cache of a connection that opens when the budget for read caches is used up.
 const SPARE_CACHE_KIB: u32 = 64;
+
+/// Nothing signals that there is memory for a further connection.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How the pool is set up.
 #[derive(Clone, Debug)]
@@ -133,6 +139,8 @@ pub struct Readers {
     /// The settings of the cluster, as far as the writer has told them.
     settings: Mutex<Settings>,
     pool: Mutex<Pool>,
+    /// The memory of the connections, each with its copy of the schema.
+    memory: Arc<ByteBudget>,
     /// Notified when a connection is returned or closed.
     freed: Condvar,
     /// [`Readers::ask_for_report`] holds this while it exceeds the limit of connections.
@@ -161,6 +169,8 @@ struct Pool {
     descriptors: Vec<Descriptors>,
     /// The ids of the connections that have a full-size page cache.
     with_cache: Vec<u64>,
+    /// A connection that is being opened, so that its size is not known yet.
+    unmeasured: Option<u64>,
     in_use: usize,
     /// For each connection in use, the time when it was lent.
     lent: Vec<(u64, Instant)>,
@@ -203,6 +213,7 @@ impl Readers {
             options,
             extensions: Mutex::default(),
             pool,
+            memory: ByteBudget::lasting(budget::get().reader_bytes()),
             freed: Condvar::new(),
             beyond_limit: Mutex::new(()),
             statistics: AtomicU64::new(0),
@@ -638,6 +649,7 @@ impl Readers {
             if self.try_reserve_connection(&mut pool) {
                 let id = pool.acquire_new();
                 pool.count_wait(waiting_since);
+                pool.unmeasured = Some(id);
                 let cache_kib = self.grant_cache(&mut pool, id);
                 drop(pool);
                 return self.open_connection(id, cache_kib);
@@ -648,7 +660,8 @@ impl Readers {
             waiting_since.get_or_insert_with(Instant::now);
             // A thread may be woken at the very moment of its timeout. It must then take the
             // connection, because no other thread is woken for it.
-            is_late = self.freed.wait_until(&mut pool, deadline).timed_out();
+            self.freed.wait_until(&mut pool, deadline.min(Instant::now() + MEMORY_POLL_INTERVAL));
+            is_late = Instant::now() >= deadline;
         }
         pool.count_wait(waiting_since);
         Err(ReadError::DeadlineExceeded)
@@ -673,11 +686,38 @@ impl Readers {
         if self.options.connections_max != 0 && pool.open >= self.options.connections_max {
             return false;
         }
+        if pool.open >= CONNECTIONS_MIN && !self.has_memory(pool) {
+            return false;
+        }
         if pool.open >= RESERVED_CONNECTIONS {
             let Ok(taken) = descriptors::take(DESCRIPTORS_EACH) else { return false };
             pool.descriptors.push(taken);
         }
         true
+    }
+
+    /// Whether one more connection fits, at the average size of the others.
+    fn has_memory(&self, pool: &Pool) -> bool {
+        let used = self.memory.used();
+        let each = used / pool.open as u64;
+        pool.unmeasured.is_none()
+            && used + each <= self.memory.max()
+            && (pool.open < RESERVED_CONNECTIONS || budget::fits_lasting(each as usize))
+    }
+
+    /// Whether connections should be closed, to give their memory back.
+    fn lacks_memory(&self) -> bool {
+        self.memory.is_full() || admission::is_lasting_wanted() && self.memory.is_half_full()
+    }
+
+    /// Closes all but a few idle connections. Each would load the new schema, which may be larger.
+    pub(crate) fn note_new_schema(&self) {
+        let mut pool = self.pool.lock();
+        let count = pool.open.saturating_sub(CONNECTIONS_MIN).min(pool.idle.len());
+        let closed: Vec<_> = pool.idle.drain(..count).collect();
+        closed.iter().for_each(|gone| pool.forget(gone.id));
+        drop(pool);
+        drop(closed);
     }
 
     /// Grants a new connection a full-size page cache if the budget allows. Returns the size in
@@ -709,7 +749,13 @@ impl Readers {
         };
         let mut reader = Reader::open(&self.path, &options).map_err(ReadError::Open)?;
         reader.statistics = statistics;
-        self.pool.lock().interrupters.push((id, reader.interrupter()));
+        reader.count_memory_in(&self.memory, divisor == 1);
+        let mut pool = self.pool.lock();
+        pool.interrupters.push((id, reader.interrupter()));
+        if pool.unmeasured.take_if(|it| *it == id).is_some() {
+            self.freed.notify_one();
+        }
+        drop(pool);
         lease.reader = Some(reader);
         Ok(lease)
     }
@@ -827,6 +873,7 @@ impl Pool {
         self.open -= 1;
         self.descriptors.truncate(self.open.saturating_sub(RESERVED_CONNECTIONS));
         self.with_cache.retain(|other| *other != id);
+        self.unmeasured.take_if(|it| *it == id);
         self.interrupters.retain(|(other, _)| *other != id);
     }
 }
@@ -863,8 +910,9 @@ impl Drop for Lease<'_> {
         let mut reader = self.reader.take();
         let is_kept = self.is_kept
             && !std::thread::panicking()
-            && reader.as_ref().is_some_and(Reader::is_clean);
+            && reader.as_mut().is_some_and(|it| it.count_memory().is_clean());
         let mut pool = self.readers.pool.lock();
+        let is_kept = is_kept && !(pool.open > CONNECTIONS_MIN && self.readers.lacks_memory());
         let surplus = if is_kept && !pool.is_shut() && self.id > pool.outdated {
             let reader = reader.take().expect("a kept lease has a connection");
             // Connections with a full-size cache are lent first, and the others are closed first.

@@ -17,6 +17,7 @@ use crate::limits;
 use crate::monitor::slow;
 use crate::policy::{grants, work};
 use crate::read::catalogue_overlay::CatalogueOverlay;
+use crate::read::footprint::Footprint;
 use crate::read::pool::ReadError;
 use crate::read::step::StepSink;
 use crate::read::{dependencies, policy};
@@ -34,6 +35,7 @@ use ferrolite_base::command::{
     StepResult, ValueRef, Zone,
 };
 use ferrolite_base::sys::admission::{LARGE_READS, PERMIT_WAIT_MAX, Permit};
+use ferrolite_base::sys::byte_budget::ByteBudget;
 use ferrolite_base::sys::cancel;
 use ferrolite_base::sys::descriptors::Exhausted;
 use ferrolite_base::telemetry::vars::db as vars;
@@ -98,6 +100,7 @@ pub struct Reader {
     /// `overlay`, which is made when it is first needed.
     pub lists_own_table: bool,
     overlay: Option<Box<CatalogueOverlay>>,
+    footprint: Option<Footprint>,
     options: ConnectionOptions,
     connection: Connection,
 }
@@ -228,9 +231,29 @@ impl Reader {
             row: Vec::new(),
             lists_own_table: true,
             overlay: None,
+            footprint: None,
             options: options.clone(),
             connection,
         })
+    }
+
+    /// From now on the connection's memory counts in `account`.
+    pub(super) fn count_memory_in(&mut self, account: &Arc<ByteBudget>, has_full_cache: bool) {
+        self.footprint = Some(Footprint::new(account, has_full_cache));
+        self.count_memory();
+    }
+
+    /// Counts the connection's memory again.
+    pub(super) fn count_memory(&mut self) -> &Reader {
+        let Some(footprint) = &mut self.footprint else { return self };
+        let overlay = self.overlay.as_ref().map(|it| it.reader.cache.bytes());
+        footprint.count(
+            self.schemas_seen,
+            || self.connection.schema_bytes(),
+            1 + usize::from(overlay.is_some()),
+            self.cache.bytes() + overlay.unwrap_or(0),
+        );
+        self
     }
 
     pub fn interrupter(&self) -> Interrupter {

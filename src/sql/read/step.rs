@@ -2,12 +2,12 @@
 //! result that grows too large is refused, unless the client reads through a cursor. Then its rows
 //! go to the cursor's buffer, the *spool*.
 
-use crate::limits::{ENTRY_RESULT_BYTES_MAX, result_too_large};
+use crate::limits::{ENTRY_RESULT_BYTES_MAX, ROW_COPIES, result_too_large};
 use crate::session::spool;
 use ferrolite_base::command::{
     Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, ValueRef,
 };
-use ferrolite_base::sys::admission::{self, LARGE_RESULT_BYTES};
+use ferrolite_base::sys::{admission, held};
 
 pub struct StepSink {
     pub result: StepResult,
@@ -61,9 +61,7 @@ impl ResultSink for StepSink {
         // This only bounds the memory. The encoder applies the exact limit.
         if self.response_bytes > limit.max(ENTRY_RESULT_BYTES_MAX) {
             self.refusal = Some(SqlError::new(Code::TOO_LARGE, result_too_large(limit)));
-        } else if self.memory_bytes > LARGE_RESULT_BYTES
-            && !admission::hold_large_rows(self.memory_bytes)
-        {
+        } else if !held::reserve(ROW_COPIES * self.memory_bytes) {
             self.refusal = Some(SqlError::new(Code::UNAVAILABLE, admission::TEXT_RESULTS_BUSY));
         }
         match &mut self.result {

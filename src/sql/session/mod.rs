@@ -14,6 +14,7 @@
 //! | `source` | the snapshot below an overlay, which can leave the WAL without changing |
 //! | `overlays` | the overlays of a node, and their limits |
 //! | `steps` | the steps that a transaction keeps for its commit |
+//! | `row_memory` | the memory for the rows of a step |
 //! | `size` | the limit on the statements of a transaction |
 //! | `spool` | the rows of a cursor, which wait in a file for their client |
 //! | `prefetch` | tries waiting writes on overlays, so that their pages are read in parallel |
@@ -30,6 +31,7 @@ pub mod nesting;
 mod overlay;
 pub mod overlays;
 pub mod prefetch;
+pub(crate) mod row_memory;
 pub mod size;
 mod source;
 pub mod spool;

@@ -319,6 +319,11 @@ impl SessionOverlay {
         self.resident.record(self.fixed_bytes + bytes);
     }
 
+    /// The memory of a new overlay on this schema.
+    pub(super) fn fixed_bytes(&self) -> usize {
+        self.fixed_bytes
+    }
+
     /// What the page cache could give up.
     fn cached_bytes(&self) -> usize {
         self.applier.connection.cache_bytes().saturating_sub(CACHE_BYTES_MIN)

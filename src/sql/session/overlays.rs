@@ -11,6 +11,7 @@ use super::RowidPool;
 use super::kind::{Control, Kind, creates_or_drops, taints_schema};
 use super::overlay::SessionOverlay;
 pub use super::overlay::Start;
+use super::row_memory::RowMemory;
 use super::size::Size;
 use super::spool;
 use super::statement::{digest_of_data, has_digest};
@@ -24,9 +25,10 @@ use crate::sqlite::wal::squash::Wal;
 use ferrolite_base::command::{
     Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
 };
+use ferrolite_base::sys::admission::{self, NEW_OVERLAYS, PERMIT_WAIT_MAX, TEXT_RESULTS_BUSY};
 use ferrolite_base::sys::byte_budget::ByteBudget;
 use ferrolite_base::sys::machine::memory;
-use ferrolite_base::sys::{budget, clock};
+use ferrolite_base::sys::{budget, clock, held};
 use ferrolite_base::telemetry::metrics::OpenTransaction;
 use parking_lot::Mutex;
 use raft::Index;
@@ -39,8 +41,8 @@ use std::time::{Duration, Instant};
 
 /// The memory budget sets the limit of open transactions within this range. The upper end is also
 /// the most HTTP streams that a node keeps.
-const OPEN_LIMITS: RangeInclusive<usize> = 256..=4096;
-/// The number of transactions that one user must leave to the others.
+const OPEN_LIMITS: RangeInclusive<usize> = 1..=4096;
+/// The number of transactions that one user must leave to the others, or a quarter of all.
 const OPEN_FOR_OTHERS: usize = 64;
 /// The limit on the sum of a transaction's pauses, unless five times `-transaction-idle` is more.
 /// Time in statements does not count, because their work has a limit of its own.
@@ -64,6 +66,9 @@ pub struct Overlays {
     spill: OnceLock<Arc<Spill>>,
     /// `-transaction-idle`.
     idle_max: OnceLock<Duration>,
+    /// Locked while a client's overlay is opened, whose size shows only afterwards. It has the
+    /// size of the last one.
+    opening: Mutex<u64>,
     /// Set while the applier waits for all snapshots to end, so that the WAL can restart.
     wants_snapshots: AtomicBool,
 }
@@ -82,15 +87,20 @@ struct Pool {
 }
 
 impl Pool {
-    /// How many overlays fit into their share of memory, at the average size of those that exist.
+    /// The average size of the overlays that exist.
+    fn bytes_each(&self, account: &ByteBudget) -> usize {
+        account.used() as usize / (self.lent.len() + self.spare.len()).max(1)
+    }
+
+    /// How many overlays fit into their share of memory.
     fn open_max(&self, account: &ByteBudget) -> usize {
-        let each = account.used() as usize / (self.lent.len() + self.spare.len()).max(1);
+        let each = self.bytes_each(account);
         (account.max() as usize / each.max(1)).clamp(*OPEN_LIMITS.start(), *OPEN_LIMITS.end())
     }
 
     fn check_limits(&self, user: &str, account: &ByteBudget) -> Result<(), SqlError> {
         let open_max = self.open_max(account);
-        let user_max = open_max - OPEN_FOR_OTHERS;
+        let user_max = open_max - OPEN_FOR_OTHERS.min(open_max / 4);
         let of_user = || self.lent.iter().filter(|slot| slot.user == user).count();
         let why = if self.lent.len() >= open_max {
             format!("this node has its limit of {open_max} open transactions")
@@ -317,10 +327,41 @@ impl Overlays {
     fn close_spare(&self, now: Instant) -> bool {
         let Some(spill) = self.spill.get() else { return false };
         let mut pool = self.pool.lock();
-        // Overlays take memory on top of the budget, so spares may fill a quarter of their limit.
+        // Spares leave less memory for other work, so they may fill only a quarter of their limit.
         let is_kept = pool.spare.len() == 1 || spill.overlays.used() <= spill.overlays.max() / 4;
-        let time = if is_kept { LONG_SPARE_TIME } else { SPARE_TIME };
+        let time = match is_kept {
+            _ if admission::is_lasting_wanted() => Duration::ZERO,
+            true => LONG_SPARE_TIME,
+            false => SPARE_TIME,
+        };
         pool.spare.pop_front_if(|(_, since)| now - *since >= time).is_some()
+    }
+
+    /// Calls `open` for a client's transaction, if there is memory for another overlay.
+    fn open_within_budget(
+        &self,
+        account: &ByteBudget,
+        open: impl FnOnce() -> Result<SessionOverlay, SqlError>,
+    ) -> Result<SessionOverlay, SqlError> {
+        let no_memory = || {
+            let why = "this node has no memory for another open transaction (-memory-budget)";
+            rolled_back(Code::LIMIT, why)
+        };
+        let bytes = self.pool.lock().bytes_each(account);
+        let _permit = match held::has_client() && !budget::fits_lasting(bytes) {
+            true => Some(NEW_OVERLAYS.reserve(bytes, PERMIT_WAIT_MAX).ok_or_else(no_memory)?),
+            false => None,
+        };
+        let mut last_bytes = self.opening.lock();
+        let used = account.used();
+        let fits = used + *last_bytes <= account.max()
+            && (!held::has_client() || budget::may_fit_lasting(*last_bytes as usize));
+        if used > 0 && !fits {
+            return Err(no_memory());
+        }
+        let overlay = open()?;
+        *last_bytes = overlay.fixed_bytes() as u64;
+        Ok(overlay)
     }
 
     /// Counts a new transaction, and gives it a spare overlay if there is one. A validation has no
@@ -450,15 +491,16 @@ impl OpenOverlay {
                 is_migration: false,
                 row_hash: None,
             };
-            let begin = || -> Result<SessionOverlay, Fatal> {
-                if let Some(spare) = spare
-                    && let Some(reused) = spare.reuse(start)?
-                {
-                    return Ok(reused);
-                }
+            let failed = |fatal: Fatal| unavailable(&fatal.text);
+            let new = || {
                 SessionOverlay::open(readers.path(), open.spill(), foreign_keys, start)
+                    .map_err(failed)
             };
-            let overlay = begin().map_err(|fatal| unavailable(&fatal.text))?;
+            let overlay = match spare.map_or(Ok(None), |it| it.reuse(start)).map_err(failed)? {
+                Some(reused) => reused,
+                None if user.is_none() => new()?,
+                None => overlays.open_within_budget(&open.spill().overlays, new)?,
+            };
             open.time_us = overlay.time_us;
             let record = overlay.record();
             // An edge replica serves while it replays old entries, whose effects `changed` omits.
@@ -568,7 +610,13 @@ impl OpenOverlay {
             session.supply = supply.take();
             session.state.ignores_rows = self.ignores_rows;
             let savepoint_bytes = session.savepoint_bytes();
+            session.scope.row_memory =
+                if size.is_some() { RowMemory::Reserved } else { RowMemory::Uncounted };
             let result = held.overlay.run(step)?;
+            // The transaction ends, because a replay would not fail at the same step.
+            if held.overlay.session.scope.row_memory == RowMemory::Refused {
+                return Err(SqlError::new(Code::UNAVAILABLE, TEXT_RESULTS_BUSY));
+            }
             if size.is_some() {
                 held.overlay.count_savepoints(savepoint_bytes)?;
             }

@@ -9,6 +9,7 @@ use crate::read::pool::Readers;
 use crate::scoped::Scoped;
 use crate::space::spill::{SpillError, SpillFile};
 use ferrolite_base::command::{Code, SqlError, StepResult, VALUE_BYTES, Value, rows};
+use ferrolite_base::sys::held;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -167,7 +168,10 @@ impl Spool {
         let file = self.file.as_ref().expect("a spool with rows has a file");
         let mut length = [0; 8];
         file.read(self.read_bytes, &mut length).map_err(failed)?;
-        let mut part = vec![0; u64::from_le_bytes(length).min(file.len()) as usize];
+        let length = u64::from_le_bytes(length).min(file.len()) as usize;
+        // The part, its values, and their lines.
+        held::reserve_due(3 * length);
+        let mut part = vec![0; length];
         file.read(self.read_bytes + 8, &mut part).map_err(failed)?;
         self.read_bytes += 8 + part.len() as u64;
         let values = rows::decode(&part).ok().filter(|values| !values.is_empty());

@@ -16,6 +16,7 @@ use ferrolite_base::sys::admission::IMPORTS;
 use ferrolite_base::sys::cancel::is_work_unwanted;
 use ferrolite_base::text::quote;
 use ferrolite_import::{Dump, Input, Message, Options, Outcome, Plan, TableColumn, TableReader};
+use ferrolite_import::{Target, memory};
 use ferrolite_replica::coordinator::{ADVICE_JOINED, ReadPurpose, RequestOptions};
 use ferrolite_sql::json as encoding;
 use serde_json::{Value, json};
@@ -88,6 +89,9 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Body::File { file, bytes } => Input::file(file, bytes),
     };
     let dump = Dump::open(&input, &params.name, &params.options);
+    if let Err(error) = memory::check() {
+        return reply.send(reply::text_error(503, error.text));
+    }
     if params.table.is_empty() && matches!(dump, Ok(None)) {
         let text = "the parameter table is missing: /db/import?table=NAME";
         return reply.send(reply::text_error(400, text));
@@ -148,8 +152,10 @@ impl Import {
             Err(error) => Err(error),
         };
         let Err(error) = done else { return (200, report) };
-        report::add_error(&mut report, &error);
-        (self.cluster.failure_status.unwrap_or(400), report)
+        let busy = memory::check().err().filter(|_| self.cluster.last_index() == 0);
+        let status = if busy.is_some() { 503 } else { 400 };
+        report::add_error(&mut report, &busy.unwrap_or(error));
+        (self.cluster.failure_status.unwrap_or(status), report)
     }
 
     fn import_dump(
@@ -161,6 +167,7 @@ impl Import {
         report["decisions"] = json!({ "format": dump.format() });
         let only = Some(self.params.table.as_str()).filter(|table| !table.is_empty());
         let plan = dump.plan(only, &mut self.cluster, &mut progress("reading", out))?;
+        memory::check()?;
         if self.params.is_dry {
             report::add_dump(report, &plan, None);
             return plan.check();
@@ -188,6 +195,7 @@ impl Import {
             &self.existing,
             &mut progress("reading", out),
         )?;
+        memory::check()?;
         report::add_plan(report, &plan);
         if *is_dry {
             report::add_preview(report, &plan.preview(&mut reader)?);

@@ -12,16 +12,21 @@ use crate::{headers, reply};
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ferrolite_base::auth::Credentials;
 use ferrolite_base::command::{Code, Column, Description, SqlError, StepResult, StepRows, Value};
+use ferrolite_base::sys::admission::TEXT_RESULTS_BUSY;
+use ferrolite_base::sys::held;
 use ferrolite_replica::coordinator::Answer;
 use ferrolite_sql::json::{
     InvalidText, after_write, invalid_text, with_limit, write_array, write_f64, write_i64,
     write_string, write_text, write_u64,
 };
+use ferrolite_sql::limits::ENTRY_RESULT_BYTES_MAX;
 use serde::Serialize;
 use std::time::Duration;
 
 /// `@libsql/client` reads an error only if its content type is exactly this.
 pub(super) const JSON: &str = "application/json";
+
+const LONG_TEXT_BYTES: usize = 16 * 1024;
 
 /// An error as drivers get it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -287,6 +292,13 @@ impl Encoder<'_> {
             if at > 0 {
                 self.out.push(b',');
             }
+            if let Value::Text(text) = value
+                && text.len() > LONG_TEXT_BYTES
+            {
+                // An escape has up to six bytes, so the size is checked before it takes the memory.
+                let escapes = text.iter().filter(|byte| matches!(byte, ..8 | 11 | 14..32)).count();
+                self.check_bytes(self.out.len() + text.len() + 5 * escapes)?;
+            }
             let written = match is_plain {
                 true => write_plain_value(self.out, value),
                 false => write_value(self.out, value),
@@ -307,8 +319,21 @@ impl Encoder<'_> {
     }
 
     pub fn check_size(&self) -> Result<(), HranaError> {
-        if self.out.len() <= self.bytes_max {
+        self.check_bytes(self.out.len())
+    }
+
+    /// Whether the response may grow to `bytes`. Reserves the memory for it and its rows.
+    #[inline]
+    fn check_bytes(&self, bytes: usize) -> Result<(), HranaError> {
+        let memory = bytes + bytes.min(ENTRY_RESULT_BYTES_MAX);
+        // A response without a limit belongs to a write or a cursor, and must not fail.
+        if self.bytes_max == usize::MAX {
+            held::reserve_due(memory);
             return Ok(());
+        }
+        if bytes <= self.bytes_max {
+            let busy = || HranaError::new(Code::UNAVAILABLE.name(), TEXT_RESULTS_BUSY);
+            return held::reserve(memory).then_some(()).ok_or_else(busy);
         }
         let text = format!(
             "the statement has run, but the answer is larger than {} bytes (-db-max-result-size): \

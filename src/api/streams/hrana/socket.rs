@@ -16,8 +16,9 @@ use crate::streams::{Streams, admission};
 use crate::{basic, sites};
 use ferrolite_base::auth::{AccessDecision, Credentials, Origin};
 use ferrolite_base::command::{Code, Grants};
-use ferrolite_base::sys::budget::is_common_scarce;
+use ferrolite_base::sys::budget::{BODY_COPIES, Lasting, is_common_scarce};
 use ferrolite_base::sys::byte_budget::Charge;
+use ferrolite_base::sys::held;
 use ferrolite_replica::coordinator::{Answer, Consistency, Progress};
 use ferrolite_replica::coordinator::{RequestOptions, Session};
 use ferrolite_sql::json::write_i64;
@@ -102,6 +103,10 @@ struct Shared {
 #[derive(Default)]
 struct Outgoing {
     frames: Vec<u8>,
+    /// Counts many frames, which a slow client may leave here.
+    memory: Lasting,
+    /// The size of the frames that the connection has collected last, and may still be sending.
+    sending_bytes: usize,
     /// Jobs without a response, and their bytes.
     pending: usize,
     pending_bytes: usize,
@@ -124,6 +129,8 @@ struct Receipt {
     id: i32,
     bytes: usize,
     _charge: Charge,
+    /// The further copies of a large request, from when it runs.
+    copies: Lasting,
 }
 
 enum Job {
@@ -189,7 +196,8 @@ impl Subprotocol for Connection {
                     let reason = "busy with other large requests (-memory-budget)";
                     return Err(Closing::new(Closing::LATER, reason));
                 }
-                self.queue(lane, Receipt { id, bytes, _charge: charge }, job, handle);
+                let receipt = Receipt { id, bytes, _charge: charge, copies: Lasting::default() };
+                self.queue(lane, receipt, job, handle);
                 return Ok(());
             }
             Ok(Next::Settled(kind)) => Ok(kind),
@@ -203,8 +211,12 @@ impl Subprotocol for Connection {
 
     fn collect(&mut self, handle: &WebSocketHandle) -> Vec<u8> {
         let mut outbox = self.shared.outbox.lock();
-        for runner in std::mem::take(&mut outbox.paused) {
-            handle.run(move || runner.run(false));
+        outbox.sending_bytes = outbox.frames.len();
+        outbox.memory.set(0);
+        if outbox.sending_bytes < OUTBOX_BYTES_MAX {
+            for runner in std::mem::take(&mut outbox.paused) {
+                handle.run(move || runner.run(false));
+            }
         }
         std::mem::take(&mut outbox.frames)
     }
@@ -450,13 +462,13 @@ impl Runner {
                 drop(outbox);
                 return;
             }
-            if outbox.frames.len() >= OUTBOX_BYTES_MAX {
+            if outbox.frames.len() + outbox.sending_bytes >= OUTBOX_BYTES_MAX {
                 self.handle.ring();
                 return outbox.paused.push(self);
             }
             drop(outbox);
             let mut lane = self.lane.lock();
-            let Some((receipt, job)) = lane.jobs.pop_front() else {
+            let Some((mut receipt, job)) = lane.jobs.pop_front() else {
                 lane.jobs.shrink_to(4);
                 lane.idle = self.session.take().map(|session| (session, self.cursor.take()));
                 return self.handle.ring_next();
@@ -466,6 +478,9 @@ impl Runner {
                 Job::Task(task, options) => {
                     if has_news {
                         self.handle.ring();
+                    }
+                    if receipt.bytes > SCARCE_BYTES_MAX {
+                        receipt.copies.set((BODY_COPIES - 1) * receipt.bytes);
                     }
                     let session = self.session.take().expect("no job comes after the close");
                     let (shape, progress) = task.start(session, *options);
@@ -505,8 +520,10 @@ impl Runner {
             Progress::Done(session, result) => (session, result),
             Progress::Waits(waiting) => {
                 let handle = self.handle.clone();
+                let parked = held::park();
                 waiting.then(move |ready| {
                     handle.run(move || {
+                        parked.resume();
                         let is_closed = self.shared.outbox.lock().is_closed;
                         if !is_closed
                             && let Some(runner) = self.follow(receipt, shape, ready.resume())
@@ -546,6 +563,12 @@ impl Runner {
         engine::write_text(&mut outbox.frames, &message);
         outbox.pending -= 1;
         outbox.pending_bytes -= receipt.bytes;
+        let bytes = outbox.frames.len();
+        if bytes > SCARCE_BYTES_MAX {
+            outbox.memory.set(bytes);
+        }
+        drop((outbox, message));
+        held::release();
     }
 }
 
@@ -586,6 +609,10 @@ impl Cursor {
         for count in 0..count_max {
             let rest = &self.lines[self.fetched..];
             let Some(end) = memchr::memchr(b'\n', rest) else { break };
+            // The client asks again for the rest.
+            if count > 0 && encoder.out.len() + end > OUTBOX_BYTES_MAX {
+                break;
+            }
             encoder.put(if count == 0 { "" } else { "," });
             encoder.out.extend_from_slice(&rest[..end]);
             self.fetched += end + 1;

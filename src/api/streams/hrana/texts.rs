@@ -2,7 +2,9 @@
 
 use super::decode::{Batch, Sql, SqlRequest};
 use super::{HranaError, Shape, Task};
+use ferrolite_base::command::Code;
 use ferrolite_base::sys::byte_budget::{ByteBudget, Charge};
+use ferrolite_base::sys::held;
 use ferrolite_replica::coordinator::script_steps;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,6 +21,14 @@ const ENTRY_BYTES: u64 = 64;
 const EXPANDED_BYTES_MAX: usize = 64 << 20;
 /// What each statement of a script adds to those.
 const STEP_BYTES: usize = 256;
+
+/// SQL that was not in the request is in memory as statements and as a log entry.
+fn reserve(bytes: usize) -> Result<(), HranaError> {
+    let text = "busy with other large requests (-memory-budget): try again, or send smaller ones";
+    held::reserve(2 * bytes)
+        .then_some(())
+        .ok_or_else(|| HranaError::new(Code::UNAVAILABLE.name(), text))
+}
 
 pub(in crate::streams) struct SqlStore {
     texts: HashMap<i32, String>,
@@ -93,6 +103,7 @@ impl SqlStore {
                     let text = format!("more than {EXPANDED_BYTES_MAX} bytes of SQL at once");
                     return Err(HranaError::protocol(text));
                 }
+                reserve(*expanded)?;
                 Ok(text.clone())
             }
         };
@@ -107,10 +118,12 @@ impl SqlStore {
                 let script = text(sql)?;
                 let counted = script_steps(&script).map(|step| {
                     *expanded += STEP_BYTES;
-                    (*expanded <= EXPANDED_BYTES_MAX).then_some(step)
+                    if *expanded > EXPANDED_BYTES_MAX {
+                        return Err(HranaError::protocol("too many statements at once"));
+                    }
+                    reserve(*expanded).map(|()| step)
                 });
-                let too_many = || HranaError::protocol("too many statements at once");
-                Task::Run(Shape::Sequence, counted.collect::<Option<_>>().ok_or_else(too_many)?)
+                Task::Run(Shape::Sequence, counted.collect::<Result<_, _>>()?)
             }
             SqlRequest::Describe(sql) => Task::Describe(text(sql)?),
         })

@@ -16,9 +16,10 @@ use ferrolite_base::command::{
     Action, BatchResult, Code, Column, Command, Outcome, Repeat, Request, ResultSink, SessionState,
     SinkFull, Statement, StatementResult, StepResult, ValueRef,
 };
-use ferrolite_base::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
+use ferrolite_base::sys::held;
 use ferrolite_base::sys::{cancel, clock, oneshot, random};
 use ferrolite_sql::TEXT_READ_CANCELLED;
+use ferrolite_sql::limits::ROW_COPIES;
 use ferrolite_transport::net::AnswerSender;
 use ferrolite_transport::net::call::{Call, CallAnswer, ReadCall, not_ready};
 use raft::Index;
@@ -160,23 +161,20 @@ fn run(
     (!collected.is_full).then(|| Outcome { results, ..Outcome::default() })
 }
 
-/// Collects results in memory. A large result needs one of the process's limited permits.
+/// Collects results in memory. They are reserved first.
 #[derive(Default)]
 struct Collected {
     results: Vec<StatementResult>,
     bytes: usize,
-    large: Option<Permit>,
     is_full: bool,
 }
 
 impl Collected {
     fn count(&mut self, bytes: usize) -> Result<(), SinkFull> {
         self.bytes += bytes;
-        self.is_full |= self.bytes > RESULT_BYTES_MAX;
-        if !self.is_full && self.bytes >= LARGE_RESULT_BYTES && self.large.is_none() {
-            self.large = LARGE_RESULTS.enter();
-            self.is_full = self.large.is_none();
-        }
+        self.is_full = self.is_full
+            || self.bytes > RESULT_BYTES_MAX
+            || !held::reserve(ROW_COPIES * self.bytes);
         if self.is_full { Err(SinkFull) } else { Ok(()) }
     }
 }

@@ -312,6 +312,9 @@ impl SchemaMemory {
         {
             readers.note_new_statistics();
         }
+        if let Some(readers) = self.readers.as_ref().filter(|_| self.is_changed) {
+            readers.note_new_schema();
+        }
         self.is_changed &= self.rules.is_reproducible;
         let is_stale = self.is_changed();
         self.is_changed = false;

@@ -322,6 +322,9 @@ fn step_through(
             if scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX && !may_spool() {
                 return Ok(Stepped::TooLarge);
             }
+            if !scope.row_memory.reserve(scope.used.result_bytes) {
+                return Ok(Stepped::TooLarge);
+            }
             row.push(value.to_owned());
         }
         rows.push(row);

@@ -6,6 +6,7 @@ use super::TEXT_WRITE_TIMEOUT;
 use crate::apply::limits::disk_limit::{Bytes, TEXT_DISK_LIMIT, bytes_max};
 use crate::apply::observers::schema::StatementInfo;
 use crate::own_table::record::STEPS_MAX;
+use crate::session::row_memory::RowMemory;
 use ferrolite_base::command::ResponseLimit;
 
 const TEXT_AFTER_CANCEL: &str = "not executed: an earlier statement of the request was cancelled";
@@ -67,6 +68,7 @@ pub(crate) struct Scope {
     /// The statements met so far. Those inside one string are counted one by one.
     pub statements: u64,
     pub used: BudgetUsage,
+    pub row_memory: RowMemory,
     /// Steps of the requests before this one, if the entry holds queued writes.
     pub earlier_steps: u64,
     /// What `changes()` and `last_insert_rowid()` give to the next statement.
@@ -98,6 +100,7 @@ impl Scope {
             is_alone,
             statements: 0,
             used: BudgetUsage::nothing(),
+            row_memory: RowMemory::Uncounted,
             earlier_steps: 0,
             changes: 0,
             last_insert_rowid: 0,

@@ -14,7 +14,7 @@ use super::value::{write_array, write_items};
 use super::{advice, blob, number, refusal, text, time};
 use crate::unfit_rows;
 use ferrolite_base::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
-use ferrolite_base::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
+use ferrolite_base::sys::{admission, held};
 
 /// Most bytes of a response by default. The statement that exceeds the limit gets an error instead
 /// of its rows, so that one large SELECT cannot use up the memory of a small machine.
@@ -75,8 +75,6 @@ pub struct ResponseTail<'a> {
 /// returns the response.
 pub struct ResultEncoder {
     options: EncodeOptions,
-    /// The memory that a large response has reserved, one for each `RESULT_STEP_BYTES`.
-    permits: Vec<Permit>,
     /// The first limit that a statement has met, if its error does not name it.
     limit: Option<String>,
     names_limits: bool,
@@ -124,7 +122,6 @@ impl ResultEncoder {
     pub fn new(options: EncodeOptions) -> Self {
         let mut encoder = ResultEncoder {
             options,
-            permits: Vec::new(),
             limit: None,
             names_limits: false,
             is_refusal: None,
@@ -225,19 +222,16 @@ impl ResultEncoder {
     /// for the permission to make one.
     fn is_over_limit(&mut self) -> bool {
         let bytes = self.len();
-        if bytes > admission::LARGE_RESULT_BYTES {
-            self.reserve(bytes.min(self.options.bytes_max));
-        }
+        self.reserve(bytes.min(self.options.bytes_max));
         bytes > self.options.bytes_max || self.is_turned_away
     }
 
+    #[inline]
     fn reserve(&mut self, bytes: usize) {
-        if bytes > self.permits.len() * RESULT_STEP_BYTES && !self.is_turned_away {
-            let is_first = self.permits.is_empty();
-            let gate = if is_first { &admission::LARGE_RESULTS } else { &admission::RESULT_GROWTH };
-            let permit = gate.reserve(RESULT_STEP_BYTES, PERMIT_WAIT_MAX);
-            self.is_turned_away = permit.is_none();
-            self.permits.extend(permit);
+        if !self.is_turned_away {
+            let is_held =
+                if self.has_written { held::reserve_due(bytes) } else { held::reserve(bytes) };
+            self.is_turned_away = !is_held;
         }
     }
 

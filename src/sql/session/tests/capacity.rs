@@ -47,13 +47,19 @@ fn one_user_can_have_a_thousand_transactions_on_a_machine_with_1_gb() {
 }
 
 #[test]
-fn the_least_budget_allows_256_transactions_and_one_user_192() {
+fn transactions_fit_into_their_share_and_one_user_leaves_a_quarter() {
+    let (db, spill) = machine(80 * MIB, 500);
+    let open = fill(&db, "");
+    assert!((10..50).contains(&open.len()) && !spill.overlays.is_full(), "{}", open.len());
+
     let (db, _) = machine(80 * MIB, 0);
     let (of_user, others) = (fill(&db, "a"), fill(&db, ""));
-    assert_eq!((of_user.len(), others.len()), (192, 64));
-    assert!(refusal(&db, "b").ends_with("limit of 256 open transactions (-memory-budget)"));
+    let (own, all) = (of_user.len(), of_user.len() + others.len());
+    assert!(all > 100 && own == all - all / 4, "{own} of {all}");
+    assert!(refusal(&db, "b").ends_with(&format!("of {all} open transactions (-memory-budget)")));
     drop(others);
-    assert!(refusal(&db, "a").ends_with("192 open transactions on this node (-memory-budget)"));
+    let text = format!("{own} open transactions on this node (-memory-budget)");
+    assert!(refusal(&db, "a").ends_with(&text));
     assert!(db.try_begin("b").is_ok());
 }
 

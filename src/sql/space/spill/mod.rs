@@ -64,7 +64,7 @@ impl Spill {
             held: ByteBudget::new(memory_bytes as u64 / 2),
             running: ByteBudget::new(memory_bytes as u64 / 4),
             committing: ByteBudget::new(memory_bytes as u64 / 4),
-            overlays: ByteBudget::new(budget::get().overlay_bytes() as u64),
+            overlays: ByteBudget::lasting(budget::get().overlay_bytes()),
             file_bytes_max: FILE_BYTES_MAX,
             extents,
         }

@@ -23,9 +23,10 @@ pub(in crate::streams) use cursor::Cursor;
 use ferrolite_base::auth::Credentials;
 use ferrolite_base::command::request_id::commit_key;
 use ferrolite_base::command::{Code, StepRows};
-use ferrolite_base::sys::random;
+use ferrolite_base::sys::{budget, held, random};
 use ferrolite_replica::coordinator::{Answer, Progress, RequestOptions, Session};
 use ferrolite_sql::language::split;
+use ferrolite_sql::language::tokens::mentions;
 use ferrolite_sql::session::kind;
 use ferrolite_transport::net::CallError;
 use std::sync::Arc;
@@ -44,8 +45,8 @@ enum Form {
 
 impl Form {
     /// The response around the results.
-    fn envelope(self, baton: Option<&str>, is_plain: bool, results: &[u8]) -> Response {
-        let mut body = Vec::with_capacity(results.len() + 160);
+    fn envelope(self, baton: Option<&str>, is_plain: bool, mut results: Vec<u8>) -> Response {
+        let mut body = Vec::with_capacity(160);
         let (content_type, before, after) = match self {
             Form::Single(Shape::Statements) => (JSON, "", ""),
             Form::Single(_) => (JSON, "{\"result\":", "}"),
@@ -57,10 +58,15 @@ impl Form {
             write_optional(&mut body, baton);
         }
         let format = if is_plain { ",\"plain_values\":true" } else { "" };
-        for part in [format.as_bytes(), before.as_bytes(), results, after.as_bytes()] {
-            body.extend_from_slice(part);
-        }
-        reply::body(200, content_type, body)
+        body.extend_from_slice(format.as_bytes());
+        body.extend_from_slice(before.as_bytes());
+        // In place, because the results may be large.
+        let length = results.len();
+        results.resize(body.len() + length, 0);
+        results.copy_within(..length, body.len());
+        results[..body.len()].copy_from_slice(&body);
+        results.extend_from_slice(after.as_bytes());
+        reply::body(200, content_type, results)
     }
 }
 
@@ -235,6 +241,7 @@ impl Pipeline {
         match session {
             Ok(session) => match actions(requests, &mut self.texts) {
                 Ok(actions) => self.start(session, actions, reply_to),
+                Err(fault) if held::was_refused() => reply_to.send(fault.response(503)),
                 Err(fault) => reply_to.send(fault.response(400)),
             },
             Err(Refusal::Gone | Refusal::Used) if self.may_repeat_commit(&requests) => {
@@ -281,6 +288,15 @@ impl Pipeline {
                         "the batch has not run: the answer is already larger than {bytes_max} bytes \
                          (-db-max-result-size)"
                     );
+                    self.record(|_| Err(HranaError::new(Code::TOO_LARGE.name(), text)));
+                }
+                // Nor are the rows of a write, so they would pile up without a bound.
+                Action::Task(Task::Run(_, steps))
+                    if self.results.len() > bytes_max.max(budget::get().large_bytes / 2)
+                        && steps.iter().any(|it| mentions(&it.statement.sql, "returning")) =>
+                {
+                    let text = "the statement has not run: the answer has no memory for further \
+                                rows (-memory-budget)";
                     self.record(|_| Err(HranaError::new(Code::TOO_LARGE.name(), text)));
                 }
                 Action::Task(task) => {
@@ -400,7 +416,7 @@ impl Pipeline {
         let member = self.streams.coordinator.replica.member();
         let role = member.map(|node| if node.is_leader() { "leader" } else { "follower" });
         let mut response = match stream.map(|session| self.keep(session)).transpose() {
-            Ok(baton) => form.envelope(baton.as_deref(), is_plain, &results),
+            Ok(baton) => form.envelope(baton.as_deref(), is_plain, results),
             Err(fault) => fault.response(502),
         };
         response.headers.extend(role.map(|role| (headers::ROLE, role.to_owned())));

@@ -94,7 +94,7 @@ impl Pipeline {
             return reply_to.send(self.form.envelope(
                 Some(&ticket.encode(&self.caller)),
                 self.is_plain,
-                &self.results,
+                self.results,
             ));
         }
         match actions.iter_mut().find(|action| !matches!(action, Action::Settled(_))) {

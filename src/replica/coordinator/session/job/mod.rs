@@ -12,10 +12,15 @@ use super::{Session, Stage};
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
 use crate::coordinator::{Error, ReadPermit, RequestOptions, Written};
-use ferrolite_base::command::{Code, Condition, SqlError, Step, StepResult, StepRows};
+use ferrolite_base::command::{
+    Code, Condition, SqlError, StatementResult, Step, StepResult, StepRows,
+};
 use ferrolite_base::config::TransactionMode;
 use ferrolite_base::sys::clock;
+use ferrolite_base::sys::held::{self, Returned};
 use ferrolite_base::telemetry::metrics::Ending;
+use ferrolite_sql::json::drop_rows;
+use ferrolite_sql::limits::ROW_COPIES;
 use ferrolite_sql::session::kind::{Kind, Mode};
 use raft::Index;
 use std::sync::Arc;
@@ -81,6 +86,8 @@ enum Need {
 pub enum Event {
     /// The response to a need. It is `Ok(Some)` only for a write.
     Responded(Result<Option<Written>, Error>),
+    /// The response to a write, which has rows.
+    Returned(Written, Returned),
     Permitted(ReadPermit),
     /// The wait for the lock with this key is over, whether or not the lock was granted.
     Passed(u64, Pass),
@@ -88,6 +95,26 @@ pub enum Event {
     RetryDue,
     /// No response will come: the node stops.
     Stopped,
+}
+
+impl Event {
+    /// Counts the rows of a response. It runs on the thread that delivers it.
+    fn of_response(response: Result<Option<Written>, Error>) -> Event {
+        match response {
+            Ok(Some(mut written)) if row_bytes(&written) > 0 => {
+                let rows = Returned::admit(row_bytes(&written));
+                if rows.is_none() {
+                    drop_rows(&mut written.results);
+                }
+                Event::Returned(written, rows.unwrap_or_default())
+            }
+            response => Event::Responded(response),
+        }
+    }
+}
+
+fn row_bytes(written: &Written) -> usize {
+    written.results.iter().map(StatementResult::row_bytes).sum()
 }
 
 impl From<Error> for SqlError {
@@ -195,6 +222,10 @@ impl Job {
     fn note_event(&mut self, event: Event) {
         match event {
             Event::Responded(response) => self.on_response(response),
+            Event::Returned(written, _rows) => {
+                held::reserve_due(ROW_COPIES * (self.result_bytes + row_bytes(&written)));
+                self.on_response(Ok(Some(written)));
+            }
             Event::Permitted(permit) => {
                 self.election.end();
                 self.permit = Some(Ok(permit));

@@ -13,8 +13,11 @@ use crate::node::upgrade::LACKS_USERS;
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::outcome::VALUES_BYTES_MAX;
 use ferrolite_base::command::{Code, Description, Grants, SqlError, StepRows};
+use ferrolite_base::sys::admission::TEXT_RESULTS_BUSY;
+use ferrolite_base::sys::held;
 use ferrolite_base::telemetry::metrics::Ending;
 use ferrolite_sql::Restriction;
+use ferrolite_sql::limits::ROW_COPIES;
 use ferrolite_sql::session::kind::{Control, Kind, depends_on_pragmas};
 use ferrolite_sql::session::overlays::rolled_back;
 use ferrolite_sql::session::statement::no_transaction;
@@ -168,6 +171,9 @@ impl Job {
                     self.session.response_bytes_max
                 );
                 return Err(SqlError::new(Code::TOO_LARGE, text).into());
+            }
+            _ if !held::reserve(ROW_COPIES * self.result_bytes) => {
+                return Err(SqlError::new(Code::UNAVAILABLE, TEXT_RESULTS_BUSY).into());
             }
             kind if kind.writes() => self.check_permitted(Operation::Execute)?.or_else(|| {
                 let statement = &self.steps[at].statement;
