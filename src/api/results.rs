@@ -13,9 +13,8 @@ use crate::reply::{self, ApiReply};
 use crate::returned_rows::{RETURNED_ROWS, Slot};
 use ferrolite_base::command::{Request, ResponseLimit, StatementResult, strict};
 use ferrolite_base::sys::budget;
-use ferrolite_base::sys::held::Returned;
 use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
-use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder, drop_rows};
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use ferrolite_sql::language::tokens::mentions;
 
 /// Waits for a slot if the SQL has one of `keywords` and so may return rows. Slots limit the rows
@@ -46,8 +45,8 @@ pub(crate) fn admit_write(
     slot.map(Some).ok_or_else(|| reply::text_error(503, text))
 }
 
-/// Returns the callback that responds to a write. It may run on the applier, so it only waits
-/// for a moment, and only while the rows of other writes fill the memory.
+/// Returns the callback that responds to a write. It may run on the applier, so it waits for no
+/// other request.
 pub(crate) fn when_written(
     call: ApiCall,
     reply: ApiReply,
@@ -61,16 +60,15 @@ pub(crate) fn when_written(
         let fates = outline.zip(outcome.as_ref().ok()).map(|(it, ran)| it.fates(&ran.results));
         let is_undone = has_added_transaction && is_undone(&call, &outcome);
         let mut rows = None;
-        if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome) {
-            let bytes = results.iter().map(StatementResult::row_bytes).sum();
-            slot.count(bytes);
-            rows = Returned::admit(bytes);
-            if rows.is_none() {
-                drop_rows(results);
-            }
+        if let (Some(slot), Ok(written)) = (&mut slot, &mut outcome) {
+            slot.count(written.results.iter().map(StatementResult::row_bytes).sum());
+            rows = Some(call.api.coordinator.keep_rows(written));
         }
         reply.send_with(move || {
-            let _held = (slot, rows);
+            let _slot = slot;
+            if let (Some(rows), Ok(written)) = (&rows, &mut outcome) {
+                rows.restore(&mut written.results);
+            }
             if let (true, Ok(Written { results, .. })) = (is_undone, &mut outcome) {
                 advise_on_vacuum(results);
                 strict::fail_all(results, call.statements);

@@ -47,7 +47,7 @@ impl ReturnedRows {
         ReturnedRows { state: Mutex::new(state), changed: Condvar::new(), wait_max }
     }
 
-    /// Waits for a slot. `None`: it can wait no longer, and more than `bytes_high` are pending.
+    /// Waits for a slot. `None` comes at once: too many wait, and over `bytes_high` are pending.
     pub fn enter(&'static self, waiters_max: usize, bytes_high: usize) -> Option<Slot> {
         let mut state = self.state.lock();
         let mut since = None;
@@ -58,10 +58,11 @@ impl ReturnedRows {
             if is_overdue && state.in_progress == state.window && state.bytes <= bytes_high {
                 break;
             }
+            if state.waiting >= waiters_max && state.bytes > bytes_high {
+                return None;
+            }
+            // Rows that find no memory will go to the disk.
             if state.waiting >= waiters_max || is_stuck {
-                if state.bytes > bytes_high {
-                    return None;
-                }
                 break;
             }
             let window = state.window;
@@ -122,6 +123,14 @@ mod tests {
         assert!(waiter.join().expect("no panic"));
         drop(slots);
         assert_eq!(ROWS.state.lock().bytes, 0);
+    }
+
+    #[test]
+    fn a_write_that_has_waited_is_not_refused() {
+        static ROWS: ReturnedRows = ReturnedRows::new(Duration::ZERO);
+        let mut slots = [(); WINDOW_MIN].map(|()| ROWS.enter(1, 0).expect("a slot"));
+        slots[0].count(2 * LARGE_RESULT_BYTES);
+        assert!(ROWS.enter(1, 0).is_some());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::support::{Node, TempDir, poll};
 use serde_json::json;
 use std::io::Write;
 
-fn bytes_used(node: &Node, share: &str) -> u64 {
+pub(super) fn bytes_used(node: &Node, share: &str) -> u64 {
     let metrics = node.client().get("/metrics").expect("an answer").text();
     let name = format!("used_bytes{{share=\"{share}\"}}");
     let mut lines = metrics.lines().filter(|line| line.contains(&name));
@@ -114,14 +114,14 @@ fn very_many_parameters_run_if_they_fit_and_are_refused_otherwise() {
 }
 
 /// Sends statements as one pipeline that leaves its stream open, and returns the response.
-fn pipeline(node: &Node, statements: &[&str]) -> String {
+pub(super) fn pipeline(node: &Node, statements: &[&str]) -> String {
     let requests = Vec::from_iter(statements.iter().map(|sql| execute(sql)));
     let body = json!({ "requests": requests }).to_string();
     node.client().with_timeout(LIMIT).post("/v2/pipeline", &body).expect("an answer").text()
 }
 
 /// Asserts that all of `clients` at once are served or told why not, and returns how many are.
-fn served(clients: usize, ask: impl Fn() -> String + Sync) -> usize {
+pub(super) fn served(clients: usize, ask: impl Fn() -> String + Sync) -> usize {
     std::thread::scope(|scope| {
         let threads = Vec::from_iter((0..clients).map(|_| scope.spawn(&ask)));
         let texts = threads.into_iter().map(|thread| thread.join().expect("no panic"));
@@ -138,8 +138,8 @@ fn rows_that_many_transactions_read_reserve_their_memory() {
     let rows = "WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 2000)";
     let fill = format!("CREATE TABLE wide AS {rows} SELECT n, hex(zeroblob(2000)) AS v FROM s");
     node.execute(&json!([fill]).to_string());
-    // Together they have 320 MB of rows.
-    assert!(served(40, || pipeline(&node, &["BEGIN", "SELECT * FROM wide", "COMMIT"])) >= 2);
+    // Together they have 320 MB of rows. They take turns.
+    assert!(served(40, || pipeline(&node, &["BEGIN", "SELECT * FROM wide", "COMMIT"])) >= 30);
     assert!(node.usage().peak_rss_bytes < 220 << 20);
     poll("the memory is free", LIMIT, || (bytes_used(&node, "large") == 0).then_some(()));
 }

@@ -6,6 +6,7 @@ mod applications;
 mod blockers;
 mod cluster;
 mod concurrent;
+mod crowds;
 mod cursors;
 mod descriptors;
 mod hot;

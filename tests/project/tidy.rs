@@ -144,6 +144,7 @@ const PARTS: &[(&str, &[&str])] = &[
             "machine",
             "budget",
             "byte_budget",
+            "patience",
             "reservations",
             "capacity",
             "semaphore",

@@ -2,25 +2,33 @@
 //! its buffer or scratch file. It takes no worker meanwhile: those in progress need one to end.
 
 use super::body::BodySink;
+use super::head::Head;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{ConnToken, RESUME};
 use ferrolite_base::sys::admission::LARGE_BODY_BYTES;
-use ferrolite_base::sys::budget;
+use ferrolite_base::sys::budget::{self, Lasting};
 use ferrolite_base::sys::byte_budget::{ByteBudget, Charge};
+use ferrolite_base::sys::patience::Patience;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-/// The number of connections bounds smaller bodies. Handlers decide about larger ones, which they
-/// may read from their files.
-pub(super) const COUNTED_BYTES: RangeInclusive<u64> = 16 * 1024..=LARGE_BODY_BYTES;
-
-/// How long a request may wait. Writes in progress may wait 25 s for the write lock.
-pub(super) const WAIT_MAX_MS: u64 = 60_000;
+/// Smaller bodies are a part of `REQUEST_BYTES`. Handlers decide about larger ones, which they may
+/// read from their files.
+pub(super) const COUNTED_BYTES: RangeInclusive<u64> = 512..=LARGE_BODY_BYTES;
+/// Smaller bodies need no lock while there is plenty of memory.
+const SMALL_BODY_BYTES: u64 = 16 * 1024;
+/// What a request takes besides its head, with a tiny body and a tiny result.
+const REQUEST_BYTES: usize = 4 * 1024;
+/// A head up to this size is never refused.
+const USUAL_HEAD_BYTES: usize = 2 * 1024;
 
 pub(super) struct Admission {
     memory: Arc<ByteBudget>,
+    /// What long heads take beyond the usual size.
+    heads: Arc<ByteBudget>,
     state: Mutex<State>,
 }
 
@@ -28,26 +36,70 @@ pub(super) struct Admission {
 struct State {
     in_progress: usize,
     waiting: VecDeque<ConnToken>,
+    /// How many requests have ended.
+    served: u64,
+}
+
+/// The memory of a request without its body, from its head to the end of its response.
+pub(super) struct HeadMemory {
+    _usual: Lasting,
+    _excess: Option<Charge>,
 }
 
 /// A request in progress. Drop it when the response is made.
 pub(super) struct Admitted {
-    shared: Arc<EngineShared>,
+    /// `None`: it has passed the queue by.
+    shared: Option<Arc<EngineShared>>,
     charge: Option<Charge>,
+    pub patience: Patience,
 }
 
 /// A request in the queue. Dropping it leaves the queue.
 pub(super) struct Queued {
     shared: Arc<EngineShared>,
     token: ConnToken,
+    patience: Patience,
+    /// When `patience` was last told, and `State::served` at that time.
+    seen: (Instant, u64),
 }
 
 impl Admission {
     pub fn new() -> Admission {
         Admission {
             memory: ByteBudget::common(budget::get().common_bytes / 2),
+            heads: ByteBudget::common(budget::get().common_bytes / 2),
             state: Mutex::default(),
         }
+    }
+
+    /// `None`: there is no memory for a head of this size, which could wait nowhere else.
+    pub fn admit_head(&self, head: &Head) -> Option<HeadMemory> {
+        let lines = head.headers.0.iter().map(|it| size_of_val(it) + it.0.len() + it.1.len());
+        let bytes = head.path.len() + head.query.len() + lines.sum::<usize>();
+        let usual = bytes.min(USUAL_HEAD_BYTES);
+        let mut excess = None;
+        // The query is in memory once more, as parameters.
+        let more = 2 * (bytes - usual) as u64;
+        if more > 0 && !excess.insert(Charge::none(&self.heads)).set(more) {
+            return None;
+        }
+        Some(HeadMemory { _usual: Lasting::of(REQUEST_BYTES + usual), _excess: excess })
+    }
+
+    /// `None`: the request must use [`admit`].
+    pub fn admit_small(&self, body: &BodySink) -> Option<Admitted> {
+        if body.bytes() >= SMALL_BODY_BYTES || self.memory.is_half_full() {
+            return None;
+        }
+        let mut charge = Charge::none(&self.memory);
+        let fits = charge.set(self.bytes_of(body));
+        fits.then(|| Admitted { shared: None, charge: Some(charge), patience: Patience::NEW })
+    }
+
+    /// A body is in memory as statements and as a log entry.
+    fn bytes_of(&self, body: &BodySink) -> u64 {
+        let bytes = 2 * body.bytes() + body.commas() * budget::ITEM_BYTES as u64;
+        bytes.min(self.memory.max() / 2)
     }
 }
 
@@ -60,21 +112,23 @@ pub(super) fn admit(
     is_urgent: bool,
     queued: &mut Option<Queued>,
 ) -> Option<Admitted> {
-    // It is in memory as statements and as a log entry.
-    let bytes = 2 * body.bytes() + body.commas() * budget::ITEM_BYTES as u64;
-    let bytes = bytes.min(shared.admission.memory.max() / 2);
+    let bytes = shared.admission.bytes_of(body);
     let mut state = shared.admission.state.lock();
     let mut charge = Charge::none(&shared.admission.memory);
     let is_next = is_urgent || state.waiting.front().is_none_or(|first| *first == token);
     if is_next && (charge.set(bytes) || is_urgent || state.in_progress == 0) {
         state.in_progress += 1;
         drop(state);
-        *queued = None;
-        return Some(Admitted { shared: Arc::clone(shared), charge: Some(charge) });
+        let patience = queued.take().map_or(Patience::NEW, |mut queued| {
+            queued.wait();
+            queued.patience
+        });
+        return Some(Admitted { shared: Some(Arc::clone(shared)), charge: Some(charge), patience });
     }
     if queued.is_none() {
         state.waiting.push_back(token);
-        *queued = Some(Queued { shared: Arc::clone(shared), token });
+        let seen = (Instant::now(), state.served);
+        *queued = Some(Queued { shared: Arc::clone(shared), token, patience: Patience::NEW, seen });
     }
     None
 }
@@ -84,6 +138,16 @@ impl State {
         if let Some(token) = self.waiting.front() {
             shared.post(WorkerJob::Signal(*token, RESUME));
         }
+    }
+}
+
+impl Queued {
+    /// How much longer the request waits before it asks again. `None`: it must be refused.
+    pub fn wait(&mut self) -> Option<Duration> {
+        let state = self.shared.admission.state.lock();
+        let ahead = state.waiting.iter().take_while(|token| **token != self.token).count();
+        let (since, served) = std::mem::replace(&mut self.seen, (Instant::now(), state.served));
+        self.patience.wait(since.elapsed(), state.served - served, ahead)
     }
 }
 
@@ -98,9 +162,11 @@ impl Drop for Queued {
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.charge = None;
-        let mut state = self.shared.admission.state.lock();
+        let Some(shared) = &self.shared else { return };
+        let mut state = shared.admission.state.lock();
         state.in_progress -= 1;
-        state.wake_first(&self.shared);
+        state.served += 1;
+        state.wake_first(shared);
     }
 }
 
@@ -113,6 +179,28 @@ mod tests {
 
     impl Handler for Nothing {
         fn handle(&self, _: HttpRequest, _: Responder) {}
+    }
+
+    #[test]
+    fn a_request_is_refused_after_four_seconds_only_if_its_queue_stands_still() {
+        let mut shared = EngineShared::new(EngineConfig::default(), Arc::new(Nothing)).unwrap();
+        shared.admission.memory = ByteBudget::new(4);
+        let shared = Arc::new(shared);
+        let mut body = BodySink::new(&ByteBudget::new(1), &shared.scratch);
+        assert!(body.push(b"x", &shared.scratch).is_ok());
+        let ask = |id, queued: &mut _| admit(&shared, ConnToken(id), &body, false, queued);
+        let (small, first) = (shared.admission.admit_small(&body), ask(1, &mut None));
+        assert!(small.is_some() && shared.admission.admit_small(&body).is_none());
+        let (mut still, mut moving) = (None, None);
+        assert!(ask(2, &mut still).is_none() && ask(3, &mut moving).is_none());
+        let stays = |queued: Option<Queued>| {
+            let mut queued = queued.expect("it waits");
+            queued.seen.0 -= Duration::from_secs(4);
+            queued.wait().is_some()
+        };
+        assert!(!stays(still));
+        drop(first);
+        assert!(stays(moving));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! `receive` reads bodies, `respond` writes responses.
 
 use super::StreamFn;
-use super::admission::Admitted;
+use super::admission::{Admitted, HeadMemory};
 use super::config::{Deadlines, SLICE_READS_MAX, SLICE_REQUESTS_MAX, count};
 use super::feed::Feeding;
 use super::handshake::Handshake;
@@ -66,6 +66,7 @@ pub struct Conn {
     pub(super) descriptor: Option<Descriptors>,
     /// The memory and the scratch file of the body, until the response is made.
     pub(super) body_holds: (Option<Admitted>, Option<Descriptors>),
+    pub(super) head_memory: Option<HeadMemory>,
 }
 
 /// What is known about the socket.
@@ -162,6 +163,7 @@ impl Conn {
             deferred: 0,
             descriptor: None,
             body_holds: (None, None),
+            head_memory: None,
         }
     }
 
@@ -439,9 +441,12 @@ impl Conn {
             ConnStage::Head(_, None) => self.end(),
             ConnStage::Head(_, Some(_)) => self.refuse_late(worker),
             ConnStage::Body(reading) if reading.admission.is_some() => {
+                if let Some(time) = reading.admission.as_mut().and_then(|it| it.wait()) {
+                    self.deadline_ms = now + time.as_millis() as u64 + 1;
+                    return NextStep::Park;
+                }
                 reading.admission = None;
-                let limit = "busy with other requests (-memory-budget): try again";
-                self.respond_and_close(worker, reply::at_limit(503, limit))
+                self.refuse_busy(worker)
             }
             ConnStage::Body(reading) => {
                 if !reading.is_queued
@@ -486,6 +491,11 @@ impl Conn {
             ConnStage::OpenWebSocket(_) => self.websocket_is_late(worker),
             ConnStage::Linger(_) => NextStep::Close,
         }
+    }
+
+    pub(super) fn refuse_busy(&mut self, worker: &mut Worker) -> NextStep {
+        let limit = "busy with other requests (-memory-budget): try again";
+        self.respond_and_close(worker, reply::at_limit(503, limit))
     }
 
     fn refuse_late(&mut self, worker: &mut Worker) -> NextStep {

@@ -12,7 +12,9 @@ use super::responder::{Completion, run_handler};
 use super::slots::{ConnToken, NEVER, Phase, Slot};
 use super::worker::{InputBuffer, Worker};
 use super::{Body, HeadView, HttpRequest, Responder, Response};
+use ferrolite_base::sys::admission::set_patience;
 use ferrolite_base::sys::byte_budget::Charge;
+use ferrolite_base::sys::patience::REFUSAL_TIME;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -52,6 +54,10 @@ impl Conn {
         self.mode.is_http_1_0 = head.is_http_1_0;
         self.mode.head_only = head.method == "HEAD";
         self.mode.keep_alive = head.keep_alive && !self.is_surplus;
+        self.head_memory = worker.shared.admission.admit_head(&head);
+        if self.head_memory.is_none() {
+            return self.refuse_busy(worker);
+        }
         let handler = Arc::clone(&worker.shared.handler);
         let bytes_max = handler.body_bytes_max(&head.path, worker.shared.config.body_bytes_max);
         let decoder = match head.framing {
@@ -145,15 +151,19 @@ impl Conn {
         if admission::COUNTED_BYTES.contains(&reading.sink.bytes()) {
             let shared = &worker.shared;
             let Reading { head, sink, admission, .. } = &mut **reading;
-            let is_urgent = !has_waited
-                && shared
-                    .is_urgent
-                    .get()
-                    .is_some_and(|it| it(&head.path, &head.headers, &sink.start()));
-            self.body_holds.0 = admission::admit(shared, self.token, sink, is_urgent, admission);
+            let small = if has_waited { None } else { shared.admission.admit_small(sink) };
+            let token = self.token;
+            self.body_holds.0 = small.or_else(|| {
+                let is_urgent = !has_waited
+                    && shared
+                        .is_urgent
+                        .get()
+                        .is_some_and(|it| it(&head.path, &head.headers, &sink.start()));
+                admission::admit(shared, token, sink, is_urgent, admission)
+            });
             if self.body_holds.0.is_none() {
                 if !has_waited {
-                    self.deadline_ms = shared.now_ms() + admission::WAIT_MAX_MS;
+                    self.deadline_ms = shared.now_ms() + REFUSAL_TIME.as_millis() as u64;
                 }
                 reading.is_queued = true;
                 return NextStep::Park;
@@ -188,8 +198,14 @@ impl Conn {
             Responder::to_connection(Arc::clone(&worker.shared), self.token, self.mode.is_http_1_0);
         worker.enter_handler();
         let mut panicked = false;
+        let patience = self.body_holds.0.as_ref().map(|it| it.patience);
         let immediate = run_handler(self.token, || {
-            let handle = AssertUnwindSafe(|| handle(responder));
+            let handle = AssertUnwindSafe(|| {
+                if let Some(patience) = patience {
+                    set_patience(patience);
+                }
+                handle(responder);
+            });
             panicked = working_for(self.token, || catch_unwind(handle)).is_err();
         });
         worker.leave_handler();

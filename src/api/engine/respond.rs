@@ -205,6 +205,7 @@ impl Conn {
     /// The response was sent completely.
     pub(super) fn response_sent(&mut self, worker: &mut Worker) -> NextStep {
         worker.shared.drop_authorization(self.token);
+        self.head_memory = None;
         if self.mode.keep_alive {
             self.stage = ConnStage::Head(HeadScan::default(), None);
             return NextStep::Again;

@@ -13,9 +13,9 @@ use super::shared::{EngineShared, WorkerJob};
 use super::slots::{ConnToken, RESUME};
 use super::socket::Socket;
 use super::worker::Worker;
-use ferrolite_base::sys::admission::PERMIT_WAIT_MAX;
 use ferrolite_base::sys::byte_budget::Charge;
 use ferrolite_base::sys::held;
+use ferrolite_base::sys::patience::REFUSAL_TIME;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -206,7 +206,7 @@ impl OpenWebSocket {
         // The delay is not the client's fault.
         self.window = None;
         let now = shared.now_ms();
-        let wait_ms = shared.config.deadlines.window_ms.min(PERMIT_WAIT_MAX.as_millis() as u64);
+        let wait_ms = shared.config.deadlines.window_ms.min(REFUSAL_TIME.as_millis() as u64);
         if now < *self.memory_wait_ends_ms.get_or_insert(now + wait_ms) {
             return Ok(false);
         }
@@ -300,6 +300,7 @@ impl Conn {
         subprotocol: Box<dyn Subprotocol>,
     ) -> NextStep {
         self.body_holds = (None, None);
+        self.head_memory = None;
         let mode = ReplyMode { is_http_1_0: false, head_only: false, keep_alive: true };
         let mut head = Vec::new();
         reply::encode_head(response, mode, &mut worker.date, &mut head);

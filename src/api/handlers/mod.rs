@@ -109,9 +109,7 @@ pub(crate) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
         };
         call.turn = gate.reserve(memory, admission::PERMIT_WAIT_MAX);
         if call.turn.is_none() {
-            let text =
-                "busy with other large requests (-memory-budget): try again, or send smaller ones";
-            return Err(reply::text_error(503, text));
+            return Err(reply::text_error(503, admission::TEXT_REQUESTS_BUSY));
         }
     }
     call.take_body().map_err(|error| cannot_read_body(&error))

@@ -24,12 +24,20 @@ use crate::params::{self, Params};
 use crate::{headers, reply, router};
 use ferrolite_base::auth::Credentials;
 use ferrolite_base::command::request_id::Lifetime;
+use ferrolite_base::sys::admission::TEXT_REQUESTS_BUSY;
+use ferrolite_base::sys::budget::{self, BODY_COPIES, Lasting};
+use ferrolite_base::sys::byte_budget::ByteBudget;
+use ferrolite_base::sys::held;
 use ferrolite_transport::net::{AnswerSender, CallAnswer, CallError};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// Marks the second form of a request or response. No path or status begins with this byte.
 const VOUCHED: u8 = b'@';
+
+/// The requests of other nodes that wait for a worker or for memory.
+static RECEIVED: LazyLock<Arc<ByteBudget>> =
+    LazyLock::new(|| ByteBudget::new(budget::get().large_bytes as u64 / 2));
 
 /// What follows a key that has this lifetime. No key in a header has a line break.
 const SUFFIXES: [(Lifetime, &str); 3] = [
@@ -148,10 +156,14 @@ pub(super) fn forward(
                 }
                 false => response(bytes).ok_or_else(unreadable),
             };
+            let memory = Lasting::of(relayed.as_ref().map_or(0, Vec::len));
             match relayed.and_then(read) {
                 Ok(response) => {
                     delivery.response = Some(response);
-                    reply_to.resume(move |reply_to| delivery.send(reply_to));
+                    reply_to.resume(move |reply_to| {
+                        let _memory = memory;
+                        delivery.send(reply_to);
+                    });
                 }
                 Err(error) => {
                     reply_to.resume(move |reply_to| failed(RelayError::Failed(error), reply_to))
@@ -188,9 +200,27 @@ pub(super) fn receive(
     if parts::is_about_part(&bytes) {
         return executor.run(Box::new(move || parts::serve(&streams, &bytes, to)));
     }
-    ReplyTo::Node(to, executor).resume(move |reply_to| match decode(caller, bytes) {
-        Some(asked) => streams.serve(asked, reply_to),
-        None => reply_to.send(reply::text_error(400, "a forwarded request cannot be read")),
+    let busy = || reply::text_error(503, TEXT_REQUESTS_BUSY);
+    // The other node has admitted the request, but it may be larger, and there may be many.
+    let mut waiting = None;
+    if bytes.len() > held::FREE_BYTES {
+        let Some(place) = RECEIVED.admit(bytes.len()) else {
+            return to.send(encode_response(busy()));
+        };
+        // It would keep itself out if it is large and alone.
+        let is_alone = RECEIVED.used() == bytes.len() as u64;
+        waiting = Some((place, Lasting::of(if is_alone { 0 } else { bytes.len() })));
+    }
+    ReplyTo::Node(to, executor).resume(move |reply_to| {
+        let is_held = held::reserve(BODY_COPIES * bytes.len());
+        drop(waiting);
+        if !is_held {
+            return reply_to.send(busy());
+        }
+        match decode(caller, bytes) {
+            Some(asked) => streams.serve(asked, reply_to),
+            None => reply_to.send(reply::text_error(400, "a forwarded request cannot be read")),
+        }
     });
 }
 

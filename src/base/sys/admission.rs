@@ -6,17 +6,19 @@
 //! counts.
 //!
 //! Two large requests, two large responses and one large read may run at once; with a large
-//! budget up to 16, 16 and 8. Others wait up to 4 s. Requests of open transactions skip the
-//! queues, because the writes in those may be waiting for the transaction's write lock.
+//! budget up to 16, 16 and 8. Others wait as long as `patience` says. Requests of open
+//! transactions skip the queues, because the writes in those may be waiting for their write lock.
 
+use super::budget;
 use super::semaphore::Kind;
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use super::capacity::{Capacity, Reserved};
+pub use super::patience::WAIT_MAX as PERMIT_WAIT_MAX;
 pub(crate) use super::semaphore::Semaphore;
-pub use super::semaphore::{PERMIT_WAIT_MAX, Permit, is_lasting_wanted, reserved_bytes};
+pub use super::semaphore::{Permit, is_lasting_wanted, reserved_bytes, set_patience};
 
 /// A request body of this size or more is large. It is in memory three times: as text, as a log
 /// entry and as SQLite's copy.
@@ -25,6 +27,9 @@ pub const LARGE_BODY_BYTES: u64 = 1024 * 1024;
 pub const LARGE_RESULT_BYTES: usize = 1024 * 1024;
 /// Large results that are made at the same time, with a small memory budget.
 pub const LARGE_RESULTS_MAX: usize = 2;
+/// The error of a request that has found no memory.
+pub const TEXT_REQUESTS_BUSY: &str =
+    "busy with other large requests (-memory-budget): try again, or send smaller ones";
 /// The error of a statement whose result has found no memory.
 pub const TEXT_RESULTS_BUSY: &str =
     "the node is busy with other large results (-memory-budget): try again, or select less";
@@ -83,6 +88,14 @@ pub fn begin_large_write(bytes: usize, is_logged: bool) -> bool {
 
 pub fn end_large_write() {
     drop(WRITING.take());
+}
+
+/// The memory that is left for a large read beside a write that could not wait for its own.
+pub fn read_bytes_beside_write() -> Option<usize> {
+    OVERDRAWN_WRITES.is_in_use().then(|| {
+        let shares = budget::get();
+        shares.work_bytes().saturating_sub(shares.write_bytes_max() + budget::lasting_bytes())
+    })
 }
 
 /// All HTTP workers are blocked, and no further one may be started.

@@ -4,43 +4,47 @@
 //! [`Parked`].
 //!
 //! A small amount costs nothing. A medium one comes from the common share without a lock. If that
-//! is used up, and for a large amount, the thread waits at a gate of `admission`. A thread without
-//! a client, such as the applier, is never refused.
+//! is used up, and for a large amount, the thread waits at a gate of `admission`. Until it has
+//! passed, it holds nothing of the large share, so those inside always find room to finish. A
+//! thread without a client, such as the applier, is never refused.
 
-use super::admission::{Capacity, LARGE_RESULTS_MAX, Reserved};
+use super::admission::{LARGE_RESULTS_MAX, PERMIT_WAIT_MAX};
 use super::budget::{self, Lasting};
 use super::byte_budget::{ByteBudget, Charge};
-use super::semaphore::{CLIENT, Kind, PERMIT_WAIT_MAX, Permit, Semaphore, WAITED};
+use super::patience::Patience;
+use super::semaphore::{CLIENT, Kind, PATIENCE, Permit, Semaphore};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
 
-/// The number of workers bounds smaller amounts.
+/// So much is a part of what every request in progress counts.
+pub const FREE_BYTES: usize = 2 * 1024;
+/// Amounts are rounded up to this, so that most rows need no further look.
+const GRAIN_BYTES: usize = 4 * 1024;
+/// The number of workers bounds smaller amounts, until they are parked.
 const SMALL_BYTES: usize = 64 * 1024;
+/// Larger amounts get only half of the common memory, because they may go on to wait at a gate.
+const MODEST_BYTES: usize = 256 * 1024;
 const MEDIUM_BYTES: usize = 2 * 1024 * 1024;
 /// A large amount is reserved in steps of this size.
 const STEP_BYTES: usize = 16 * 1024 * 1024;
-/// How long work waits that cannot be refused.
-const DUE_WAIT_MAX: Duration = Duration::from_secs(15);
-/// How long the applier, or a thread of the network, waits for workers to take returned rows.
-const RETURN_WAIT_MAX: Duration = Duration::from_millis(500);
 
 static MEDIUM: LazyLock<Arc<ByteBudget>> =
     LazyLock::new(|| ByteBudget::common(budget::get().common_bytes / 2));
-static MEDIUM_GATE: Semaphore = Semaphore::of(Kind::Data, usize::MAX);
+/// The parked amounts that may have passed no gate. While it is full, all amounts must pass one.
+static PARKED: LazyLock<Arc<ByteBudget>> =
+    LazyLock::new(|| ByteBudget::new(budget::get().common_bytes as u64 / 2));
 static FIRST_STEP: Semaphore = Semaphore::of(Kind::Data, LARGE_RESULTS_MAX);
+static URGENT_STEP: Semaphore = Semaphore::of(Kind::Urgent, usize::MAX);
 static FURTHER_STEPS: Semaphore = Semaphore::of(Kind::Data, usize::MAX);
 static DUE_STEPS: Semaphore = Semaphore::of(Kind::Due, usize::MAX);
 
 #[derive(Default)]
 struct Held {
-    /// The most that was granted, and the most that the reservations below allow.
-    granted_bytes: usize,
+    /// The most that the reservations below allow.
     covered_bytes: usize,
     common: Option<Charge>,
     permits: Vec<Permit>,
-    has_step: bool,
     /// What the request has brought along from before a wait.
     lasting: Lasting,
     was_refused: bool,
@@ -50,6 +54,9 @@ thread_local! {
     static HELD: RefCell<Option<Held>> = const { RefCell::new(None) };
     /// Whether `HELD` has a value. Small requests look only here.
     static HOLDS: Cell<bool> = const { Cell::new(false) };
+    /// The most that was granted.
+    static GRANTED_BYTES: Cell<usize> = const { Cell::new(FREE_BYTES) };
+    static IS_URGENT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// This thread works for a client until the value is dropped.
@@ -84,16 +91,26 @@ pub fn has_client() -> bool {
     CLIENT.get().is_some()
 }
 
+/// Whether this thread's work passes the queue for memory, because others wait for its lock.
+#[inline]
+pub fn set_urgent(is_urgent: bool) {
+    IS_URGENT.set(is_urgent);
+}
+
 /// Gives back all that this thread holds, between two requests of its client.
 #[inline]
 pub fn release() {
-    WAITED.set(Duration::ZERO);
-    drop(take());
+    PATIENCE.set(Patience::NEW);
+    IS_URGENT.set(false);
+    give_back();
 }
 
 #[inline]
-fn take() -> Option<Held> {
-    if HOLDS.replace(false) { HELD.take() } else { None }
+fn give_back() {
+    if HOLDS.replace(false) {
+        GRANTED_BYTES.set(FREE_BYTES);
+        drop(HELD.take());
+    }
 }
 
 fn with_held<T>(work: impl FnOnce(&mut Held) -> T) -> T {
@@ -105,14 +122,16 @@ fn with_held<T>(work: impl FnOnce(&mut Held) -> T) -> T {
 #[inline]
 #[must_use]
 pub fn reserve(bytes: usize) -> bool {
-    bytes <= SMALL_BYTES || grow(bytes, false)
+    bytes <= GRANTED_BYTES.get() || grow(bytes, false)
 }
 
 /// As [`reserve`], for work that must not be refused, such as the response to a committed write.
-/// It waits longer, and only for other such work. False: the caller should do without if it can.
+/// It waits only for other such work.
 #[inline]
-pub fn reserve_due(bytes: usize) -> bool {
-    bytes <= SMALL_BYTES || grow(bytes, true)
+pub fn reserve_due(bytes: usize) {
+    if bytes > GRANTED_BYTES.get() {
+        grow(bytes, true);
+    }
 }
 
 /// As [`reserve`], for work that may take hours, and so must not keep its place at a gate. Only a
@@ -122,7 +141,7 @@ pub fn reserve_due(bytes: usize) -> bool {
 pub fn reserve_lasting(bytes: usize) -> bool {
     bytes <= MEDIUM_BYTES || {
         let is_held = reserve(bytes.next_multiple_of(MEDIUM_BYTES));
-        if with_held(|held| !held.permits.is_empty()) {
+        if is_held && with_held(|held| !held.permits.is_empty()) {
             park().resume();
         }
         is_held
@@ -137,99 +156,100 @@ pub fn was_refused() -> bool {
 fn grow(bytes: usize, is_due: bool) -> bool {
     !has_client()
         || with_held(|held| {
+            let bytes = bytes.next_multiple_of(GRAIN_BYTES);
             while held.covered_bytes < bytes {
-                if !held.take_common(bytes) && !held.take_permit(bytes, is_due) {
+                if held.take_common(bytes) {
+                    break;
+                }
+                // A medium amount is not worth the delay of a write.
+                if is_due && bytes <= MEDIUM_BYTES {
+                    break;
+                }
+                if held.take_step(if is_due { &DUE_STEPS } else { held.gate() }) {
+                    continue;
+                }
+                if is_due {
+                    held.covered_bytes = usize::MAX;
+                } else {
                     held.was_refused = true;
                     return false;
                 }
             }
-            held.granted_bytes = held.granted_bytes.max(bytes);
+            GRANTED_BYTES.set(bytes);
             true
         })
 }
 
 impl Held {
     fn take_common(&mut self, bytes: usize) -> bool {
-        // Parked requests leave the common share, so it alone would not bound them.
-        if bytes > MEDIUM_BYTES || budget::lasting_bytes() > budget::get().large_bytes {
+        if bytes > MEDIUM_BYTES || PARKED.is_full() || bytes > MODEST_BYTES && MEDIUM.is_half_full()
+        {
             return false;
         }
-        let bytes = bytes.next_power_of_two();
-        let fits = self.common.get_or_insert_with(|| Charge::none(&MEDIUM)).set(bytes as u64);
+        let bytes = bytes.next_power_of_two().max(SMALL_BYTES);
+        let fits = bytes == SMALL_BYTES
+            || self.common.get_or_insert_with(|| Charge::none(&MEDIUM)).set(bytes as u64);
         self.covered_bytes = if fits { bytes } else { self.covered_bytes };
         fits
     }
 
-    fn take_permit(&mut self, bytes: usize, is_due: bool) -> bool {
-        let (gate, more) = match (bytes <= MEDIUM_BYTES, is_due) {
-            // So little is not worth the delay of a write.
-            (true, true) => {
-                self.covered_bytes = MEDIUM_BYTES;
-                return true;
-            }
-            (true, false) => (&MEDIUM_GATE, MEDIUM_BYTES - self.covered_bytes),
-            (false, true) => (&DUE_STEPS, STEP_BYTES),
-            (false, false) if self.has_step => (&FURTHER_STEPS, STEP_BYTES),
-            (false, false) => (&FIRST_STEP, STEP_BYTES),
-        };
-        let wait_max = match is_due {
-            true => DUE_WAIT_MAX.saturating_sub(WAITED.get()),
-            false => PERMIT_WAIT_MAX,
-        };
-        let Some(permit) = gate.reserve_beside(self.lasting.bytes(), more, wait_max) else {
+    fn gate(&self) -> &'static Semaphore {
+        match self.permits.is_empty() {
+            true if IS_URGENT.get() => &URGENT_STEP,
+            true => &FIRST_STEP,
+            false => &FURTHER_STEPS,
+        }
+    }
+
+    fn take_step(&mut self, gate: &'static Semaphore) -> bool {
+        let own = self.lasting.bytes();
+        let Some(permit) = gate.reserve_beside(own, STEP_BYTES, PERMIT_WAIT_MAX) else {
             return false;
         };
         self.permits.push(permit);
-        self.has_step |= more == STEP_BYTES;
-        self.covered_bytes += more;
+        self.covered_bytes += STEP_BYTES;
         true
     }
 }
 
 /// The memory of a request that waits without a thread. It is lasting memory, and takes no place
 /// at a gate, because the request may be waiting for a lock whose holder needs that place.
+#[derive(Default)]
 #[must_use]
-pub struct Parked(Lasting);
+pub struct Parked {
+    memory: Lasting,
+    _medium: Option<Charge>,
+}
 
 /// Takes over what this thread holds.
 #[inline]
 pub fn park() -> Parked {
-    Parked(take().map(|held| Lasting::of(held.granted_bytes)).unwrap_or_default())
+    let bytes = GRANTED_BYTES.get();
+    let mut parked = Parked::default();
+    if bytes > FREE_BYTES {
+        let medium = (bytes <= MEDIUM_BYTES).then(|| {
+            let mut charge = Charge::none(&PARKED);
+            charge.record(bytes);
+            charge
+        });
+        parked = Parked { memory: Lasting::of(bytes), _medium: medium };
+    }
+    give_back();
+    parked
 }
 
 impl Parked {
     /// Hands the memory to the thread that goes on with the request.
     #[inline]
     pub fn resume(self) {
-        let bytes = self.0.bytes();
+        let bytes = self.memory.bytes();
         if bytes > 0 && has_client() {
+            GRANTED_BYTES.set(GRANTED_BYTES.get().max(bytes));
             with_held(|held| {
-                held.granted_bytes = held.granted_bytes.max(bytes);
                 held.covered_bytes = held.covered_bytes.max(bytes);
-                held.lasting = self.0;
+                held.lasting = self.memory;
             });
         }
-    }
-}
-
-/// The rows that a write has returned, until a worker encodes them.
-#[derive(Default)]
-pub struct Returned {
-    _place: Option<Reserved>,
-    _memory: Lasting,
-}
-
-impl Returned {
-    /// Counts rows that exist already. While too many wait, this holds up their source for a
-    /// moment. `None`: that has not helped, and the rows must be dropped.
-    pub fn admit(bytes: usize) -> Option<Returned> {
-        static PLACES: LazyLock<Arc<Capacity>> = LazyLock::new(Arc::default);
-        if bytes <= SMALL_BYTES {
-            return Some(Returned::default());
-        }
-        let deadline = Instant::now() + RETURN_WAIT_MAX;
-        let place = PLACES.take(bytes, budget::get().large_bytes, deadline)?;
-        Some(Returned { _place: Some(place), _memory: Lasting::of(bytes) })
     }
 }
 
@@ -237,29 +257,37 @@ impl Returned {
 mod tests {
     use super::*;
 
+    fn steps() -> usize {
+        with_held(|held| held.permits.len())
+    }
+
     #[test]
     fn a_parked_request_leaves_its_gate_and_keeps_its_bytes() {
         const BYTES: usize = 3 * MEDIUM_BYTES;
         assert!(reserve(usize::MAX) && !HOLDS.get(), "only clients are counted");
         let work = Work::begin_unnamed();
-        assert!(reserve(SMALL_BYTES) && !HOLDS.get());
-        assert!(reserve(MEDIUM_BYTES) && with_held(|held| !held.has_step));
-        assert!(reserve(BYTES) && with_held(|held| held.has_step));
+        assert!(reserve(FREE_BYTES) && !HOLDS.get());
+        assert!(reserve(BYTES) && steps() == 1);
         let parked = park();
         drop(work);
         assert!(!HOLDS.get() && budget::lasting_bytes() >= BYTES);
         let _work = Work::begin_unnamed();
         parked.resume();
-        assert!(reserve(BYTES) && with_held(|held| held.permits.is_empty()));
-        assert_eq!(park().0.bytes(), BYTES);
+        assert!(reserve(BYTES) && steps() == 0);
+        assert_eq!(park().memory.bytes(), BYTES);
     }
 
     #[test]
-    fn returned_rows_beyond_the_large_share_are_dropped_unless_they_are_few() {
-        let all = Returned::admit(budget::get().large_bytes).expect("it is alone");
-        assert!(Returned::admit(SMALL_BYTES + 1).is_none());
-        assert!(Returned::admit(SMALL_BYTES).is_some());
-        drop(all);
-        assert!(Returned::admit(SMALL_BYTES + 1).is_some());
+    fn small_amounts_pass_a_gate_once_too_many_are_parked() {
+        let _work = Work::begin_unnamed();
+        let mut parked = Vec::new();
+        while !PARKED.is_full() {
+            assert!(reserve(SMALL_BYTES) && steps() == 0);
+            parked.push(park());
+        }
+        assert!(reserve(SMALL_BYTES) && steps() == 1);
+        release();
+        drop(parked);
+        assert!(reserve(MEDIUM_BYTES) && steps() == 0);
     }
 }

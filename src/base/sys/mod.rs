@@ -4,6 +4,7 @@
 //! - `access`: owners and permissions of files
 //! - [`admission`]: bounds the memory for large work, with `semaphore`, `reservations` and
 //!   `capacity`
+//! - `patience`: how long work waits in a queue before it is refused
 //! - `backoff`: the growing pauses between retries
 //! - `budget`: the memory budget, and its shares
 //! - `byte_budget`: counts bytes against a limit
@@ -36,6 +37,7 @@ pub mod held;
 pub mod machine;
 pub mod mutant;
 pub mod oneshot;
+pub mod patience;
 pub mod random;
 pub mod record;
 pub mod reload;

@@ -9,8 +9,8 @@
 use std::thread::ThreadId;
 
 /// Workers that may wait at one gate, and at all. The other workers serve small requests.
-const WAITERS_AT_GATE_MAX: usize = 32;
-const WAITERS_MAX: usize = 48;
+const WAITERS_AT_GATE_MAX: usize = 48;
+const WAITERS_MAX: usize = 56;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Owner {
@@ -75,6 +75,14 @@ impl Ledger {
         let gate = self.waiting[self.position(id)].1.gate;
         let at_gate = self.waiting.iter().filter(|(_, claim)| claim.gate == gate).count();
         at_gate > WAITERS_AT_GATE_MAX || self.waiting.len() > WAITERS_MAX
+    }
+
+    /// How many wait before this claim at its gate. If it cannot fit, its turn never comes.
+    pub fn ahead(&self, id: u64, room: Room) -> usize {
+        let at = self.position(id);
+        let claim = &self.waiting[at].1;
+        let older = self.waiting[..at].iter().filter(|(_, other)| other.gate == claim.gate);
+        if claim.bytes > room.alone { usize::MAX } else { older.count() }
     }
 
     /// Admits a waiting claim, if it may begin now.
@@ -176,6 +184,8 @@ mod tests {
         let first = ledger.ask(data(1, 10), true);
         let huge = ledger.ask(data(2, 500), false);
         let late = ledger.ask(data(3, 10), false);
+        assert_eq!([huge, late].map(|id| ledger.ahead(id, SHARE)), [0, 1]);
+        assert_eq!(ledger.ahead(huge, Room { alone: 499, ..SHARE }), usize::MAX);
         ledger.remove(first);
         assert!(!ledger.admit(late, SHARE) && ledger.admit(huge, SHARE));
         assert!(!ledger.admit(late, SHARE));

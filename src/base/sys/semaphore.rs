@@ -3,18 +3,17 @@
 
 use super::budget;
 use super::machine::memory;
+use super::patience::{self, Patience};
 use super::reservations::{Claim, Ledger, Owner};
 use parking_lot::{Condvar, Mutex};
 use std::cell::Cell;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// For each multiple of this in the large share, as much large work again runs at the same time.
 const SCALE_BYTES: usize = 80 * 1024 * 1024;
 const SCALE_MAX: usize = 8;
 
-/// How long a client's work waits for memory in all, so that a refusal comes within 5 s.
-pub const PERMIT_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Nothing signals that common or lasting memory is free.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -25,8 +24,15 @@ static WAITERS: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
     /// The client for which this thread works.
     pub(super) static CLIENT: Cell<Option<u64>> = const { Cell::new(None) };
-    /// How long that work has waited.
-    pub(super) static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// How that work has waited so far.
+    pub(super) static PATIENCE: Cell<Patience> = const { Cell::new(Patience::NEW) };
+}
+
+/// The work of this thread's client has waited like this already.
+pub fn set_patience(patience: Patience) {
+    if CLIENT.get().is_some() {
+        PATIENCE.set(patience);
+    }
 }
 
 /// The part of the large share that is reserved now.
@@ -48,6 +54,9 @@ fn announce(ledger: &Ledger) {
 pub struct Semaphore {
     at_once: usize,
     kind: Kind,
+    /// How many permits were granted, and how many of them have ended.
+    granted: AtomicU64,
+    served: AtomicU64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +74,7 @@ pub(super) enum Kind {
 #[must_use]
 pub struct Permit {
     id: u64,
+    gate: &'static Semaphore,
 }
 
 impl Semaphore {
@@ -74,21 +84,25 @@ impl Semaphore {
     }
 
     pub(super) const fn of(kind: Kind, at_once: usize) -> Semaphore {
-        Semaphore { at_once, kind }
+        Semaphore { at_once, kind, granted: AtomicU64::new(0), served: AtomicU64::new(0) }
     }
 
-    /// Waits for a permit, for `PERMIT_WAIT_MAX` at most. `None`: too many wait already, or the
-    /// time is over.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.served.load(Relaxed) < self.granted.load(Relaxed)
+    }
+
+    /// Waits for a permit. `None`: too many wait already, or `patience` says to refuse the work.
     pub fn enter(&'static self) -> Option<Permit> {
-        self.enter_within(PERMIT_WAIT_MAX)
+        self.reserve(0, patience::WAIT_MAX)
     }
 
-    /// As [`Self::enter`], but waits for `wait_max` at most.
+    /// Waits for a permit for `wait_max`, even if the queue stands still.
     pub fn enter_within(&'static self, wait_max: Duration) -> Option<Permit> {
-        self.reserve(0, wait_max)
+        self.acquire(0, 0, wait_max, None)
     }
 
-    /// As [`Semaphore::enter_within`], and also waits until `bytes` of memory are free.
+    /// As [`Semaphore::enter`], and also waits until `bytes` of memory are free. It never waits
+    /// longer than `wait_max`.
     pub fn reserve(&'static self, bytes: usize, wait_max: Duration) -> Option<Permit> {
         self.reserve_beside(0, bytes, wait_max)
     }
@@ -100,10 +114,21 @@ impl Semaphore {
         bytes: usize,
         wait_max: Duration,
     ) -> Option<Permit> {
-        let began = Instant::now();
-        let is_refusable = bytes > 0 && self.kind != Kind::Due && CLIENT.get().is_some();
-        let left = PERMIT_WAIT_MAX.saturating_sub(WAITED.get());
-        let deadline = began + if is_refusable { wait_max.min(left) } else { wait_max };
+        let mut patience = PATIENCE.get();
+        let is_refusable = self.kind != Kind::Due;
+        let permit = self.acquire(own, bytes, wait_max, is_refusable.then_some(&mut patience));
+        set_patience(patience);
+        permit
+    }
+
+    fn acquire(
+        &'static self,
+        own: usize,
+        bytes: usize,
+        wait_max: Duration,
+        mut patience: Option<&mut Patience>,
+    ) -> Option<Permit> {
+        let deadline = Instant::now() + wait_max;
         let share = budget::get().large_bytes;
         let scale = match self.kind {
             Kind::Fixed | Kind::Due => 1,
@@ -122,25 +147,34 @@ impl Semaphore {
         let mut ledger = LEDGER.lock();
         let id = ledger.enqueue(claim);
         let mut is_admitted = ledger.admit(id, budget::room(own));
-        if !is_admitted && !ledger.is_queue_full(id) {
+        let must_stay = claim.is_due || patience.as_deref().is_some_and(Patience::stays);
+        if !is_admitted && (must_stay || !ledger.is_queue_full(id)) {
             // That this owner waits may let another one go on.
             LEDGER_CHANGED.notify_all();
             WAITERS.fetch_add(1, Relaxed);
+            let mut seen = (Instant::now(), self.served.load(Relaxed));
             let mut is_late = false;
             while !is_admitted && !is_late {
-                let until = deadline.min(Instant::now() + POLL_INTERVAL);
-                LEDGER_CHANGED.wait_until(&mut ledger, until);
-                is_late = Instant::now() >= deadline;
-                is_admitted = ledger.admit(id, budget::room(own));
+                LEDGER_CHANGED.wait_until(&mut ledger, deadline.min(seen.0 + POLL_INTERVAL));
+                let (now, served) = (Instant::now(), self.served.load(Relaxed));
+                let room = budget::room(own);
+                is_late = now >= deadline;
+                if let Some(patience) = &mut patience {
+                    let ahead = ledger.ahead(id, room);
+                    is_late |= patience.wait(now - seen.0, served - seen.1, ahead).is_none();
+                }
+                seen = (now, served);
+                is_admitted = ledger.admit(id, room);
             }
             WAITERS.fetch_sub(1, Relaxed);
-            WAITED.set(WAITED.get() + began.elapsed());
         }
-        if !is_admitted {
+        if is_admitted {
+            self.granted.fetch_add(1, Relaxed);
+        } else {
             ledger.remove(id);
         }
         announce(&ledger);
-        is_admitted.then(|| Permit { id })
+        is_admitted.then(|| Permit { id, gate: self })
     }
 }
 
@@ -149,6 +183,7 @@ impl Drop for Permit {
         memory::release();
         let mut ledger = LEDGER.lock();
         ledger.remove(self.id);
+        self.gate.served.fetch_add(1, Relaxed);
         announce(&ledger);
     }
 }
@@ -157,6 +192,21 @@ impl Drop for Permit {
 mod tests {
     use super::*;
     use std::sync::atomic::Ordering;
+
+    #[test]
+    fn a_queue_that_stands_still_refuses_in_time_and_one_that_moves_does_not() {
+        static STILL: Semaphore = Semaphore::new(1);
+        static MOVING: Semaphore = Semaphore::new(1);
+        let _holder = STILL.enter();
+        // The last one waits for 5 s.
+        let serve = || MOVING.enter().map(|_permit| std::thread::sleep(Duration::from_secs(1)));
+        let threads = [(); 6].map(|()| std::thread::spawn(serve));
+        let began = Instant::now();
+        assert!(STILL.enter().is_none());
+        assert!((patience::REFUSAL_TIME..patience::WAIT_MAX / 4).contains(&began.elapsed()));
+        assert!(threads.into_iter().all(|thread| thread.join().expect("no panic").is_some()));
+        assert!(STILL.is_in_use() && !MOVING.is_in_use());
+    }
 
     #[test]
     fn no_more_are_inside_than_may_be_and_all_get_a_permit() {

@@ -63,6 +63,7 @@ pub(crate) use replica::Obstacles;
 pub use request_options::{Consistency, NO_TIMEOUT, RequestOptions};
 pub use session::{Answer, Progress, Ready, Session, Waiting, script_steps};
 pub use status::{Service, StoreStatus};
+pub use write::returned::Returned;
 pub use write::{WriteDone, Written};
 
 use crate::node::NodeHandle;

@@ -8,6 +8,7 @@ use super::{BUFFER_BYTES, MayGoOn};
 use crate::language::quote::{Literals, identifier};
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use crate::table_info;
+use ferrolite_base::sys::budget::Lasting;
 use std::io::{self, BufWriter, Write};
 
 /// Why something could not be written completely.
@@ -145,11 +146,18 @@ impl<'a, 'o> Rows<'a, 'o> {
     fn row(&mut self, head: &str, row: &PreparedStatement, first: usize) -> io::Result<()> {
         (self.may_go_on)()?;
         self.out.write_all(head.as_bytes())?;
+        // SQLite has loaded the row, and keeps it for as long as the client takes to read it.
+        let (mut bytes, mut memory) = (0, Lasting::default());
         for column in first..row.column_count() {
+            let value = row.column(column);
+            bytes += value.response_bytes_min();
+            if bytes > BUFFER_BYTES {
+                memory.set(bytes);
+            }
             if column > first {
                 self.out.write_all(b",")?;
             }
-            self.literals.write(&mut self.out, row.column(column))?;
+            self.literals.write(&mut self.out, value)?;
         }
         self.out.write_all(b");\n")
     }

@@ -217,8 +217,9 @@ impl Reader {
         ))?;
         extensions::add_for_reads(&connection, &options.extensions)?;
         policy::install(&connection)?;
-        connection
-            .set_progress_handler(STEPS_PER_CHECK, |_| must_stop() || read_files::is_recalled());
+        connection.set_progress_handler(STEPS_PER_CHECK, |_| {
+            must_stop() || read_files::is_recalled() || memory::must_yield()
+        });
         let snapshot =
             policy::without_client_policy(|| connection.prepare_internal(HOLD_SNAPSHOT))?;
         let cache = StatementCache::growing(RECENT_STATEMENTS_MAX, options.statement_bytes, true);
@@ -506,7 +507,7 @@ impl Reader {
                     return executed.or_else(|error| send_error(Failure::Sqlite(error), sink));
                 }
                 Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
-                    if permit.is_some() {
+                    if permit.take().is_some() && !memory::has_yielded() {
                         return send_error(Failure::Client(TEXT_READ_MEMORY.to_owned()), sink);
                     }
                     match reserve_large_read(&sql.sql, time_left().min(PERMIT_WAIT_MAX)) {

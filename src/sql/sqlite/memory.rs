@@ -65,6 +65,8 @@ thread_local! {
     static IS_REFUSED: Cell<bool> = const { Cell::new(false) };
     /// The statement of this thread has taken more than `LARGE_STATEMENT_BYTES` at some moment.
     static IS_LARGE: Cell<bool> = const { Cell::new(false) };
+    /// The last read of this thread was ended by [`must_yield`].
+    static HAS_YIELDED: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Clone, Copy)]
@@ -146,6 +148,10 @@ impl Limited {
 }
 
 impl Account {
+    fn has_portions(&self) -> bool {
+        matches!(self.kind, Kind::SmallRead(1..) | Kind::Limited(Limited { taken: 1.., .. }))
+    }
+
     /// Makes at least `bytes` available, if the statement may grow.
     #[cold]
     fn extend(&mut self, bytes: i64) -> bool {
@@ -235,6 +241,24 @@ pub fn is_budget_exceeded() -> bool {
     IS_EXCEEDED.get()
 }
 
+/// Whether this thread's large read must end, because a write that cannot wait needs its memory.
+/// That counts as an exceeded budget.
+pub(crate) fn must_yield() -> bool {
+    let Some(Account { left, most, kind: Kind::LargeRead }) = ACCOUNT.get() else { return false };
+    let bytes_max = admission::read_bytes_beside_write();
+    let must = bytes_max.is_some_and(|it| most - left > LARGE_STATEMENT_BYTES.max(it as i64));
+    if must {
+        HAS_YIELDED.set(true);
+        IS_EXCEEDED.set(true);
+    }
+    must
+}
+
+/// Whether the last read of this thread has yielded, and so may fit if it runs again.
+pub(crate) fn has_yielded() -> bool {
+    HAS_YIELDED.get()
+}
+
 /// What SQLite allocates and frees during `work` does not count for the running statement.
 pub(super) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     let account = ACCOUNT.take();
@@ -312,6 +336,7 @@ impl Budget {
 
     fn of(bytes: i64, kind: Kind) -> Budget {
         IS_EXCEEDED.set(false);
+        HAS_YIELDED.set(false);
         IS_LARGE.set(false);
         ACCOUNT.set(Some(Account { left: bytes, most: bytes, kind }));
         Budget { is_inner: false }
@@ -324,6 +349,10 @@ impl Drop for Budget {
             return;
         }
         let account = ACCOUNT.take();
+        // Only a statement that has taken much can have gone deep: each level allocates.
+        if IS_LARGE.get() || account.is_some_and(|it| it.has_portions()) {
+            ferrolite_base::sys::machine::memory::release_stack();
+        }
         // First, so that the next read does not add to memory that the system has not got back.
         if IS_LARGE.get() {
             ferrolite_base::sys::machine::memory::release();
@@ -376,6 +405,9 @@ fn overhead() -> i64 {
 /// Takes `bytes` from the budget. False: not enough is left. Without a budget, it always succeeds.
 fn take(bytes: i64) -> bool {
     let Some(mut account) = ACCOUNT.get() else { return true };
+    if matches!(account.kind, Kind::LargeRead) && bytes > 0 && must_yield() {
+        return false;
+    }
     if bytes > account.left && !account.extend(bytes) {
         IS_EXCEEDED.set(true);
         ACCOUNT.set(Some(account));

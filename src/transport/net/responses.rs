@@ -12,6 +12,8 @@ use super::limits::{
 };
 use super::shared::NetState;
 use super::stream::Stream;
+use ferrolite_base::sys::budget::Lasting;
+use ferrolite_base::sys::held;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +23,7 @@ use std::time::Duration;
 const SLEEP: Duration = Duration::from_secs(3600);
 
 pub struct ResponseQueue {
-    queue: BatchQueue<(u64, CallAnswer)>,
+    queue: BatchQueue<(u64, CallAnswer, Lasting)>,
     stream: Arc<Stream>,
     in_flight: AtomicUsize,
 }
@@ -47,7 +49,9 @@ impl ResponseQueue {
         let waiting = self.in_flight.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(waiting > 0, "a call gets exactly one response");
         let bytes = answer_bytes(&response);
-        if let Err(Full) = self.queue.push((tag, response), bytes) {
+        // Work for further responses then finds less memory, and waits.
+        let memory = Lasting::of(if bytes > held::FREE_BYTES { bytes } else { 0 });
+        if let Err(Full) = self.queue.push((tag, response, memory), bytes) {
             // The other node does not read. When its connection is closed, it treats the outcome of
             // its calls as unknown, which is right.
             self.close();
@@ -73,7 +77,7 @@ impl ResponseQueue {
             while !responses.is_empty() {
                 out.clear();
                 while out.len() < WRITE_BATCH_BYTES
-                    && let Some((tag, response)) = responses.pop_front()
+                    && let Some((tag, response, _memory)) = responses.pop_front()
                 {
                     put_response(shared, tag, &response, &mut out);
                 }

@@ -3,6 +3,7 @@
 use super::decode::{Batch, Sql, SqlRequest};
 use super::{HranaError, Shape, Task};
 use ferrolite_base::command::Code;
+use ferrolite_base::sys::admission::TEXT_REQUESTS_BUSY;
 use ferrolite_base::sys::byte_budget::{ByteBudget, Charge};
 use ferrolite_base::sys::held;
 use ferrolite_replica::coordinator::script_steps;
@@ -24,10 +25,9 @@ const STEP_BYTES: usize = 256;
 
 /// SQL that was not in the request is in memory as statements and as a log entry.
 fn reserve(bytes: usize) -> Result<(), HranaError> {
-    let text = "busy with other large requests (-memory-budget): try again, or send smaller ones";
     held::reserve(2 * bytes)
         .then_some(())
-        .ok_or_else(|| HranaError::new(Code::UNAVAILABLE.name(), text))
+        .ok_or_else(|| HranaError::new(Code::UNAVAILABLE.name(), TEXT_REQUESTS_BUSY))
 }
 
 pub(in crate::streams) struct SqlStore {

@@ -15,11 +15,12 @@ use ferrolite_base::sys::{oneshot, random};
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::extensions;
 use ferrolite_sql::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a load waits for another load on this node.
-const PERMIT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long the retry of a load waits at least for its first attempt.
+const RETRY_WAIT_MIN: Duration = Duration::from_secs(10);
 /// The last entry of a load makes a file of all parts. A node makes at least this much of it in a
 /// second.
 const FILE_BYTES_PER_S_MIN: u64 = 4 * 1024 * 1024;
@@ -152,7 +153,7 @@ impl Load<'_> {
     fn script(&self, source: &LoadSource, vm_steps_max: u64) -> Result<Written, Error> {
         check_script(source)?;
         let Load { coordinator, timeout, key, .. } = *self;
-        let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX.max(timeout))?;
+        let (_permit, mut staging) = self.begin()?;
         source
             .check_space_for_sql(&coordinator.settings.data_dir)
             .map_err(|error| Error::NoSpace(error.to_string()))?;
@@ -177,7 +178,7 @@ impl Load<'_> {
         let Load { coordinator, timeout, key, .. } = *self;
         let node = coordinator.replica.node()?;
         let is_remote = !node.is_leader();
-        let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX)?;
+        let (_permit, mut staging) = self.begin()?;
         let unfit = |text: String| Error::UnfitDatabase(text);
         let source = source.unpacked(&coordinator.settings.data_dir).map_err(unfit)?;
         let source = source
@@ -213,6 +214,22 @@ impl Load<'_> {
         Ok(written)
     }
 
+    /// Waits until no other load runs on this node. The retry of the running load waits longer,
+    /// because a refusal would tell its client that nothing is loaded.
+    fn begin(&self) -> Result<(Permit, Staging), Error> {
+        static LAST_KEY: Mutex<Option<Vec<u8>>> = Mutex::new(None);
+        let key = self.key.map(|it| it.0.to_vec());
+        let is_retry = key.is_some() && *LAST_KEY.lock() == key;
+        let permit = match is_retry {
+            true => LOADS.enter_within(RETRY_WAIT_MIN.max(self.timeout)),
+            false => LOADS.enter(),
+        };
+        let permit = permit.ok_or_else(|| Error::Request("load in progress".to_owned()))?;
+        *LAST_KEY.lock() = key;
+        let load = random::u128().map_err(Error::no_random_numbers)?;
+        Ok((permit, Staging::new(load)))
+    }
+
     /// Blocks until the outcome is known.
     fn submit_and_wait(
         &self,
@@ -236,14 +253,6 @@ impl Load<'_> {
 /// What a database may need so that all nodes can use it. This node may have more.
 fn agreed_extensions(coordinator: &Coordinator) -> Result<Arc<Extensions>, Error> {
     Ok(Arc::new(coordinator.replica.node()?.shared().applier.extensions.lock().extensions.clone()))
-}
-
-/// Waits until no other load runs on this node.
-fn begin_load(wait_max: Duration) -> Result<(Permit, Staging), Error> {
-    let permit = LOADS.enter_within(wait_max);
-    let permit = permit.ok_or_else(|| Error::Request("load in progress".to_owned()))?;
-    let load = random::u128().map_err(Error::no_random_numbers)?;
-    Ok((permit, Staging::new(load)))
 }
 
 /// Reads all of the SQL, so that nothing of it reaches the log if it is refused as a whole.

@@ -30,8 +30,6 @@ use std::io::{self, Write};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-/// How long a backup waits for other backups to end.
-const PERMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long this node may take to apply what the backup must contain.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -232,5 +230,5 @@ fn permit() -> Result<Permit, Error> {
     // Scripts match the beginning of this text.
     let text = "failed to acquire backup CAS lock: other backups are being taken, try again \
                 later. The fixed limit is 2 at a time";
-    BACKUPS.enter_within(PERMIT_WAIT_MAX).ok_or_else(|| Error::Request(text.to_owned()))
+    BACKUPS.enter().ok_or_else(|| Error::Request(text.to_owned()))
 }

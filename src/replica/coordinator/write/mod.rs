@@ -4,11 +4,13 @@
 //! A write that may be sent twice gets a request id, by which replicas apply it only once, and
 //! `submit` retries it. `outbox` takes the writes of edge replicas. `idempotency` reports how long
 //! ids are kept, and `decision_requests` asks the leader whether a long statement commits. `strict`
-//! prepares a write under `-strict-requests`, and `spill` keeps a long one on disk.
+//! prepares a write under `-strict-requests`, `spill` keeps a long one on disk, and `returned` its
+//! rows.
 
 pub(super) mod decision_requests;
 pub mod idempotency;
 pub mod outbox;
+pub(super) mod returned;
 mod spill;
 pub mod strict;
 pub(super) mod submit;
@@ -26,6 +28,13 @@ use raft::Index;
 use std::sync::Arc;
 use std::time::Duration;
 use submit::{Submission, random_id};
+
+impl Coordinator {
+    /// Keeps the rows of a write until a worker encodes them. It never waits for memory.
+    pub fn keep_rows(&self, written: &mut Written) -> returned::Returned {
+        returned::Returned::keep(&self.settings.data_dir, &mut written.results)
+    }
+}
 
 /// The result of a write, or of a request that went through the log.
 pub struct Written {

@@ -30,10 +30,13 @@ impl Spilled {
     }
 
     /// Fails if the disk has needed the space meanwhile.
-    pub fn read(&self) -> Result<Action, Error> {
+    pub fn bytes(&self) -> io::Result<Vec<u8>> {
         let mut payload = vec![0; self.file.bytes() as usize];
-        let read = self.file.read_exact_at(&mut payload, 0);
-        let command = read.and_then(|()| Command::decode(&payload).map_err(io::Error::other));
+        self.file.read_exact_at(&mut payload, 0).map(|()| payload)
+    }
+
+    pub fn read(&self) -> Result<Action, Error> {
+        let command = self.bytes().and_then(|it| Command::decode(&it).map_err(io::Error::other));
         command
             .map(|it| it.action)
             .map_err(|error| Error::Request(format!("the write cannot be sent again: {error}")))

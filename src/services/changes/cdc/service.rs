@@ -13,6 +13,7 @@ use super::webhook::{DeliveryError, Post};
 use crate::changes::{Follower, Hub, Next};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::Action;
+use ferrolite_base::sys::budget::Lasting;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_base::telemetry::alarms::Alarm;
@@ -305,6 +306,7 @@ impl Transmitter {
     fn step(&self, feed: &mut Feed) -> Duration {
         let settings = &self.cdc.settings;
         let is_all = self.read(feed);
+        let _memory = Lasting::of(feed.groups.iter().map(Group::bytes).sum());
         let complete = feed.complete();
         let ready = feed.groups.iter().take_while(|group| group.index <= complete);
         let ready = ready.take(settings.batch_max).count();

@@ -228,10 +228,10 @@ impl ResultEncoder {
 
     #[inline]
     fn reserve(&mut self, bytes: usize) {
-        if !self.is_turned_away {
-            let is_held =
-                if self.has_written { held::reserve_due(bytes) } else { held::reserve(bytes) };
-            self.is_turned_away = !is_held;
+        if self.has_written {
+            held::reserve_due(bytes);
+        } else if !self.is_turned_away {
+            self.is_turned_away = !held::reserve(bytes);
         }
     }
 

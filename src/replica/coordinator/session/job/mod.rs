@@ -11,15 +11,13 @@ use super::transaction::Transaction;
 use super::{Session, Stage};
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
-use crate::coordinator::{Error, ReadPermit, RequestOptions, Written};
+use crate::coordinator::{Coordinator, Error, ReadPermit, RequestOptions, Returned, Written};
 use ferrolite_base::command::{
     Code, Condition, SqlError, StatementResult, Step, StepResult, StepRows,
 };
 use ferrolite_base::config::TransactionMode;
-use ferrolite_base::sys::clock;
-use ferrolite_base::sys::held::{self, Returned};
+use ferrolite_base::sys::{clock, held};
 use ferrolite_base::telemetry::metrics::Ending;
-use ferrolite_sql::json::drop_rows;
 use ferrolite_sql::limits::ROW_COPIES;
 use ferrolite_sql::session::kind::{Kind, Mode};
 use raft::Index;
@@ -99,14 +97,11 @@ pub enum Event {
 
 impl Event {
     /// Counts the rows of a response. It runs on the thread that delivers it.
-    fn of_response(response: Result<Option<Written>, Error>) -> Event {
+    fn of_response(coordinator: &Coordinator, response: Result<Option<Written>, Error>) -> Event {
         match response {
             Ok(Some(mut written)) if row_bytes(&written) > 0 => {
-                let rows = Returned::admit(row_bytes(&written));
-                if rows.is_none() {
-                    drop_rows(&mut written.results);
-                }
-                Event::Returned(written, rows.unwrap_or_default())
+                let rows = coordinator.keep_rows(&mut written);
+                Event::Returned(written, rows)
             }
             response => Event::Responded(response),
         }
@@ -200,6 +195,8 @@ impl Job {
                     if let Some(event) = event {
                         self.note_event(event);
                     }
+                    let stage = &self.session.stage;
+                    held::set_urgent(matches!(stage, Stage::Open(it) if it.write_lock.is_some()));
                     match self.work() {
                         Worked::Done(response) => {
                             self.end_call();
@@ -222,7 +219,8 @@ impl Job {
     fn note_event(&mut self, event: Event) {
         match event {
             Event::Responded(response) => self.on_response(response),
-            Event::Returned(written, _rows) => {
+            Event::Returned(mut written, rows) => {
+                rows.restore(&mut written.results);
                 held::reserve_due(ROW_COPIES * (self.result_bytes + row_bytes(&written)));
                 self.on_response(Ok(Some(written)));
             }

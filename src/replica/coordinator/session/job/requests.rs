@@ -50,7 +50,8 @@ impl Job {
             claim.take_statement_lock(key, wait_max, timeout, passed);
             return self.transaction().yield_to_checkpoints();
         }
-        let on_response = move |response| sender.send(Event::of_response(response));
+        let keeper = self.session.coordinator.clone();
+        let on_response = move |response| sender.send(Event::of_response(&keeper, response));
         let action = match self.need {
             Need::Level | Need::Permit | Need::StatementLock { .. } => unreachable!("see above"),
             Need::Applied(index) => {

@@ -1,0 +1,67 @@
+//! Decides how long work waits in a queue, without threads and clocks.
+//!
+//! A refusal must come quickly, but a queue that moves needs none. So there is one decision, after
+//! [`REFUSAL_TIME`]: the work stays if, at the pace so far, its turn comes within a minute.
+
+use std::time::Duration;
+
+/// This leaves a second of the 5 s within which a client hears of a refusal.
+pub const REFUSAL_TIME: Duration = Duration::from_secs(4);
+/// A minute has so many of those.
+const PERIODS: u64 = 15;
+/// Work that has stayed times out after this, so that no stall lasts for ever.
+pub const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// What a request has seen in all the queues in which it has waited.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    waited: Duration,
+    served: u64,
+    stays: Option<bool>,
+}
+
+impl Patience {
+    pub const NEW: Patience = Patience { waited: Duration::ZERO, served: 0, stays: None };
+
+    /// Notes a further wait of `time`, in which `served` others have had their turn, and after
+    /// which `ahead` still come first. Returns when to ask again at the latest. `None`: refuse.
+    pub fn wait(&mut self, time: Duration, served: u64, ahead: usize) -> Option<Duration> {
+        self.waited += time;
+        self.served += served;
+        if self.waited < REFUSAL_TIME {
+            return Some(REFUSAL_TIME - self.waited);
+        }
+        let stays = *self.stays.get_or_insert((ahead as u64) < self.served * PERIODS);
+        (stays && self.waited < WAIT_MAX).then(|| WAIT_MAX - self.waited)
+    }
+
+    /// Whether the time for a refusal has passed without one.
+    pub fn stays(&self) -> bool {
+        self.stays == Some(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn work_is_refused_in_time_if_its_queue_stands_still_or_is_too_long() {
+        for (served, ahead) in [(0, 0), (2, 30)] {
+            let mut patience = Patience::NEW;
+            assert_eq!(patience.wait(SECOND, served, ahead), Some(3 * SECOND));
+            assert_eq!(patience.wait(3 * SECOND, 0, ahead), None);
+            assert_eq!(patience.wait(Duration::ZERO, 100, 0), None, "it waits in no other queue");
+        }
+    }
+
+    #[test]
+    fn work_in_a_queue_that_moves_stays_also_for_its_next_queue() {
+        let mut patience = Patience::NEW;
+        assert!(patience.wait(REFUSAL_TIME, 2, 29).is_some() && patience.stays());
+        assert_eq!(patience.wait(56 * SECOND, 0, 1000), Some(60 * SECOND));
+        assert_eq!(patience.wait(60 * SECOND, 0, 0), None);
+    }
+}
