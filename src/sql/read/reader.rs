@@ -495,6 +495,7 @@ impl Reader {
                 Some(_) => Budget::begin_large_read(sql.sql.len()),
             };
             let outcome = self.attempt(sql, form, is_schema_fresh, sink);
+            let has_yielded = memory::has_yielded();
             drop(budget);
             match outcome {
                 Ok(()) => return Ok(()),
@@ -507,7 +508,7 @@ impl Reader {
                     return executed.or_else(|error| send_error(Failure::Sqlite(error), sink));
                 }
                 Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
-                    if permit.take().is_some() && !memory::has_yielded() {
+                    if permit.take().is_some() && !has_yielded {
                         return send_error(Failure::Client(TEXT_READ_MEMORY.to_owned()), sink);
                     }
                     match reserve_large_read(&sql.sql, time_left().min(PERMIT_WAIT_MAX)) {

@@ -65,8 +65,6 @@ thread_local! {
     static IS_REFUSED: Cell<bool> = const { Cell::new(false) };
     /// The statement of this thread has taken more than `LARGE_STATEMENT_BYTES` at some moment.
     static IS_LARGE: Cell<bool> = const { Cell::new(false) };
-    /// The last read of this thread was ended by [`must_yield`].
-    static HAS_YIELDED: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Clone, Copy)]
@@ -84,6 +82,8 @@ enum Kind {
     /// With the part of `most` that is taken from the common share.
     SmallRead(usize),
     LargeRead,
+    /// A large read that [`must_yield`] has ended.
+    YieldedRead,
 }
 
 #[derive(Clone, Copy)]
@@ -159,7 +159,7 @@ impl Account {
         let growth = match &mut self.kind {
             Kind::SmallRead(taken) => take_portions(taken, missing),
             Kind::Limited(limited) => limited.grow(self.most, missing),
-            Kind::Write | Kind::LargeRead => None,
+            Kind::Write | Kind::LargeRead | Kind::YieldedRead => None,
         };
         let Some(growth) = growth else { return false };
         self.left += growth;
@@ -248,15 +248,15 @@ pub(crate) fn must_yield() -> bool {
     let bytes_max = admission::read_bytes_beside_write();
     let must = bytes_max.is_some_and(|it| most - left > LARGE_STATEMENT_BYTES.max(it as i64));
     if must {
-        HAS_YIELDED.set(true);
+        ACCOUNT.set(Some(Account { left: 0, most, kind: Kind::YieldedRead }));
         IS_EXCEEDED.set(true);
     }
     must
 }
 
-/// Whether the last read of this thread has yielded, and so may fit if it runs again.
+/// Whether the running read has yielded, and so may fit if it runs again.
 pub(crate) fn has_yielded() -> bool {
-    HAS_YIELDED.get()
+    matches!(ACCOUNT.get(), Some(Account { kind: Kind::YieldedRead, .. }))
 }
 
 /// What SQLite allocates and frees during `work` does not count for the running statement.
@@ -269,9 +269,9 @@ pub(super) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
 
 /// Whether a client's read runs on this thread.
 pub(super) fn is_read_running() -> bool {
-    ACCOUNT
-        .get()
-        .is_some_and(|account| matches!(account.kind, Kind::SmallRead(_) | Kind::LargeRead))
+    ACCOUNT.get().is_some_and(|account| {
+        matches!(account.kind, Kind::SmallRead(_) | Kind::LargeRead | Kind::YieldedRead)
+    })
 }
 
 /// Limits the memory that SQLite may allocate on this thread, until this value is dropped.
@@ -336,7 +336,6 @@ impl Budget {
 
     fn of(bytes: i64, kind: Kind) -> Budget {
         IS_EXCEEDED.set(false);
-        HAS_YIELDED.set(false);
         IS_LARGE.set(false);
         ACCOUNT.set(Some(Account { left: bytes, most: bytes, kind }));
         Budget { is_inner: false }
