@@ -5,13 +5,14 @@
 //!   clock. If Appends arrive in order, it sends an empty one behind them: the peer rejects that
 //!   exactly if something was lost.
 //! - **Pauses.** A non-voter starts no election, so it may ask for fewer heartbeats.
-//! - **A snapshot instead of a long log**, for a non-voter that returns.
+//! - **A snapshot instead of a long log**, for a non-voter that returns. And one instead of an
+//!   entry that the peer has no memory for.
 
 use crate::config::Timing;
 use crate::progress::{PeerProgress, PeerState};
 use crate::replica::Replica;
 use crate::role::Role;
-use crate::{Index, NodeId, Suffrage};
+use crate::{Entry, Index, NodeId, Suffrage};
 
 /// A probe may be rejected or repeated, so it carries entries only up to this size. The first entry
 /// of a term fits.
@@ -44,6 +45,7 @@ pub(crate) struct PeerBandwidth {
     pub(crate) failures: u32,
     /// A snapshot was tried since the logs last agreed. If the log can serve, it is next.
     pub(crate) had_snapshot: bool,
+    entry_bytes_max: Option<u64>,
 }
 
 /// How the leader's messages reach one peer.
@@ -54,6 +56,8 @@ pub struct Delivery {
     pub silent_ms: u64,
     /// How often entries or snapshots were lost since the peer last advanced.
     pub failures: u32,
+    /// See [`Replica::limit_entries`].
+    pub entry_bytes_max: Option<u64>,
 }
 
 impl Replica {
@@ -84,6 +88,14 @@ impl Replica {
         self.bandwidth.snapshot_before = index;
     }
 
+    /// In this term, `peer` gets a snapshot instead of a longer payload that is applied here. One
+    /// that is not applied yet is sent: no snapshot has it, and its commit may need the peer.
+    pub fn limit_entries(&mut self, peer: &NodeId, bytes_max: Option<u64>) {
+        if let Some(peer) = self.progress_of(peer) {
+            peer.bandwidth.entry_bytes_max = bytes_max;
+        }
+    }
+
     /// `None`: this node does not lead, or `peer` is not its peer.
     pub fn delivery(&self, peer: &NodeId) -> Option<Delivery> {
         let Role::Leader(leader) = &self.role else { return None };
@@ -93,7 +105,8 @@ impl Replica {
             true => peer.bandwidth.asked_ms.unwrap_or(now_ms).max(contact_ms),
             false => contact_ms,
         };
-        Some(Delivery { silent_ms: now_ms - since_ms, failures: peer.bandwidth.failures })
+        let PeerBandwidth { failures, entry_bytes_max, .. } = peer.bandwidth;
+        Some(Delivery { silent_ms: now_ms - since_ms, failures, entry_bytes_max })
     }
 
     /// The peer is searching for a leader, or may be gone. Either must not wait for the end of a
@@ -155,6 +168,13 @@ impl PeerProgress {
     /// (its disk is full) gets them less often.
     pub(crate) fn check_after_ms(&self, heartbeat_interval_ms: u64) -> u64 {
         (2 * heartbeat_interval_ms) << self.bandwidth.failures.saturating_sub(3).min(4)
+    }
+
+    /// See [`Replica::limit_entries`].
+    pub(crate) fn is_too_small_for(&self, entries: &[Entry], applied: Index) -> bool {
+        let Some(bytes_max) = self.bandwidth.entry_bytes_max else { return false };
+        let mut in_snapshot = entries.iter().take_while(|entry| entry.id.index <= applied);
+        in_snapshot.any(|entry| entry.payload.len() as u64 > bytes_max)
     }
 
     pub(crate) fn prefers_snapshot(&self, bandwidth: &BandwidthOptions) -> bool {

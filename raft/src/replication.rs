@@ -142,6 +142,7 @@ impl Replica {
                 &self.bandwidth,
                 self.clock.now_ms,
                 self.commit,
+                self.apply_progress.applied,
             ) {
                 match message {
                     Next::Append { prev, entries } => appends.push((at, prev, entries)),
@@ -184,6 +185,10 @@ impl Replica {
             .all(|(e, at)| e.id.index.0 == at && self.log.contains(e.id));
         let Some(last) = entries.last().map(|e| e.id.index).filter(|_| follows) else { return };
         let Some(prev) = prev_of(peer.next, &self.log) else { return };
+        if peer.is_too_small_for(&entries, self.apply_progress.applied) {
+            peer.state = PeerState::Snapshot;
+            return self.out.effects.snapshots_needed.push(peer.id.clone());
+        }
         peer.sent(last, entries.iter().map(entry_bytes).sum(), now_ms);
         peer.commit_sent = peer.commit_sent.max(self.commit.min(last));
         let to = peer.identity();
@@ -491,6 +496,7 @@ fn next_append(
     bandwidth: &BandwidthOptions,
     now_ms: u64,
     commit: Index,
+    applied: Index,
 ) -> Option<Next> {
     let last = log.last().index;
     let probing = match peer.state {
@@ -528,6 +534,10 @@ fn next_append(
     }
     let through = log.last_within(peer.next, limits.batch_bytes_max);
     let entries: Vec<Entry> = log.range(peer.next, through).cloned().collect();
+    if peer.is_too_small_for(&entries, applied) {
+        peer.state = PeerState::Snapshot;
+        return None;
+    }
     let bytes = log.bytes_between(prev.index, through);
     peer.sent(through, bytes, now_ms);
     peer.commit_sent = peer.commit_sent.max(commit.min(through));

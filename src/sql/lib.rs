@@ -124,6 +124,7 @@ mod writer;
 pub use apply::item::Item;
 pub use apply::limits::large::{NoSpace, TEXT_NO_SPACE};
 pub use apply::limits::supervision::{Supervised, lacks_memory};
+pub use apply::limits::write_memory::text_outgrows;
 pub use apply::loads::load_parts::has_abandoned_load;
 pub use apply::request::transactions::TEXT_UNFINISHED;
 pub use apply::retries::client_keys::KeyRetention;

@@ -4,6 +4,7 @@ use crate::support::group::{Group, local_rows, status, verify_equal_among};
 use crate::support::hrana::{LIMIT, Stream};
 use crate::support::{Launch, Node, poll};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 const SMALL: &str = "-memory-budget=64MB";
 const LARGE: &str = "-memory-budget=1GiB";
@@ -83,12 +84,16 @@ fn replicas_of_any_size_agree_on_refusals_and_replay_them() {
     assert!(group.node(2).usage().peak_rss_bytes < 128 << 20);
 }
 
+/// Takes about a megabyte of the schema.
+fn view(name: usize) -> String {
+    format!("CREATE VIEW v{name} AS SELECT 1 IN ({})", ["1"; 20_000].join(","))
+}
+
 #[test]
 fn the_limit_follows_a_restart_and_covers_the_schema_and_the_entry() {
     let mut group = Group::start("write-memory-restart", 1, &[SMALL]);
     let node = group.node(0);
     node.execute(TABLE);
-    let view = |name| format!("CREATE VIEW v{name} AS SELECT 1 IN ({})", ["1"; 20_000].join(","));
     let errors = (0..12).map(|name| send(node, "/db/execute", &[&view(name)])[0]["error"].take());
     let errors: Vec<_> = errors.collect();
     assert!(errors[0].is_null() && is_refusal(&errors[11], "n1"), "{errors:?}");
@@ -99,8 +104,10 @@ fn the_limit_follows_a_restart_and_covers_the_schema_and_the_entry() {
     group.replan(0, &[SMALL, "-http-max-body-size=268435456"]);
     group.restart(0);
     let long = json!([format!("DELETE FROM t -- {}", "x".repeat(37 << 20))]).to_string();
-    let refusal = group.node(0).client().post("/db/execute", &long).expect("an answer").text();
-    assert!(refusal.contains("36 MiB that the -memory-budget of node n1 allows"), "{refusal}");
+    for path in ["/db/execute", "/db/execute?queue"] {
+        let refusal = group.node(0).client().post(path, &long).expect("an answer").text();
+        assert!(refusal.contains("36 MiB that the -memory-budget of node n1 allows"), "{refusal}");
+    }
 
     group.stop(0);
     group.replan(0, &[LARGE]);
@@ -149,4 +156,85 @@ fn a_later_member_and_an_edge_replica_take_a_snapshot_instead_of_a_larger_write(
     for node in [&edge, group.node(1)] {
         assert!(node.usage().peak_rss_bytes < 160 << 20);
     }
+}
+
+#[test]
+fn a_schema_that_is_larger_than_the_limit_allows_can_still_be_used_and_migrated() {
+    let mut group = Group::start("write-memory-schema", 1, &[LARGE]);
+    group.node(0).execute(TABLE);
+    group.node(0).execute(&json!(Vec::from_iter((0..16).map(view))).to_string());
+    group.stop(0);
+    group.replan(0, &[SMALL]);
+    group.restart(0);
+    let node = group.node(0);
+    await_limit(node, 36, "n1");
+    let migration = json!([
+        "CREATE TABLE IF NOT EXISTS t(a, b)",
+        "CREATE TEMP TABLE kept AS SELECT * FROM t",
+        "CREATE TABLE narrow(a, c)",
+        "INSERT INTO narrow SELECT * FROM kept",
+        "DROP TABLE kept",
+        "DROP TABLE t",
+        "ALTER TABLE narrow RENAME TO t",
+        "ALTER TABLE t DROP COLUMN c",
+    ]);
+    node.execute(&migration.to_string());
+    let results = send(node, "/db/execute?keep_going", &[&view(16), &view(17), &view(18)]);
+    assert!(is_refusal(&results[2]["error"], "n1"), "{results}");
+    node.execute(r#"["DROP VIEW v0", "INSERT INTO t VALUES(1)"]"#);
+    assert_eq!(node.number("SELECT count(*) FROM t"), 2);
+}
+
+#[test]
+fn a_list_that_cannot_fit_is_refused_before_the_log() {
+    let group = Group::start("write-memory-text", 2, &[SMALL]);
+    group.node(0).execute(TABLE);
+    let rows =
+        json!([format!("INSERT INTO t VALUES{}(1,1)", "(1,1),".repeat(900_000))]).to_string();
+    let leader = group.leader();
+    for (at, path) in [(leader, ""), (group.follower(), ""), (leader, "?queue")] {
+        poll("the limit", LIMIT, || status(group.node(at), "write_memory")["bytes"].as_u64());
+        let answer = group.node(at).client().post(&format!("/db/execute{path}"), &rows);
+        let text = answer.expect("an answer").text();
+        assert!(text.contains("a write may take 36 MiB"), "{text}");
+    }
+    assert!(!group.node(leader).log().contains("cancels statement"));
+    assert_eq!(group.node(0).number("SELECT count(*) FROM t"), 1);
+}
+
+#[test]
+fn long_writes_through_several_followers_do_not_add_up() {
+    let group = Group::start("write-memory-several", 4, &["-memory-budget=192MiB"]);
+    group.node(0).execute(TABLE);
+    let long =
+        json!([format!("INSERT INTO t VALUES(1, x'{}')", "ab".repeat(15 << 20))]).to_string();
+    let (leader, long) = (group.leader(), &long);
+    std::thread::scope(|scope| {
+        for at in (0..4).filter(|at| *at != leader) {
+            let mut client = group.node(at).client().with_timeout(Duration::from_secs(150));
+            scope.spawn(move || {
+                let answer = client.post("/db/execute?timeout=120s", long).expect("an answer");
+                assert_eq!(answer.json()["results"][0]["rows_affected"], 1);
+            });
+        }
+    });
+    for at in 0..4 {
+        let count = || group.node(at).number("SELECT count(*) FROM t");
+        poll("the rows", LIMIT, || (count() == 4).then_some(()));
+        let peak = group.node(at).usage().peak_rss_bytes;
+        assert!(peak < 224 << 20, "n{} took {peak} bytes", at + 1);
+    }
+}
+
+#[test]
+fn a_later_member_never_receives_an_entry_that_is_too_long_for_it() {
+    let mut group = Group::start("write-memory-joiner", 2, &[LARGE]);
+    group.node(0).execute(TABLE);
+    let idle = group.node(1).usage().peak_rss_bytes;
+    let long = format!("INSERT INTO t VALUES(1, 1); -- {}", "x".repeat(56 << 20));
+    group.node(0).execute(&json!([long]).to_string());
+    group.add(&[SMALL]);
+    group.assert_equal_copies(&["t"]);
+    let peak = group.node(2).usage().peak_rss_bytes;
+    assert!(peak < idle + (28 << 20), "{peak} bytes, and {idle} on an idle node");
 }

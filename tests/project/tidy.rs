@@ -150,6 +150,7 @@ const PARTS: &[(&str, &[&str])] = &[
             "semaphore",
             "admission",
             "held",
+            "long_writes",
             "user_file",
         ],
     ),

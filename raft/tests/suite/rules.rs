@@ -941,3 +941,24 @@ fn withheld_entries_stop_neither_votes_nor_replication() {
     n.drive();
     assert_eq!(n.replica.status().handed_over, Index(5));
 }
+
+#[test]
+fn a_peer_gets_a_snapshot_instead_of_an_applied_entry_that_is_too_long_for_it() {
+    for (bytes_max, is_committed, is_sent) in [(3, true, false), (4, true, true), (3, false, true)]
+    {
+        let mut n = Solo::new(&[1], 1);
+        n.lead();
+        let long = n.replica.propose(payload("long")).unwrap();
+        n.drive();
+        if is_committed {
+            n.acknowledge(1, long.index.0 - 1);
+            n.acknowledge(1, long.index.0);
+            n.replica.applied(long.index);
+        }
+        n.replica.limit_entries(&node_id(2), Some(bytes_max));
+        let has_entry = |it: &Envelope| matches!(&it.message, Message::Append { entries, .. } if entries.iter().any(|it| it.id == long));
+        assert_eq!(n.acknowledge(2, long.index.0 - 1).iter().any(has_entry), is_sent);
+        let peer = n.replica.status().peers.into_iter().find(|it| it.id == node_id(2)).unwrap();
+        assert_eq!(peer.state == "snapshot", !is_sent);
+    }
+}

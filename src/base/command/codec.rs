@@ -158,6 +158,14 @@ pub fn is_commit(bytes: &[u8]) -> bool {
     Tag::peek(bytes) == Some(Tag::Commit)
 }
 
+/// Whether it holds queued writes, whose clients may have their responses already.
+pub fn is_queued(bytes: &[u8]) -> bool {
+    let mut input = Input::new(bytes.get(SEED_RANGE.end..).unwrap_or_default());
+    matches!(Tag::peek(bytes), Some(Tag::Execute | Tag::Request))
+        && RequestId::decode(&mut input).is_ok()
+        && input.u8().is_ok_and(|flags| flags & FLAG_QUEUED != 0)
+}
+
 /// Whether the bytes are an [`Action::Reserve`]. Only the tag is checked.
 pub fn is_reservation(bytes: &[u8]) -> bool {
     Tag::peek(bytes) == Some(Tag::Reserve)

@@ -9,6 +9,7 @@
 //! - `budget`: the memory budget, and its shares
 //! - `byte_budget`: counts bytes against a limit
 //! - [`held`]: the memory that a thread holds for the rows and the response of its client
+//! - [`long_writes`]: keeps long log entries and forwarded writes from adding up
 //! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash
 //! - `record`: small JSON objects as derived types
@@ -34,6 +35,7 @@ pub mod descriptors;
 pub mod durable;
 pub mod files;
 pub mod held;
+pub mod long_writes;
 pub mod machine;
 pub mod mutant;
 pub mod oneshot;

@@ -314,7 +314,7 @@ impl EdgeReplica {
             if let Some(Action::Verdict { index, hash }) = action {
                 self.handle.state.on_verdict(*index, *hash);
             }
-            batch.push((entry.id, item));
+            batch.push((entry.id, item.unpacked()));
             if ends_batch {
                 self.commit(&mut batch)?;
             }

@@ -242,7 +242,7 @@ impl NodeHandle {
             && self.is_leader();
         let check_memory = || match codec::is_commit(&payload) {
             true => self.state.upgrade.check_commit(bytes).map_err(NodeError::NoMemory),
-            false => self.check_entry(payload.len()).map_err(NodeError::NoMemory),
+            false => self.check_entry(&payload).map_err(NodeError::NoMemory),
         };
         let check_space = || self.check_space_for_entry(bytes).map_err(NodeError::NoSpace);
         if is_large && let Err(why) = check_memory().and(check_space()) {

@@ -77,7 +77,7 @@ impl Entry<'_> {
         let index = self.id.index;
         let mut applied = match item {
             Item::Noop => Applied::default(),
-            Item::Encoded(_) => unreachable!("it is decoded"),
+            Item::Encoded(_) | Item::Long(_) => unreachable!("it is decoded"),
             Item::Membership(bytes) => {
                 self.db.with_foreign_keys_off(|db| {
                     record::write_membership(&db.connection, index, bytes)

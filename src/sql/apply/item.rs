@@ -1,8 +1,10 @@
 //! The decoded content of a Raft log entry. The applier thread builds an [`Item`] for each entry,
 //! and uses its methods to cut the log into batches for `Writer::apply_batch`.
 
+use super::long_entry::LongEntry;
 use crate::fatal::Fatal;
 use ferrolite_base::command::{Action, Command, DecodeError, Payload, Tag, codec};
+use ferrolite_base::sys::{budget, long_writes};
 use raft::{Entry, EntryKind, LogId};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,6 +17,8 @@ pub enum Item {
     /// A command with SQL, still encoded. It is decoded for its application and dropped before the
     /// next one, so that all of them reuse the same memory.
     Encoded(Arc<[u8]>),
+    /// See [`Item::unpacked`].
+    Long(Arc<LongEntry>),
     /// A leader's first entry; only moves the applied index.
     Noop,
     /// A membership configuration, opaque here; kept with the applied index.
@@ -39,9 +43,28 @@ impl Item {
         })
     }
 
-    /// Decodes an [`Item::Encoded`], and borrows any other item. `id` is for the error message.
+    /// Decodes a long command that is about to be applied, so that it is in memory only once. A
+    /// commit needs no copy anyway, and this node may have no room for one of a still longer entry.
+    #[must_use]
+    pub fn unpacked(self) -> Item {
+        if let Item::Encoded(bytes) = &self
+            && bytes.len() > long_writes::LONG_BYTES
+            && bytes.len() <= budget::get().write_bytes_max()
+            && !codec::is_commit(bytes)
+            && let Ok(command) = Command::decode(bytes)
+        {
+            return Item::Long(Arc::new(LongEntry::new(command, bytes.len())));
+        }
+        self
+    }
+
+    /// Gives the item with its command decoded. `id` is for the error message.
     pub fn open(&self, id: LogId) -> Result<Cow<'_, Item>, Fatal> {
-        let Item::Encoded(bytes) = self else { return Ok(Cow::Borrowed(self)) };
+        let bytes = match self {
+            Item::Encoded(bytes) => bytes,
+            Item::Long(long) => return Ok(Cow::Borrowed(long.item())),
+            _ => return Ok(Cow::Borrowed(self)),
+        };
         let command = Command::from_payload(Payload::Shared(Arc::clone(bytes))).map_err(|error| {
             let advice = "start a version of this program that knows such entries: nothing of it was applied";
             Fatal::new(format!("log entry {id} cannot be read: {error}")).with_advice(advice)
@@ -53,7 +76,7 @@ impl Item {
     pub fn command(&self) -> Option<&Command> {
         match self {
             Item::Command(command) => Some(command),
-            Item::Encoded(_) | Item::Noop | Item::Membership(_) => None,
+            Item::Encoded(_) | Item::Long(_) | Item::Noop | Item::Membership(_) => None,
         }
     }
 
@@ -61,7 +84,7 @@ impl Item {
     pub fn has_sql(&self) -> bool {
         match self {
             Item::Command(command) => Tag::of(&command.action).has_sql(),
-            Item::Encoded(_) => true,
+            Item::Encoded(_) | Item::Long(_) => true,
             Item::Noop | Item::Membership(_) => false,
         }
     }
@@ -71,6 +94,7 @@ impl Item {
         match self {
             Item::Command(command) => codec::is_marked_seed(command.seed),
             Item::Encoded(bytes) => codec::is_marked(bytes),
+            Item::Long(long) => long.item().is_marked(),
             Item::Noop | Item::Membership(_) => false,
         }
     }

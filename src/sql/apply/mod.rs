@@ -69,6 +69,7 @@ mod key_choice;
 pub mod legacy;
 pub(crate) mod limits;
 pub mod loads;
+mod long_entry;
 mod maintenance;
 mod observers;
 pub(crate) mod request;

@@ -17,7 +17,7 @@ use crate::monitor::slow::beginning;
 use crate::sqlite::files::disk_space;
 use ferrolite_base::command::{Decision, Ending, RequestId, StatementId};
 use ferrolite_base::sys::backoff::doubled;
-use ferrolite_base::sys::clock;
+use ferrolite_base::sys::{budget, clock};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use raft::{Index, LogId};
 use std::collections::BTreeMap;
@@ -35,6 +35,9 @@ pub(crate) fn long_steps() -> u64 {
 
 /// No more of a statement's SQL is shown.
 const SQL_BYTES_MAX: usize = 1024;
+
+/// Twice the highest limit of a write.
+const LIFTED_BYTES_MAX: u64 = 2 << 30;
 
 /// How often a replica reminds the leader that it waits for a decision.
 pub const REMINDER_INTERVAL: Duration = Duration::from_secs(3);
@@ -121,8 +124,8 @@ pub(crate) struct MemoryVerdicts {
     pub refused: Vec<u32>,
     /// The leader has got past the statements before this one.
     pub approved_to: u32,
-    /// False: no snapshot could replace the entry, so it must run whatever it takes.
-    pub is_bounded: bool,
+    /// What an approved statement may take if no snapshot can replace the entry.
+    pub lifted_bytes: Option<usize>,
 }
 
 /// A statement that has needed more memory than it had here.
@@ -131,6 +134,8 @@ pub struct MemoryRequest {
     pub statement: StatementId,
     /// It is too late to refuse it, so this node is too small for it.
     pub is_approved: bool,
+    /// Even the machine is too small for it.
+    pub was_lifted: bool,
 }
 
 /// What the applier does after it has put an entry down.
@@ -209,8 +214,9 @@ struct State {
     /// The last [`Ending::Exempt`] of each entry that is still in the log.
     exempt_to: BTreeMap<Index, u32>,
     memory_request: Option<MemoryRequest>,
-    /// The approved statements of entries up to here have no limit of memory.
-    unbounded_to: Index,
+    /// The approved statements of entries up to here may take `lifted_bytes` of memory.
+    lifted_to: Index,
+    lifted_bytes: usize,
     /// Something was refused that the applier may have run already. It must begin anew.
     is_stale: bool,
 }
@@ -250,7 +256,7 @@ impl State {
     fn open_memory_request(&self) -> Option<MemoryRequest> {
         self.memory_request.filter(|it| match it.is_approved {
             _ if self.is_stale => false,
-            true => it.statement.entry > self.unbounded_to,
+            true => it.was_lifted || it.statement.entry > self.lifted_to,
             false => it.statement >= self.approved_to(),
         })
     }
@@ -366,8 +372,9 @@ impl Applying {
             std::cmp::Ordering::Equal => approved.number,
             std::cmp::Ordering::Greater => u32::MAX,
         };
-        let is_bounded = id.index > state.unbounded_to;
-        let memory = MemoryVerdicts { refused: refused(Ending::NoMemory), approved_to, is_bounded };
+        let lifted_bytes = (id.index <= state.lifted_to).then_some(state.lifted_bytes);
+        let memory =
+            MemoryVerdicts { refused: refused(Ending::NoMemory), approved_to, lifted_bytes };
         Refusals {
             statements: refused(Ending::NoSpace),
             fits_to: state.fits_to,
@@ -589,25 +596,32 @@ impl Applying {
         let last = StatementId { entry: Index(u64::MAX), number: u32::MAX };
         applying.decided([Decision { statement: last, ending: Ending::Done }]);
         applying.decided(cancellations);
-        applying.lift_memory_limit(Index(u64::MAX));
+        applying.lift_to(Index(u64::MAX), usize::MAX / 2);
         applying
     }
 
     /// As [`Applying::of_replay`], for a replica that can take a snapshot instead.
     pub fn of_edge(cancellations: impl IntoIterator<Item = Decision>) -> Applying {
         let applying = Applying::of_replay(cancellations);
-        applying.lift_memory_limit(Index(0));
+        applying.lift_to(Index(0), 0);
         applying
     }
 
-    /// Lets the approved statements of entries up to here take any memory.
+    /// Lets the approved statements of entries up to here take the memory of the whole machine.
     pub fn lift_memory_limit(&self, upto: Index) {
-        self.state.lock().unbounded_to = upto;
+        // The machine has room for two of the largest commit.
+        let of_machine = budget::commit_bytes_max().map_or(u64::MAX, |it| 2 * it);
+        self.lift_to(upto, of_machine.min(LIFTED_BYTES_MAX) as usize);
+    }
+
+    fn lift_to(&self, upto: Index, bytes: usize) {
+        let mut state = self.state.lock();
+        (state.lifted_to, state.lifted_bytes) = (upto, bytes);
         self.changed.notify_all();
     }
 
     pub(crate) fn bounds_memory(&self, entry: Index) -> bool {
-        entry > self.state.lock().unbounded_to
+        entry > self.state.lock().lifted_to
     }
 
     pub fn open_memory_request(&self) -> Option<MemoryRequest> {

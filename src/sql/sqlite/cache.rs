@@ -10,13 +10,10 @@
 
 use super::{Connection, PreparedStatement, SqliteError, connection::nul_in_sql};
 use crate::language::tokens::{self, Leading};
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
-
-/// An entry has few strings of this length, so searching it for each of them is cheap.
-const SHARED_SQL_BYTES_MIN: usize = 4 << 20;
 
 /// Longer strings (bulk inserts with literals) are rarely repeated and would use much memory.
 const CACHED_SQL_BYTES_MAX: usize = 4096;
@@ -54,31 +51,20 @@ pub struct Cached<M> {
 pub struct Script<'a> {
     sql: &'a str,
     at: usize,
-    /// A copy of the string that ends with NUL. It is made when a statement must be prepared.
-    copy: Option<CString>,
-    /// Bytes that hold the string and a NUL from this position on, so that it needs no copy.
-    shared: Option<(Arc<[u8]>, usize)>,
+    /// The string with a NUL at its end. It is copied for that when a statement must be prepared.
+    terminated: Option<Cow<'a, CStr>>,
 }
 
 impl<'a> Script<'a> {
     pub fn new(sql: &'a str) -> Script<'a> {
-        Script { sql, at: 0, copy: None, shared: None }
+        Script { sql, at: 0, terminated: None }
     }
 
-    /// Spares a long string its copy if the log entry holds it. Its encoding continues with the
-    /// number of its parameters, and so with a NUL if it has none.
-    pub fn share(&mut self, payload: &Arc<[u8]>) {
-        let sql = self.sql.as_bytes();
-        if sql.len() < SHARED_SQL_BYTES_MIN || self.copy.is_some() || self.shared.is_some() {
-            return;
+    /// Spares the string its copy if `with_nul` knows of a NUL behind it.
+    pub fn share(&mut self, with_nul: impl FnOnce(&'a str) -> Option<&'a CStr>) {
+        if self.terminated.is_none() {
+            self.terminated = with_nul(self.sql).map(Cow::Borrowed);
         }
-        let is_terminated = |at: &usize| {
-            payload
-                .get(*at..=at + sql.len())
-                .is_some_and(|it| CStr::from_bytes_with_nul(it).is_ok())
-        };
-        let found = memchr::memmem::find(payload, sql).filter(is_terminated);
-        self.shared = found.map(|at| (Arc::clone(payload), at));
     }
 
     /// The part that has not run yet.
@@ -102,14 +88,11 @@ impl<'a> Script<'a> {
     }
 
     fn rest_nul_terminated(&mut self) -> Result<&CStr, SqliteError> {
-        if self.copy.is_none() && self.shared.is_none() {
-            self.copy = Some(CString::new(self.sql).map_err(|_| nul_in_sql())?);
+        if self.terminated.is_none() {
+            self.terminated = Some(Cow::Owned(CString::new(self.sql).map_err(|_| nul_in_sql())?));
         }
-        let bytes = match &self.shared {
-            Some((payload, at)) => &payload[*at..=at + self.sql.len()],
-            None => self.copy.as_ref().expect("made above").as_bytes_with_nul(),
-        };
-        // SAFETY: both have one NUL, their last byte, so every suffix of them is NUL-terminated
+        let bytes = self.terminated.as_ref().expect("made above").to_bytes_with_nul();
+        // SAFETY: a CStr has one NUL, its last byte, so every suffix of it is NUL-terminated
         // too. Looking for the NUL again with each statement would make a long script quadratic.
         Ok(unsafe { CStr::from_bytes_with_nul_unchecked(&bytes[self.at..]) })
     }

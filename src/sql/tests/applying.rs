@@ -249,3 +249,22 @@ fn pages_that_are_written_before_the_log_is_durable_are_not_seen() {
     assert_eq!(show(&outcomes[0]), show(&late.writer.apply_batch(&entries).unwrap()[0]));
     assert!(early.writer.digests().eq(late.writer.digests()));
 }
+
+#[test]
+fn a_lifted_limit_of_memory_is_tried_once_and_is_still_a_limit() {
+    use crate::monitor::applying::{MemoryRequest, Next, SupervisionRules};
+    let applying = Applying::of_edge([]);
+    let id = raft::LogId { term: raft::Term(1), index: raft::Index(5) };
+    let lifted = || {
+        applying.entry_begins(id, None, SupervisionRules::default()).memory.unwrap().lifted_bytes
+    };
+    let statement = StatementId { entry: id.index, number: 0 };
+    let request = MemoryRequest { statement, is_approved: true, was_lifted: false };
+    applying.await_memory(request);
+    assert_eq!((lifted(), applying.next()), (None, Next::Wait));
+    applying.lift_memory_limit(id.index);
+    assert!(lifted().is_some_and(|bytes| bytes as u64 <= 2 << 30));
+    assert_eq!(applying.next(), Next::Apply);
+    applying.await_memory(MemoryRequest { was_lifted: true, ..request });
+    assert!(applying.lacks_memory() && applying.next() == Next::Wait);
+}

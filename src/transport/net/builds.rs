@@ -228,6 +228,10 @@ impl Builds {
         self.others.lock().get(id).cloned()
     }
 
+    pub(super) fn write_bytes_max(&self, id: &NodeId) -> Option<u64> {
+        self.others.lock().get(id)?.write_mib_max.map(|mib| u64::from(mib) << 20)
+    }
+
     pub fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
         self.others.lock().retain(|id, _| is_member(id));
     }

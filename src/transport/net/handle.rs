@@ -264,7 +264,8 @@ impl NetHandle {
 
     /// The figures of the link to a peer; `None`: it is none.
     pub fn figures(&self, peer: &NodeId) -> Option<LinkFigures> {
-        self.shared.peers.read().get(peer).map(|peer| peer.figures())
+        let figures = self.shared.peers.read().get(peer)?.figures();
+        Some(LinkFigures { write_bytes_max: self.shared.builds.write_bytes_max(peer), ..figures })
     }
 
     /// `-metered-link`. Call it before `identify`.

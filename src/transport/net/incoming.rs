@@ -4,7 +4,7 @@
 
 use super::builds::LEVEL_BITS;
 use super::bulk_in::BulkReceiver;
-use super::call::{Call, CallAnswer, CallFailure, FailureKind, refused};
+use super::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
 use super::codec::{decode_call, decode_owned_call};
 use super::error::{Cause, ConnectionError, Refusal};
 use super::features;
@@ -588,6 +588,12 @@ impl Connection {
                 Ok(frame) => frame,
                 // The commit of a migration may take that long.
                 Err(FrameError::Idle) if responses.is_awaited() => continue,
+                Err(error @ FrameError::Skipped { tag }) => {
+                    let _ = responses.expect();
+                    AnswerSender::new(Arc::clone(responses), tag)
+                        .send(not_ready(&error.to_string()));
+                    continue;
+                }
                 Err(error) => return ended_by(error),
             };
             let Frame { kind, cluster, tag, payload } = frame;

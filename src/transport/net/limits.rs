@@ -79,6 +79,8 @@ pub const CALLS_IN_FLIGHT_MAX: usize = 8192;
 pub const CALL_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Calls of at least this size use a separate connection, so that small ones never wait for them.
 pub const LARGE_CALL_BYTES: usize = 128 << 10;
+/// A long call that finds no memory in this time is skipped, and its sender may try again.
+pub(super) const LONG_CALL_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Calls of one connection that have no response yet. Beyond it calls are refused at once. The
 /// limit is higher than `CALLS_IN_FLIGHT_MAX`, because a caller gives up late calls.
 pub const CALLS_UNANSWERED_MAX: usize = 2 * CALLS_IN_FLIGHT_MAX;

@@ -106,9 +106,11 @@ pub(super) fn receive<'a>(
         input.is_paced.set(is_large);
         max(header)
     };
-    let frame = reader.next_on_slow_link(&input, deadline, seen, is_member)?;
-    input.confirm();
-    Ok(frame)
+    let frame = reader.next_on_slow_link(&input, deadline, seen, is_member);
+    if let Ok(_) | Err(FrameError::Skipped { .. }) = frame {
+        input.confirm();
+    }
+    frame
 }
 
 /// Sends a receipt before it waits for more of a paced frame.

@@ -106,6 +106,8 @@ pub struct LinkFigures {
     pub round_trip: Option<Duration>,
     /// The pause between heartbeats that the peer asks for.
     pub pause: Duration,
+    /// The memory that the peer has for a write, if it has told that.
+    pub write_bytes_max: Option<u64>,
 }
 
 /// The time in tags. It comes from the wall clock, so that echoes stay valid across a restart. A
@@ -154,6 +156,7 @@ impl PeerTraffic {
             receipts: self.receipts.load(Relaxed),
             round_trip: times.round_trip,
             pause: times.pause,
+            write_bytes_max: None,
         }
     }
 }

@@ -88,8 +88,9 @@ alarms! {
             backup](troubleshooting.md#a-database-is-damaged).";
     ApplierStopped("applier_stopped", "store", None)
         "The node applies nothing, because a write needs more space for the database or for \
-         temporary files."
-        => "[Free space](troubleshooting.md#the-disk-is-full). The node then goes on by itself.";
+         temporary files, or more memory than the leader's machine has."
+        => "[Free space](troubleshooting.md#the-disk-is-full). The node then goes on by itself. If \
+            the alarm names memory, restart a voter with more of it.";
     EntryWithheld("entry_withheld", "store", None)
         "A [log entry has crashed this node](troubleshooting.md#a-node-crashes-at-each-start) \
          repeatedly. It applies nothing until the nodes have decided about the entry."

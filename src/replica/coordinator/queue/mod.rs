@@ -26,6 +26,7 @@ use ferrolite_base::auth::{Credentials, Operation};
 use ferrolite_base::command::{Parameter, Statement, StatementResult, Value, strict};
 use ferrolite_base::sys::admission::Reserved;
 use ferrolite_base::sys::budget;
+use ferrolite_base::sys::long_writes::LONG_BYTES;
 use ferrolite_base::telemetry::vars;
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{Leading, leading};
@@ -161,6 +162,9 @@ impl QueueHandle {
         if let Err(error) = self.coordinator.check_queued(&statements).and_then(|()| grants()) {
             return done(Err(error));
         }
+        if let Err(error) = self.check_memory(&statements) {
+            return done(Err(error));
+        }
         // A stopping node cannot promise to write later. This client has not asked to wait, so its
         // timeout may be too short for that.
         let stopping = &self.coordinator.restart.stopping;
@@ -214,6 +218,15 @@ impl QueueHandle {
             _capacity: capacity,
         };
         self.admission.enter(Arrival { queued, done, deadline, urgency: None }, lock_wait_max);
+    }
+
+    /// Refuses what is too large for the smallest member, while its client can still be told.
+    fn check_memory(&self, statements: &[Statement]) -> Result<(), Error> {
+        let bytes = bytes_of(statements);
+        let node = self.coordinator.replica.opened().filter(|_| bytes > LONG_BYTES);
+        let Some(node) = node else { return Ok(()) };
+        node.check_length(bytes).map_err(Error::NoSpace)?;
+        node.check_texts(statements).map_err(Error::Request)
     }
 
     /// The last sequence number whose batch is written; 0 at first.

@@ -20,6 +20,7 @@ use super::routing::leader::Route;
 use super::{Coordinator, CoordinatorSettings, Done, Error, RequestOptions, Session, activity};
 use crate::activity::Activity;
 use crate::legacy::temporary_tables;
+use crate::node::NodeHandle;
 use crate::node::handle::ApplyDone;
 use ferrolite_base::auth::{AccessControl, Callers};
 use ferrolite_base::command::request_id::{KeyError, Lifetime};
@@ -174,6 +175,9 @@ impl Coordinator {
             let is_plain = !self.permissions.may_have_grants(&options.callers)
                 && self.permissions.guard_of(&action, &options.callers).is_none();
             if options.idempotency_key.is_none() && !once && is_plain && !may_move {
+                if let Err(error) = check_texts(node, &action) {
+                    return done(Err(error));
+                }
                 let activity = activity::begin_write(node, options.client(), &action);
                 let wait_max = lock_wait_max(options.timeout);
                 let label = activity.label();
@@ -223,6 +227,13 @@ impl CoordinatorSettings {
     pub(super) fn vm_steps_max(&self, options: &RequestOptions) -> u64 {
         vm_steps(options.db_timeout, self.write_steps_max)
     }
+}
+
+/// Keeps a request out of the log that every replica would have to refuse. The batch of a queue
+/// was checked in its parts.
+fn check_texts(node: &NodeHandle, action: &Action) -> Result<(), Error> {
+    let request = action.request().filter(|it| !it.queued);
+    request.map_or(Ok(()), |it| node.check_texts(&it.statements)).map_err(Error::Request)
 }
 
 /// Turns the node's result into the coordinator's.

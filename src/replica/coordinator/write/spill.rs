@@ -4,12 +4,10 @@
 use crate::coordinator::Error;
 use ferrolite_base::command::{Action, Command, codec};
 use ferrolite_base::sys::descriptors::{self, Descriptors};
+use ferrolite_base::sys::long_writes::LONG_BYTES;
 use ferrolite_base::sys::machine::unnamed::ScratchFile;
 use std::io::{self, Write};
 use std::path::Path;
-
-/// A shorter write stays in memory.
-const LONG_BYTES: usize = 4 << 20;
 
 pub struct Spilled {
     file: ScratchFile,
@@ -29,9 +27,13 @@ impl Spilled {
         Ok(Spilled { file, _descriptor })
     }
 
+    pub fn length(&self) -> usize {
+        self.file.bytes() as usize
+    }
+
     /// Fails if the disk has needed the space meanwhile.
     pub fn bytes(&self) -> io::Result<Vec<u8>> {
-        let mut payload = vec![0; self.file.bytes() as usize];
+        let mut payload = vec![0; self.length()];
         self.file.read_exact_at(&mut payload, 0).map(|()| payload)
     }
 

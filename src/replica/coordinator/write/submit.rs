@@ -2,8 +2,8 @@
 //! The state machine [`Write`] picks each step, and a [`Submission`] carries it out: it proposes
 //! the write here, forwards it to the leader, or sets the timer for a retry.
 
-use super::WriteDone;
 use super::spill::Spilled;
+use super::{WriteDone, check_texts};
 use crate::activity::{Activity, Client, TEXT_WITHDRAWN};
 use crate::coordinator::machine::write::{Step, Write};
 use crate::coordinator::routing::leader::Route;
@@ -11,7 +11,7 @@ use crate::coordinator::{Coordinator, Error, activity};
 use crate::node::upgrade::{RISING_INTERVAL, rising_deadline};
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{Action, RequestId};
-use ferrolite_base::sys::{clock, random};
+use ferrolite_base::sys::{clock, long_writes, random};
 use ferrolite_transport::net::call::{Call, WriteCall};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,6 +82,12 @@ impl Submission {
             Route::Here(node) if node.is_quarantined() => Err(Error::Quarantined),
             route => Ok(route),
         });
+        let spilled = self.spilled.as_ref().filter(|_| route.is_ok());
+        let room = spilled.map(|it| long_writes::admit(it.length(), Duration::ZERO));
+        if let Some(None) = room {
+            let step = self.write.postpone(clock::now());
+            return self.carry_out(step);
+        }
         let route = route.and_then(|route| self.restore().map(|()| route));
         let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
         let step = self.write.attempt(clock::now(), destination);
@@ -109,24 +115,31 @@ impl Submission {
         }
     }
 
-    /// Refuses a write that is too long before the leader has to receive it, and spills a long one.
+    /// Refuses a write that is too large before the leader receives it, and spills a long one.
     fn make_room(&mut self, step: Step) -> Step {
         if let Step::Propose { payload, .. } | Step::Forward { payload, .. } = &step
+            && self.spilled.is_none()
             && Spilled::suits(payload)
         {
-            let node = self.coordinator.replica.opened();
-            if let Some(Err(why)) = node.map(|node| node.check_entry(payload.len())) {
-                return self.write.attempt(clock::now(), Err(Error::NoSpace(why)));
+            if let Some(refusal) = self.refusal(payload) {
+                return self.write.attempt(clock::now(), Err(refusal));
             }
-            if self.spilled.is_none() {
-                // Without disk space it stays in memory, because it may be a delete.
-                self.spilled = Spilled::new(&self.coordinator.settings.data_dir, payload).ok();
-            }
+            // Without disk space it stays in memory, because it may be a delete.
+            self.spilled = Spilled::new(&self.coordinator.settings.data_dir, payload).ok();
         }
         if self.spilled.is_some() {
             self.write.drop_statements();
         }
         step
+    }
+
+    fn refusal(&self, payload: &[u8]) -> Option<Error> {
+        let node = self.coordinator.replica.opened()?;
+        let checked = node.check_entry(payload).map_err(Error::NoSpace);
+        let refusal = checked.and_then(|()| check_texts(node, self.write.action())).err()?;
+        // The client may repeat a write that was stored before a smaller member lowered the limit.
+        let is_stored = matches!(node.readers().outcome_of(self.write.request()), Ok(Some(_)));
+        (!is_stored).then_some(refusal)
     }
 
     fn restore(&mut self) -> Result<(), Error> {

@@ -12,10 +12,11 @@
 //! the leader has *marked* its entry (`sql::apply::limits::marks`).
 
 use super::Consensus;
+use super::memory::Shortage;
 use ferrolite_base::command::{Action, Command, Decision, Ending, StatementId, codec};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_sql::REFUSABLE_BYTES;
-use ferrolite_sql::monitor::applying::{MemoryRequest, SpaceRequest, UndecidedStatement};
+use ferrolite_sql::monitor::applying::{SpaceRequest, UndecidedStatement};
 use raft::{Append, Entry, Index, NodeId, Term};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -46,6 +47,7 @@ pub(crate) struct Decisions {
     pub(super) due_at: Option<Instant>,
     /// The write for which this node has last tried to hand the leadership over, and when.
     handed_over: Option<(StatementId, Instant)>,
+    pub(super) shortage: Option<Shortage>,
 }
 
 impl Decisions {
@@ -95,6 +97,7 @@ impl Consensus {
 
     /// On the leader, logs the decisions that its own applier or a follower's is waiting for.
     pub(super) fn decide(&mut self) {
+        self.end_shortage_of_memory();
         let applying = &self.state.applying;
         let case = applying.undecided_statement();
         let reminder = applying.take_reminder();
@@ -129,17 +132,6 @@ impl Consensus {
             self.log_decision(statement, Ending::TimedOut);
         } else {
             self.skips.decisions.due_at = deadline;
-        }
-    }
-
-    /// Refuses a statement that has passed the limit here. If it is too late for that, the leader
-    /// must try, because nobody sends it a snapshot.
-    fn decide_memory(&mut self, MemoryRequest { statement, is_approved }: MemoryRequest) {
-        if is_approved {
-            log::warn!(target: "store", "log entry {} needs more memory than -memory-budget allows", statement.entry);
-            self.state.applying.lift_memory_limit(statement.entry);
-        } else {
-            self.log_decision(statement, Ending::NoMemory);
         }
     }
 
@@ -249,7 +241,7 @@ impl Consensus {
 
     /// Logs a decision unless the statement has one. It bypasses the queued writes, which depend on
     /// it. During a leadership transfer the proposal fails, and a later round retries.
-    fn log_decision(&mut self, statement: StatementId, ending: Ending) {
+    pub(super) fn log_decision(&mut self, statement: StatementId, ending: Ending) {
         if self.skips.decisions.all().any(|it| it.statement >= statement) {
             return;
         }

@@ -9,7 +9,7 @@
 //! and `dispatch`, which uses `replay`, `skips` and `decisions`. Reads use `reads` and `pauses`.
 //! Transactions use `write_lock`, `commits` and `rowid_cache`. Followers are served by `peers`,
 //! `lag` and `snapshots`. Who leads is steered by `admin`, `candidacy`, `fitness` and `blockage`.
-//! `log_space` keeps the log within the disk.
+//! `log_space` keeps the log within the disk, and `memory` decides about writes that need too much.
 
 mod admin;
 mod blockage;
@@ -22,6 +22,7 @@ mod fitness;
 mod input;
 mod lag;
 mod log_space;
+mod memory;
 mod pauses;
 mod peers;
 pub(crate) mod pending;
@@ -339,7 +340,7 @@ impl Consensus {
             RaftInput::Entries(entries) => {
                 self.replay.took(entries, self.now.at, &mut self.effects)
             }
-            RaftInput::PeerEntries { peer, entries } => self.replica.log_read(&peer, entries),
+            RaftInput::PeerEntries { peer, entries } => self.send_read_back(peer, entries),
             RaftInput::Purged { purged_to, log_bytes } => {
                 self.log.bytes = log_bytes;
                 self.log.purged_to = purged_to;

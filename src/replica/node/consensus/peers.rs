@@ -6,21 +6,28 @@ use super::pauses::commit_in;
 use super::{Consensus, Effect, Links};
 use crate::node::state::status::PeerContact;
 use crate::node::threads::wal_thread::WalInput;
+use ferrolite_base::sys::long_writes::LONG_BYTES;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
-use raft::{Envelope, Index, LogId, Message, NodeId, Standing, StepError, Suffrage};
+use raft::{Entry, Envelope, Index, LogId, Message, NodeId, Standing, StepError, Suffrage};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How often the state of the peers is published.
 const CONTACTS_INTERVAL: Duration = Duration::from_millis(100);
+/// A long entry on a narrow link holds up those for other peers no longer than this.
+const READ_BACK_TIME_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Peers {
     progress: BTreeMap<NodeId, PeerProgress>,
     pub(super) backlog: Backlog,
     contacts_next: Instant,
     log_ages: LogAges,
+    /// The long entry that was last read from the log for a peer, and the end of its turn.
+    read_back: Option<(Entry, Instant)>,
+    /// These peers need another long entry, and wait for that turn to end.
+    postponed: Vec<NodeId>,
     /// Whether this node was a member in the last round.
     standing: Standing,
     /// `-raft-remove-shutdown`: a removed node says that it is shut down.
@@ -34,6 +41,8 @@ impl Peers {
             backlog: Backlog::default(),
             contacts_next: now,
             log_ages: LogAges::default(),
+            read_back: None,
+            postponed: Vec::new(),
             standing: Standing::Unknown,
             retires_when_removed,
         }
@@ -88,9 +97,13 @@ impl Consensus {
             // Drop the entries as if the network had lost them. The leader sends them again.
             return;
         }
-        if matches!(envelope.message, Message::HeartbeatReply { .. }) {
-            let pause = links.figures(&envelope.from).pause;
-            self.replica.grant_pause(&envelope.from, pause.as_millis() as u64);
+        // A peer that lacks older entries rejects an Append before it gets any of them.
+        if let Message::HeartbeatReply { .. } | Message::AppendReject { .. } = envelope.message {
+            let figures = links.figures(&envelope.from);
+            self.replica.limit_entries(&envelope.from, figures.write_bytes_max);
+            if let Message::HeartbeatReply { .. } = envelope.message {
+                self.replica.grant_pause(&envelope.from, figures.pause.as_millis() as u64);
+            }
         }
         if let Message::TimeoutNow { .. } | Message::Vote { transfer: true, .. } = envelope.message
         {
@@ -139,6 +152,36 @@ impl Consensus {
             self.raise(alarm);
         }
         self.begin_transfers();
+    }
+
+    /// Sends entries from the log to a peer that lags. Peers share a long one or take turns, so
+    /// that their copies do not add up.
+    pub(super) fn send_read_back(&mut self, peer: NodeId, mut entries: Vec<Entry>) {
+        if let [entry] = &mut entries[..]
+            && entry.payload.len() > LONG_BYTES
+        {
+            self.end_read_back();
+            let until = self.now.at + READ_BACK_TIME_MAX;
+            let (sent, _) = self.peers.read_back.get_or_insert_with(|| (entry.clone(), until));
+            if sent.id != entry.id {
+                return self.peers.postponed.push(peer);
+            }
+            entry.payload = Arc::clone(&sent.payload);
+        }
+        self.replica.log_read(&peer, entries);
+    }
+
+    fn end_read_back(&mut self) {
+        let now = self.now.at;
+        let is_over = |(entry, until): &mut (Entry, Instant)| {
+            Arc::strong_count(&entry.payload) == 1 || now >= *until
+        };
+        if self.peers.read_back.take_if(is_over).is_some() {
+            // After an empty answer, Raft asks again.
+            for peer in std::mem::take(&mut self.peers.postponed) {
+                self.replica.log_read(&peer, Vec::new());
+            }
+        }
     }
 
     fn raise(&mut self, alarm: raft::Alarm) {
@@ -212,6 +255,7 @@ impl Consensus {
             return;
         }
         self.peers.contacts_next = now + CONTACTS_INTERVAL;
+        self.end_read_back();
         self.judge_fitness();
         self.publish_log_need();
         self.replica.expect_pause(links.heartbeat_pause().as_millis() as u64);

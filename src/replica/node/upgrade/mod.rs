@@ -35,12 +35,13 @@ pub(crate) use transition::Transition;
 use super::repair::quarantine::Quarantine;
 use super::repair::verify;
 use super::{NodeHandle, Store};
-use ferrolite_base::command::{Action, FeatureLevel, Settings, Zone};
+use ferrolite_base::command::{Action, FeatureLevel, Settings, Statement, Zone, codec};
 use ferrolite_base::config::{ClusterFlags, Config};
 use ferrolite_base::sys::budget;
+use ferrolite_base::sys::long_writes::LONG_BYTES;
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
-use ferrolite_sql::build_check;
+use ferrolite_sql::{build_check, text_outgrows};
 use ferrolite_transport::net::{NetHandle, Profile};
 use last_build::LastBuild;
 use parking_lot::{Condvar, Mutex};
@@ -134,8 +135,25 @@ impl NodeHandle {
         self.state.upgrade.in_force.lock().clone()
     }
 
-    /// Refuses an entry, other than a commit, that is too long for the smallest member.
-    pub(crate) fn check_entry(&self, bytes: usize) -> Result<(), String> {
+    /// Refuses an entry, other than a commit, that is too long for the smallest member. Queued
+    /// writes are checked before they are acknowledged, and must not fail later.
+    pub(crate) fn check_entry(&self, payload: &[u8]) -> Result<(), String> {
+        if codec::is_queued(payload) { Ok(()) } else { self.check_length(payload.len()) }
+    }
+
+    /// Refuses statements of which the text shows that they need more than the memory of a write.
+    pub(crate) fn check_texts(&self, statements: &[Statement]) -> Result<(), String> {
+        for Statement { sql, .. } in statements.iter().filter(|it| it.sql.len() > LONG_BYTES) {
+            let limit = self.settings().write_memory;
+            if let Some(limit) = limit.filter(|it| text_outgrows(sql, it.bytes())) {
+                return Err(limit.refusal());
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`Self::check_entry`], for a write of so many bytes.
+    pub(crate) fn check_length(&self, bytes: usize) -> Result<(), String> {
         let Some(limit) = self.settings().write_memory else { return Ok(()) };
         let is_alone = self.state.raft.members.lock().len() <= 1;
         let bytes_max = budget::entry_bytes_max(limit.bytes(), is_alone);

@@ -235,7 +235,7 @@ impl Replay {
             self.checks.compare(*index, hash);
         }
         let is_hashed = matches!(action, Some(Action::Hash));
-        self.batch.push((entry.id, item));
+        self.batch.push((entry.id, item.unpacked()));
         if is_hashed {
             self.flush()?;
             return self.checks.compute(&self.database).map_err(fatal);

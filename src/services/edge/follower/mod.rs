@@ -115,7 +115,9 @@ impl Follower {
             hash: None,
             heartbeats: VecDeque::new(),
             is_log_gone: false,
-            segment_bytes_max: budget::commit_bytes_max().unwrap_or(u64::MAX),
+            segment_bytes_max: budget::commit_bytes_max()
+                .unwrap_or(u64::MAX)
+                .min(2 * budget::get().write_bytes_max() as u64),
             other_cluster: None,
             is_rewinding: false,
             stalls: 0,
@@ -203,7 +205,7 @@ struct Following {
     heartbeats: VecDeque<(Index, Instant)>,
     /// The log cannot continue from here, so the next request is for a snapshot.
     is_log_gone: bool,
-    /// A larger segment would not fit into memory beside its unpacked entries.
+    /// The memory for a segment and its unpacked entries together. SQLite needs the rest.
     segment_bytes_max: u64,
     /// The cluster that the source has just named as its own, instead of sending the log.
     other_cluster: Option<ClusterId>,
@@ -531,6 +533,7 @@ impl Following {
 
     /// Applies the new entries of a segment. Returns false if it contradicts this replica's log.
     fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, FollowError> {
+        let entries_bytes_max = self.segment_bytes_max.saturating_sub(bytes.len() as u64);
         let segment = Segment::open_unnamed(bytes).map_err(broken)?;
         let head = &segment.head;
         let at = self.point();
@@ -538,8 +541,7 @@ impl Following {
         if head.name.cluster != self.replica().cluster() || before.id.index > at.id.index {
             return Err(invalid());
         }
-        let Some(mut entries) = segment.entries_below(self.segment_bytes_max).map_err(broken)?
-        else {
+        let Some(mut entries) = segment.entries_below(entries_bytes_max).map_err(broken)? else {
             self.bypass_large_segment();
             return Ok(true);
         };

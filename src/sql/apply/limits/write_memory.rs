@@ -10,17 +10,21 @@
 //! decision (`large`), and it is not cached, which would hide the cost of compiling it.
 //!
 //! Any later decision *approves* a statement, because the leader has got past it. It then runs with
-//! slack, and a replica that is too small even for that takes a snapshot. An open transaction is no
-//! replica, so there the count alone decides.
+//! slack, and a replica that is too small even for that takes a snapshot. A leader hands over, or
+//! *lifts* its limit to the memory of its machine. An open transaction is no replica, so there the
+//! count alone decides.
 
 use crate::apply::item::Item;
 use crate::apply::limits::supervision;
+use crate::apply::long_entry::LongEntry;
 use crate::fatal::Fatal;
+use crate::language::tokens::{self, Token, Tokens};
 use crate::monitor::applying::{MemoryRequest, MemoryVerdicts};
-use crate::sqlite::memory::{Budget, Excess, MemoryCharge};
+use crate::sqlite::memory::{Budget, Excess};
 use crate::sqlite::{Connection, SqliteError, code};
 use ferrolite_base::command::{Action, Command, Settings, StatementId, codec};
 use ferrolite_base::sys::{admission, budget};
+use parking_lot::Mutex;
 use raft::Index;
 use std::sync::Arc;
 
@@ -28,11 +32,50 @@ use std::sync::Arc;
 /// lowest limit, even between 32 and 64 bits.
 const HEAVY_BYTES: i64 = budget::WRITE_BYTES_MIN as i64 / 9;
 
-/// From this size on, an entry lowers the limit of its statements.
-const LONG_ENTRY_BYTES: usize = 4 << 20;
+/// SQLite compiles each item of a list into at least one instruction of this size.
+const ITEM_BYTES_MIN: usize = 24;
 
 /// The applier and the connections of reads and transactions each hold the schema.
 const SCHEMA_COPIES: usize = 4;
+/// What a schema that is too large already may gain, such as the new table of a migration.
+const SCHEMA_GROWTH_BYTES: usize = 1 << 20;
+
+/// Whether the text alone shows that one of its statements needs more than `limit`.
+pub fn text_outgrows(sql: &str, limit: usize) -> bool {
+    let items_max = limit / ITEM_BYTES_MIN;
+    let mut items = 0;
+    let is_beyond = |token: Token<'_>| {
+        match token {
+            Token::Symbol(',') => items += 1,
+            Token::Symbol(';') => items = 0,
+            _ => {}
+        }
+        items > items_max
+    };
+    sql.len() > items_max
+        && memchr::memchr_iter(b',', sql.as_bytes()).count() > items_max
+        && Tokens::new(sql).any(is_beyond)
+}
+
+/// The size up to which statements may enlarge the schema. It is the same for all connections.
+struct SchemaCeiling {
+    limit: usize,
+    bytes: usize,
+}
+
+static SCHEMA_CEILING: Mutex<SchemaCeiling> = Mutex::new(SchemaCeiling { limit: 0, bytes: 0 });
+
+impl SchemaCeiling {
+    /// Only a schema that is older than the limit, or comes from a load, raises the ceiling.
+    fn over(&mut self, schema_bytes: usize, limit: usize) -> usize {
+        // A schema also grows a little while it is used.
+        if limit != self.limit || schema_bytes > self.bytes + self.bytes / 8 {
+            let bytes = (limit / SCHEMA_COPIES).max(schema_bytes + SCHEMA_GROWTH_BYTES);
+            *self = SchemaCeiling { limit, bytes };
+        }
+        self.bytes.max(schema_bytes)
+    }
+}
 
 /// What a connection knows of the memory of its statements.
 #[derive(Default)]
@@ -42,8 +85,8 @@ pub(crate) struct WriteMemory {
     is_private: bool,
     /// `None` unless a supervised entry runs.
     entry: Option<(Index, MemoryVerdicts)>,
-    /// The bytes of the entry, if it is long.
-    pub payload: Option<Arc<[u8]>>,
+    entry_bytes: usize,
+    pub(in crate::apply) long: Option<Arc<LongEntry>>,
     pub statement: Current,
     /// The next commit must wait for the leader.
     pub must_wait: bool,
@@ -59,6 +102,10 @@ pub(crate) struct Current {
     /// What its earlier phases have left allocated.
     held: i64,
     pub is_heavy: bool,
+    /// The size of the schema before it, if it may enlarge that.
+    schema_bytes: Option<usize>,
+    /// What it may take beyond the limit, because it frees as much first.
+    credit: usize,
 }
 
 impl WriteMemory {
@@ -68,24 +115,25 @@ impl WriteMemory {
         WriteMemory { limit, is_private, ..WriteMemory::default() }
     }
 
-    /// Call it before the entry is decoded, which doubles it.
+    /// Call it before the entry is opened, which may double it.
     ///
     /// # Errors
     /// The entry was written for larger members than this one, and is put down.
     pub fn note_item(&mut self, entry: Index, item: &Item) -> Result<(), Fatal> {
-        self.payload = match item {
-            Item::Encoded(bytes) if bytes.len() >= LONG_ENTRY_BYTES => Some(Arc::clone(bytes)),
-            _ => None,
+        (self.entry_bytes, self.long) = match item {
+            Item::Encoded(bytes) => (bytes.len(), None),
+            Item::Long(long) => (long.bytes, Some(Arc::clone(long))),
+            _ => (0, None),
         };
-        let is_too_long = |payload: &Arc<[u8]>| {
-            payload.len() > budget::get().write_bytes_max() && !codec::is_commit(payload)
-        };
-        if self.limit.is_some()
-            && self.payload.as_ref().is_some_and(is_too_long)
+        if let Item::Encoded(bytes) = item
+            && self.limit.is_some()
+            && bytes.len() > budget::get().write_bytes_max()
+            && !codec::is_commit(bytes)
             && supervision::bounds_memory(entry)
         {
             let statement = StatementId { entry, number: 0 };
-            supervision::await_memory(MemoryRequest { statement, is_approved: true });
+            let request = MemoryRequest { statement, is_approved: true, was_lifted: false };
+            supervision::await_memory(request);
             return Err(Fatal::undecided());
         }
         Ok(())
@@ -131,7 +179,7 @@ impl WriteMemory {
 
     /// The thread stops working on this connection.
     pub fn rest(&mut self) {
-        self.payload = None;
+        self.long = None;
         admission::end_large_write();
     }
 
@@ -148,28 +196,35 @@ impl WriteMemory {
         let bytes_max = match &self.entry {
             None if self.is_private => limit.min(own),
             None => return None,
-            Some((_, verdicts)) if self.is_approved() && !verdicts.is_bounded => usize::MAX / 2,
-            Some(_) if self.is_approved() => own + own / 2,
-            Some(_) => {
-                let entry_bytes = self.payload.as_ref().map_or(0, |it| it.len());
-                budget::write_bytes_beside(limit.min(own), entry_bytes)
-            }
+            Some((_, verdicts)) if self.is_approved() => match verdicts.lifted_bytes {
+                Some(bytes) => bytes.saturating_sub(self.entry_bytes),
+                None => budget::write_bytes_beside(own, self.entry_bytes) / 2 * 3,
+            },
+            Some(_) => budget::write_bytes_beside(limit.min(own), self.entry_bytes),
         };
-        Budget::begin_write(bytes_max as i64, self.statement.held, self.is_private)
+        let bytes_max = (bytes_max as i64).saturating_add(self.statement.credit as i64);
+        Budget::begin_write(bytes_max, self.statement.held, self.is_private)
     }
 
     pub fn end(&mut self, budget: Option<Budget>) {
         let Some(used) = budget.map(Budget::end) else { return };
         self.statement.held = used.held;
-        if used.peak > HEAVY_BYTES || used.excess.is_some() {
+        self.note_use(used.peak, used.excess);
+    }
+
+    fn note_use(&mut self, peak: i64, excess: Option<Excess>) {
+        if peak > HEAVY_BYTES || excess.is_some() {
             self.statement.is_heavy = true;
             self.must_wait |= !self.is_approved();
         }
-        if let Some(excess) = used.excess.filter(|_| self.excess.is_none()) {
+        if let Some(excess) = excess.filter(|_| self.excess.is_none()) {
             let entry = self.entry.as_ref().map_or(Index(0), |(index, _)| *index);
-            let statement = StatementId { entry, number: self.statement.number.unwrap_or(0) };
-            let is_approved = self.is_approved();
-            self.excess = Some((excess, MemoryRequest { statement, is_approved }));
+            let request = MemoryRequest {
+                statement: StatementId { entry, number: self.statement.number.unwrap_or(0) },
+                is_approved: self.is_approved(),
+                was_lifted: self.entry.as_ref().is_some_and(|(_, it)| it.lifted_bytes.is_some()),
+            };
+            self.excess = Some((excess, request));
         }
     }
 
@@ -178,13 +233,31 @@ impl WriteMemory {
         self.statement.held = 0;
     }
 
-    /// Counts the schema for the statement that has enlarged it. Call it within a phase.
-    pub fn charge_schema(&self, connection: &Connection) -> Result<(), SqliteError> {
-        let is_counted = self.is_private || self.entry.is_some() && !self.is_approved();
-        if self.limit.is_none() || !is_counted {
-            return Ok(());
+    /// The statement `sql` is about to change the schema.
+    pub fn schema_changes(&mut self, connection: &Connection, sql: &str) {
+        let may_grow = self.limit.is_some() && tokens::begins_with(sql, &["create", "alter"]);
+        self.statement.schema_bytes = may_grow.then(|| connection.schema_bytes());
+        if tokens::begins_with(sql, &["alter"]) {
+            // SQLite reads the whole schema anew, in small blocks.
+            self.statement.credit = self.statement.schema_bytes.unwrap_or(0).saturating_mul(2);
         }
-        MemoryCharge::default().add(connection.schema_bytes().saturating_mul(SCHEMA_COPIES))
+    }
+
+    /// Fails the statement if it has enlarged the schema too much.
+    pub fn check_schema(&mut self, connection: &Connection) -> Result<(), SqliteError> {
+        let is_counted = self.is_private || self.entry.is_some() && !self.is_approved();
+        let Some((limit, before)) =
+            self.limit.zip(self.statement.schema_bytes).filter(|_| is_counted)
+        else {
+            return Ok(());
+        };
+        let ceiling =
+            SCHEMA_CEILING.lock().over(before, limit.min(budget::get().write_bytes_max()));
+        let bytes = connection.schema_bytes();
+        let excess = (bytes > ceiling).then_some(Excess::OverLimit);
+        // Ceilings differ between nodes, so the statement is heavy far below the lowest.
+        self.note_use(bytes as i64 * SCHEMA_COPIES as i64, excess);
+        excess.map_or(Ok(()), |_| Err(SqliteError::from_code(code::SQLITE_NOMEM)))
     }
 
     /// Why a statement of an open transaction has found no memory since the last call.
@@ -203,5 +276,32 @@ impl WriteMemory {
             }
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn only_the_lists_of_one_statement_show_that_it_is_too_large() {
+        let outgrows = |sql: String| text_outgrows(&sql, 100 * ITEM_BYTES_MIN);
+        let list = |commas| "1,".repeat(commas) + "1";
+        assert!(outgrows(format!("SELECT 1; DELETE FROM t WHERE a IN ({})", list(101))));
+        assert!(!outgrows(format!("DELETE FROM t WHERE a IN ({}) -- ,,,", list(100))));
+        assert!(!outgrows(format!("INSERT INTO t VALUES('{0}') /* {0} */", list(500))));
+        assert!(!outgrows(format!("INSERT INTO t VALUES({});", list(60)).repeat(5)));
+    }
+
+    #[test]
+    fn statements_never_raise_the_ceiling_of_the_schema_but_an_older_schema_does() {
+        let mut ceiling = SchemaCeiling { limit: 0, bytes: 0 };
+        let mut over = |mib: usize, limit: usize| ceiling.over(mib * MIB, limit * MIB) / MIB;
+        assert_eq!([0, 21, 22, 23, 22].map(|mib| over(mib, 88)), [22, 22, 22, 23, 22]);
+        // A load, and then a migration.
+        assert_eq!([40, 41, 30].map(|mib| over(mib, 88)), [41; 3]);
+        assert_eq!([over(30, 36), over(30, 400)], [31, 100]);
     }
 }

@@ -34,8 +34,8 @@ impl Core<'_> {
         {
             return Err(refusal);
         }
-        if let Some(payload) = &self.db.memory.payload {
-            script.share(payload);
+        if let Some(long) = &self.db.memory.long {
+            script.share(|sql| long.with_nul(sql));
         }
         self.compile(script)
     }

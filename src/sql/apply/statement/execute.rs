@@ -17,7 +17,7 @@ use crate::apply::rules::Rules;
 use crate::builtins::vector_index;
 use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
-use crate::language::tokens::{self, Leading};
+use crate::language::tokens::Leading;
 use crate::limits::{ENTRY_RESULT_BYTES_MAX, response_too_large};
 use crate::monitor::applying::long_steps;
 use crate::own_table::catalogue;
@@ -90,6 +90,9 @@ impl Core<'_> {
         let began = self.db.observers.changes.statement_begins(&self.db.connection, meta)?;
         // Earlier writes of virtual tables go into the digest now, not as this statement's.
         self.db.digest_flushes();
+        if is_ddl {
+            self.db.memory.schema_changes(&self.db.connection, compiled.statement.sql());
+        }
 
         let mut executed = match meta.leading {
             Leading::Vacuum => self.step(compiled),
@@ -228,7 +231,7 @@ impl Core<'_> {
             "main"
         };
         let budget = db.memory.begin();
-        let mut followed = match added_column::table_with_new_column(sql) {
+        let followed = match added_column::table_with_new_column(sql) {
             Some(table) => added_column::rebuild_indexes(&db.connection, schema, &table),
             None if new_trigger::is_create_trigger(sql) => {
                 new_trigger::check(&db.connection, db.rules)
@@ -236,10 +239,8 @@ impl Core<'_> {
             None if db.extensions.has_vectors => vector_index::check_new(&db.connection, sql),
             None => Ok(()),
         };
-        if followed.is_ok() && tokens::begins_with(sql, &["create", "alter"]) {
-            followed = db.memory.charge_schema(&db.connection);
-        }
         db.memory.end(budget);
+        let followed = followed.and_then(|()| db.memory.check_schema(&db.connection));
         db.memory.check().map(|()| followed)
     }
 

@@ -16,9 +16,11 @@
 
 use super::limits::{
     BUFFER_KEPT_BYTES, FRAME_BYTES_PER_S_MIN, FRAME_STALL_MAX, INCOMING_BYTES_MAX,
-    MEMBER_BYTES_PER_S_MIN, READ_BUFFER_BYTES,
+    LONG_CALL_WAIT_MAX, MEMBER_BYTES_PER_S_MIN, READ_BUFFER_BYTES,
 };
 use byteorder::{ByteOrder, LE};
+use ferrolite_base::sys::byte_budget::Charge;
+use ferrolite_base::sys::long_writes::{self, LONG_BYTES};
 use raft::ClusterId;
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -142,6 +144,9 @@ pub enum FrameError {
     /// All frames that are being received need too much memory together.
     #[error("too much is being received at once")]
     NoRoom,
+    /// A long call has found no memory, and was read without being kept. The next frame follows.
+    #[error("the node is busy with other large requests (-memory-budget): try again")]
+    Skipped { tag: u64 },
     #[error("{0}")]
     Io(io::Error),
 }
@@ -257,6 +262,8 @@ pub struct FrameReader {
     /// The payload of a frame that does not fit into `buffer`.
     large: Vec<u8>,
     large_counted: usize,
+    /// Counts a long call until the next frame, by when it is in the log or refused.
+    long: Option<Charge>,
     incoming: Arc<IncomingBytes>,
     /// The longest pause within a frame.
     pub(super) stall: Duration,
@@ -277,6 +284,7 @@ impl FrameReader {
             end: 0,
             large: Vec::new(),
             large_counted: 0,
+            long: None,
             incoming,
             stall: FRAME_STALL_MAX,
         }
@@ -287,7 +295,7 @@ impl FrameReader {
     /// of `input` may time out (`WouldBlock`), so that deadlines can be checked.
     ///
     /// # Errors
-    /// After any error except `Idle`, the connection cannot be used any more.
+    /// After any error except `Idle` and `Skipped`, the connection cannot be used any more.
     pub fn next(
         &mut self,
         input: impl Read,
@@ -332,6 +340,13 @@ impl FrameReader {
         let rate = if is_member(&header) { MEMBER_BYTES_PER_S_MIN } else { FRAME_BYTES_PER_S_MIN };
         let whole_by = stalled + Duration::from_secs(header.length as u64 / rate);
         let whole = HEADER_BYTES + header.length;
+        if header.kind == FrameKind::Call && header.length > LONG_BYTES {
+            self.long = long_writes::admit(header.length, LONG_CALL_WAIT_MAX);
+            if self.long.is_none() {
+                self.skip(&mut input, whole, whole_by)?;
+                return Err(FrameError::Skipped { tag: header.tag });
+            }
+        }
         let payload = if whole <= self.buffer.len() {
             self.fill(&mut input, whole, whole_by)?;
             let payload = self.start + HEADER_BYTES..self.start + whole;
@@ -372,6 +387,21 @@ impl FrameReader {
         Ok(())
     }
 
+    fn skip(
+        &mut self,
+        input: &mut impl Read,
+        mut bytes: usize,
+        deadline: Instant,
+    ) -> Result<(), FrameError> {
+        while bytes > 0 {
+            let part = bytes.min(self.buffer.len());
+            self.fill(input, part, deadline)?;
+            self.start += part;
+            bytes -= part;
+        }
+        Ok(())
+    }
+
     /// Reads a long payload. The memory for it grows with what has arrived: at most twice as much,
     /// plus one step.
     fn fill_large(
@@ -386,9 +416,14 @@ impl FrameReader {
         self.large[..filled].copy_from_slice(&self.buffer[from..self.end]);
         self.start = 0;
         self.end = 0;
+        let slow_from = Instant::now() + LONG_CALL_WAIT_MAX;
         while filled < length {
             if filled == self.large.len() {
                 self.grow_large(length.min(2 * filled))?;
+            }
+            // A call on a narrow link must not keep out the others with bytes that are not here.
+            if let Some(long) = self.long.as_mut().filter(|_| Instant::now() >= slow_from) {
+                long.record(self.large.len());
             }
             let deadline = whole_by.min(Instant::now() + self.stall);
             filled += read_until(input, &mut self.large[filled..], deadline, true)?;
@@ -412,6 +447,7 @@ impl FrameReader {
     }
 
     fn forget_large(&mut self) {
+        self.long = None;
         if self.large.capacity() > BUFFER_KEPT_BYTES {
             self.large = Vec::new();
         }

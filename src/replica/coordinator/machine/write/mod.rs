@@ -97,6 +97,15 @@ impl Write {
         &self.request
     }
 
+    pub fn action(&self) -> &Action {
+        &self.action
+    }
+
+    /// Leaves out an attempt for which this node has no memory now.
+    pub fn postpone(&mut self, now: Instant) -> Step {
+        self.retry_or_fail(now, Error::EnqueueTimeout)
+    }
+
     /// Frees the statements. [`Write::restore`] must precede the next attempt or new id.
     pub fn drop_statements(&mut self) {
         match &mut self.action {

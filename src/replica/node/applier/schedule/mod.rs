@@ -247,7 +247,7 @@ impl Schedule {
                 batch.items.last().is_none_or(|(id, _)| id.index.next() == entry.id.index),
                 "a batch has no gap"
             );
-            batch.items.push((entry.id, item));
+            batch.items.push((entry.id, item.unpacked()));
             batch.waiters.push(done.map(|done| (done, since)));
             if is_last || batch.items.len() == entries_max {
                 break;

@@ -409,7 +409,10 @@ impl Store {
         let mut skipped = skips.decided(commit, applied);
         skipped.extend(self.skip);
         // A long statement without a decision is done: no leader is left that could cancel it.
-        let _supervised = Supervised::by(&Arc::new(Applying::of_replay(skips.decisions.all())));
+        let applying = Arc::new(Applying::of_replay(skips.decisions.all()));
+        // The leader may have been lost before it could refuse a statement for its memory.
+        applying.lift_memory_limit(commit);
+        let _supervised = Supervised::by(&applying);
         each_entry(wal, applied.next()..=commit.min(found.last.index), |entry| {
             if skipped.contains(&entry.id) {
                 let command = Command::decode(&entry.payload).ok();
@@ -419,7 +422,13 @@ impl Store {
             let item = Item::decode(entry).map_err(|error| {
                 OpenError::Mismatch(format!("log entry {} cannot be read: {error}", entry.id))
             })?;
-            writer.apply(entry.id, item)?;
+            writer.apply(entry.id, item.unpacked())?;
+            if applying.lacks_memory() {
+                return Err(OpenError::Mismatch(format!(
+                    "log entry {} needs too much memory: give this node more, or use -skip-entry",
+                    entry.id
+                )));
+            }
             Ok(())
         })
     }
