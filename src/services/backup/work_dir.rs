@@ -2,13 +2,14 @@
 
 use ferrolite_base::sys::files::if_found;
 use ferrolite_base::sys::machine::loans::Loan;
+use ferrolite_base::sys::machine::sparse::allocated_bytes;
 use ferrolite_base::sys::machine::writeback::free_and_tell;
 use ferrolite_base::sys::random;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use std::fs::{DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// How the names of directories for restore tests begin.
@@ -52,10 +53,10 @@ impl Drop for WorkDir {
             if let Some((file, meta)) = file.ok().zip(found.metadata().ok())
                 && !self.loan.is_recalled()
             {
-                let of_others = self.loan.bytes().saturating_sub(meta.blocks() * 512);
+                let of_others = self.loan.bytes().saturating_sub(allocated_bytes(&meta));
                 free_and_tell(&file, 0, meta.len(), |_| {
-                    let left = file.metadata().map_or(meta.blocks(), |it| it.blocks());
-                    self.loan.shrink_to(of_others + left * 512);
+                    let left = allocated_bytes(file.metadata().as_ref().unwrap_or(&meta));
+                    self.loan.shrink_to(of_others + left);
                 });
             }
         }

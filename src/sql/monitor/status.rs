@@ -4,7 +4,7 @@ use crate::read::pool::{ReadError, Readers};
 use crate::sqlite::{Connection, SqliteError, Step};
 use crate::transfer::swap::with_suffix;
 use ferrolite_base::command::ValueRef;
-use std::os::unix::fs::MetadataExt;
+use ferrolite_base::sys::machine::sparse::allocated_bytes;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
@@ -83,7 +83,7 @@ impl Readers {
             disk.free_pages.reusable()
         });
         let file = std::fs::metadata(self.path());
-        let file_bytes = file.map_or(u64::MAX, |file| file.len().max(file.blocks() * 512));
+        let file_bytes = file.map_or(u64::MAX, |file| file.len().max(allocated_bytes(&file)));
         Ok(FileSpace { reusable, used, owed: (free + used).saturating_sub(file_bytes) })
     }
 

@@ -22,6 +22,7 @@ use byteorder::{BE, ByteOrder};
 use crossbeam_channel::Sender;
 use ferrolite_base::sys::machine::disk::{copies_on_write, free_bytes};
 use ferrolite_base::sys::machine::loans;
+use ferrolite_base::sys::machine::sparse::allocated_bytes;
 use ferrolite_base::sys::mutant::mutant;
 use rusqlite::ffi;
 use rustix::fd::{AsFd, BorrowedFd};
@@ -237,7 +238,7 @@ impl DiskSpace {
 
     /// What a truncation frees: the `-wal` file, and what the database file has beyond its pages.
     pub fn excess_bytes(&self) -> u64 {
-        let allocated = self.database.metadata().map_or(0, |file| file.blocks() * 512);
+        let allocated = self.database.metadata().map_or(0, |file| allocated_bytes(&file));
         (self.wal_bytes() + allocated).saturating_sub(self.used()).max(self.wal_bytes())
     }
 
