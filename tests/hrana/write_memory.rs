@@ -2,7 +2,8 @@
 
 use crate::support::group::{Group, local_rows, status, verify_equal_among};
 use crate::support::hrana::{LIMIT, Stream};
-use crate::support::{Launch, Node, poll};
+use crate::support::tools::ROOT;
+use crate::support::{Launch, Node, TempDir, needs, poll};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -82,6 +83,25 @@ fn replicas_of_any_size_agree_on_refusals_and_replay_them() {
     verify_equal_among(&group, 3);
     assert!(!group.node(2).log().contains("snapshot"), "{}", group.node(2).log());
     assert!(group.node(2).usage().peak_rss_bytes < 128 << 20);
+}
+
+#[test]
+fn a_write_within_the_limit_is_refused_if_the_machine_has_no_room_for_it() {
+    needs!(ROOT);
+    let dir = TempDir::new("write-memory-machine");
+    let meminfo = dir.path().join("meminfo");
+    std::fs::write(&meminfo, "MemTotal: 131072 kB\n").unwrap();
+    let launch = Launch::new(&dir.path().join("data"), &[LARGE]);
+    let node = launch.seeing(&meminfo, "/proc/meminfo").start();
+    node.execute(TABLE);
+    poll("the limit", LIMIT, || status(&node, "write_memory")["bytes"].as_u64());
+    let refusal = send(&node, "/db/execute", &[&wide(200)]).to_string();
+    assert!(refusal.contains("needs too much memory"), "{refusal}");
+    let mut stream = Stream::of(&node);
+    stream.run("BEGIN");
+    assert_eq!(stream.error(&wide(200))["code"], "UNAVAILABLE");
+    node.execute(&json!([wide(20)]).to_string());
+    assert_eq!(node.number("SELECT count(*) FROM t"), 2);
 }
 
 /// Takes about a megabyte of the schema.

@@ -4,6 +4,9 @@
 //! it does not know, and JSON keys too.
 
 use ferrolite_base::command::{Extensions, FeatureLevel};
+use ferrolite_base::sys::budget;
+use ferrolite_base::sys::long_writes::LONG_BYTES;
+use ferrolite_base::sys::machine::headroom;
 use ferrolite_replica::node::history::epoch::{EntryHash, Epoch, parse_cluster};
 use raft::bytes::Reader;
 use raft::{ClusterId, Index};
@@ -41,7 +44,14 @@ pub(super) fn put(out: &mut Vec<u8>, kind: u8, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// `None`: the input has ended between two frames.
+/// The memory for a segment and its unpacked entries together. Decoding those takes half as much.
+pub(super) fn bytes_max() -> u64 {
+    let of_machine = budget::commit_bytes_max().unwrap_or(u64::MAX).min(headroom::bytes() / 3 * 2);
+    of_machine.min(budget::get().write_bytes_max() as u64)
+}
+
+/// `None`: the input has ended between two frames. A long frame for which this node has no memory
+/// stays unread, with the error `OutOfMemory`.
 pub(super) fn read(input: &mut impl Read) -> io::Result<Option<(u8, Vec<u8>)>> {
     let mut kind = [0];
     let mut length = [0; 4];
@@ -53,6 +63,9 @@ pub(super) fn read(input: &mut impl Read) -> io::Result<Option<(u8, Vec<u8>)>> {
     let length = u64::from(u32::from_le_bytes(length));
     if length > crate::backup::continuous::SEGMENT_BYTES_MAX {
         return Err(io::Error::other("the answer is not that of a Ferrolite node"));
+    }
+    if length > LONG_BYTES as u64 && length > bytes_max() / 2 {
+        return Err(io::ErrorKind::OutOfMemory.into());
     }
     if input.take(length).read_to_end(&mut payload)? as u64 != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -208,5 +221,12 @@ mod tests {
         assert!(read(&mut &bytes[..0]).unwrap().is_none());
         assert!((1..bytes.len()).all(|end| read(&mut &bytes[..end]).is_err()));
         assert!(read(&mut &b"<!DOCTYPE html>"[..]).is_err());
+    }
+
+    #[test]
+    fn a_segment_that_cannot_fit_is_not_downloaded() {
+        let mut head = Vec::new();
+        put_head(&mut head, SEGMENT, 60 << 20);
+        assert_eq!(read(&mut &head[..]).unwrap_err().kind(), io::ErrorKind::OutOfMemory);
     }
 }

@@ -596,7 +596,7 @@ impl Applying {
         let last = StatementId { entry: Index(u64::MAX), number: u32::MAX };
         applying.decided([Decision { statement: last, ending: Ending::Done }]);
         applying.decided(cancellations);
-        applying.lift_to(Index(u64::MAX), usize::MAX / 2);
+        applying.lift_memory_limit(Index(u64::MAX));
         applying
     }
 

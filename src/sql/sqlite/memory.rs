@@ -6,6 +6,7 @@
 //! end it again at each start.
 
 use super::SqliteError;
+use ferrolite_base::sys::machine::headroom;
 use ferrolite_base::sys::{admission, budget};
 use rusqlite::ffi;
 use std::cell::Cell;
@@ -27,6 +28,8 @@ const LARGE_READ_BYTES_PER_SQL_BYTE: usize = 32;
 const PORTION_BYTES: i64 = MIB / 4;
 /// A write has this much before it takes such portions. An open transaction's cache counts too.
 const SMALL_WRITE_BYTES: i64 = MIB + PORTION_BYTES;
+/// A large write looks at the machine's free memory after each step of this size.
+const WRITE_STEP_BYTES: i64 = 4 * MIB;
 
 /// What an allocation uses in addition to its size. Most allocations are tiny. Where the count
 /// decides a result of the log, this is left out, and the way of counting must not change.
@@ -91,9 +94,21 @@ struct Limited {
     bytes_max: i64,
     /// The part of `most` that is taken from the common share.
     taken: usize,
-    is_private: bool,
+    origin: Origin,
+    is_large: bool,
     peak: i64,
     excess: Option<Excess>,
+}
+
+/// Where a write comes from, which says what happens if the machine has no room for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// It fails, because its node is busy.
+    Transaction,
+    /// Beyond the lowest limit of a write, it counts as over the limit.
+    Log,
+    /// It goes on, because neither a refusal nor a snapshot can replace its entry.
+    Lifted,
 }
 
 /// Why a write has found no memory.
@@ -126,8 +141,8 @@ fn take_portions(taken: &mut usize, bytes: i64) -> Option<i64> {
 }
 
 impl Limited {
-    /// How much an account of `most` bytes grows, if it may have `missing` more.
-    fn grow(&mut self, most: i64, missing: i64) -> Option<i64> {
+    /// How much an account of `most` bytes grows, if it lacks `missing` for a block of `bytes`.
+    fn grow(&mut self, most: i64, missing: i64, bytes: i64) -> Option<i64> {
         let rest = self.bytes_max - most;
         if missing > rest {
             self.excess = Some(Excess::OverLimit);
@@ -135,15 +150,25 @@ impl Limited {
         if self.excess.is_some() {
             return None;
         }
-        if let Some(portions) = take_portions(&mut self.taken, missing) {
-            return Some(portions.min(rest));
+        if !self.is_large {
+            if let Some(portions) = take_portions(&mut self.taken, missing) {
+                return Some(portions.min(rest));
+            }
+            let is_logged = self.origin != Origin::Transaction;
+            let reserved = self.bytes_max.min(budget::get().write_bytes_max() as i64) as usize;
+            self.is_large = admission::begin_large_write(reserved, is_logged) || is_logged;
         }
-        let reserved = self.bytes_max.min(budget::get().write_bytes_max() as i64) as usize;
-        if !admission::begin_large_write(reserved, !self.is_private) && self.is_private {
-            self.excess = Some(Excess::Busy);
-            return None;
-        }
-        Some(rest)
+        let step = missing.max(WRITE_STEP_BYTES).min(rest);
+        let has_room = || headroom::wait_for(bytes.max(WRITE_STEP_BYTES) as u64);
+        self.excess = match self.origin {
+            Origin::Transaction => (!self.is_large || !has_room()).then_some(Excess::Busy),
+            // Other replicas may have committed a smaller statement without asking the leader.
+            Origin::Log if most + missing > budget::WRITE_BYTES_MIN as i64 => {
+                (!has_room()).then_some(Excess::OverLimit)
+            }
+            Origin::Log | Origin::Lifted => None,
+        };
+        self.excess.is_none().then_some(step)
     }
 }
 
@@ -158,7 +183,7 @@ impl Account {
         let missing = bytes - self.left;
         let growth = match &mut self.kind {
             Kind::SmallRead(taken) => take_portions(taken, missing),
-            Kind::Limited(limited) => limited.grow(self.most, missing),
+            Kind::Limited(limited) => limited.grow(self.most, missing, bytes),
             Kind::Write | Kind::LargeRead | Kind::YieldedRead => None,
         };
         let Some(growth) = growth else { return false };
@@ -298,19 +323,18 @@ impl Budget {
         }
     }
 
-    /// Begins a phase of a write that holds `held` bytes. `is_private`: it belongs to an open
-    /// transaction. `None`: a phase is running already.
-    pub(crate) fn begin_write(bytes_max: i64, held: i64, is_private: bool) -> Option<Budget> {
+    /// Begins a phase of a write that holds `held` bytes. `None`: one is running already.
+    pub(crate) fn begin_write(bytes_max: i64, held: i64, origin: Origin) -> Option<Budget> {
         if ACCOUNT.get().is_some() {
             return None;
         }
         let lowered = Some(WRITE_BYTES_MAX.get()).filter(|it| *it < STATEMENT_BYTES_MAX);
         let bytes_max = lowered.unwrap_or(bytes_max);
         let most = SMALL_WRITE_BYTES.min(bytes_max);
-        let kind =
-            Kind::Limited(Limited { bytes_max, taken: 0, is_private, peak: 0, excess: None });
+        let limited =
+            Limited { bytes_max, taken: 0, origin, is_large: false, peak: 0, excess: None };
         IS_LARGE.set(false);
-        ACCOUNT.set(Some(Account { left: most - held, most, kind }));
+        ACCOUNT.set(Some(Account { left: most - held, most, kind: Kind::Limited(limited) }));
         Some(Budget { is_inner: false })
     }
 

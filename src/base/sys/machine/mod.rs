@@ -1,11 +1,12 @@
 //! Thin wrappers around the operating system, for any thread: free space (`disk`, `loans`), large
 //! files (`sparse`, `unnamed`, `writeback`), the allocator (`memory`), cgroups (`memory_limit`),
-//! resource usage (`process`), held ports and locks (`in_use`), priorities (`threads`) and
-//! readiness (`systemd`).
+//! free memory (`headroom`), resource usage (`process`), held ports and locks (`in_use`),
+//! priorities (`threads`) and readiness (`systemd`).
 //!
 //! This module names no other module of this crate, so that every module can use it.
 
 pub mod disk;
+pub mod headroom;
 pub mod in_use;
 pub mod loans;
 pub mod memory;

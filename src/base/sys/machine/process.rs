@@ -40,14 +40,18 @@ pub fn usage() -> Usage {
 pub(crate) struct MemorySize {
     pub virtual_bytes: u64,
     pub resident_bytes: u64,
+    /// The resident part that no file backs.
+    pub anonymous_bytes: u64,
 }
 
-/// A cheaper way to two figures of [`usage`].
+/// A cheaper way to some figures of [`usage`].
 pub(crate) fn memory_size() -> Option<MemorySize> {
     let statm = fs::read_to_string("/proc/self/statm").ok()?;
     let mut fields = statm.split_ascii_whitespace();
     let mut next_bytes = || Some(fields.next()?.parse::<u64>().ok()? * page_bytes());
-    Some(MemorySize { virtual_bytes: next_bytes()?, resident_bytes: next_bytes()? })
+    let (virtual_bytes, resident_bytes, of_files) = (next_bytes()?, next_bytes()?, next_bytes()?);
+    let anonymous_bytes = resident_bytes.saturating_sub(of_files);
+    Some(MemorySize { virtual_bytes, resident_bytes, anonymous_bytes })
 }
 
 /// A cheaper way to one figure of [`usage`].

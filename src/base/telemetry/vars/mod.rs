@@ -67,7 +67,7 @@ fn render_group(group: &table::Group) -> String {
 /// The memory of this process as JSON, from the kernel. The names are those of Go's memory
 /// statistics, because clients' charts read them.
 pub fn memstats() -> String {
-    let MemorySize { virtual_bytes: size, resident_bytes: resident } =
+    let MemorySize { virtual_bytes: size, resident_bytes: resident, .. } =
         process::memory_size().unwrap_or_default();
     format!(
         "{{\"Alloc\": {resident}, \"HeapAlloc\": {resident}, \"HeapInuse\": {resident}, \"HeapSys\": {size}, \

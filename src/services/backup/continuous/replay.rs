@@ -228,7 +228,8 @@ impl Replay {
         })?;
         if item.may_exchange() {
             self.flush()?;
-            return self.database.apply(entry.id, item).map_err(fatal);
+            self.database.apply(entry.id, item).map_err(fatal)?;
+            return self.check_memory();
         }
         let action = item.command().map(|command| &command.action);
         if let Some(Action::Verdict { index, hash }) = action {
@@ -260,10 +261,22 @@ impl Replay {
             let part;
             (part, rest) = rest.split_at(fitting.clamp(1, rest.len() as u64) as usize);
             self.database.apply_batch(part).map_err(fatal)?;
+            self.check_memory()?;
             self.checks.compare_digests(self.database.digests());
             self.database.tidy_up(false).map_err(fatal)?;
         }
         Ok(())
+    }
+
+    /// Fails if an entry was put down, because the system would have ended the process.
+    fn check_memory(&self) -> Result<(), RestoreError> {
+        if !ferrolite_sql::lacks_memory() {
+            return Ok(());
+        }
+        Err(RestoreError::Failed(format!(
+            "log entry {} needs more memory than this machine has: restore on a larger one",
+            self.applied().index.next()
+        )))
     }
 
     /// The last entry in the database.

@@ -26,9 +26,10 @@ use crate::changes::Hub;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::build_info;
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::clock;
+use ferrolite_base::sys::long_writes::LONG_BYTES;
 use ferrolite_base::sys::machine::disk::free_bytes;
 use ferrolite_base::sys::machine::loans;
-use ferrolite_base::sys::{budget, clock};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::text::size::friendly;
 use ferrolite_replica::coordinator::Coordinator;
@@ -39,7 +40,7 @@ use ferrolite_replica::node::{NodeHandle, NodeOptions};
 use ferrolite_transport::client::Answer;
 use raft::{ClusterId, Index, LogId};
 use std::collections::VecDeque;
-use std::io::Read;
+use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -115,9 +116,6 @@ impl Follower {
             hash: None,
             heartbeats: VecDeque::new(),
             is_log_gone: false,
-            segment_bytes_max: budget::commit_bytes_max()
-                .unwrap_or(u64::MAX)
-                .min(2 * budget::get().write_bytes_max() as u64),
             other_cluster: None,
             is_rewinding: false,
             stalls: 0,
@@ -205,8 +203,6 @@ struct Following {
     heartbeats: VecDeque<(Index, Instant)>,
     /// The log cannot continue from here, so the next request is for a snapshot.
     is_log_gone: bool,
-    /// The memory for a segment and its unpacked entries together. SQLite needs the rest.
-    segment_bytes_max: u64,
     /// The cluster that the source has just named as its own, instead of sending the log.
     other_cluster: Option<ClusterId>,
     /// The source is an old copy of the cluster, and an operator has ordered to follow it.
@@ -361,8 +357,8 @@ impl Following {
         Report { cluster, at, is_metered: self.is_metered, edge }
     }
 
-    fn next_frame(&self, response: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, FollowError> {
-        let frame = frame::read(response).map_err(broken)?;
+    fn next_frame(&self, response: &mut impl Read) -> io::Result<Option<(u8, Vec<u8>)>> {
+        let frame = frame::read(response)?;
         // These frames do not count as a connection: the source may still refuse to send data.
         let describes = |kind: &u8| [frame::DESCRIPTION, frame::GONE].contains(kind);
         if let Some((_, payload)) = frame.as_ref().filter(|(kind, _)| !describes(kind)) {
@@ -480,15 +476,15 @@ impl Following {
         &mut self,
         response: &mut Answer,
     ) -> Result<Option<(u8, Vec<u8>)>, FollowError> {
-        let mut counted = response.take(self.segment_bytes_max);
+        let mut counted = response.take(u64::MAX);
         let frame = self.next_frame(&mut counted);
-        if counted.limit() == 0 {
+        if frame.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::OutOfMemory) {
             self.bypass_large_segment();
             return Ok(None);
         }
-        let received = self.segment_bytes_max - counted.limit();
+        let received = u64::MAX - counted.limit();
         self.stalls += u32::from(frame.is_err() && received > STALL_BYTES_MIN);
-        frame
+        frame.map_err(broken)
     }
 
     fn bypass_large_segment(&mut self) {
@@ -533,7 +529,7 @@ impl Following {
 
     /// Applies the new entries of a segment. Returns false if it contradicts this replica's log.
     fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, FollowError> {
-        let entries_bytes_max = self.segment_bytes_max.saturating_sub(bytes.len() as u64);
+        let segment_bytes = bytes.len() as u64;
         let segment = Segment::open_unnamed(bytes).map_err(broken)?;
         let head = &segment.head;
         let at = self.point();
@@ -541,7 +537,12 @@ impl Following {
         if head.name.cluster != self.replica().cluster() || before.id.index > at.id.index {
             return Err(invalid());
         }
-        let Some(mut entries) = segment.entries_below(entries_bytes_max).map_err(broken)? else {
+        let mut entries = segment.entries_below(LONG_BYTES as u64).map_err(broken)?;
+        if entries.is_none() {
+            let bytes_max = frame::bytes_max().saturating_sub(segment_bytes);
+            entries = segment.entries_below(bytes_max).map_err(broken)?;
+        }
+        let Some(mut entries) = entries else {
             self.bypass_large_segment();
             return Ok(true);
         };

@@ -52,7 +52,7 @@ impl Following {
                 this.pause = this.pause.min(2 * pace(this.is_metered).0);
                 return Err(has_left(wanted));
             }
-            this.next_frame(&mut response)?;
+            this.next_frame(&mut response).map_err(broken)?;
             this.check_history(&found, asked)?;
             this.check_fitness(&found).map(|()| found.keeping_ancestors(Epoch::read_any(&dir)))
         })?;
@@ -150,7 +150,8 @@ impl Following {
         response: &mut Answer,
         wanted: Option<ClusterId>,
     ) -> Result<Description, FollowError> {
-        let frame = self.next_frame(response)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
+        let frame = self.next_frame(response).map_err(broken)?;
+        let frame = frame.filter(|(kind, _)| *kind == frame::DESCRIPTION);
         let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
         wanted.filter(|it| *it != found.cluster).map_or(Ok(found), |it| Err(has_left(it)))
     }
@@ -234,7 +235,7 @@ impl Following {
         if description.page_bytes != download.page_bytes {
             return Ok(None);
         }
-        while let Some((kind, payload)) = self.next_frame(&mut response)? {
+        while let Some((kind, payload)) = self.next_frame(&mut response).map_err(broken)? {
             if kind == frame::PAGES {
                 let end = download.store(&payload, description.pages).map_err(on_disk)?;
                 self.progress.0.lock().pages = Some((end, description.pages));

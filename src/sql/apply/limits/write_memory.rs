@@ -20,7 +20,7 @@ use crate::apply::long_entry::LongEntry;
 use crate::fatal::Fatal;
 use crate::language::tokens::{self, Token, Tokens};
 use crate::monitor::applying::{MemoryRequest, MemoryVerdicts};
-use crate::sqlite::memory::{Budget, Excess};
+use crate::sqlite::memory::{Budget, Excess, Origin};
 use crate::sqlite::{Connection, SqliteError, code};
 use ferrolite_base::command::{Action, Command, Settings, StatementId, codec};
 use ferrolite_base::sys::{admission, budget};
@@ -193,17 +193,17 @@ impl WriteMemory {
     pub fn begin(&self) -> Option<Budget> {
         let limit = self.limit?;
         let own = budget::get().write_bytes_max();
-        let bytes_max = match &self.entry {
-            None if self.is_private => limit.min(own),
+        let (bytes_max, origin) = match &self.entry {
+            None if self.is_private => (limit.min(own), Origin::Transaction),
             None => return None,
             Some((_, verdicts)) if self.is_approved() => match verdicts.lifted_bytes {
-                Some(bytes) => bytes.saturating_sub(self.entry_bytes),
-                None => budget::write_bytes_beside(own, self.entry_bytes) / 2 * 3,
+                Some(bytes) => (bytes.saturating_sub(self.entry_bytes), Origin::Lifted),
+                None => (budget::write_bytes_beside(own, self.entry_bytes) / 2 * 3, Origin::Log),
             },
-            Some(_) => budget::write_bytes_beside(limit.min(own), self.entry_bytes),
+            Some(_) => (budget::write_bytes_beside(limit.min(own), self.entry_bytes), Origin::Log),
         };
         let bytes_max = (bytes_max as i64).saturating_add(self.statement.credit as i64);
-        Budget::begin_write(bytes_max, self.statement.held, self.is_private)
+        Budget::begin_write(bytes_max, self.statement.held, origin)
     }
 
     pub fn end(&mut self, budget: Option<Budget>) {

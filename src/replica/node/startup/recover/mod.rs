@@ -410,8 +410,6 @@ impl Store {
         skipped.extend(self.skip);
         // A long statement without a decision is done: no leader is left that could cancel it.
         let applying = Arc::new(Applying::of_replay(skips.decisions.all()));
-        // The leader may have been lost before it could refuse a statement for its memory.
-        applying.lift_memory_limit(commit);
         let _supervised = Supervised::by(&applying);
         each_entry(wal, applied.next()..=commit.min(found.last.index), |entry| {
             if skipped.contains(&entry.id) {
