@@ -49,7 +49,7 @@ fn all_writes_of_drivers_get_their_large_rows() {
 
 #[test]
 fn all_subscribers_get_a_large_change() {
-    let (_dir, node) = node_with_table("crowd-subscribers", &[]);
+    let (_dir, node) = node_with_table("crowd-subscribers", &["-changes-size=64MB"]);
     wait_for_list(&node);
     std::thread::scope(|scope| {
         for _ in 0..40 {

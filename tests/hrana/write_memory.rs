@@ -251,8 +251,8 @@ fn a_later_member_never_receives_an_entry_that_is_too_long_for_it() {
     let mut group = Group::start("write-memory-joiner", 2, &[LARGE]);
     group.node(0).execute(TABLE);
     let idle = group.node(1).usage().peak_rss_bytes;
-    let long = format!("INSERT INTO t VALUES(1, 1); -- {}", "x".repeat(56 << 20));
-    group.node(0).execute(&json!([long]).to_string());
+    let long = format!("INSERT INTO t VALUES(1, 1); -- {}", "x".repeat(28 << 20));
+    group.node(0).execute(&json!([long, long]).to_string());
     group.add(&[SMALL]);
     group.assert_equal_copies(&["t"]);
     let peak = group.node(2).usage().peak_rss_bytes;

@@ -7,6 +7,7 @@
 //! stays in use for as long as a client likes, such as the schema of an open transaction. The
 //! three never wait for each other's limits, but each gets only what the other two have left.
 
+use super::machine::headroom;
 use super::machine::memory_limit::{self, Bound};
 use super::reservations::Room;
 use std::sync::OnceLock;
@@ -287,12 +288,24 @@ fn common_bytes_max() -> u64 {
 }
 
 /// What large work may reserve now.
-pub(super) fn room(own_lasting_bytes: usize) -> Room {
+fn room(own_lasting_bytes: usize) -> Room {
     get().room_beside(
         COMMON_USED.load(Ordering::Relaxed) as usize,
         lasting_bytes(),
         own_lasting_bytes,
     )
+}
+
+/// As [`room`]. Work that runs alone may exceed the budget, so lasting memory keeps it out only if
+/// that fills the pool, or if the machine lacks the room. A large schema would do so for ever.
+pub(super) fn room_for_claim(own_lasting_bytes: usize) -> Room {
+    let (room, shares) = (room(own_lasting_bytes), get());
+    if room.alone == usize::MAX || lasting_bytes() > shares.pool_bytes().max(WRITE_BYTES_MIN) {
+        return room;
+    }
+    let borrowed = PAGE_CACHE_USED.load(Ordering::Relaxed).saturating_sub(shares.page_cache_bytes);
+    let free = usize::try_from(headroom::bytes()).unwrap_or(usize::MAX);
+    Room { alone: room.alone.max(free.saturating_add(borrowed)), ..room }
 }
 
 pub(super) fn lasting_bytes() -> usize {

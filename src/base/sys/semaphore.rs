@@ -146,7 +146,7 @@ impl Semaphore {
         };
         let mut ledger = LEDGER.lock();
         let id = ledger.enqueue(claim);
-        let mut is_admitted = ledger.admit(id, budget::room(own));
+        let mut is_admitted = ledger.admit(id, budget::room_for_claim(own));
         let must_stay = claim.is_due || patience.as_deref().is_some_and(Patience::stays);
         if !is_admitted && (must_stay || !ledger.is_queue_full(id)) {
             // That this owner waits may let another one go on.
@@ -157,7 +157,7 @@ impl Semaphore {
             while !is_admitted && !is_late {
                 LEDGER_CHANGED.wait_until(&mut ledger, deadline.min(seen.0 + POLL_INTERVAL));
                 let (now, served) = (Instant::now(), self.served.load(Relaxed));
-                let room = budget::room(own);
+                let room = budget::room_for_claim(own);
                 is_late = now >= deadline;
                 if let Some(patience) = &mut patience {
                     let ahead = ledger.ahead(id, room);
