@@ -20,15 +20,16 @@ const FRAME: usize = 3;
 
 /// A piece has at most so many rows, because the library needs some hundred bytes for each cell.
 const ROWS_EACH: usize = 1000;
-/// It also ends with so many bytes of values.
+/// It also ends before its lines have so many bytes. One wide value widens all of them.
 const BYTES_EACH: usize = 4 << 20;
 
 pub struct Table {
     style: Style,
     columns: Vec<String>,
-    /// The rows that are not printed yet, and the bytes of their values.
+    /// The rows that are not printed yet.
     rows: Vec<Vec<Value>>,
-    bytes: usize,
+    /// The bytes of each column's longest value so far.
+    longest: Vec<usize>,
     /// The widths of the columns. `None`: nothing is printed yet.
     widths: Option<Vec<u16>>,
     /// All rows, with those that are not kept.
@@ -37,7 +38,8 @@ pub struct Table {
 
 impl Table {
     pub fn new(style: Style) -> Table {
-        Table { style, columns: Vec::new(), rows: Vec::new(), bytes: 0, widths: None, count: 0 }
+        let (columns, rows, longest) = Default::default();
+        Table { style, columns, rows, longest, widths: None, count: 0 }
     }
 
     fn cell(&self, value: &Value) -> String {
@@ -171,12 +173,15 @@ impl Format for Table {
             self.rows.extend((self.rows.len() < self.style.rows_max).then_some(values));
             return Ok(());
         }
-        if self.rows.len() >= ROWS_EACH || self.bytes >= BYTES_EACH {
+        self.longest.resize(values.len(), 0);
+        for (longest, value) in self.longest.iter_mut().zip(&values) {
+            *longest = self.style.text(value).len().max(*longest);
+        }
+        let bytes = self.rows.len() * self.longest.iter().sum::<usize>();
+        if self.rows.len() >= ROWS_EACH || bytes >= BYTES_EACH {
             self.print_piece(out, self.columns.len(), false)?;
             self.rows.clear();
-            self.bytes = 0;
         }
-        self.bytes += values.iter().map(|value| self.style.text(value).len()).sum::<usize>();
         self.rows.push(values);
         Ok(())
     }

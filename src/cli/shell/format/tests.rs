@@ -157,6 +157,18 @@ fn a_long_table_is_printed_while_it_arrives_and_widens_for_a_later_value() {
 }
 
 #[test]
+fn one_very_wide_value_ends_the_piece_that_it_would_widen() {
+    let (mut out, mut format) = (Vec::new(), style(Mode::Table).format());
+    format.begin(&mut out, vec!["a".to_owned()]).expect("memory");
+    for _ in 0..900 {
+        format.row(&mut out, vec![text("narrow")]).expect("memory");
+    }
+    format.row(&mut out, vec![text(&"x".repeat(60_000))]).expect("memory");
+    assert_eq!(String::from_utf8_lossy(&out).matches(" narrow ").count(), 900);
+    assert!(out.len() < 100_000, "{}", out.len());
+}
+
+#[test]
 fn data_cannot_command_the_terminal() {
     let rows = [vec![text("\x1b[2Jgone\u{9b}")]];
     for mode in Mode::ALL {
