@@ -7,7 +7,7 @@
 use crate::support::group::LIMIT;
 use crate::support::ledger::{Load, Round, SCHEMA};
 use crate::support::{Launch, Node, Rng, TempDir, poll};
-use ferrolite_base::sys::admission::PERMIT_WAIT_MAX;
+use ferrolite_base::sys::patience::REFUSAL_TIME;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -228,7 +228,7 @@ fn large_writes_are_answered_and_survive() {
                     let reply =
                         client.post("/db/execute", &body).expect("a large write is answered");
                     let is_busy = reply.text().contains("busy with other large requests");
-                    (!is_busy || began.elapsed() < PERMIT_WAIT_MAX).then_some(reply)
+                    (!is_busy || began.elapsed() < REFUSAL_TIME).then_some(reply)
                 })
             })
         })

@@ -281,7 +281,11 @@ impl SessionOverlay {
     pub(super) fn count_savepoints(&mut self, bytes_before: usize) -> Result<(), SqlError> {
         let bytes = self.session.savepoint_bytes();
         self.savepoints.record(bytes);
-        if bytes > bytes_before && self.spill.overlays.is_half_full() && bytes > self.fixed_bytes {
+        let bytes_max = ferrolite_base::sys::budget::get().total_bytes as u64 / 4;
+        if bytes > bytes_before
+            && self.spill.overlays.used() > bytes_max
+            && bytes > self.fixed_bytes
+        {
             let text = "its open savepoints need too much memory (RELEASE a savepoint after \
                         ROLLBACK TO, split the transaction, or raise -memory-budget)";
             return Err(SqlError::new(Code::FULL, text));

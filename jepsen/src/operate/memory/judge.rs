@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The latest refusal, after the end of the upload.
 pub(super) const REFUSAL_LIMIT: Duration = Duration::from_secs(5);
 /// A refusal names its cause with one of these.
-const CAUSES: [&str; 13] = [
+const CAUSES: [&str; 14] = [
     "memory",
     "limit",
     "too large",
@@ -23,6 +23,7 @@ const CAUSES: [&str; 13] = [
     "overloaded",
     "is full",
     "at most",
+    "may have",
 ];
 /// Refusals that have nothing to do with memory: conflicts, elections on a busy machine, and the
 /// turns that imports, loads and backups wait for.
