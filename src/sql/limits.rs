@@ -39,6 +39,13 @@ pub const WORKER_STACK_BYTES: usize =
 /// them.
 pub const ENTRY_RESULT_BYTES_MAX: usize = ferrolite_base::command::outcome::VALUES_BYTES_MAX;
 
+/// Errors may quote long values. Where the results are full, they keep only so many bytes.
+pub(crate) const SHORT_ERROR_BYTES: usize = 128;
+
+pub(crate) fn shortened_error(text: &str) -> String {
+    format!("{}...", &text[..text.floor_char_boundary(SHORT_ERROR_BYTES)])
+}
+
 /// Collected rows are in memory as values and as their response.
 pub const ROW_COPIES: usize = 2;
 

@@ -258,3 +258,42 @@ fn a_later_member_never_receives_an_entry_that_is_too_long_for_it() {
     let peak = group.node(2).usage().peak_rss_bytes;
     assert!(peak < idle + (28 << 20), "{peak} bytes, and {idle} on an idle node");
 }
+
+#[test]
+fn names_of_columns_and_texts_of_errors_count_as_results() {
+    let group = Group::start("write-memory-names", 1, &[]);
+    let node = group.node(0);
+    node.execute(TABLE);
+    // The results of either kind would have 24 MB.
+    node.execute(&json!([format!("CREATE TABLE w({})", "x".repeat(4000))]).to_string());
+    let long_error = "SELECT json_extract('{}', hex(zeroblob(2000)))";
+    for (sql, error) in [("SELECT * FROM w", " than "), (long_error, "000...")] {
+        let request = [vec!["INSERT INTO t VALUES(1, 1)"], vec![sql; 6000]].concat();
+        for (path, first) in [("/db/query?keep_going", 1), ("/db/request?keep_going", 0)] {
+            let results = send(node, path, &request[first..]);
+            let last = results[6000 - first]["error"].as_str().unwrap_or("no error");
+            assert!(last.contains(error) && last.len() < 1000, "{path}: {last:.300}");
+        }
+    }
+}
+
+#[test]
+fn views_do_not_keep_their_columns() {
+    let group = Group::start("write-memory-views", 1, &[]);
+    let node = group.node(0);
+    node.execute(TABLE);
+    // The columns of all views take 200 MB.
+    let columns = Vec::from_iter((0..20).map(|n| format!("c{n}{}", "x".repeat(50_000))));
+    node.execute(&json!([format!("CREATE TABLE w({})", columns.join(","))]).to_string());
+    for (path, sql) in [
+        ("/db/execute", "CREATE VIEW v# AS SELECT * FROM w"),
+        ("/db/query", "SELECT 1 FROM v#"),
+        ("/db/execute", "INSERT INTO t SELECT 1, 1 FROM v#"),
+    ] {
+        let all = Vec::from_iter((0..200).map(|n| sql.replace('#', &n.to_string())));
+        let answer = node.client().with_timeout(LIMIT).post(path, &json!(all).to_string());
+        assert!(!answer.expect("an answer").text().contains("error"));
+        assert!(node.usage().peak_rss_bytes < 150 << 20, "{sql}");
+    }
+    assert_eq!(node.number("SELECT count(*) FROM sqlite_schema WHERE type = 'view'"), 200);
+}

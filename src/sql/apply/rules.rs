@@ -117,6 +117,8 @@ pub(crate) struct Rules {
     pub protects_temporary: bool,
     /// A request that is no transaction can stop at its first error (`strict::is_stopping`).
     pub stops_at_errors: bool,
+    /// The names of columns and the texts of errors count as a part of an entry's results.
+    pub counts_descriptions: bool,
 }
 
 impl Rules {
@@ -170,6 +172,7 @@ impl Rules {
             checks_placeholders: eighth,
             postpones_keys: eighth,
             binds_exactly: ninth,
+            counts_descriptions: ninth,
             has_own_counters: ninth,
             errors_end_transactions: ninth,
             releases_key_after_rollback: ninth,

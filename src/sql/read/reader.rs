@@ -26,6 +26,7 @@ use crate::session::statement as of_session;
 use crate::space::overtaking::{self, Obstacle};
 use crate::sqlite::files::read_files;
 use crate::sqlite::memory::{self, Budget};
+use crate::sqlite::view_columns::ViewColumns;
 use crate::sqlite::{
     Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError, StatementCache, Step,
     checksums, code, pages,
@@ -101,6 +102,7 @@ pub struct Reader {
     pub lists_own_table: bool,
     overlay: Option<Box<CatalogueOverlay>>,
     footprint: Option<Footprint>,
+    views: ViewColumns,
     options: ConnectionOptions,
     connection: Connection,
 }
@@ -233,6 +235,7 @@ impl Reader {
             lists_own_table: true,
             overlay: None,
             footprint: None,
+            views: ViewColumns::default(),
             options: options.clone(),
             connection,
         })
@@ -496,7 +499,10 @@ impl Reader {
             };
             let outcome = self.attempt(sql, form, is_schema_fresh, sink);
             let has_yielded = memory::has_yielded();
+            let held = memory::held_bytes();
             drop(budget);
+            // If this fails, only memory is lost, and the outcome stands.
+            let _ = policy::without_client_policy(|| self.views.trim(&self.connection, held));
             match outcome {
                 Ok(()) => return Ok(()),
                 Err(Failure::SchemaInUse) => {

@@ -279,6 +279,11 @@ pub(crate) fn must_yield() -> bool {
     must
 }
 
+/// What the running statement has allocated and not freed.
+pub(crate) fn held_bytes() -> i64 {
+    ACCOUNT.get().map_or(0, |it| it.most - it.left)
+}
+
 /// Whether the running read has yielded, and so may fit if it runs again.
 pub(crate) fn has_yielded() -> bool {
     matches!(ACCOUNT.get(), Some(Account { kind: Kind::YieldedRead, .. }))

@@ -23,6 +23,7 @@ pub(crate) mod page_cache;
 pub(crate) mod pages;
 mod statement;
 pub mod version;
+pub(crate) mod view_columns;
 pub mod wal;
 
 pub use additions::definitions::is_complete;

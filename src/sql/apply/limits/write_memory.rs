@@ -21,6 +21,7 @@ use crate::fatal::Fatal;
 use crate::language::tokens::{self, Token, Tokens};
 use crate::monitor::applying::{MemoryRequest, MemoryVerdicts};
 use crate::sqlite::memory::{Budget, Excess, Origin};
+use crate::sqlite::view_columns::ViewColumns;
 use crate::sqlite::{Connection, SqliteError, code};
 use ferrolite_base::command::{Action, Command, Settings, StatementId, codec};
 use ferrolite_base::sys::{admission, budget};
@@ -88,6 +89,7 @@ pub(crate) struct WriteMemory {
     entry_bytes: usize,
     pub(in crate::apply) long: Option<Arc<LongEntry>>,
     pub statement: Current,
+    views: ViewColumns,
     /// The next commit must wait for the leader.
     pub must_wait: bool,
     /// The first statement that has passed its limit. SQLite may ignore a failed allocation.
@@ -148,6 +150,11 @@ impl WriteMemory {
             }
             (index, verdicts)
         });
+    }
+
+    /// Frees what earlier statements have added to the schema.
+    pub fn trim(&mut self, connection: &Connection) -> Result<(), SqliteError> {
+        self.views.trim(connection, std::mem::take(&mut self.statement.held))
     }
 
     /// The statement of this number is about to be compiled.

@@ -349,6 +349,15 @@ fn step_through(
         true => session::statement::columns(statement),
         false => (0..statement.column_count()).map(|at| column(statement, at, qualify)).collect(),
     };
+    // A short statement may have thousands of columns. The first one or two are free.
+    let column_bytes = columns.iter().map(|it| VALUE_BYTES + it.name.len() + it.decl_type.len());
+    let column_bytes = column_bytes.sum::<usize>().saturating_sub(3 * VALUE_BYTES);
+    if rules.counts_descriptions && column_bytes > 0 && !may_spool() {
+        scope.used.result_bytes += column_bytes;
+        if scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX {
+            return Ok(Stepped::TooLarge);
+        }
+    }
     if limit.is_some_and(|it| it.has_unique_names) {
         let mut names = BTreeSet::new();
         if let Some(repeated) = columns.iter().find(|it| !names.insert(&it.name)) {

@@ -52,7 +52,7 @@ use crate::extensions;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::integrity::digest;
 use crate::language::tokens::Leading;
-use crate::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::limits::{ENTRY_RESULT_BYTES_MAX, SHORT_ERROR_BYTES, shortened_error};
 use crate::policy::{authorizer, change_counts, random};
 use crate::sqlite::{Aftermath, Cached, SqliteError, code};
 use execute::{Executed, Stepped, schema_steps};
@@ -350,7 +350,7 @@ impl Core<'_> {
 
     /// Gives the text for the client if the error is the client's. The open transaction may be
     /// rolled back then.
-    pub fn sql_error(&mut self, error: SqliteError) -> Result<String, Fatal> {
+    pub fn sql_error(&mut self, mut error: SqliteError) -> Result<String, Fatal> {
         self.db.memory.check()?;
         self.scope.sqlite_code = Some(error.code);
         if error.primary() == code::SQLITE_AUTH
@@ -364,6 +364,12 @@ impl Core<'_> {
             ErrorCause::Unclear if self.scope.is_alone => self.db.check_machine()?,
             ErrorCause::Unclear | ErrorCause::Machine => {
                 return Err(Fatal::sqlite(&format!("applying entry {}", self.scope.index), &error));
+            }
+        }
+        if self.db.rules.counts_descriptions && error.text.len() > SHORT_ERROR_BYTES {
+            match self.scope.used.result_bytes + error.text.len() {
+                bytes @ ..=ENTRY_RESULT_BYTES_MAX => self.scope.used.result_bytes = bytes,
+                _ => error.text = shortened_error(&error.text),
             }
         }
         Ok(match error.primary() {

@@ -12,6 +12,7 @@ use super::literal::write_literal;
 use super::text::InvalidText;
 use super::value::{write_array, write_items};
 use super::{advice, blob, number, refusal, text, time};
+use crate::limits::{SHORT_ERROR_BYTES, shortened_error};
 use crate::unfit_rows;
 use ferrolite_base::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
 use ferrolite_base::sys::{admission, held};
@@ -221,9 +222,13 @@ impl ResultEncoder {
     /// Whether the response must not become larger. When it becomes a large response, this waits
     /// for the permission to make one.
     fn is_over_limit(&mut self) -> bool {
-        let bytes = self.len();
+        !self.has_room_for(0)
+    }
+
+    fn has_room_for(&mut self, more: usize) -> bool {
+        let bytes = self.len() + more;
         self.reserve(bytes.min(self.options.bytes_max));
-        bytes > self.options.bytes_max || self.is_turned_away
+        bytes <= self.options.bytes_max && !self.is_turned_away
     }
 
     #[inline]
@@ -435,6 +440,10 @@ impl ResultSink for ResultEncoder {
             Stage::Columns => {
                 if self.columns.len() > 0 {
                     self.open_rows();
+                    if self.is_over_limit() {
+                        self.stage = Stage::Refused;
+                        return self.error("", true);
+                    }
                 }
                 if self.options.associative {
                     self.member(b"\"rows\":[]");
@@ -485,6 +494,8 @@ impl ResultSink for ResultEncoder {
         let has_code = self.is_refusal.is_some_and(|is_own| refusal.is_some() || is_own(error));
         if let Some(refusal) = refusal {
             text::write_string(&mut self.out, refusal.as_bytes());
+        } else if error.len() > 2 * SHORT_ERROR_BYTES && !self.has_room_for(error.len()) {
+            text::write_string(&mut self.out, shortened_error(error).as_bytes());
         } else if !self.names_limits {
             text::write_string(&mut self.out, error.as_bytes());
         } else {

@@ -316,6 +316,9 @@ impl Job {
             self.result_bytes += values.sum::<usize>() + columns.sum::<usize>();
             self.has_written |= self.kinds.get(self.results.len()).is_some_and(Kind::writes);
         }
+        if let Some(Err(error)) = &result {
+            self.result_bytes += error.message.len();
+        }
         self.results.push(result);
     }
 
