@@ -25,13 +25,14 @@ from sqlite3 import (
 
 from ._connection import LEGACY_TRANSACTION_CONTROL, Connection, Cursor, Row
 from ._errors import OutcomeUnknownError, TransactionLostError
+from ._transact import transact
 
 __all__ = [
     "LEGACY_TRANSACTION_CONTROL", "PARSE_COLNAMES", "PARSE_DECLTYPES", "Binary", "Connection", "Cursor", "DataError", "DatabaseError", "Date",
     "DateFromTicks", "Error", "IntegrityError", "InterfaceError", "InternalError", "NotSupportedError", "OperationalError",
     "OutcomeUnknownError", "ProgrammingError", "Row", "Time", "TimeFromTicks", "Timestamp", "TimestampFromTicks", "TransactionLostError",
     "Warning", "apilevel", "connect", "paramstyle", "register_adapter", "register_converter", "sqlite_version", "sqlite_version_info",
-    "threadsafety",
+    "threadsafety", "transact",
 ]
 
 apilevel = "2.0"

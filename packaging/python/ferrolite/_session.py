@@ -26,8 +26,9 @@ from ._heartbeat import HEARTBEAT, INTERVAL_S
 from ._link import SILENCE_S
 from ._nodes import Cluster, close_all
 from ._process import reraise_interruption, runtime
+from ._retry import note_loss, note_stored
 from ._spool import Spool
-from ._statements import DECODER, READS, WRITES, statement
+from ._statements import DECODER, READS, STORED_PRAGMA, WRITES, statement
 
 Json = Any
 T = TypeVar("T")
@@ -96,7 +97,11 @@ def exclusive(method: Callable[Concatenate["Session", P], T]) -> Callable[Concat
             session.disown_after_fork()
             try:
                 return method(session, *arguments, **options)
-            except BaseException:
+            except BaseException as error:
+                if session.committing or isinstance(error, OutcomeUnknownError):
+                    note_stored()
+                elif isinstance(error, TransactionLostError):
+                    note_loss()
                 if session.is_waiting and not session.committing:
                     session.lose("an exception has interrupted a statement")
                 session.abandon()
@@ -283,6 +288,8 @@ class Session:
             return outcome
 
         key = None if verb in HARMLESS else secrets.token_hex(16)
+        if key and verb != "BEGIN" and (verb != "PRAGMA" or STORED_PRAGMA.search(request)):
+            note_stored()
         return self.enter(verb, self.outside(attempt, writes=bool(key), continues=continues))
 
     def run_first(self, begin: str, verb: str, request: str) -> Outcome:
@@ -340,6 +347,8 @@ class Session:
             self.committing = None
             self.is_waiting = False
         else:
+            if self.committing:
+                note_stored()
             self.end(baton)
 
     def check(self, error: Json) -> None:

@@ -1,0 +1,83 @@
+"""When a function's transaction runs again: optimistically at first, and at last under the write lock.
+
+Nothing here does I/O, so that plain and asynchronous callers share it:
+
+    attempt = Attempt()
+    while True:
+        with attempt:  # Swallows the error if the function is to run again.
+            ...  # Begin with `attempt.mode`, and roll back after any error.
+            return result
+        time.sleep(attempt.advance())
+
+A caller whose connection is in a transaction already makes no attempt, because only the outermost call can begin again.
+Sessions report to the attempt of their context, so a thread that works for the function must run in a copy of that context.
+"""
+import contextvars
+import random
+from typing import Self
+
+from ._errors import TransactionLostError
+
+OPTIMISTIC_ATTEMPTS = 3
+# Under the lock, only a failover or the loss of that lock ends an attempt.
+ATTEMPTS_MAX = 8
+FIRST_PAUSE_S = 0.002
+
+CURRENT: contextvars.ContextVar["Attempt | None"] = contextvars.ContextVar("ferrolite_attempt", default=None)
+
+
+class Attempt:
+    def __init__(self) -> None:
+        self.number = 1
+        self.outer = CURRENT.get()
+        # These hold even if the function has caught the error, or has used another connection.
+        self.is_lost = self.may_have_stored = False
+
+    @property
+    def mode(self) -> str:
+        """What follows BEGIN. Both words keep their meaning under every `-transaction-mode`."""
+        return "CONCURRENT" if self.number <= OPTIMISTIC_ATTEMPTS else "EXCLUSIVE"
+
+    def is_repeated(self, error: BaseException | None) -> bool:
+        """Whether the function runs again after it has ended with this error, or with none."""
+        if self.may_have_stored or self.number >= ATTEMPTS_MAX or not isinstance(error, Exception | None):
+            return False
+        return self.is_lost or is_loss(error)
+
+    def advance(self) -> float:
+        """Becomes the next attempt, and returns the seconds to pause before it. They are random, so that rivals do not meet again."""
+        self.number += 1
+        self.is_lost = False
+        return random.SystemRandom().uniform(0, FIRST_PAUSE_S * 2.0 ** (self.number - 2))
+
+    def __enter__(self) -> Self:
+        self.token = CURRENT.set(self)
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
+        CURRENT.reset(self.token)
+        return error is not None and self.is_repeated(error)
+
+
+def is_loss(error: BaseException | None) -> bool:
+    """Django has the driver's exception in `__cause__`, and SQLAlchemy in `orig`."""
+    seen = set()
+    while isinstance(error, BaseException) and id(error) not in seen:
+        if isinstance(error, TransactionLostError):
+            return True
+        seen.add(id(error))
+        error = getattr(error, "orig", None) or error.__cause__
+    return False
+
+
+def note_loss() -> None:
+    if attempt := CURRENT.get():
+        attempt.is_lost = True
+
+
+def note_stored() -> None:
+    """Something may have been committed, so none of the running functions may run again."""
+    attempt = CURRENT.get()
+    while attempt:
+        attempt.may_have_stored = True
+        attempt = attempt.outer
