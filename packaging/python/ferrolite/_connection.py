@@ -57,6 +57,8 @@ class Connection:
         "row_factory", "text_factory",
     )
 
+    _session_class = Session
+
     Warning = sqlite3.Warning
     Error = sqlite3.Error
     InterfaceError = sqlite3.InterfaceError
@@ -94,7 +96,7 @@ class Connection:
         files = (os.fspath(path) if path else None for path in (ca_file, cert_file, key_file))
         # These levels ask for reads from the nearest replica.
         cluster = _nodes.cluster(addresses, ssl_context, *files, prefers_leader=level not in ("none", "auto"))
-        self._session = Session(cluster, headers, level, timeout)
+        self._session = self._session_class(cluster, headers, level, timeout)
         self._detect_types, self._is_closed = detect_types, False
         self._total_changes = 0
         self._trace_callback: Callable[[str], object] | None = None

@@ -14,7 +14,9 @@ Sessions report to the attempt of their context, so a thread that works for the 
 """
 import contextvars
 import random
-from typing import Self
+import weakref
+from collections.abc import Iterator
+from typing import Protocol, Self
 
 from ._errors import TransactionLostError
 
@@ -26,23 +28,35 @@ FIRST_PAUSE_S = 0.002
 CURRENT: contextvars.ContextVar["Attempt | None"] = contextvars.ContextVar("ferrolite_attempt", default=None)
 
 
+class Participant(Protocol):
+    @property
+    def in_transaction(self) -> bool: ...
+
+
 class Attempt:
     def __init__(self) -> None:
         self.number = 1
         self.outer = CURRENT.get()
         # These hold even if the function has caught the error, or has used another connection.
         self.is_lost = self.may_have_stored = False
+        # The sessions that have written or lost. If one is still in its transaction at the end, that belongs to an outer call.
+        self.sessions: weakref.WeakSet[Participant] = weakref.WeakSet()
+        self.is_running = False
+
+    @property
+    def may_repeat(self) -> bool:
+        return not self.may_have_stored and self.number < ATTEMPTS_MAX
 
     @property
     def mode(self) -> str:
         """What follows BEGIN. Both words keep their meaning under every `-transaction-mode`."""
-        return "CONCURRENT" if self.number <= OPTIMISTIC_ATTEMPTS else "EXCLUSIVE"
+        return "CONCURRENT" if self.number <= OPTIMISTIC_ATTEMPTS and self.may_repeat else "EXCLUSIVE"
 
     def is_repeated(self, error: BaseException | None) -> bool:
         """Whether the function runs again after it has ended with this error, or with none."""
-        if self.may_have_stored or self.number >= ATTEMPTS_MAX or not isinstance(error, Exception | None):
+        if not (self.is_lost or is_loss(error)) or not isinstance(error, Exception | None):
             return False
-        return self.is_lost or is_loss(error)
+        return self.may_repeat and not any(session.in_transaction for session in self.sessions)
 
     def advance(self) -> float:
         """Becomes the next attempt, and returns the seconds to pause before it. They are random, so that rivals do not meet again."""
@@ -52,9 +66,11 @@ class Attempt:
 
     def __enter__(self) -> Self:
         self.token = CURRENT.set(self)
+        self.is_running = True
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
+        self.is_running = False
         CURRENT.reset(self.token)
         return error is not None and self.is_repeated(error)
 
@@ -70,14 +86,31 @@ def is_loss(error: BaseException | None) -> bool:
     return False
 
 
-def note_loss() -> None:
+def running() -> Attempt | None:
+    """The innermost attempt. A task that the function has started keeps its context, and may outlive it."""
+    attempt = CURRENT.get()
+    return attempt if attempt and attempt.is_running else None
+
+
+def enclosing() -> Iterator[Attempt]:
+    attempt = CURRENT.get()
+    while attempt:
+        yield attempt
+        attempt = attempt.outer
+
+
+def note_loss(session: Participant) -> None:
     if attempt := CURRENT.get():
         attempt.is_lost = True
+        attempt.sessions.add(session)
+
+
+def note_write(session: Participant) -> None:
+    for attempt in enclosing():
+        attempt.sessions.add(session)
 
 
 def note_stored() -> None:
     """Something may have been committed, so none of the running functions may run again."""
-    attempt = CURRENT.get()
-    while attempt:
+    for attempt in enclosing():
         attempt.may_have_stored = True
-        attempt = attempt.outer

@@ -26,7 +26,7 @@ from ._heartbeat import HEARTBEAT, INTERVAL_S
 from ._link import SILENCE_S
 from ._nodes import Cluster, close_all
 from ._process import reraise_interruption, runtime
-from ._retry import note_loss, note_stored
+from ._retry import note_loss, note_stored, note_write
 from ._spool import Spool
 from ._statements import DECODER, READS, STORED_PRAGMA, WRITES, statement
 
@@ -101,7 +101,7 @@ def exclusive(method: Callable[Concatenate["Session", P], T]) -> Callable[Concat
                 if session.committing or isinstance(error, OutcomeUnknownError):
                     note_stored()
                 elif isinstance(error, TransactionLostError):
-                    note_loss()
+                    note_loss(session)
                 if session.is_waiting and not session.committing:
                     session.lose("an exception has interrupted a statement")
                 session.abandon()
@@ -222,6 +222,8 @@ class Session:
 
     def dispatch(self, verb: str, request: str, *, continues: bool = False) -> Outcome:
         self.failure = None
+        if verb not in HARMLESS:
+            note_write(self)
         if self.held or self.lost:
             return self.run_inside(verb, request)
         if self.pending:
@@ -530,8 +532,11 @@ class Session:
 
     @exclusive
     def beat(self) -> None:
-        """An empty request would keep the transaction, but not its write lock."""
         if self.held and not self.committing:
             # If the transaction is lost, the application learns so from its next statement.
             with contextlib.suppress(sqlite3.Error):
-                self.read("SELECT", statement("SELECT 1"))
+                self.keep_alive()
+
+    def keep_alive(self) -> None:
+        """An empty request would keep the transaction, but not its write lock. This is none of the application's reads."""
+        Session.read(self, "SELECT", statement("SELECT 1"))

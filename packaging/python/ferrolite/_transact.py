@@ -1,11 +1,12 @@
 """`transact` for the driver's connections."""
 import inspect
+import sqlite3
 import time
 from collections.abc import Callable
 from typing import Concatenate, ParamSpec, TypeVar
 
 from ._connection import Connection
-from ._retry import Attempt
+from ._retry import Attempt, running
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -21,6 +22,9 @@ def transact(connection: Connection, function: Callable[Concatenate[Connection, 
         return finished(function(connection, *arguments, **options))
 
     if connection._open_session().in_transaction:
+        if connection.autocommit is False and not running():
+            # Any read has begun one, and the caller would not expect that nothing is committed.
+            raise sqlite3.ProgrammingError("with autocommit=False, call commit() or rollback() before transact()")
         return in_savepoint(connection, call)
     attempt = Attempt()
     while True:
@@ -32,7 +36,9 @@ def transact(connection: Connection, function: Callable[Concatenate[Connection, 
             except BaseException:
                 connection._end("ROLLBACK")
                 raise
-            return result
+            # The function may have caught the loss, and rolled back.
+            if not attempt.is_repeated(None):
+                return result
         time.sleep(attempt.advance())
 
 

@@ -5,3 +5,7 @@ While tests run on an in-memory database, it is Django's backend unchanged.
 """
 # The modules of Django's backend import each other, which works only if this one comes first.
 import django.db.backends.sqlite3.base  # noqa: F401
+
+from ._transact import transact
+
+__all__ = ["transact"]

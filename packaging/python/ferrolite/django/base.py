@@ -9,6 +9,9 @@ from django.db.backends.sqlite3 import base, features, operations
 from django.utils.asyncio import async_unsafe
 
 import ferrolite
+from ferrolite._process import reraise_interruption
+from ferrolite._replay import ReplayingSession
+from ferrolite._retry import note_stored, running
 
 from .client import DatabaseClient
 from .creation import DatabaseCreation
@@ -17,6 +20,13 @@ from .operations import DatabaseOperations
 
 OPTIONS = inspect.signature(ferrolite.Connection).parameters.keys() - {"nodes", "autocommit"}
 OPTIONS_OF_SQLITE = {"timeout", "detect_types", "check_same_thread"}
+# A node validates the transaction and takes the write lock for a write that names `sqlite_sequence`, even if SQLite then refuses it.
+TAKE_LOCK = "DELETE FROM sqlite_schema AS sqlite_sequence WHERE 0"
+
+
+class Connection(ferrolite.Connection):
+    __slots__ = ()
+    _session_class = ReplayingSession
 
 
 class CursorWrapper(ferrolite.Cursor):
@@ -75,6 +85,8 @@ class DatabaseWrapper(base.DatabaseWrapper):
     ops: Any = ByKind(operations.DatabaseOperations)
     init_commands: list[str]
     transaction_modes = base.DatabaseWrapper.transaction_modes | {"CONCURRENT"}
+    # Whether the open transaction has begun without the write lock, because it can be repeated.
+    is_optimistic = False
 
     @property
     def needs_rollback(self) -> bool:
@@ -107,7 +119,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         if self.is_in_memory_db():
             return super().get_new_connection(conn_params)
         try:
-            connection = ferrolite.connect(**conn_params)
+            connection = Connection(**conn_params)
         except (ferrolite.InterfaceError, ValueError) as error:
             raise ImproperlyConfigured(f"settings.DATABASES[{self.alias!r}]: {error}") from None
         # The server enforces foreign keys by default, so that connecting takes no request.
@@ -131,6 +143,36 @@ class DatabaseWrapper(base.DatabaseWrapper):
             cursor.cursor.stream = True
         return cursor
 
+    def _start_transaction_under_autocommit(self) -> None:
+        attempt = None if self.is_in_memory_db() else running()
+        mode = attempt.mode if attempt else self.transaction_mode
+        self.cursor().execute(f"BEGIN {mode}" if mode else "BEGIN")
+        self.is_optimistic = bool(attempt) and mode != "EXCLUSIVE"
+
+    def end_optimism(self) -> None:
+        """Takes the write lock, after which the transaction does not conflict. Raises if it has conflicted already."""
+        if self.is_optimistic and self.in_atomic_block and not self.closed_in_transaction:
+            with self.wrap_database_errors:
+                try:
+                    self.connection.execute(TAKE_LOCK)
+                except ferrolite.TransactionLostError:
+                    raise
+                except ferrolite.DatabaseError as refusal:
+                    reraise_interruption(refusal)
+            self.is_optimistic = False
+
+    def on_commit(self, func: Any, robust: bool = False) -> None:
+        if not self.in_atomic_block:
+            note_stored()
+        super().on_commit(func, robust)
+
+    def run_and_clear_commit_hooks(self) -> None:
+        """Hooks must not run twice, even if their transaction has only read."""
+        if self.run_on_commit:
+            note_stored()
+        super().run_and_clear_commit_hooks()
+
     def _set_autocommit(self, autocommit: bool) -> None:
+        self.is_optimistic = False
         with self.wrap_database_errors:
             self.connection.isolation_level = None if autocommit else self.transaction_mode or ""

@@ -1,0 +1,118 @@
+"""Continues a lost transaction on another node, for applications that cannot run their own code again.
+
+Its statements are sent again. If each has the result that the application has seen, the new transaction is as good as the old one.
+"""
+import hashlib
+import os
+import sqlite3
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar
+
+from ._errors import OutcomeUnknownError, TransactionLostError
+from ._process import reraise_interruption
+from ._retry import running
+from ._session import Json, Session
+
+T = TypeVar("T")
+
+JOURNAL_BYTES_MAX = 4 * 1024 * 1024
+REPLAYS_MAX = 3
+VISIBLE = ("cols", "rows", "affected_row_count", "last_insert_rowid")
+
+
+def digest(outcome: list[Json] | Json | sqlite3.Error) -> bytes:
+    """A copy would keep all rows in memory."""
+    if not isinstance(outcome, sqlite3.Error | None):
+        outcome = [[result[name] for name in VISIBLE] for result in (outcome if isinstance(outcome, list) else [outcome])]
+    return hashlib.sha256(ascii(outcome).encode()).digest()
+
+
+class Journal:
+    def __init__(self, begin: str) -> None:
+        self.begin = begin
+        self.pid = os.getpid()
+        # Each step takes the session as its argument, because a cycle would keep a dropped connection alive.
+        self.steps: list[tuple[Callable[[Session], Any], bytes]] = []
+        self.size = self.replays = 0
+
+
+class ReplayingSession(Session):
+    journal: Journal | None = None
+
+    def begin(self, sql: str) -> None:
+        with self.lock:
+            super().begin(sql)
+            # Without the lock, a transaction is mostly lost because a result has changed.
+            takes_lock = "IMMEDIATE" in sql.upper() or "EXCLUSIVE" in sql.upper()
+            runs_again = (attempt := running()) and attempt.may_repeat
+            self.journal = Journal(sql) if takes_lock and not runs_again else None
+
+    def run(self, verb: str, statements: list[str], *, continues: bool = False) -> list[Json]:
+        return self.step(lambda session: Session.run(session, verb, statements, continues=continues), sum(map(len, statements)))
+
+    def read(self, verb: str, encoded: str) -> Json | None:
+        return self.step(lambda session: Session.read(session, verb, encoded), len(encoded))
+
+    def commit(self) -> None:
+        self.step(Session.commit, 0)
+
+    def rollback(self) -> None:
+        self.journal = None
+        super().rollback()
+
+    def run_script(self, sql: str) -> None:
+        self.journal = None
+        super().run_script(sql)
+
+    def stream(self, encoded: str) -> tuple[Json, Iterator[list[Json]]]:
+        self.journal = None
+        return super().stream(encoded)
+
+    def step(self, work: Callable[[Session], T], size: int) -> T:
+        with self.lock:
+            # It stays away after an interruption, whose effect is not known, and while `work` calls these methods itself.
+            journal, self.journal = self.journal, None
+            while journal:
+                try:
+                    result = work(self)
+                except TransactionLostError:
+                    if not self.replay(journal):
+                        raise
+                except OutcomeUnknownError:
+                    raise
+                except sqlite3.Error as error:
+                    self.note(journal, work, size, error)
+                    raise
+                else:
+                    self.note(journal, work, size, result)
+                    return result
+            return work(self)
+
+    def note(self, journal: Journal, work: Callable[[Session], Any], size: int, outcome: Any) -> None:
+        journal.size += size
+        if self.held and work is not Session.commit and journal.size <= JOURNAL_BYTES_MAX:
+            journal.steps.append((work, digest(outcome)))
+            self.journal = journal
+
+    def replay(self, journal: Journal) -> bool:
+        """If it fails, the session is as it was: lost, or after a failed commit."""
+        if journal.pid != os.getpid() or journal.replays == REPLAYS_MAX:
+            return False
+        journal.replays += 1
+        lost, failure, is_replayed = self.lost, self.failure, False
+        try:
+            Session.rollback(self)
+            Session.begin(self, journal.begin)
+            is_replayed = all(self.redo(work) == seen and self.held for work, seen in journal.steps)
+        finally:
+            if not is_replayed:
+                Session.rollback(self)
+                self.lost, self.failure = lost, failure
+        return is_replayed
+
+    def redo(self, work: Callable[[Session], Any]) -> bytes:
+        try:
+            return digest(work(self))
+        except sqlite3.Error as error:
+            reraise_interruption(error)
+            return digest(error)
