@@ -8,15 +8,17 @@
 //! A transaction that has taken such a lock and has not written shows that the statement does not
 //! tell writers from readers. It is then suspended: nobody takes locks for it until its next loss.
 //!
-//! A statement's shape is its text without its values. Its context is the shape of the first
-//! statement of its transaction, which tells most transactions that only read from those that lose.
+//! A statement's shape is its text without its values. Its context is the name of its transaction,
+//! if BEGIN gives one, and the shape of the first statement. That tells most transactions that only
+//! read from those that lose.
 //!
 //! A statement becomes hot after one conflict, and starves after three more if over a fifth of its
 //! attempts fail. So a retry loop succeeds at its fifth attempt. A value such as a timestamp may
 //! differ in each retry. Conflicts are therefore also counted for the shape alone, and for each of
 //! the first eight values; by those counts a statement is hot after three conflicts and starves
-//! after nine.
+//! after nine. A shape that starves also gets one lock for all its values (`shape_locks`).
 
+use super::shape_locks::ShapeLocks;
 use super::texts::{TextCache, TextHashes, hash, split_literals};
 use ferrolite_base::command::Statement;
 use ferrolite_sql::monitor::slow::without_values;
@@ -27,7 +29,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 /// A loss adds this to a score, and a commit takes 1 away.
-const LOSS_SCORE: u32 = 4;
+pub(super) const LOSS_SCORE: u32 = 4;
 /// The limits for the score of a statement with all its values.
 const EXACT: Limits = Limits { hot: LOSS_SCORE, starving: 4 * LOSS_SCORE };
 /// The limits for the scores of a shape and of each single value. They catch statements in which
@@ -38,7 +40,7 @@ const SCORED_VALUES_MAX: usize = 8;
 /// of the transaction, whose retries may go to other nodes first. `HOT_MAX` caps the sum.
 const PAUSE: Duration = Duration::from_secs(2);
 const DURATIONS: u32 = 8;
-const HOT_MAX: Duration = Duration::from_secs(120);
+pub(super) const HOT_MAX: Duration = Duration::from_secs(120);
 /// [`ConflictStats::grace`] is this time plus twice the duration of the transaction.
 const GRACE: Duration = Duration::from_millis(100);
 /// See [`Conflicts::are_rare`].
@@ -65,6 +67,7 @@ struct State {
     hot_until: Option<Instant>,
     /// Commits since the last loss.
     wins: u32,
+    shape_locks: ShapeLocks,
 }
 
 /// The scores at which a statement becomes hot, and begins to starve.
@@ -119,10 +122,10 @@ struct Shape {
 /// The hashes under which a statement is locked and scored.
 #[derive(Clone)]
 pub(crate) struct Keys {
-    /// Hash of the text without comments, and of all parameters. Nodes that hash differently only
-    /// miss each other's locks.
+    /// Hash of the text without comments, and of all parameters, or `shape` if that has a lock.
+    /// Nodes that hash differently only miss each other's locks.
     pub lock: u64,
-    /// Hash of `lock` and the context.
+    /// Hash of the text, all parameters and the context.
     exact: u64,
     /// Hashes of the shape with the context: first alone, then with each of the first values.
     partial: Vec<u64>,
@@ -147,6 +150,10 @@ impl Keys {
         Keys { lock, exact: hash((lock, context)), partial: partial.collect(), shape: text.shape }
     }
 
+    fn locks_shape(&self) -> bool {
+        self.lock == self.shape
+    }
+
     fn all(&self) -> impl Iterator<Item = (u64, Limits)> {
         let partial = self.partial.iter().chain([&self.shape]).map(|key| (*key, PARTIAL));
         [(self.exact, EXACT)].into_iter().chain(partial)
@@ -154,10 +161,10 @@ impl Keys {
 }
 
 /// Removes the entry that ends first if the map has no capacity for `key`.
-fn evict<K: Ord + Clone, V>(map: &mut BTreeMap<K, V>, key: &K, max: usize, end: fn(&V) -> Instant) {
+pub(super) fn evict<V>(map: &mut BTreeMap<u64, V>, key: &u64, max: usize, end: fn(&V) -> Instant) {
     if map.len() >= max
         && !map.contains_key(key)
-        && let Some(oldest) = map.iter().min_by_key(|(_, it)| end(it)).map(|(key, _)| key.clone())
+        && let Some(oldest) = map.iter().min_by_key(|(_, it)| end(it)).map(|(key, _)| *key)
     {
         map.remove(&oldest);
     }
@@ -200,9 +207,10 @@ impl State {
 }
 
 impl Conflicts {
-    /// The context of the statements of a transaction that begins with `first`.
-    pub fn context(&self, first: &Statement) -> u64 {
-        self.texts.hashes(&first.sql).shape
+    /// The context of the statements of a transaction that begins with `first`. `name` is from
+    /// `texts::transaction_name`.
+    pub fn context(&self, name: u64, first: &Statement) -> u64 {
+        hash((name, self.texts.hashes(&first.sql).shape))
     }
 
     /// Records a loss over this statement. With `needs_write_lock`, the statement starves at once.
@@ -210,7 +218,7 @@ impl Conflicts {
         let keys = Keys::of(statement, &self.texts.hashes(&statement.sql), attempt.context);
         let now = attempt.now;
         let until = now + attempt.hot_time();
-        let was_locked = attempt.asked.contains_key(&keys.lock);
+        let was_locked = [keys.lock, keys.shape].iter().any(|key| attempt.asked.contains_key(key));
         let state = &mut *self.state.lock();
         state.wins = 0;
         evict(&mut state.shapes, &keys.shape, SHAPES_MAX, |it| it.last);
@@ -241,7 +249,16 @@ impl Conflicts {
                 streak.starves_until = until;
                 state.extend(key, now, until + PAUSE);
                 state.note_hot(keys.shape, until + PAUSE);
+                if key == keys.partial[0] {
+                    state.shape_locks.begin(keys.shape, attempt.hot_time(), now);
+                }
             }
+        }
+        if let Some(lock) =
+            state.shape_locks.lose(keys.shape, attempt.context, attempt.duration, now)
+        {
+            let until = lock.trial_ends();
+            state.note_hot(keys.shape, until);
         }
     }
 
@@ -257,6 +274,7 @@ impl Conflicts {
         let now = attempt.now;
         state.wins = state.wins.saturating_add(1);
         for keys in statements {
+            state.shape_locks.win(keys.shape, attempt.context, keys.locks_shape(), now);
             // A contended lock has prevented a conflict, so the statement must stay hot.
             let was_contended = attempt.asked.get(&keys.lock) == Some(&true);
             let is_known = state.streak(keys.exact, now).is_some();
@@ -284,21 +302,30 @@ impl Conflicts {
         if !self.state.lock().is_hot(text.shape, now) {
             return None;
         }
-        let keys = Keys::of(statement, &text, context);
+        let mut keys = Keys::of(statement, &text, context);
         let mut state = self.state.lock();
+        let shape_lock = state.shape_locks.get(keys.shape, context, now);
+        let of_shape = shape_lock.map(|it| it.is_taken(now).then(|| GRACE + 2 * it.duration));
         let streaks = keys.all().filter_map(|(key, limits)| {
             let streak = state.streak(key, now)?;
             let is_hot = streak.score >= limits.hot && !streak.is_suspended;
             let grace = is_hot.then(|| GRACE + 2 * streak.duration);
             Some((is_hot && now < streak.starves_until, grace))
         });
-        let (is_starving, grace) = streaks.max()?;
+        let (is_starving, grace) = streaks.chain(of_shape.map(|grace| (false, grace))).max()?;
+        if of_shape.flatten().is_some() {
+            keys.lock = keys.shape;
+        }
         Some(ConflictStats { keys, grace, is_starving })
     }
 
     /// Suspends these statements, because a transaction has taken their locks and has only read.
-    pub fn suspend(&self, statements: &[Keys], now: Instant) {
+    /// `is_slow`: it has not even ended within its grace.
+    pub fn suspend(&self, statements: &[Keys], is_slow: bool, now: Instant) {
         let mut state = self.state.lock();
+        for keys in statements.iter().filter(|keys| keys.locks_shape()) {
+            state.shape_locks.note_reader(keys.shape, is_slow, now);
+        }
         for (key, _) in statements.iter().flat_map(Keys::all) {
             if let Some(streak) = state.streak(key, now) {
                 streak.is_suspended = true;
@@ -306,9 +333,12 @@ impl Conflicts {
         }
     }
 
-    /// Whether the statement has hot streaks, and all of them are suspended.
+    /// Whether the lock is suspended. That of a statement is if all its hot streaks are.
     pub fn is_suspended(&self, keys: &Keys, now: Instant) -> bool {
         let mut state = self.state.lock();
+        if keys.locks_shape() {
+            return state.shape_locks.is_suspended(keys.shape, now);
+        }
         let hot = keys.all().filter_map(|(key, limits)| {
             state.streak(key, now).filter(|it| it.score >= limits.hot).map(|it| it.is_suspended)
         });

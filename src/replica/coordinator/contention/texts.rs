@@ -53,6 +53,12 @@ impl TextHashes {
     }
 }
 
+/// A hash of the name in `BEGIN CONCURRENT TRANSACTION name`, which SQLite itself ignores.
+pub(in crate::coordinator) fn transaction_name(opener: &str) -> u64 {
+    let name = Tokens::new(opener).skip_while(|token| !token.is("transaction")).nth(1);
+    hash(name.filter(|name| !matches!(name, Token::Symbol(_))).map(|name| name.name()))
+}
+
 pub(super) fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }

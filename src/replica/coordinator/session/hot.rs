@@ -13,6 +13,7 @@
 use super::claim::{Claim, Locks};
 use crate::coordinator::Coordinator;
 use crate::coordinator::contention::conflicts::{Attempt, ConflictStats, Keys};
+use crate::coordinator::contention::texts::transaction_name;
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::{TimerHandle, TimerKey};
 use ferrolite_base::auth::Callers;
@@ -40,7 +41,9 @@ pub struct HotLocks {
     asked: BTreeMap<u64, bool>,
     /// The transaction's statements that have had recent conflicts, by the keys of their locks.
     watched: BTreeMap<u64, Keys>,
-    /// A hash of the transaction's first statement, from `Conflicts::context`.
+    /// A hash of the name that BEGIN has given the transaction.
+    name: u64,
+    /// A hash of that name and the transaction's first statement, from `Conflicts::context`.
     context: u64,
     /// When the transaction began, plus the time that it has waited for locks.
     began: Instant,
@@ -68,7 +71,7 @@ impl Drop for HotLocks {
     /// The locks are released after this, so their next holders see the suspension.
     fn drop(&mut self) {
         if let Some(Reader { coordinator, statements }) = &self.reader {
-            coordinator.contention.conflicts.suspend(statements, clock::now());
+            coordinator.contention.conflicts.suspend(statements, false, clock::now());
         }
     }
 }
@@ -83,11 +86,12 @@ impl Drop for TimerGuard {
 }
 
 impl HotLocks {
-    pub fn new() -> HotLocks {
+    pub fn new(opener: &Statement) -> HotLocks {
         HotLocks {
             claim: None,
             asked: BTreeMap::new(),
             watched: BTreeMap::new(),
+            name: transaction_name(&opener.sql),
             context: 0,
             began: clock::now(),
             waits_since: None,
@@ -100,7 +104,7 @@ impl HotLocks {
     }
 
     pub fn begin_with(&mut self, coordinator: &Coordinator, first: &Statement) {
-        self.context = coordinator.contention.conflicts.context(first);
+        self.context = coordinator.contention.conflicts.context(self.name, first);
     }
 
     /// The next lock that `statement` needs, if any. It is the write lock if the statement keeps
@@ -173,7 +177,7 @@ impl HotLocks {
         let read = statements.clone();
         let key = timer.at(ends_at, move || {
             if let Some(coordinator) = weak.upgrade() {
-                coordinator.contention.conflicts.suspend(&read, clock::now());
+                coordinator.contention.conflicts.suspend(&read, true, clock::now());
             }
             releasers.into_iter().for_each(|release| release());
         });

@@ -149,6 +149,7 @@ impl Transaction {
         start: Start,
         activity: Activity,
     ) -> Box<Transaction> {
+        let hot = HotLocks::new(&opener);
         Box::new(Transaction {
             mode,
             start,
@@ -174,7 +175,7 @@ impl Transaction {
             needs_validation: false,
             overlay: Overlay::closed(),
             write_lock: None,
-            hot: HotLocks::new(),
+            hot,
             is_outdated: false,
             is_fresh: false,
             ending: Ending::RolledBack,

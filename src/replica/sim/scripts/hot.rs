@@ -2,6 +2,7 @@
 
 use super::kit::{Client, cluster, is_conflict, run_clients};
 use crate::coordinator::{Consistency, RequestOptions};
+use crate::rng::Rng;
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -215,6 +216,61 @@ fn a_reader_that_begins_unlike_the_writers_waits_for_nobody() {
     let took =
         world.time_of(|world| world.run_all(reader, &[BEGIN, "SELECT 1", READ[0], "COMMIT"]));
     assert!(took < ms(50), "{took:?}");
+}
+
+#[test]
+fn a_reader_with_another_name_than_the_writers_waits_for_nobody() {
+    // With the statement's lock, and with the write lock.
+    for losses in [1, 4] {
+        let (mut world, node, _) = two_rows(Setup::voters(1));
+        (0..losses).for_each(|_| world.conflict(node, &READ[..1]));
+        let [holder, reader] = [(); 2].map(|()| world.open_stream(node));
+        world.run_all(holder, &[BEGIN, READ[0], BLIND]);
+        let named = "BEGIN CONCURRENT TRANSACTION \"GET /\"";
+        let took = world.time_of(|world| world.run_all(reader, &[named, READ[0], "COMMIT"]));
+        assert!(took < ms(50), "{took:?}");
+        // Nor has it suspended the lock.
+        let (_, read) = world.wait_for_row(node);
+        world.run_all(holder, &["COMMIT"]);
+        assert_eq!(world.number(read), losses + 1);
+    }
+}
+
+/// As in django-oscar, where each page and each checkout reads the stock through its own basket.
+#[test]
+fn writers_that_reach_one_row_by_different_values_take_turns_among_readers_that_begin_alike() {
+    const CHECKOUTS: usize = 60;
+    for pages in [0, 3] {
+        let (mut world, node, _) = two_rows(Setup::voters(1));
+        let shoppers = [(); 6].map(|()| world.open_stream(node));
+        let mut basket = 0;
+        let mut visits = shoppers.map(|_| {
+            let mut visit = Vec::new();
+            for _ in 0..CHECKOUTS {
+                basket += 1;
+                let read = format!("SELECT n FROM t WHERE rowid = 1 AND {basket}");
+                let page = [BEGIN, "SELECT 1", &read, "SELECT 2", "COMMIT"];
+                let checkout = [BEGIN, "SELECT 1", &read, BLIND, "SELECT 2", "COMMIT"];
+                let requests = page.repeat(pages).into_iter().chain(checkout);
+                visit.extend(requests.map(str::to_owned));
+            }
+            visit.into_iter()
+        });
+        let mut replies = shoppers.map(|_| None::<Reply<Vec<StepResult>>>);
+        let mut rng = Rng::new(1);
+        // Nobody repeats a checkout, and each pauses at random before a statement.
+        while replies.iter().any(Option::is_some) || visits.iter().any(|it| it.len() > 0) {
+            world.run_for(ms(1));
+            let at = rng.below(shoppers.len() as u64) as usize;
+            if replies[at].as_ref().is_none_or(Reply::has_response) {
+                let send = |sql| world.pipeline(shoppers[at], &[sql], options(Consistency::Weak));
+                replies[at] = visits[at].next().map(send);
+            }
+        }
+        let sold = world.read(node, Consistency::Strong, READ[0])[0] as usize;
+        let failed = shoppers.len() * CHECKOUTS - sold;
+        assert!(failed < 30, "{failed} checkouts have failed, with {pages} pages before each");
+    }
 }
 
 #[test]
