@@ -22,7 +22,7 @@ WRITES = {"INSERT", "UPDATE", "DELETE", "REPLACE"}
 CREATE_TEMP = "CREATE TEMP"
 READS = {"SELECT", "VALUES"}
 TOKEN = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w[\w$]*|[^\s;])""", re.DOTALL)
-BEGIN = re.compile(r"\s*BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE|CONCURRENT|READONLY))?(\s+TRANSACTION)?[\s;]*", re.IGNORECASE)
+BEGIN = re.compile(r"\s*BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE|CONCURRENT|READONLY))?(\s+TRANSACTION(\s+_\d+)?)?[\s;]*", re.IGNORECASE)
 END = re.compile(r"(COMMIT|END|ROLLBACK)( TRANSACTION( \S+)?)?")
 FOREIGN_KEYS = re.compile(r"""PRAGMA (\S+ \. )?\W?foreign_keys\W? [=(] \W?(?P<off>0|off|no|false)?""", re.IGNORECASE)
 STORED_PRAGMA = re.compile(r"(user_version|application_id)\W*[=(]", re.IGNORECASE)

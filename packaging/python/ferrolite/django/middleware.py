@@ -2,6 +2,7 @@
 import asyncio
 import functools
 import time
+import zlib
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -59,7 +60,11 @@ class RequestAttempt(Attempt):
     @property
     def mode(self) -> str:
         # The view may move or close uploads that an outer middleware has parsed, and a conflict would then be an error.
-        return "EXCLUSIVE" if self.snapshot.uploads else super().mode
+        if self.snapshot.uploads or (mode := super().mode) == "EXCLUSIVE":
+            return "EXCLUSIVE"
+        # By this name the server tells a page from a form that begins with the same statements, so the page waits for no hot statement's lock.
+        name = f"{self.request.method} {getattr(self.request.resolver_match, 'route', '')}"
+        return f"{mode} TRANSACTION _{zlib.crc32(name.encode())}"
 
     def advance(self) -> float:
         self.snapshot.restore()
