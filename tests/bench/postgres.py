@@ -3,14 +3,16 @@
 
     postgres.py --server target/release/ferrolite [--postgres BIN_DIR] [--only ROWS] [--json FILE]
 
-Needs rustc, curl and PostgreSQL 14 or newer, and root for the rows beyond memory. Data goes to $TMPDIR. docs/performance.md has the method, and
-publish.py writes the figures of several runs there. The TPC-C rows follow the public specification, but are no audited run.
+Needs rustc, curl, PostgreSQL 14 or newer, `pip install "psycopg[binary]" Django` for the group python, and root for the rows beyond memory.
+Data goes to $TMPDIR. docs/performance.md has the method, and publish.py writes the figures of several runs there.
+The TPC-C rows follow the public specification, but are no audited run.
 """
 import argparse
 import concurrent.futures
 import contextlib
 import fnmatch
 import functools
+import importlib.util
 import json
 import os
 import shlex
@@ -31,6 +33,9 @@ from versus.servers import Contender, Ferrolite, Postgres
 WARM_UP_S = 0.4
 # The warm-up also outlasts a transaction of so many statements.
 WARM_UP_PAUSES = 100
+# Python's drivers prepare their statements, and the interpreter its code, as they go.
+WARM_UP_PYTHON_S = 2
+HERE = os.path.dirname(os.path.abspath(__file__))
 IDLE_CORES = 0.15
 BEGAN = time.monotonic()
 
@@ -41,13 +46,14 @@ def progress(text: str) -> None:
 
 def generator_command(options: argparse.Namespace, contender: Contender, case: Case) -> list[str]:
     is_postgres = isinstance(contender, Postgres)
-    warm_up_s = max(WARM_UP_S * min(case.stretch, 2), WARM_UP_PAUSES * case.pause_ms / 1e3)
+    warm_up_s = max(WARM_UP_S * min(case.stretch, 2), WARM_UP_PAUSES * case.pause_ms / 1e3, WARM_UP_PYTHON_S * case.is_python)
     arguments = {"protocol": "postgres" if is_postgres else "hrana" if case.begin or case.is_hrana else "http", "port": contender.port,
                  "workload": case.workload, "clients": case.clients, "pause_us": round(case.pause_ms * 1e3), "beside": ",".join(case.beside),
                  "interval_us": round(case.interval_ms * 1e3), "begin": case.begin and ("BEGIN" if is_postgres else case.begin),
                  "large_rows": case.data.large_rows, "warm_us": round(warm_up_s * 1e6), "quiet_us": round(case.quiet_s * 1e6),
                  "measure_us": round(options.seconds * case.stretch * 1e6)}
-    return [options.generator, *(f"{name}={value}" for name, value in arguments.items() if value)]
+    program = [sys.executable, os.path.join(HERE, "apps", "main.py")] if case.is_python else [options.generator]
+    return [*program, *(f"{name}={value}" for name, value in arguments.items() if value)]
 
 
 def import_turn(contender: Contender, case: Case) -> report.Figures:
@@ -88,7 +94,7 @@ def turn(options: argparse.Namespace, contender: Contender, case: Case) -> repor
             (_, start, cpu_before), (_, end, cpu_after) = ((generator.stdout.readline(), time.monotonic(), contender.cpu_seconds()) for _ in range(2))
             line, memory = generator.stdout.readline(), contender.pss_bytes()
         finally:
-            generator.kill()
+            os.killpg(generator.pid, signal.SIGKILL)
     if not line:
         raise Failed(f"{contender.name}: {case.name} has failed")
     main, *beside = json.loads(line)
@@ -133,6 +139,10 @@ def check(contender: Contender, data: Data) -> None:
     for name, sql in data.conditions.items():
         if rows := contender.number(sql):
             raise Failed(f"{contender.name}: {rows} rows break {name}")
+    if data.lost_updates and (lost := contender.number(data.lost_updates)):
+        if not isinstance(contender, Postgres):
+            raise Failed(f"{contender.name} has lost {lost} updates")
+        progress(f"{contender.name} has lost {lost} updates")
 
 
 def measure(options: argparse.Namespace, contenders: list[Contender], chosen: list[Case], rows: list[report.Row]) -> None:
@@ -206,6 +216,8 @@ def main() -> None:
             by_data.setdefault((case.data.name, case.data.cache_mib, case.nodes, case.round_trip_ms), []).append(case)
             if case.data.memory_mib:
                 rig.need_root("for the rows beyond memory; choose others with --only")
+    if any(case.is_python for some in by_data.values() for case in some) and not all(map(importlib.util.find_spec, ("psycopg", "django"))):
+        raise Failed('the group python needs: pip install "psycopg[binary]" Django')
     rig.need_disk()
     contenders: list[Contender] = [Ferrolite(name, program, options.cache, options.flags)
                                    for name, program in {"Ferrolite": options.server, "baseline": options.baseline}.items() if program]
@@ -218,10 +230,10 @@ def main() -> None:
         os.makedirs(options.data, exist_ok=True)
         # PostgreSQL runs as another user.
         os.chmod(folder, 0o711)
-        if not options.generator:
+        if not options.generator and not all(case.is_python for some in by_data.values() for case in some):
             rig.need("rustc", "rustc")
             options.generator = os.path.join(folder, "load")
-            rig.output("rustc", "--edition=2024", "-O", "-o", options.generator, os.path.join(os.path.dirname(os.path.abspath(__file__)), "load", "main.rs"))
+            rig.output("rustc", "--edition=2024", "-O", "-o", options.generator, os.path.join(HERE, "load", "main.rs"))
         failed = []
         try:
             for some in by_data.values():

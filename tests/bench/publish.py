@@ -3,7 +3,7 @@
 
     publish.py 1.json 2.json 3.json
 
-Together, the runs must have each row that postgres.py measures by default.
+A row that none of the runs has measured keeps its figures.
 """
 import argparse
 import json
@@ -21,14 +21,17 @@ def main() -> None:
     runs: list[report.Run] = [json.loads(path.read_text()) for path in parser.parse_args().runs]
     if not all(run["postgres"] for run in runs):
         parser.error("a run has left PostgreSQL out")
-    measured = {row["name"] for run in runs for row in run["rows"]}
-    if missing := [case.name for case in cases.cases(0, 0, 0) if case.group in report.PUBLISHED and case.name not in measured]:
-        parser.error(f"no run has the rows {', '.join(missing)}")
-    table = report.table(runs, "PostgreSQL", report.PUBLISHED)
-    page, count = re.subn(r"^\| workload \| ratio \|.*(\n\|.*)*", table, (DOCS / "performance.md").read_text(), flags=re.MULTILINE)
-    if count != 1:
-        parser.error(f"performance.md has {count} tables of workloads")
-    (DOCS / "performance.md").write_text(page)
+    page = (DOCS / "performance.md").read_text()
+    tables = re.findall(r"^\| workload \| ratio \|.*(?:\n\|.*)*", page, flags=re.MULTILINE)
+    if len(tables) != 1:
+        parser.error(f"performance.md has {len(tables)} tables of workloads")
+    rows = report.parsed(tables[0]) | report.parsed(report.table(runs, "PostgreSQL", report.PUBLISHED))
+    published = [case for case in cases.cases(0, 0, 0) if case.group in report.PUBLISHED]
+    if missing := [case.name for case in published if case.title not in rows]:
+        parser.error(f"neither a run nor performance.md has the rows {', '.join(missing)}")
+    groups = {heading: [rows[case.title] for case in published if case.group == group] for group, heading in report.PUBLISHED.items()}
+    table = report.markdown("PostgreSQL", groups)
+    (DOCS / "performance.md").write_text(page.replace(tables[0], table))
     (DOCS / "postgres.svg").write_text(chart.svg(table, runs[0]["postgres"], runs[0]["cores"]))
 
 

@@ -5,7 +5,7 @@ from . import data, tpcc
 
 READS = {"key": "by key", "last": "a customer's last 20 orders", "join": "join of 50 rows", "sum": "sum of 500 scattered rows", "range": "1,000 rows in order"}
 # What acknowledged requests of a workload add to.
-SUMS = {"insert": "SELECT count(*) FROM events", "indexes": "SELECT count(*) FROM indexed",
+SUMS = {"insert": "SELECT count(*) FROM events", "indexes": "SELECT count(*) FROM indexed", "shop": "SELECT count(*) FROM shop_sale",
         "tpcc": "SELECT (SELECT sum(d_next_o_id) FROM district) + (SELECT sum(w_ytd) FROM warehouse)",
         "application": "SELECT " + " + ".join(f"(SELECT sum(version) FROM {table})" for table in data.APPLICATION_TABLES[::5]),
         **dict.fromkeys(("update", "update-20"), "SELECT sum(version) FROM orders"),
@@ -43,6 +43,11 @@ class Case:
     # The figure that is compared. See report.UNITS.
     figure: str = "rate"
 
+    @property
+    def is_python(self) -> bool:
+        """Whether apps/ generates its load, instead of load/."""
+        return self.group == "python"
+
 
 def connections(count: int) -> str:
     return f"{count} connection" + "s" * (count > 1)
@@ -60,6 +65,7 @@ def cases(memory_mib: int, times: int, pause_ms: float) -> list[Case]:
     pause = Case("pause-write", "pauses", "a write, at a checkpoint", orders, "update-20", 1, interval_ms=10, beside=(KEY_READS,), stretch=7, figure="longest_ms")
     beside_report = dataclasses.replace(pause, name="pause-write+report", title="a write, beside a report", beside=(KEY_READS, REPORTS))
     concurrent = Case("tpcc", "transactions", "TPC-C", tpcc.DATA, "tpcc", 32, CONCURRENT, pause_ms, stretch=2)
+    transact = Case("tpcc-transact", "python", "TPC-C through `transact`, 32 clients", tpcc.DATA, "tpcc", 32, pause_ms=pause_ms, stretch=2)
     inserts = [Case(f"insert-{n}", "inserts", connections(n), small, "insert", n) for n in (1, 16)]
     return [
         *(Case(name, "reads", title, orders, name, 8) for name, title in READS.items()),
@@ -74,6 +80,9 @@ def cases(memory_mib: int, times: int, pause_ms: float) -> list[Case]:
         dataclasses.replace(concurrent, name="tpcc-default", title="TPC-C in the default mode", begin=IMMEDIATE),
         Case("own", "transactions", "each rewrites its own row", small, "own", 32, CONCURRENT, pause_ms),
         Case("application", "transactions", "300 tables, after quiet times", data.APPLICATION, "application", 32, CONCURRENT, pause_ms, stretch=0.5, quiet_s=7),
+        transact,
+        dataclasses.replace(transact, name="tpcc-transact-20ms", title="the same with pauses of 20 ms", pause_ms=20, stretch=4),
+        Case("shop", "python", "a Django shop, 16 workers", data.SHOP, "shop", 16, pause_ms=20, stretch=2),
         *inserts,
         on_three(inserts[1]),
         Case("indexes", "inserts", "two random indexes", small, "indexes", 16),

@@ -1,6 +1,8 @@
 """The README's SVG chart of some rows of the published table. Its colours suit light and dark backgrounds."""
 import html
 
+from . import report
+
 GREY, OURS, THEIRS = "#757d88", "#2f8fdd", "#a5acb6"
 WIDTH, LABELS, BAR, LINE = 700, 290, 330, 44
 # The rows by their titles in the table, each with a label that needs no other page.
@@ -12,6 +14,8 @@ ROWS = {
     "16 connections, three nodes": ("Insert a row durably on three nodes", "16 clients"),
     "TPC-C in the default mode": ("Transactions, default mode", "32 clients, orders as in TPC-C"),
     "TPC-C": ("Transactions, concurrent mode", "32 clients, orders as in TPC-C"),
+    "TPC-C through `transact`, 32 clients": ("Transactions through Python's transact", "32 clients, orders as in TPC-C"),
+    "a Django shop, 16 workers": ("A Django shop with RetryMiddleware", "16 workers, requests"),
     "500,000 rows of CSV": ("Import rows from CSV", "a file of 500,000 rows"),
 }
 
@@ -26,8 +30,7 @@ def bar(x: float, y: float, length: float, colour: str, label: str) -> str:
 
 def svg(table: str, postgres: str, cores: int) -> str:
     """It reads the Markdown of `report.table`, so the chart and the table cannot disagree."""
-    cells = [line.removeprefix("| ").split(" | ") for line in table.splitlines()]
-    figures = {row[0]: row[2:4] for row in cells}
+    figures = {title: cells[2:4] for title, cells in report.parsed(table).items()}
     title = f"Throughput on {cores} cores"
     parts = [text(4, 6, title, "bold"), bar(LABELS, 6, 13, OURS, "Ferrolite"), bar(LABELS + 100, 6, 13, THEIRS, postgres)]
     y = 40

@@ -26,6 +26,8 @@ class Data:
     large_rows: int = 0
     # Above 0, it replaces --cache.
     cache_mib: int = 0
+    # A query for the number of lost updates. Only PostgreSQL may have any.
+    lost_updates: str = ""
 
 
 def number(salt: int, low: int, high: int, of: str = "i") -> str:
@@ -61,6 +63,13 @@ IMPORTS = Data("imports", [
     *(f"CREATE TABLE {table} {ORDER_COLUMNS}" for table in ("plain", "indexed")),
     "CREATE INDEX indexed_by_customer ON indexed (customer, created)",
 ])
+
+SHOP = Data("shop", [
+    "CREATE TABLE shop_item (id INTEGER PRIMARY KEY, stock INTEGER NOT NULL)",
+    f"CREATE TABLE shop_sale (id {SERIAL}, item_id INTEGER NOT NULL REFERENCES shop_item (id) DEFERRABLE INITIALLY DEFERRED)",
+    "CREATE INDEX shop_sale_by_item ON shop_sale (item_id)",
+    *fill("shop_item", 200, "i, 0"),
+], lost_updates="SELECT count(*) + (SELECT sum(stock) FROM shop_item) FROM shop_sale")
 
 # A dump creates its table itself.
 EMPTY = Data("empty", [])

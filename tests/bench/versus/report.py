@@ -22,8 +22,8 @@ class Run(TypedDict):
     rows: list[Row]
 
 
-PUBLISHED = {"reads": "Reads, 8 connections", "pauses": "Longest waits", "transactions": "Transactions, 32 clients", "inserts": "Durable inserts",
-             "imports": "Imports, against psql"}
+PUBLISHED = {"reads": "Reads, 8 connections", "pauses": "Longest waits", "transactions": "Transactions, 32 clients",
+             "python": "Python, default mode", "inserts": "Durable inserts", "imports": "Imports, against psql"}
 GROUPS = {**PUBLISHED, "more": "More"}
 UNITS = {"rate": "/s", "longest_ms": " ms", "longest_beside_ms": " ms"}
 # Of the 200 writes a second that were sent beside the reads.
@@ -68,9 +68,20 @@ def cells(title: str, rows: list[Row], other: str) -> list[str]:
 
 
 def table(runs: list[Run], other: str, groups: dict[str, str]) -> str:
+    return markdown(other, {heading: [cells(title, rows, other) for title, rows in gathered(runs, group).items()] for group, heading in groups.items()})
+
+
+def markdown(other: str, groups: dict[str, list[list[str]]]) -> str:
+    """`groups` has the cells of the rows under each heading."""
     head = ["workload", "ratio", "Ferrolite", other, *COLUMNS.values()]
     lines = [head, ["---"] * len(head)]
-    for group, heading in groups.items():
-        if found := gathered(runs, group):
-            lines += [[f"**{heading}**"] + [""] * (len(head) - 1), *(cells(title, rows, other) for title, rows in found.items())]
+    for heading, rows in groups.items():
+        if rows:
+            lines += [[f"**{heading}**"] + [""] * (len(head) - 1), *rows]
     return "\n".join("| " + " | ".join(line) + " |" for line in lines)
+
+
+def parsed(table: str) -> dict[str, list[str]]:
+    """The cells of each row of `markdown`, by its title without the remarks that `cells` adds."""
+    rows = (line[2:-2].split(" | ") for line in table.splitlines())
+    return {row[0].split(" (")[0]: row for row in rows}
