@@ -4,7 +4,7 @@
     run.py --server target/release/ferrolite [--all] [--restarts] [--work DIR] [--only TEXT]
 
 It runs the package's own tests, also with the oldest Django and SQLAlchemy that it declares, and a part of Django's and SQLAlchemy's tests.
---all runs the rest of those, Django 6, a dump of a million rows, and a Wagtail site under faults. The packages come from PyPI into --work
+--all runs the rest of those, Django 6, a dump of a million rows, and Wagtail and django-oscar under faults. The packages come from PyPI into --work
 (default target/python), and a newer Python and uWSGI from conda-forge. --restarts runs restarts.py instead, which measures times; --all then
 chooses its long form. --only selects the checks whose printed name contains the text. Exit status 0 if all passed.
 """
@@ -87,7 +87,7 @@ class Checks:
     def newest(self) -> Path:
         """Django 6 needs Python 3.12."""
         work = self.from_conda(f"django-{DJANGO_6}", "python=3.13")
-        pip(work, "install", f"Django=={DJANGO_6}", "PyYAML==6.0.3")
+        pip(work, "install", f"Django=={DJANGO_6}", *FOR_TESTS[:2])
         return work
 
     def source(self, work: Path, name: str, version: str) -> Path:
@@ -163,6 +163,10 @@ class Checks:
     def wagtail(self) -> None:
         self.run(python_of(self.environment("wagtail", f"Django=={DJANGO_5}", "wagtail==8.1.1")), "wagtail_site.py", "--server", self.server)
 
+    def oscar(self) -> None:
+        work = self.environment("oscar", f"Django=={DJANGO_5}", "django-oscar[sorl-thumbnail]==4.2.1")
+        self.run(python_of(work), "oscar_site.py", "--server", self.server)
+
 
 def passes(name: str, check: Callable[[], None]) -> bool:
     print(f"{name} ...", flush=True)
@@ -183,14 +187,15 @@ def main() -> None:
     parser.add_argument("--only", default="")
     options = parser.parse_args()
     it, bound = Checks(options.server, options.work), functools.partial
-    own = ("driver", "failover", "django", "sqlalchemy", "inserts", "asyncio", "random_calls")
+    own = ("driver", "failover", "transact", "django", "middleware", "sqlalchemy", "inserts", "asyncio", "random_calls")
     checks = {"git URL": it.git_url} | {f"own {name}": bound(it.own, name) for name in own}
     checks["oldest versions"] = bound(it.oldest, "test" if options.all else "not (hundred or parallel or memory or dumps or zones)")
     checks[f"Django {DJANGO_5} small"] = bound(it.django, DJANGO_5, "small")
     checks["SQLAlchemy's suite"] = bound(it.sqlalchemy, "" if options.all else "not Reflection and not BizarroCharacter")
     if options.all:
         checks |= {f"Django {version} {group}": bound(it.django, version, group) for version in (DJANGO_5, DJANGO_6) for group in DJANGO_TESTS}
-        checks |= {"a million rows": it.million_rows, "Wagtail": it.wagtail}
+        checks |= {"a million rows": it.million_rows, "Wagtail": it.wagtail, "django-oscar": it.oscar}
+        checks[f"Django {DJANGO_6} middleware"] = lambda: it.pytest(it.newest, "test_middleware.py")
     if options.restarts:
         checks = {"restarts": bound(it.restarts, [] if options.all else ["--together", "--rounds", "1"])}
     conclude([passes(name, check) for name, check in checks.items() if options.only in name])

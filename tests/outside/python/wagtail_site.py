@@ -1,49 +1,51 @@
-"""Migrates a new Wagtail site, and edits it through its admin pages while the leader is killed and all nodes restart in turn."""
-import collections
-import itertools
+"""Migrates a new Wagtail site, and edits it through its admin pages during faults. Each edit has one revision, one hook and one mail."""
+import functools
+import importlib
 import logging
 import os
 import sys
-import threading
 from pathlib import Path
 
 import django
-import ferrolite
+from django.conf import settings
+from django.core import mail
 from django.core.management import call_command
-from django.db import OperationalError, connection
+from django.db import transaction
+from django.urls import clear_url_caches
 from pycluster import Cluster, electing
-from pyscript import arguments, expect, folder_in_memory, output, run, wait
+from pyscript import arguments, expect, folder_in_memory, output, run
 from pysettings import HTTPS, Settings
+from site_visitors import RETRY, Visitor, as_repeatable, database, expect_once, visit_during_faults
+
+# The edits of these are repeatable.
+REPEATED = ("banana", "cherry")
 
 
-class Editor(threading.Thread):
+class Editor(Visitor):
     """Publishes its page again and again, each time with a new title."""
 
-    def __init__(self, client, page):
-        super().__init__(daemon=True)
-        self.client, self.page = client, page
-        self.acknowledged, self.lost, self.is_stopping = [], 0, False
-        self.start()
+    def __init__(self, user, page):
+        super().__init__(page.slug, user)
+        self.url = f"/admin/pages/{page.pk}/edit/"
 
-    def run(self):
-        for number in itertools.takewhile(lambda _: not self.is_stopping, itertools.count()):
-            title = f"{self.page.slug} edit {number}"
-            try:
-                response = self.client.post(f"/admin/pages/{self.page.pk}/edit/", {"title": title, "slug": self.page.slug, "action-publish": "1"})
-            except OperationalError as error:
-                if not isinstance(error.__cause__, ferrolite.TransactionLostError):
-                    raise
-                self.lost += 1
-            else:
-                expect(response.status_code == 302 and "login" not in response.url, f"an edit has status {response.status_code}")
-                self.acknowledged.append(title)
-        connection.close()
+    def visit(self):
+        title, is_repeated = f"{self.name} edit {self.requests}", self.name in REPEATED
+        # The form's GET writes too.
+        self.send(self.url)
+        response = self.send("/again" * is_repeated + self.url, {"title": title, "slug": self.name, "action-publish": "1"}, may_fail=not is_repeated)
+        if response:
+            expect(response.status_code == 302 and "login" not in response.url, f"an edit has status {response.status_code}")
+            expect(title in self.send(f"/{self.name}/").text, "a page does not show its edit")
+        return response and title
 
 
 def create_site(folder, cluster):
     output(sys.executable, "-m", "wagtail.bin.wagtail", "start", "website", cwd=folder)
-    database = {"ENGINE": "ferrolite.django", "NAME": ",".join(node.url for node in cluster.nodes), "OPTIONS": {"timeout": 90}}
-    Path(folder, "website/on_ferrolite.py").write_text(f"from website.settings.dev import *\nDATABASES = {{'default': {database!r}}}\n")
+    Path(folder, "website/on_ferrolite.py").write_text(f"""from website.settings.dev import *
+DATABASES = {{"default": {database(cluster)!r}}}
+MIDDLEWARE += [{RETRY!r}]
+EMAIL_BACKEND = "django.core.mail.backends.locmem.EmailBackend"
+""")
     sys.path.insert(0, f"{folder}/website")
     os.environ["DJANGO_SETTINGS_MODULE"] = "on_ferrolite"
     django.setup()
@@ -57,38 +59,29 @@ def edit_during_faults(cluster):
     from django.test import Client
     from home.models import HomePage
     from wagtail.models import Revision
+    from wagtail.signals import page_published
+
+    def announce(instance, **_):
+        transaction.on_commit(functools.partial(hooks.append, instance.title))
+        send = functools.partial(mail.send_mail, instance.title, "", None, ["reader@example.com"])
+        transaction.on_commit(send) if instance.slug in REPEATED else send()
 
     def editor(name):
-        client = Client()
-        client.force_login(User.objects.create_superuser(name))
-        return client, HomePage.objects.get(slug="home").add_child(instance=HomePage(title=name, slug=name))
+        return Editor(User.objects.create_superuser(name), HomePage.objects.get(slug="home").add_child(instance=HomePage(title=name, slug=name)))
 
-    def progress():
-        goals = [(editor, len(editor.acknowledged) + 2) for editor in editors]
-        wait("more edits", lambda: all(len(editor.acknowledged) >= goal or not editor.is_alive() for editor, goal in goals))
-        expect(all(editor.is_alive() for editor in editors), "an editor has failed")
+    hooks, editors = [], list(map(editor, ("apple", *REPEATED)))
+    importlib.import_module(settings.ROOT_URLCONF).urlpatterns[:0] = [as_repeatable(it.url) for it in editors]
+    clear_url_caches()
+    page_published.connect(announce)
+    visit_during_faults(cluster, editors)
 
-    editors = list(itertools.starmap(Editor, [editor(name) for name in ("apple", "banana", "cherry")]))
-    for _ in range(2):
-        progress()
-        cluster.leader().kill()
-        progress()
-        cluster.start()
-    for node in cluster.nodes:
-        node.stop()
-        progress()
-        cluster.start()
-    for it in editors:
-        it.is_stopping = True
-    wait("the last edits", lambda: not any(editor.is_alive() for editor in editors))
-
-    stored = collections.Counter(Revision.objects.values_list("content__title", flat=True))
     acknowledged = [title for editor in editors for title in editor.acknowledged]
-    expect(set(stored.values()) == {1} and stored.keys() >= set(acknowledged), f"{acknowledged} were acknowledged, and {stored} are stored")
+    expect_once("revisions", Revision.objects.values_list("content__title", flat=True), acknowledged)
+    expect_once("mails", [it.subject for it in mail.outbox], acknowledged)
+    expect(sorted(hooks) == sorted(acknowledged), f"{acknowledged} were acknowledged, and the hooks of {hooks} have run")
     for it in editors:
-        expect(f"{it.page.slug} edit" in Client().get(f"/{it.page.slug}/").text, "a page does not show its edit")
-        expect(f"/{it.page.slug}/" in Client().get("/search/", {"query": it.page.slug}).text, "the search does not find a page")
-    print(f"{len(acknowledged)} edits are stored once; {sum(editor.lost for editor in editors)} failed with a lost transaction")
+        expect(f"/{it.name}/" in Client().get("/search/", {"query": it.name}).text, "the search does not find a page")
+    print(f"{len(acknowledged)} edits have one revision, one hook and one mail")
 
 
 def main():
