@@ -4,6 +4,7 @@ Each connection has a thread of its own. In a shared pool, those that wait for t
 """
 import asyncio
 import atexit
+import contextvars
 import functools
 import importlib
 import inspect
@@ -73,7 +74,8 @@ class Worker:
         outcome.set_running_or_notify_cancel()
         waiter = asyncio.wrap_future(outcome)
         call = Call(waiter.cancelled)
-        self.jobs.put(job)
+        # The driver reports to the `transact` of the caller's context.
+        self.jobs.put(functools.partial(contextvars.copy_context().run, job))
         try:
             return await waiter
         except asyncio.CancelledError:
@@ -194,7 +196,7 @@ class AsyncCursor:
         self._rows: Iterator[Any] = iter(())
 
     def __getattr__(self, name: str) -> Any:
-        if name not in ("arraysize", "description", "lastrowid", "rowcount", "_keep_rows"):
+        if name not in ("arraysize", "description", "lastrowid", "rowcount", "_keep_rows", "_include_reads"):
             raise AttributeError(name)
         return getattr(self._cursor, name)
 

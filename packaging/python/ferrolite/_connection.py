@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Self
 
 from . import _nodes
+from ._readers import ReaderSession
 from ._session import NO_ROWS, Json, Session
 from ._statements import (
     BEGIN,
@@ -57,7 +58,7 @@ class Connection:
         "row_factory", "text_factory",
     )
 
-    _session_class = Session
+    _session_class = ReaderSession
 
     Warning = sqlite3.Warning
     Error = sqlite3.Error
@@ -225,7 +226,7 @@ class Connection:
         if self._autocommit is False:
             self._trace("BEGIN")
 
-    def _open_session(self) -> Session:
+    def _open_session(self) -> ReaderSession:
         if self._is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
         return self._session
@@ -234,7 +235,7 @@ class Connection:
 class Cursor:
     # This thread is running the converters, which must not use the cursor.
     _converting_thread: int | None = None
-    _keeps_rows = False
+    _keeps_rows = _includes_reads = False
 
     def __init__(self, connection: Connection, /) -> None:
         if not hasattr(connection, "_open_session"):
@@ -252,6 +253,9 @@ class Cursor:
         session, does = self._reset(), verb(sql)
         if "\0" in sql:
             raise sqlite3.ProgrammingError("the query contains a null character")
+        if self.connection.autocommit == LEGACY_TRANSACTION_CONTROL and session.is_in_way_of(does, sql):
+            with session.out_of_way(does):
+                return self.execute(sql, parameters)
         result = NO_ROWS
         if does == "BEGIN" and BEGIN.fullmatch(sql):
             self.connection._trace(sql)
@@ -265,7 +269,7 @@ class Cursor:
             self.connection._end(does)
         elif does:
             encoded = statement(sql, parameters)
-            self._begin_for(does)
+            self._begin_for(does, sql)
             self.connection._trace(sql)
             if does not in READS and does not in ("PRAGMA", "EXPLAIN"):
                 [result] = session.run(does, [encoded])
@@ -305,6 +309,10 @@ class Cursor:
     def _keep_rows(self) -> None:
         """From now on, `executemany` has the rows of RETURNING, in the order of the parameters. `sqlite3` discards them."""
         self._keeps_rows = True
+
+    def _include_reads(self) -> None:
+        """From now on, a query begins a transaction wherever a write would."""
+        self._includes_reads = True
 
     def executescript(self, script: str, /) -> Self:
         """With `autocommit` set, the script is a part of the open transaction. Otherwise, or if it cannot run in one, that is committed first."""
@@ -397,31 +405,36 @@ class Cursor:
         self.rowcount = changes
         self.connection._total_changes += changes
 
-    def _open_session(self) -> Session:
+    def _open_session(self) -> ReaderSession:
         self._check_usable()
         if self._is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed cursor.")
         return self.connection._open_session()
 
-    def _reset(self) -> Session:
+    def _reset(self) -> ReaderSession:
         self._rows, self.description, self.rowcount = iter(()), None, -1
         return self._open_session()
 
-    def _begin_for(self, does: str) -> None:
+    def _begin_for(self, does: str, sql: str = "") -> None:
         connection = self.connection
         if connection.autocommit == LEGACY_TRANSACTION_CONTROL:
             # Outside of a transaction, a temporary table would be gone at once.
-            begins = (does in WRITES or does == CREATE_TEMP) and connection.isolation_level is not None
+            begins = (does in WRITES or does == CREATE_TEMP or (does in READS and self._includes_reads)) and connection.isolation_level is not None
         else:
             begins = not connection.autocommit
         if begins:
             level = connection.isolation_level
-            if level is None or (isinstance(level, ForWrites) and does not in WRITES):
-                level = ""
+            if not level or (isinstance(level, ForWrites) and does not in WRITES):
+                # Under the mode `exclusive`, a plain BEGIN would take the write lock. READONLY does not forbid later writes.
+                level = "READONLY" if does in {*READS, "PRAGMA", "EXPLAIN", "SAVEPOINT"} else ""
             with connection._session.lock:
                 if not connection.in_transaction:
                     connection._trace(f"BEGIN {level}")
-                if not connection._session.in_transaction:
+                if connection._session.in_transaction:
+                    return
+                if does in READS:
+                    connection._session.begin_reader(f"BEGIN {level}", "" if connection.autocommit is False else sql)
+                else:
                     connection._session.begin(f"BEGIN {level}")
 
     def _describe(self, columns: list[Json]) -> None:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from ._errors import OutcomeUnknownError, TransactionLostError
 from ._process import reraise_interruption
+from ._readers import ReaderSession
 from ._retry import running
 from ._session import Json, Session
 
@@ -36,7 +37,7 @@ class Journal:
         self.size = self.replays = 0
 
 
-class ReplayingSession(Session):
+class ReplayingSession(ReaderSession):
     journal: Journal | None = None
 
     def begin(self, sql: str) -> None:

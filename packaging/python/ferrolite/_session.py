@@ -47,7 +47,8 @@ APPLIED_BEFORE = ("SQLite error: the request was applied before", "SQLite error:
 RENEWALS_MAX = 8
 SCRIPT = "a script"
 LOST = "the transaction is lost, and nothing of it is stored"
-CONFLICT_ADVICE = ". To take the write lock before the first read, use isolation_level=IMMEDIATE with autocommit=False, or BEGIN IMMEDIATE"
+CONFLICT_ADVICE = ". transact() does that. To take the write lock before the first read instead, use isolation_level=IMMEDIATE or BEGIN IMMEDIATE"
+LOCKING_WRITE = "DELETE FROM sqlite_schema WHERE 0"
 GET_AUTOCOMMIT = '{"type":"get_autocommit"}'
 SKIPPED_STEP = '{"condition":{"type":"or","conds":[]},"stmt":{"sql":"SELECT 1"}}'
 NO_ROWS: Json = {"cols": [], "rows": [], "affected_row_count": 0, "last_insert_rowid": None}
@@ -163,12 +164,12 @@ class Session:
             self.pending = sql
 
     @exclusive
-    def take_write_lock(self) -> None:
+    def take_write_lock(self, write: str = LOCKING_WRITE) -> None:
         """Makes the open transaction an immediate one. A node takes the lock for any write, even for one that SQLite then refuses."""
         if self.pending:
             self.pending = "BEGIN IMMEDIATE"
         elif not self.has_asked_for_lock:
-            error = self.run_inside("SELECT", execute(statement("DELETE FROM sqlite_schema WHERE 0"))).error
+            error = self.run_inside("SELECT", execute(statement(write))).error
             self.check(error if error and error["code"] in ABORTED else None)
             self.has_asked_for_lock = True
 
@@ -210,7 +211,7 @@ class Session:
     @exclusive
     def read(self, verb: str, encoded: str) -> Json | None:
         """Returns None if the rows need `stream`. Not all reads use that, because a node writes even a small stream to its disk."""
-        if self.pending and self.pending.upper().split() in (["BEGIN"], ["BEGIN", "DEFERRED"]) and verb in READS:
+        if self.pending and self.pending.upper().split() in (["BEGIN"], ["BEGIN", "DEFERRED"], ["BEGIN", "READONLY"]) and verb in READS:
             # This takes no lock, so it can save the round trip of `run_first`.
             outcome = self.run_outside(verb, request_for(verb, [statement(self.pending), encoded]))
         else:

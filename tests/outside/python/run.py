@@ -151,6 +151,10 @@ class Checks:
             shutil.copy(source / "test/requirements.py", suite / "default_requirements.py")
             self.run(python_of(self.main), "-m", "pytest", "-q", "--dburi", url.replace("http", "sqlite+ferrolite"), "-k", selection, cwd=suite)
 
+    def applications(self) -> None:
+        work = self.environment("applications", f"SQLAlchemy=={SQLALCHEMY}", "optuna==5.1.0", "Flask-Security==5.9.4", "Flask-SQLAlchemy==3.1.1", "argon2-cffi==25.1.0")
+        self.run(python_of(work), "sqlalchemy_apps.py", "--server", self.server)
+
     def million_rows(self) -> None:
         self.run(python_of(self.main), "million_rows.py", "--server", self.server)
 
@@ -196,6 +200,7 @@ def main() -> None:
         checks |= {f"Django {version} {group}": bound(it.django, version, group) for version in (DJANGO_5, DJANGO_6) for group in DJANGO_TESTS}
         checks |= {"a million rows": it.million_rows, "Wagtail": it.wagtail, "django-oscar": it.oscar}
         checks[f"Django {DJANGO_6} middleware"] = lambda: it.pytest(it.newest, "test_middleware.py")
+        checks["SQLAlchemy's applications"] = it.applications
     if options.restarts:
         checks = {"restarts": bound(it.restarts, [] if options.all else ["--together", "--rounds", "1"])}
     conclude([passes(name, check) for name, check in checks.items() if options.only in name])

@@ -15,11 +15,12 @@ import ferrolite
 import pytest
 from ferrolite._asyncio import Worker
 from ferrolite._link import Link
+from ferrolite.sqlalchemy import transact
 from pynode import free_port
 from pyscript import WAIT_S, output, serving, wait
 from pysettings import AUTH
-from sqlalchemy import event, exc, inspect, select, text
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy import event, exc, inspect, select, text, update
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from test_sqlalchemy import Account
 
 pytestmark = pytest.mark.anyio
@@ -67,6 +68,28 @@ async def test_a_session_locks_nests_and_streams(engine):
     async with engine.connect() as connection:
         assert (await connection.execute(select(Account))).all() == [(1, 1)]
         assert await connection.run_sync(lambda it: inspect(it).get_table_names()) == ["accounts"]
+
+
+@pytest.mark.parametrize("target", [lambda it: it, async_sessionmaker])
+async def test_transact_loses_no_update(engine, target):
+    async def deposit(it, amount):
+        balance = await it.scalar(select(Account.balance)) + amount
+        await transact(it, lambda inner: inner.execute(update(Account).values(balance=balance)))
+        return balance
+
+    assert sorted(await asyncio.gather(*(transact(target(engine), deposit, 1) for _ in range(12)))) == list(range(1, 13))
+
+
+async def test_transact_repeats_nothing_that_is_stored(engine):
+    async def work(session):
+        await transact(engine, lambda it: it.execute(DEPOSIT))
+        await session.execute(DEPOSIT)
+        await session.run_sync(lambda it: it.connection().connection._session.lose("its node has died"))
+
+    async with AsyncSession(engine) as session:
+        with pytest.raises(exc.OperationalError):
+            await transact(session, work)
+        assert await session.scalar(select(Account.balance)) == 1
 
 
 @pytest.mark.parametrize("is_repeated", [False, True])

@@ -453,6 +453,16 @@ def test_a_reader_takes_the_write_lock_only_if_it_asks_for_it(patient_node, opti
     assert ferrolite.connect(patient_node.url).execute("SELECT a FROM t").fetchall() == [(1,)]
 
 
+@pytest.mark.parametrize("first", ["SELECT a FROM t", "PRAGMA table_info(t)", "SAVEPOINT a"])
+def test_a_reader_takes_no_lock_under_the_mode_exclusive(server, tmp_path, first):
+    with Node(server, "serve", str(tmp_path / "data"), ["-transaction-mode=exclusive"]) as node:
+        node.execute(["CREATE TABLE t(a)"])
+        with contextlib.closing(ferrolite.connect(node.url, autocommit=False)) as db:
+            db.execute(first)
+            db.execute("SELECT a FROM t")
+            assert not is_locked(node)
+
+
 def test_a_conflict_names_the_option_that_prevents_it(patient_node):
     db = ferrolite.connect(patient_node.url, autocommit=False)
     db.execute("SELECT count(*) FROM t")
@@ -468,6 +478,8 @@ def test_an_edge_replica_serves_local_reads_and_names_the_option_for_them(patien
     with edge:
         for level in ("none", "auto"):
             assert ferrolite.connect(edge.url, level=level).execute("SELECT 1").fetchall() == [(1,)]
+            with sqlalchemy.create_engine(f"{edge.url.replace('http', 'sqlite+ferrolite')}?level={level}&timeout=3").begin() as connection:
+                assert [connection.exec_driver_sql(f"SELECT {n}").scalar() for n in (1, 2)] == [1, 2]
         for autocommit, stream in [(True, False), (True, True), (False, False)]:
             with pytest.raises(ferrolite.OperationalError, match="option level"):
                 ferrolite.connect(edge.url, timeout=math.inf, autocommit=autocommit).cursor(stream=stream).execute("SELECT a FROM t")

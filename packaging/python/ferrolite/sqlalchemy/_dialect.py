@@ -1,7 +1,6 @@
-"""The SQLAlchemy dialect `sqlite+ferrolite://USER:PASSWORD@HOST:PORT?host=HOST:PORT&tls=true`.
+"""The dialect. A transaction begins with its first query, and takes the write lock at its first write, savepoint or `with_for_update()`.
 
-A transaction begins with the write lock, at its first write, savepoint or `with_for_update()`. Earlier reads stay outside of it, as with
-`sqlite3`. If it began sooner, a session that only reads would block all writers.
+The driver keeps the transaction control of `sqlite3`, on which AUTOCOMMIT, PRAGMAs, migrations and SQLAlchemy's recipes for SQLite rely.
 """
 import functools
 from collections.abc import Callable
@@ -22,23 +21,33 @@ OPTIONS: dict[str, Callable[[str], object]] = {
     "timeout": float, "level": str, "isolation_level": str, "detect_types": int, "ca_file": str, "cert_file": str, "key_file": str,
     "user": str, "password": str,
 }
+READ_COMMITTED = "READ COMMITTED"
 
 
-def begin(connection: Connection) -> None:
+class WithoutReads(ForWrites):
+    """As with `sqlite3`, the queries before the first write stay outside of the transaction."""
+
+
+def in_driver(connection: Connection, work: Callable[[ferrolite.Connection], None]) -> None:
     """SQLAlchemy does not expect a statement here, but it must wrap an error, and discard the connection after a cancellation."""
     try:
-        begin_in_driver(connection.connection)
+        driver: Any = connection.connection.dbapi_connection
+        if isinstance(driver, AsyncConnection):
+            driver._call(work, driver._driver)
+        else:
+            work(driver)
     except BaseException as error:  # noqa: BLE001
         connection._handle_dbapi_exception(error, None, None, None, None)
 
 
-def begin_in_driver(connection: Any) -> None:
-    if connection.autocommit is False:
-        # A read may have begun the transaction without the lock, which the driver then takes.
-        if connection.isolation_level == "IMMEDIATE":
-            connection.execute("BEGIN IMMEDIATE")
-    elif connection.isolation_level is not None and connection.autocommit is not True and not connection.in_transaction:
-        connection.execute(f"BEGIN {connection.isolation_level}")
+def prepare_to_write(driver: ferrolite.Connection) -> None:
+    level, session = driver.isolation_level, driver._open_session()
+    if level is None or driver.autocommit is True:
+        return
+    if not session.in_transaction:
+        driver.execute(f"BEGIN {level}")
+    elif level == "IMMEDIATE" and not session.has_own_mode:
+        session.take_write_lock()
 
 
 class Compiler(SQLiteCompiler):
@@ -50,9 +59,15 @@ class Compiler(SQLiteCompiler):
 
 
 class ExecutionContext(SQLiteExecutionContext):
+    def create_cursor(self) -> Any:
+        cursor = super().create_cursor()
+        if not isinstance(self._dbapi_connection.isolation_level, WithoutReads):
+            cursor._include_reads()
+        return cursor
+
     def pre_exec(self) -> None:
         if getattr(self.compiled, "locks_rows", False):
-            begin(self.root_connection)
+            in_driver(self.root_connection, prepare_to_write)
         # SQLite promises no order for the rows of RETURNING, nor for new rowids. So without a sentinel column, only an INSERT for each row
         # pairs them with their parameters. SQLAlchemy would wait for each, while `executemany` sends many in one request.
         inserts = getattr(self.compiled, "_insertmanyvalues", None)
@@ -71,7 +86,7 @@ class Dialect(SQLiteDialect_pysqlite):
     statement_compiler = Compiler
     execution_ctx_cls = ExecutionContext
     # What follows BEGIN.
-    transaction_mode: object = ForWrites("IMMEDIATE")
+    transaction_mode: str = ForWrites("IMMEDIATE")
 
     @classmethod
     def import_dbapi(cls) -> Any:
@@ -103,6 +118,8 @@ class Dialect(SQLiteDialect_pysqlite):
 
     def connect(self, *arguments: Any, **options: Any) -> Any:
         # Only here, the options include `connect_args`.
+        if str(options.get("isolation_level")).upper().replace("_", " ") == READ_COMMITTED:
+            options["isolation_level"] = WithoutReads("IMMEDIATE")
         if options.get("isolation_level") is not None:
             self.transaction_mode = options["isolation_level"]
         return super().connect(*arguments, **options)
@@ -116,13 +133,19 @@ class Dialect(SQLiteDialect_pysqlite):
         return version
 
     def get_isolation_level_values(self, dbapi_connection: Any) -> Any:
-        return ["SERIALIZABLE", "AUTOCOMMIT"]
+        return ["SERIALIZABLE", READ_COMMITTED, "AUTOCOMMIT"]
 
     def get_isolation_level(self, dbapi_connection: Any) -> Any:
-        return "SERIALIZABLE"
+        return READ_COMMITTED if isinstance(dbapi_connection.isolation_level, WithoutReads) else "SERIALIZABLE"
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
-        dbapi_connection.isolation_level = None if level == "AUTOCOMMIT" else self.transaction_mode
+        mode = self.transaction_mode
+        serializable = ForWrites(mode) if isinstance(mode, WithoutReads) else mode
+        dbapi_connection.isolation_level = {"SERIALIZABLE": serializable, READ_COMMITTED: WithoutReads(mode.upper()), "AUTOCOMMIT": None}[level]
+
+    def detect_autocommit_setting(self, dbapi_connection: Any) -> bool:
+        """With `skip_autocommit_rollback`, the transaction of `transact` must still be rolled back."""
+        return dbapi_connection.isolation_level is None and not dbapi_connection.in_transaction
 
     def do_commit(self, dbapi_connection: Any) -> None:
         """A deferred constraint that fails leaves the transaction open. A session would return it to the pool, with the write lock."""
@@ -141,7 +164,7 @@ class Dialect(SQLiteDialect_pysqlite):
             warn_of_script(pid)
 
     def do_savepoint(self, connection: Connection, name: str) -> None:
-        begin(connection)
+        in_driver(connection, prepare_to_write)
         connection.exec_driver_sql(f"SAVEPOINT {self.identifier_preparer.quote(name)}")
 
 
