@@ -3,6 +3,7 @@ import collections
 import contextlib
 import functools
 import io
+import re
 import socket
 import sqlite3
 import ssl
@@ -24,6 +25,8 @@ SEARCH_INTERVAL_S = 3
 SEARCH_S = 0.3
 SEARCH_PAUSE_FACTOR = 50
 ROLE = b"x-ferrolite-role"
+END_OF_HEAD = re.compile(rb"\n\r?\n")
+HEADER = re.compile(rb"\n(connection|content-length|transfer-encoding|" + ROLE + rb"):[ \t]*([^\r\n]*)")
 
 
 class NotSentError(NoAnswerError):
@@ -156,19 +159,24 @@ class Response:
 
     def __init__(self, link: Link) -> None:
         self.link = link
-        self.input = io.BytesIO(link.receive())
         self.is_read = False
-        version, _, rest = self.line().partition(b" ")
-        self.status, self.headers = number(rest[:3], 10), {}
-        while line := self.line().lower():
-            name, _, value = line.partition(b":")
-            self.headers[name] = value.strip()
-        self.stays_open = version == b"HTTP/1.1" and b"close" not in self.headers.get(b"connection", b"")
+        received = b""
+        while not (end := END_OF_HEAD.search(received)):
+            received += self.receive()
+            if not b"HTTP/".startswith(received[:5]) or len(received) > 2 * PART_BYTES:
+                raise NoAnswerError("the response is not HTTP")
+        self.input = io.BytesIO(received[end.end():])
+        version, _, rest = received[:end.end()].lower().partition(b" ")
+        self.status, self.headers = number(rest[:3], 10), dict(HEADER.findall(rest))
+        self.stays_open = version == b"http/1.1" and b"close" not in self.headers.get(b"connection", b"")
 
-    def refill(self) -> None:
+    def receive(self) -> bytes:
         if not (received := self.link.receive()):
             raise NoAnswerError("the connection has ended too early")
-        self.input = io.BytesIO(received)
+        return received
+
+    def refill(self) -> None:
+        self.input = io.BytesIO(self.receive())
 
     def line(self) -> bytes:
         line = self.input.readline()

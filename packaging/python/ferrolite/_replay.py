@@ -12,7 +12,7 @@ from ._errors import OutcomeUnknownError, TransactionLostError
 from ._process import reraise_interruption
 from ._readers import ReaderSession
 from ._retry import running
-from ._session import Json, Session
+from ._session import TAKES_LOCK, Json, Session
 
 T = TypeVar("T")
 
@@ -44,9 +44,8 @@ class ReplayingSession(ReaderSession):
         with self.lock:
             super().begin(sql)
             # Without the lock, a transaction is mostly lost because a result has changed.
-            takes_lock = "IMMEDIATE" in sql.upper() or "EXCLUSIVE" in sql.upper()
             runs_again = (attempt := running()) and attempt.may_repeat
-            self.journal = Journal(sql) if takes_lock and not runs_again else None
+            self.journal = Journal(sql) if TAKES_LOCK.search(sql) and not runs_again else None
 
     def run(self, verb: str, statements: list[str], *, continues: bool = False) -> list[Json]:
         return self.step(lambda session: Session.run(session, verb, statements, continues=continues), sum(map(len, statements)))

@@ -45,6 +45,7 @@ REFUSED_EARLY = {"SQLITE_AUTH", "SQLITE_FULL"}
 APPLIED_BEFORE = ("SQLite error: the request was applied before", "SQLite error: the idempotency key was used")
 # Behind a load balancer, the process on the other side of a fork may have spent the next free baton too.
 RENEWALS_MAX = 8
+TAKES_LOCK = re.compile("IMMEDIATE|EXCLUSIVE", re.IGNORECASE)
 SCRIPT = "a script"
 LOST = "the transaction is lost, and nothing of it is stored"
 CONFLICT_ADVICE = ". transact() does that. To take the write lock before the first read instead, use isolation_level=IMMEDIATE or BEGIN IMMEDIATE"
@@ -211,8 +212,8 @@ class Session:
     @exclusive
     def read(self, verb: str, encoded: str) -> Json | None:
         """Returns None if the rows need `stream`. Not all reads use that, because a node writes even a small stream to its disk."""
-        if self.pending and self.pending.upper().split() in (["BEGIN"], ["BEGIN", "DEFERRED"], ["BEGIN", "READONLY"]) and verb in READS:
-            # This takes no lock, so it can save the round trip of `run_first`.
+        if self.pending and verb in READS and not TAKES_LOCK.search(self.pending):
+            # This seldom takes a lock, so it can save the round trip of `run_first`.
             outcome = self.run_outside(verb, request_for(verb, [statement(self.pending), encoded]))
         else:
             outcome = self.dispatch(verb, execute(encoded))

@@ -23,6 +23,7 @@ CREATE_TEMP = "CREATE TEMP"
 READS = {"SELECT", "VALUES"}
 TOKEN = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w[\w$]*|[^\s;])""", re.DOTALL)
 BEGIN = re.compile(r"\s*BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE|CONCURRENT|READONLY))?(\s+TRANSACTION(\s+_\d+)?)?[\s;]*", re.IGNORECASE)
+COMMON_VERB = re.compile("(SELECT|INSERT|UPDATE|DELETE|BEGIN) ")
 END = re.compile(r"(COMMIT|END|ROLLBACK)( TRANSACTION( \S+)?)?")
 FOREIGN_KEYS = re.compile(r"""PRAGMA (\S+ \. )?\W?foreign_keys\W? [=(] \W?(?P<off>0|off|no|false)?""", re.IGNORECASE)
 STORED_PRAGMA = re.compile(r"(user_version|application_id)\W*[=(]", re.IGNORECASE)
@@ -37,6 +38,8 @@ def tokens(sql: str) -> Iterator[str]:
 
 def verb(sql: str) -> str:
     """What the statement does, in capitals. It is COMMIT or ROLLBACK only if it ends the transaction, and empty without a statement."""
+    if common := COMMON_VERB.match(sql):
+        return common[1]
     words = map(str.upper, tokens(sql))
     first = next(words, "")
     if first in ("COMMIT", "END", "ROLLBACK"):

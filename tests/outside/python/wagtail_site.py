@@ -15,7 +15,14 @@ from django.urls import clear_url_caches
 from pycluster import Cluster, electing
 from pyscript import arguments, expect, folder_in_memory, output, run
 from pysettings import HTTPS, Settings
-from site_visitors import RETRY, Visitor, as_repeatable, database, expect_once, visit_during_faults
+from site_visitors import (
+    RETRY,
+    Visitor,
+    as_repeatable,
+    database,
+    expect_once,
+    visit_during_faults,
+)
 
 # The edits of these are repeatable.
 REPEATED = ("banana", "cherry")

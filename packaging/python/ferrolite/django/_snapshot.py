@@ -26,7 +26,7 @@ class Snapshot:
             self.body = vars(request)["_stream"] = Rewound(stream) if hasattr(stream, "seekable") and stream.seekable() else Recorded(stream)
         self.files = vars(request).get("_files")
         self.uploads = [(it, None if it.closed else it.tell()) for _, files in self.files.lists() for it in files] if self.files else []
-        # The server's own entries are of no interest, and may be shared.
+        # Its values belong to the web server, so they are not searched.
         self.contents: dict[int, tuple[Any, Any]] = {id(request.META): (request.META, request.META.copy())}
         self.keep(vars(request))
 
@@ -71,8 +71,9 @@ class Snapshot:
             self.body.is_recording = False
 
     def close(self) -> None:
-        if self.body and self.body.copy:
+        if isinstance(self.body, Recorded) and self.body.copy:
             self.body.copy.close()
+            self.body.copy = None
 
 
 def refill(container: dict[Any, Any], content: dict[Any, Any]) -> None:
@@ -92,17 +93,17 @@ def close_parts(response: HttpResponseBase) -> None:
 
 
 class Rewound:
-    """A body that the server has stored. Django closes it after reading it."""
+    """A body that the server has stored. Django would close it after reading it."""
 
     def __init__(self, stream: IO[bytes]) -> None:
-        self.copy = stream
+        self.stream = stream
         self.start = stream.tell()
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self.copy, name)
+        return getattr(self.stream, name)
 
     def rewind(self) -> None:
-        self.copy.seek(self.start)
+        self.stream.seek(self.start)
 
     def close(self) -> None:
         pass

@@ -73,6 +73,8 @@ class RequestAttempt(Attempt):
     def withhold(self, error: Exception) -> HttpResponse | None:
         """Returns a stand-in for the response if the request will run again. With this status, no middleware saves the session or caches it."""
         if not self.is_repeated(error):
+            # Django reports the error now, which makes this attempt the last.
+            self.is_allowed = False
             return None
         self.withheld = error
         return HttpResponse(status=503)
