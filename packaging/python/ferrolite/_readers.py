@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 from ._errors import TransactionLostError, exception
-from ._session import LOCKING_WRITE, Json, Session, exclusive, request_for
+from ._session import Json, Session, exclusive, request_for
 from ._statements import CREATE_TEMP, READS, WRITES
 
 T = TypeVar("T")
@@ -110,11 +110,8 @@ class ReaderSession(Session):
         super().run_script(sql)
 
     @exclusive
-    def take_write_lock(self, write: str = LOCKING_WRITE) -> None:
-        if self.reads and self.reads.takes_turns:
-            # A concurrent transaction takes the lock only for a write that names this table.
-            write = "DELETE FROM sqlite_schema AS sqlite_sequence WHERE 0"
-        self.resuming(functools.partial(super().take_write_lock, write), ends_reading=True)
+    def take_write_lock(self) -> None:
+        self.resuming(super().take_write_lock, ends_reading=True)
 
     @exclusive
     def commit(self) -> None:

@@ -49,7 +49,8 @@ TAKES_LOCK = re.compile("IMMEDIATE|EXCLUSIVE", re.IGNORECASE)
 SCRIPT = "a script"
 LOST = "the transaction is lost, and nothing of it is stored"
 CONFLICT_ADVICE = ". transact() does that. To take the write lock before the first read instead, use isolation_level=IMMEDIATE or BEGIN IMMEDIATE"
-LOCKING_WRITE = "DELETE FROM sqlite_schema WHERE 0"
+# Even a concurrent transaction is validated and takes the write lock for a write that names `sqlite_sequence`. SQLite then refuses this one.
+LOCKING_WRITE = "DELETE FROM sqlite_schema AS sqlite_sequence WHERE 0"
 GET_AUTOCOMMIT = '{"type":"get_autocommit"}'
 SKIPPED_STEP = '{"condition":{"type":"or","conds":[]},"stmt":{"sql":"SELECT 1"}}'
 NO_ROWS: Json = {"cols": [], "rows": [], "affected_row_count": 0, "last_insert_rowid": None}
@@ -165,12 +166,12 @@ class Session:
             self.pending = sql
 
     @exclusive
-    def take_write_lock(self, write: str = LOCKING_WRITE) -> None:
+    def take_write_lock(self) -> None:
         """Makes the open transaction an immediate one. A node takes the lock for any write, even for one that SQLite then refuses."""
         if self.pending:
             self.pending = "BEGIN IMMEDIATE"
         elif not self.has_asked_for_lock:
-            error = self.run_inside("SELECT", execute(statement(write))).error
+            error = self.run_inside("SELECT", execute(statement(LOCKING_WRITE))).error
             self.check(error if error and error["code"] in ABORTED else None)
             self.has_asked_for_lock = True
 

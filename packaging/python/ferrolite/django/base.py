@@ -12,6 +12,7 @@ import ferrolite
 from ferrolite._process import reraise_interruption
 from ferrolite._replay import ReplayingSession
 from ferrolite._retry import note_stored, running
+from ferrolite._session import LOCKING_WRITE
 
 from .client import DatabaseClient
 from .creation import DatabaseCreation
@@ -20,8 +21,6 @@ from .operations import DatabaseOperations
 
 OPTIONS = inspect.signature(ferrolite.Connection).parameters.keys() - {"nodes", "autocommit"}
 OPTIONS_OF_SQLITE = {"timeout", "detect_types", "check_same_thread"}
-# A node validates the transaction and takes the write lock for a write that names `sqlite_sequence`, even if SQLite then refuses it.
-TAKE_LOCK = "DELETE FROM sqlite_schema AS sqlite_sequence WHERE 0"
 
 
 class Connection(ferrolite.Connection):
@@ -154,7 +153,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         if self.is_optimistic and self.in_atomic_block and not self.closed_in_transaction:
             with self.wrap_database_errors:
                 try:
-                    self.connection.execute(TAKE_LOCK)
+                    self.connection.execute(LOCKING_WRITE)
                 except ferrolite.TransactionLostError:
                     raise
                 except ferrolite.DatabaseError as refusal:
