@@ -109,10 +109,25 @@ def test_all_replicas_store_the_same_local_and_random_values(both, cluster):
     cluster.verify()
 
 
+def lose_for_good():
+    """No replay has the same result."""
+    Event.objects.values_list(functions.Random()).first()
+    connections["default"].connection._session.lose("its node has died")
+
+
+@pytest.mark.parametrize("is_unwanted", [False, True])
+def test_a_lost_transaction_is_replayed_unless_it_is_to_be_rolled_back(both, is_unwanted):
+    with transaction.atomic():
+        Event.objects.create(id=1000)
+        transaction.set_rollback(is_unwanted)
+        connections["default"].connection._session.lose("its node has died")
+    assert Event.objects.filter(id=1000).exists() != is_unwanted
+
+
 def test_a_lost_transaction_fails_even_if_the_application_hides_the_error(both):
     with pytest.raises(OperationalError, match="nothing of it is stored"), transaction.atomic():
         Event.objects.create(id=1000)
-        connections["default"].connection._session.lose("its node has died")
+        lose_for_good()
         with contextlib.suppress(OperationalError):
             Event.objects.create(id=1001)
     assert not Event.objects.filter(id__gte=1000).exists()
@@ -121,7 +136,7 @@ def test_a_lost_transaction_fails_even_if_the_application_hides_the_error(both):
 def test_a_failed_commit_fails_again(both):
     transaction.set_autocommit(False)
     Event.objects.create(id=1000)
-    connections["default"].connection._session.lose("its node has died")
+    lose_for_good()
     for _ in range(2):
         with pytest.raises(OperationalError, match="nothing of it is stored"):
             transaction.commit()

@@ -90,7 +90,9 @@ class DatabaseWrapper(base.DatabaseWrapper):
     @property
     def needs_rollback(self) -> bool:
         """False for a lost transaction, whose commit must fail. If the application hides the first error, Django would roll back in silence."""
-        return self._needs_rollback and not (isinstance(self.connection, ferrolite.Connection) and self.connection._session.lost)
+        session = self.connection._session if self._needs_rollback and isinstance(self.connection, Connection) else None
+        # With a journal, the commit would succeed.
+        return self._needs_rollback and not (isinstance(session, ReplayingSession) and session.lost and not session.journal)
 
     @needs_rollback.setter
     def needs_rollback(self, needs_rollback: bool) -> None:
