@@ -39,17 +39,18 @@ from rivals import Rival
 from test_failover import Proxy
 
 RETRY = "ferrolite.django.middleware.RetryMiddleware"
+OUTBOX = "django.core.mail.backends.locmem.EmailBackend"
 OTHERS = [f"django.{name}Middleware" for name in (
     "contrib.sessions.middleware.Session", "middleware.csrf.CsrfView", "contrib.auth.middleware.Authentication", "contrib.messages.middleware.Message")]
 conf.settings.configure(
     DATABASES={"default": {"ENGINE": "ferrolite.django"}, "other": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
     INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django.contrib.sessions"], MIDDLEWARE=[*OTHERS, RETRY],
     TEMPLATES=[{"BACKEND": "django.template.backends.django.DjangoTemplates"}], ROOT_URLCONF=__name__, SECRET_KEY="key", ALLOWED_HOSTS=["*"],
-    EMAIL_BACKEND="django.core.mail.backends.locmem.EmailBackend", ADMINS=["a@example.com"] if django.VERSION >= (6,) else [("A", "a@example.com")],
+    ADMINS=["a@example.com"] if django.VERSION >= (6,) else [("A", "a@example.com")],
+    **{"MAILERS": {"default": {"BACKEND": OUTBOX}}} if django.VERSION >= (6, 1) else {"EMAIL_BACKEND": OUTBOX},
 )
 django.setup()
 urlpatterns = []
-pytestmark = pytest.mark.filterwarnings("ignore:.*(EMAIL_|MAILERS|fail_silently)")
 anywhere = pytest.mark.parametrize("order", [[*OTHERS, RETRY], [RETRY, *OTHERS]], ids=["last", "first"])
 
 

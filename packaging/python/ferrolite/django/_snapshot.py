@@ -1,4 +1,5 @@
 """Puts a request back into the state in which the middleware got it."""
+import io
 import os
 import tempfile
 from collections import OrderedDict
@@ -109,7 +110,7 @@ class Rewound:
         pass
 
 
-class Recorded:
+class Recorded(io.IOBase):
     """A body that arrives once. Each attempt parses it anew, and so gets uploads that no other has read, moved or closed."""
 
     def __init__(self, stream: IO[bytes]) -> None:
