@@ -254,7 +254,7 @@ class Cursor:
         if "\0" in sql:
             raise sqlite3.ProgrammingError("the query contains a null character")
         if self.connection.autocommit == LEGACY_TRANSACTION_CONTROL and session.is_in_way_of(does, sql):
-            with session.out_of_way(does):
+            with session.out_of_way(does, sql):
                 return self.execute(sql, parameters)
         result = NO_ROWS
         if does == "BEGIN" and BEGIN.fullmatch(sql):

@@ -26,6 +26,8 @@ KEPT_BYTES_MAX = 1 << 20
 CONTENDED_S, CONTENDED_MAX = 600, 256
 # When each first query has last led to a conflict.
 CONTENDED: dict[str, float] = {}
+CREATE_TABLE = re.compile(r"\s*CREATE\s+TABLE\b", re.IGNORECASE)
+OF_SCHEMA = re.compile("sqlite_|pragma_", re.IGNORECASE)
 DESCRIBING_PRAGMA = re.compile(r"_(x?info|list|check)\b(?!\s*=)", re.IGNORECASE)
 
 
@@ -125,16 +127,17 @@ class ReaderSession(Session):
         return bool(self.reads) and verb not in {*WRITES, CREATE_TEMP, "SAVEPOINT", "COMMIT", "ROLLBACK", ""} and not only_reads(verb, sql)
 
     @contextlib.contextmanager
-    def out_of_way(self, verb: str) -> Iterator[None]:
-        """The reader goes on after a PRAGMA. After a schema change, its own statement might be what has changed the results."""
+    def out_of_way(self, verb: str, sql: str) -> Iterator[None]:
+        """The reader goes on if the statement cannot have changed its results. Otherwise a migration would conflict with itself, halfway."""
         with self.lock:
             reads = self.reads
             self.commit()
             try:
                 yield
             finally:
-                if verb == "PRAGMA" and reads and reads.is_complete and not self.in_transaction:
-                    self.reads, self.lost = reads, "a PRAGMA has interrupted it"
+                if (verb == "PRAGMA" or CREATE_TABLE.match(sql)) and reads and reads.is_complete and not self.in_transaction:
+                    reads.digests = {read: known for read, known in reads.digests.items() if not OF_SCHEMA.search(read)}
+                    self.reads, self.lost = reads, f"a {verb} statement has interrupted it"
 
     def resuming(self, work: Callable[[], T], *, ends_reading: bool) -> T:
         if not (reads := self.reads):

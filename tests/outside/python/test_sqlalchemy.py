@@ -7,6 +7,7 @@ import ferrolite
 import pytest
 from ferrolite._readers import CONTENDED
 from ferrolite.sqlalchemy import transact
+from pyexamples import examples_of
 from pynode import free_port
 from pyscript import wait
 from sqlalchemy import (
@@ -96,7 +97,7 @@ def test_a_transaction_takes_the_write_lock_only_when_it_needs_it(engine, cluste
             assert not connection.connection.in_transaction
 
 
-@pytest.mark.parametrize("between", ["SELECT 1", "PRAGMA table_info(accounts)", "PRAGMA foreign_keys = ON"])
+@pytest.mark.parametrize("between", ["SELECT 1", "PRAGMA table_info(accounts)", "PRAGMA foreign_keys = ON", "CREATE TABLE log(a)"])
 def test_a_transaction_includes_its_reads(engine, other, between):
     with pytest.raises(exc.OperationalError) as caught, engine.begin() as connection:
         balance = connection.scalar(BALANCE)
@@ -172,6 +173,10 @@ def test_a_migration_runs_after_a_read_as_with_sqlite3(engine, other, options):
         for sql in ("VACUUM", "PRAGMA foreign_keys = OFF", "DROP TABLE accounts", "PRAGMA user_version = 3", "BEGIN IMMEDIATE"):
             connection.scalar(text("SELECT count(*) FROM sqlite_schema"))
             connection.exec_driver_sql(sql)
+        connection.rollback()
+        for sql in ("SELECT name FROM sqlite_schema", "CREATE TABLE copy(a)", "INSERT INTO copy VALUES(1)", "DROP TABLE copy"):
+            connection.exec_driver_sql(sql)
+        connection.commit()
     assert other.execute("SELECT name, (SELECT count(*) FROM child), user_version FROM sqlite_schema, pragma_user_version").fetchall() == [("child", 1, 3)]
     engine.dispose()
 
@@ -238,6 +243,12 @@ def test_transact_leaves_nothing_of_a_failed_attempt_and_takes_the_lock_last(eng
     session.remove()
     assert locks == [False, False, False, True]
     assert [balance for _, balance in stored(engine)] == [5, 5, 5]
+
+
+def test_the_example_of_the_manual_works(engine):
+    with Session(engine) as session:
+        exec(examples_of("docs/python.md")["withdraw.py"], {"session": session, "Account": Account})  # noqa: S102
+    assert stored(engine) == [(1, -10)]
 
 
 def test_transact_reads_loaded_objects_again(engine, other):
