@@ -38,7 +38,8 @@ jobs:
           python3 -m pip wheel --no-deps --wheel-dir "$dist" packaging/python
           [ -e "$dist/ferrolite-$version-py3-none-any.whl" ] || fail "pyproject.toml does not have version $version"
       - run: rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
-      - run: packaging/build.sh
+      - name: Build the Debian packages, the archives and the npm package
+        run: packaging/build.sh
       - uses: actions/upload-artifact@v4
         with:
           name: dist

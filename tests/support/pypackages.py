@@ -50,6 +50,12 @@ def install_pinned(work: Path, pins: Path, *npm_flags: str, then: Callable[[Path
     return _once(work, "".join((pins / name).read_text() for name in PINS), pinned, then)
 
 
+def add_own_package(work: Path) -> None:
+    """Gives the scripts below `work` the JavaScript package of this checkout."""
+    shutil.rmtree(work / "node_modules/ferrolite", ignore_errors=True)
+    shutil.copytree(Path(__file__).resolve().parents[2] / "packaging/javascript", work / "node_modules/ferrolite")
+
+
 def use_newer_node_js(work: Path) -> None:
     """Puts a newer Node.js than Debian's on the PATH."""
     prefix = work / "node"

@@ -7,12 +7,13 @@ import { PrismaLibSql } from "@prisma/adapter-libsql";
 import { relations, TransactionRollbackError } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/libsql";
 import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
+import { transact } from "ferrolite";
 import { Kysely, Migrator } from "kysely";
-import { retry } from "./retry.mjs";
 
 const config = { url: process.env.FERROLITE_URL, authToken: process.env.FERROLITE_TOKEN };
 const isConcurrent = process.env.TRANSACTION_MODE === "concurrent";
 const db = createClient(config);
+const retry = (run) => transact(run, { withoutFailover: true });
 const values = async (sql, on = db) => (await on.execute(sql)).rows.map((row) => Array.from(row));
 const names = async (on = db) => (await values("SELECT name FROM owners ORDER BY id", on)).flat();
 const add = (name) => ({ sql: "INSERT INTO owners(name) VALUES(?)", args: [name] });

@@ -18,7 +18,7 @@ class Project:
     def __init__(self, work, url, environment):
         # Below `work`, where Node.js finds the packages.
         self.work, self.path = work, Path(tempfile.mkdtemp(prefix="project-", dir=work))
-        self.environment = {**os.environ, "FERROLITE_URL": url, **environment}
+        self.environment = {**os.environ, "FERROLITE_URL": url, "FERROLITE_HOSTS": url, **environment}
         for script in [*HERE.glob("*.mjs"), HERE / "checks.py", HERE / "deposits.py", HERE / "overlaps.py"]:
             shutil.copy(script, self.path)
         scheme, address = url.split("://")

@@ -23,7 +23,7 @@ from project import HERE, Project, expect
 from pycluster import Cluster, electing
 from pyexamples import Depositor, open_accounts
 from pynode import token
-from pypackages import install_pinned
+from pypackages import add_own_package, install_pinned
 from pyscript import Failed, arguments, conclude
 from pysettings import DEFAULTS, HTTPS, Settings
 
@@ -122,7 +122,7 @@ def script_after_a_lost_response(project: Project, cluster: Setup) -> None:
 
 
 def failover_at_follower(project, cluster):
-    """The clients' own node survives, so `retry` hides everything but a commit that was under way."""
+    """The clients' own node survives, so retries hide everything but a commit that was under way."""
     leader = cluster.leader()
     port = next(node.port for node in cluster.nodes if node is not leader)
     failover(project, cluster, port, UNKNOWN, [leader])
@@ -134,7 +134,7 @@ def failover_at_balancer(project, cluster):
 
 def failover(project, cluster, port, allowed, leaders):
     http, ws = (Project(project.work, cluster.url(transport, port), cluster.environment) for transport in ("http", "ws"))
-    clients = [(http, example) for example in JAVASCRIPT + PYTHON] + [(ws, "with-client.mjs")]
+    clients = [(http, example) for example in JAVASCRIPT + PYTHON] + [(ws, "over-websocket.mjs")]
     with http, ws, depositing(cluster, clients, allowed) as progress:
         for leader in leaders:
             progress()
@@ -226,6 +226,7 @@ def main():
     parser.add_argument("--only", default="")
     options = parser.parse_args()
     install_pinned(options.work, HERE)
+    add_own_package(options.work)
     # The checks mostly wait.
     with concurrent.futures.ThreadPoolExecutor(2) as pool:
         setups = pool.map(lambda setup: run(options.server, options.work, setup, options.only), SETUPS)

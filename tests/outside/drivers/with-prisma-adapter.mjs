@@ -1,12 +1,12 @@
 // The Prisma example without a generated client, in calls of the adapter's own interface.
+import { transact } from "ferrolite";
 import { adapter } from "./prisma-adapter.mjs";
-import { retry } from "./retry.mjs";
 
 const connection = await adapter.connect();
 
 const query = (sql, ...args) => ({ sql, args, argTypes: args.map(() => ({ scalarType: "int", arity: "scalar" })) });
 
-export const deposit = (id, amount) => retry(async () => {
+export const deposit = (id, amount) => transact(async () => {
   const tx = await connection.startTransaction();
   try {
     const { rows } = await tx.queryRaw(query("SELECT balance FROM accounts WHERE id = ?", id));

@@ -1,4 +1,4 @@
-"""The repeatable transaction of docs/drivers.md, with Python's driver."""
+"""A transaction that records a key, so that the helper of docs/drivers.md may repeat it after a lost response."""
 import os
 import uuid
 

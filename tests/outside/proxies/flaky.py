@@ -32,4 +32,5 @@ class FlakyProxy(FaultyProxy):
 
     def answer(self, request: Request) -> Response | None:
         fault = self.fault if self.is_due(request.body) else None
-        return with_fault(fault, lambda: forward(http.client.HTTPConnection("127.0.0.1", self.target), request._replace(headers={})))
+        keys = {name: value for name, value in request.headers.items() if name.lower().startswith("idempotency-")}
+        return with_fault(fault, lambda: forward(http.client.HTTPConnection("127.0.0.1", self.target), request._replace(headers=keys)))

@@ -23,7 +23,7 @@ import responses
 import setups
 from machines import Backend, network
 from pycluster import Cluster
-from pypackages import install_pinned
+from pypackages import add_own_package, install_pinned
 from pyscript import arguments, conclude
 from pysettings import AUTH, HTTPS, Settings
 
@@ -67,6 +67,7 @@ def main() -> None:
     options = parser.parse_args()
     server, work = options.server, options.work
     install_pinned(work, HERE, then=unpack_proxies)
+    add_own_package(work)
     os.environ["PATH"] = f"{work}/debian/usr/sbin:{os.environ['PATH']}"
     os.environ["LD_LIBRARY_PATH"] = f"{work}/debian/usr/lib/{sysconfig.get_config_var('MULTIARCH')}"
     network()

@@ -15,7 +15,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE.parent / "drivers"), str(HERE.parents[1] / "support")]
 from project import Project, expect
-from pypackages import install_pinned, use_newer_node_js
+from pypackages import add_own_package, install_pinned, use_newer_node_js
 from pyscript import arguments, conclude
 from run import Setup
 
@@ -67,6 +67,7 @@ def main() -> None:
     parser.add_argument("--only", default="")
     options = parser.parse_args()
     install_pinned(options.work, HERE)
+    add_own_package(options.work)
     # MikroORM needs it.
     use_newer_node_js(options.work)
     with tempfile.TemporaryDirectory() as folder, Setup(options.server, folder, count=3) as cluster:

@@ -1,9 +1,10 @@
 // Uses the client that `prisma generate` has made from schema.prisma.
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { after, before, beforeEach, test } from "node:test";
+import { transact } from "ferrolite";
 import { Prisma, PrismaClient } from "./generated/index.js";
 import { adapter } from "./prisma-adapter.mjs";
-import { retry } from "./retry.mjs";
 
 const [prisma, other] = [new PrismaClient({ adapter }), new PrismaClient({ adapter })];
 const ann = { where: { name: "ann" } };
@@ -46,11 +47,13 @@ test("a unique violation rolls its transaction back, and is not P2002", async ()
   assert.equal(await prisma.child.count(), 2);
 });
 
-test("retry repeats an interactive transaction after a conflict", async () => {
+test("transact repeats an interactive transaction after a conflict", async () => {
   let attempts = 0;
-  await retry(() => prisma.$transaction(async (tx) => {
+  // The rival's write must not count as one of the function's own.
+  const overtake = AsyncResource.bind(async () => await other.parent.update({ ...ann, data: { visits: 10 } }));
+  await transact(() => prisma.$transaction(async (tx) => {
     const { visits } = await tx.parent.findUnique(ann);
-    if (++attempts === 1) await other.parent.update({ ...ann, data: { visits: 10 } });
+    if (++attempts === 1) await overtake();
     await tx.parent.update({ ...ann, data: { visits: visits + 1 } });
   }, { maxWait: 90_000, timeout: 90_000 }));
   assert.deepEqual([attempts, (await prisma.parent.findUnique(ann)).visits], [2, 11]);
