@@ -424,7 +424,9 @@ class Cursor:
             begins = not connection.autocommit
         if begins:
             level = connection.isolation_level
-            if not level or (isinstance(level, ForWrites) and does not in WRITES):
+            # As in `sqlite3`, a level takes no lock for a query unless the application has set `autocommit`.
+            is_for_writes = isinstance(level, ForWrites) or (does in READS and connection.autocommit is not False and level != "CONCURRENT")
+            if not level or (is_for_writes and does not in WRITES):
                 # Under the mode `exclusive`, a plain BEGIN would take the write lock. READONLY does not forbid later writes.
                 level = "READONLY" if does in {*READS, "PRAGMA", "EXPLAIN", "SAVEPOINT"} else ""
             with connection._session.lock:

@@ -97,6 +97,17 @@ def test_a_transaction_takes_the_write_lock_only_when_it_needs_it(engine, cluste
             assert not connection.connection.in_transaction
 
 
+@pytest.mark.parametrize("level", ["", "IMMEDIATE", "EXCLUSIVE"])
+def test_a_level_of_sqlite3_takes_no_lock_for_a_read(engine, cluster, level):
+    engine = create_engine(engine.url, connect_args={"isolation_level": level})
+    with engine.connect() as connection:
+        connection.scalar(BALANCE)
+        assert not is_locked(cluster)
+        connection.scalar(BALANCE.with_for_update())
+        assert is_locked(cluster)
+    engine.dispose()
+
+
 @pytest.mark.parametrize("between", ["SELECT 1", "PRAGMA table_info(accounts)", "PRAGMA foreign_keys = ON", "CREATE TABLE log(a)"])
 def test_a_transaction_includes_its_reads(engine, other, between):
     with pytest.raises(exc.OperationalError) as caught, engine.begin() as connection:

@@ -46,7 +46,7 @@ def prepare_to_write(driver: ferrolite.Connection) -> None:
         return
     if not session.in_transaction:
         driver.execute(f"BEGIN {level}")
-    elif level == "IMMEDIATE" and not session.has_own_mode:
+    elif (level == "IMMEDIATE" or session.reads) and not session.has_own_mode:
         session.take_write_lock()
 
 
