@@ -32,6 +32,7 @@ from ._statements import DECODER, READS, STORED_PRAGMA, WRITES, statement
 
 Json = Any
 T = TypeVar("T")
+S = TypeVar("S", bound="Session")
 P = ParamSpec("P")
 
 # Nothing was done, and another node or a later attempt may succeed.
@@ -93,9 +94,9 @@ class Outcome(NamedTuple):
     error: Json
 
 
-def exclusive(method: Callable[Concatenate["Session", P], T]) -> Callable[Concatenate["Session", P], T]:
+def exclusive(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[S, P], T]:
     """Runs a method under the session's lock, and leaves the session sound if any exception interrupts it."""
-    def guarded(session: "Session", /, *arguments: P.args, **options: P.kwargs) -> T:
+    def guarded(session: S, /, *arguments: P.args, **options: P.kwargs) -> T:
         with session.lock:
             session.disown_after_fork()
             try:

@@ -200,6 +200,7 @@ def main() -> None:
         checks |= {f"Django {version} {group}": bound(it.django, version, group) for version in (DJANGO_5, DJANGO_6) for group in DJANGO_TESTS}
         checks |= {"a million rows": it.million_rows, "Wagtail": it.wagtail, "django-oscar": it.oscar}
         checks[f"Django {DJANGO_6} middleware"] = lambda: it.pytest(it.newest, "test_middleware.py")
+        checks["oldest middleware"] = lambda: it.pytest(it.environment("oldest", *OLDEST, *FOR_TESTS), "test_middleware.py")
         checks["SQLAlchemy's applications"] = it.applications
     if options.restarts:
         checks = {"restarts": bound(it.restarts, [] if options.all else ["--together", "--rounds", "1"])}
