@@ -27,6 +27,8 @@ const KEY_USED = "SQLite error: the idempotency key was used";
 const EDGE_REFUSAL = "this node is an edge replica";
 // A node waits twice this long for a frozen holder before it asks the log about a COMMIT.
 const INQUIRY = "?timeout=2s";
+// Prisma sends one request at a time, so the client never queues these.
+const PRISMA_WRITE = /^(INSERT( OR IGNORE)? INTO|UPDATE|DELETE FROM) `main`\.`/;
 const ROLLBACK_MS = 2000;
 const GET_AUTOCOMMIT = { type: "get_autocommit" };
 // A node takes this even with the baton of a response that was lost.
@@ -196,7 +198,7 @@ function failover(nodes, { timeout = 30_000, tls } = {}) {
   if (!(typeof timeout === "number" && timeout >= 0 && timeout < 2 ** 31)) throw new TypeError("the option timeout must be a number of milliseconds");
   const cluster = new Cluster(nodes, tls);
   const endpoints = new Set(cluster.nodes.flatMap(({ url }) => [`${url.origin}/v2/pipeline`, url.origin + PIPELINE]));
-  let [singles, isDelivering] = [0, false];
+  let isDelivering = false;
   return async (request) => {
     if (!endpoints.has(request.url)) {
       throw new TypeError(`failover() serves only @libsql/client, whose url must be one of the nodes, but it was asked for ${request.url ?? request}`);
@@ -209,13 +211,10 @@ function failover(nodes, { timeout = 30_000, tls } = {}) {
     stream.mayBeBatch &&= followsAtOnce;
     const call = new Call(cluster, timeout, Object.fromEntries(request.headers), stream, requests);
     // A busy client queues requests outside of transactions, and later sends each in the context of another caller.
-    const isSingle = !baton && call.closes;
-    const mayBeForeign = stream.mayBeBatch || (isSingle && singles > 0);
-    singles += Number(isSingle);
+    const mayBeForeign = stream.mayBeBatch || (!baton && call.closes && !PRISMA_WRITE.test(requests[0].stmt?.sql ?? ""));
     try {
       return await call.run();
     } finally {
-      singles -= Number(isSingle);
       if (mayBeForeign && call.mayHaveStored) noteStoredByWoken(sent);
       isDelivering = true;
       process.nextTick(() => { isDelivering = false; });

@@ -21,10 +21,11 @@ const WITHOUT_FAILOVER = { attemptsMax: 40, pauseMs: 50 };
 const NOT_DONE = /SQLITE_BUSY|UNAVAILABLE|STREAM_EXPIRED|TRANSACTION_(TIMEOUT|BUSY)|ECONNREFUSED|node is stopping/;
 
 // Bundlers and hot reloading make several copies of this module, which must see each other's commits.
-const shared = /** @type {Record<symbol, AsyncLocalStorage<Attempt>>} */ (/** @type {unknown} */ (globalThis));
-const KEY = Symbol.for("ferrolite.attempt");
-shared[KEY] ??= new AsyncLocalStorage();
-const storage = shared[KEY];
+const globals = /** @type {Record<symbol, { storage: AsyncLocalStorage<Attempt>, running: number }>} */ (/** @type {unknown} */ (globalThis));
+const KEY = Symbol.for("ferrolite.attempts");
+globals[KEY] ??= { storage: new AsyncLocalStorage(), running: 0 };
+const shared = globals[KEY];
+const { storage } = shared;
 
 /** A timer or task that an attempt has started may outlive it. */
 function currentAttempt() {
@@ -46,6 +47,7 @@ function beginOf(attempt) {
  * @param {number} sent
  */
 function noteStoredByWoken(sent) {
+  if (!shared.running) return;
   const stop = promiseHooks.onSettled(() => {
     const attempt = currentAttempt();
     if (attempt && attempt.began <= sent) attempt.stored++;
@@ -61,6 +63,7 @@ async function transact(run, { withoutFailover = false } = {}) {
   const { attemptsMax, pauseMs } = withoutFailover ? WITHOUT_FAILOVER : WITH_FAILOVER;
   for (let number = 1; ; number++) {
     const attempt = { number, began: performance.now(), stored: 0, isLost: false, isOver: false };
+    shared.running++;
     try {
       // The queries of ORMs run only when they are awaited, so that must happen in the attempt.
       return await storage.run(attempt, async () => await run());
@@ -73,6 +76,7 @@ async function transact(run, { withoutFailover = false } = {}) {
       if (!isLost || attempt.stored || number === attemptsMax) throw error;
     } finally {
       attempt.isOver = true;
+      shared.running--;
     }
     // The pause is random, so that rivals do not meet again.
     await sleep(Math.random() * pauseMs * number);

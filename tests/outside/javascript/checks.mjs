@@ -1,12 +1,12 @@
 // The package against a real cluster, behind proxies that fail chosen requests.
 import assert from "node:assert/strict";
-import { AsyncResource } from "node:async_hooks";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { text } from "node:stream/consumers";
 import { after, beforeEach, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { createClient } from "@libsql/client";
 import { failover, isOutcomeUnknown, OutcomeUnknownError, TransactionLostError, transact } from "ferrolite";
 import { connection } from "./connection.mjs";
@@ -18,8 +18,8 @@ const balance = () => value("SELECT balance FROM accounts WHERE id = 0");
 const count = (kind = "a") => value({ sql: "SELECT count(*) FROM done WHERE kind = ?", args: [kind] });
 const times = (length, run) => Promise.all(Array.from({ length }, (_, at) => run(at)));
 const INSERT = "INSERT INTO done(kind) VALUES('a')";
-// The write of another client, which is not one of the running function's.
-const overtake = AsyncResource.bind(() => db.execute("UPDATE accounts SET balance = balance + 100"));
+// Without `failover`, the write does not count as one of the running function's.
+const overtake = () => createClient({ ...connection, fetch: undefined }).execute("UPDATE accounts SET balance = balance + 100");
 const servers = [];
 
 async function listen(handle) {
@@ -155,7 +155,20 @@ async function expectNoRepeat(callers, store) {
   assert.deepEqual([await value("SELECT count(*) FROM done"), await value("SELECT count(DISTINCT kind) FROM done")], [callers, callers]);
 }
 
-test("a write that has waited in the client's queue counts for its own caller", () => expectNoRepeat(50, stacks.drizzle(connection).insert));
+for (const concurrency of [1, 20]) {
+  test(`a write that has waited behind ${concurrency} in the client's queue counts for its own caller`,
+    () => expectNoRepeat(concurrency + 10, stacks.drizzle({ ...connection, concurrency }).insert));
+}
+
+test("a transaction that has waited for a write of Prisma is repeated", async () => {
+  const lose = first(/UPDATE/, drop);
+  const { deposit, insert } = stacks.prisma(await through((body, forward) => lose(body, forward).finally(() => body.includes("INSERT") && sleep(500))));
+  await Promise.all([transact(() => insert("a")), transact(async () => {
+    while (!(await count())) await sleep(10);
+    await deposit(0);
+  })]);
+  assert.deepEqual([await count(), await balance()], [1, 1]);
+});
 
 test("a batch that Prisma runs in another caller's context counts for its own", () => {
   const { db: prisma, insert } = stacks.prisma(connection);
@@ -199,7 +212,7 @@ test("a slow node that is alive gets its request only once", async () => {
   const bodies = [];
   const client = createClient(await through(async (body, forward) => {
     if (!body) return { status: 200, body };
-    if (/INSERT/.test(body)) await new Promise((resolve) => setTimeout(resolve, 11_000, bodies.push(body)));
+    if (/INSERT/.test(body)) await sleep(11_000, bodies.push(body));
     return forward();
   }, { timeout: 100 }));
   await client.execute(INSERT);

@@ -1,12 +1,15 @@
 // Uses the client that `prisma generate` has made from schema.prisma.
 import assert from "node:assert/strict";
-import { AsyncResource } from "node:async_hooks";
 import { after, before, beforeEach, test } from "node:test";
+import { PrismaLibSql } from "@prisma/adapter-libsql";
 import { transact } from "ferrolite";
+import { connection } from "./connection.mjs";
 import { Prisma, PrismaClient } from "./generated/index.js";
 import { adapter } from "./prisma-adapter.mjs";
 
-const [prisma, other] = [new PrismaClient({ adapter }), new PrismaClient({ adapter })];
+const prisma = new PrismaClient({ adapter });
+// Without `failover`, its write does not count as one of the running function's.
+const other = new PrismaClient({ adapter: new PrismaLibSql({ ...connection, fetch: undefined }) });
 const ann = { where: { name: "ann" } };
 
 before(async () => {
@@ -49,11 +52,9 @@ test("a unique violation rolls its transaction back, and is not P2002", async ()
 
 test("transact repeats an interactive transaction after a conflict", async () => {
   let attempts = 0;
-  // The rival's write must not count as one of the function's own.
-  const overtake = AsyncResource.bind(async () => await other.parent.update({ ...ann, data: { visits: 10 } }));
   await transact(() => prisma.$transaction(async (tx) => {
     const { visits } = await tx.parent.findUnique(ann);
-    if (++attempts === 1) await overtake();
+    if (++attempts === 1) await other.parent.update({ ...ann, data: { visits: 10 } });
     await tx.parent.update({ ...ann, data: { visits: visits + 1 } });
   }, { maxWait: 90_000, timeout: 90_000 }));
   assert.deepEqual([attempts, (await prisma.parent.findUnique(ann)).visits], [2, 11]);
