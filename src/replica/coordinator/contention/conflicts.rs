@@ -86,6 +86,8 @@ struct Streak {
     /// The duration of the longest transaction that has lost.
     duration: Duration,
     is_suspended: bool,
+    /// When a loss has last ended a suspension.
+    resumed_at: Option<Instant>,
 }
 
 /// What is known of a statement that has a streak.
@@ -185,6 +187,7 @@ impl State {
                 starves_until: now,
                 duration: Duration::ZERO,
                 is_suspended: false,
+                resumed_at: None,
             };
             self.streaks.insert(key, new);
         }
@@ -239,8 +242,13 @@ impl Conflicts {
             let streak = state.extend(key, now, until);
             streak.duration = streak.duration.max(attempt.duration);
             // Only a loss in spite of the statement's lock shows that the lock does not help.
-            let was_locked = was_locked || streak.is_suspended;
-            streak.is_suspended = false;
+            // A shape's suspension also costs all the losses of those who have begun during it.
+            let has_missed_lock = key == keys.partial[0]
+                && streak.resumed_at.is_some_and(|at| now <= at + attempt.duration);
+            let was_locked = was_locked || streak.is_suspended || has_missed_lock;
+            if std::mem::take(&mut streak.is_suspended) {
+                streak.resumed_at = Some(now);
+            }
             let max = if was_locked { limits.starving } else { limits.hot.max(streak.score) };
             streak.score = (streak.score + LOSS_SCORE).min(max);
             if needs_write_lock || streak.score == limits.starving {
@@ -511,6 +519,25 @@ mod tests {
             node.conflicts.lose(&statement, false, &attempt);
         }
         assert!(node.conflicts.heat(&statement, 9, node.now).unwrap().is_starving);
+    }
+
+    /// Six checkouts at once, after pages that have suspended the statement. One of them wins.
+    #[test]
+    fn a_shape_gets_its_lock_if_it_loses_in_bursts_between_readers() {
+        let (mut node, asked) = (Node::new(), &BTreeMap::new());
+        let duration = Duration::from_millis(500);
+        for burst in 0..3 {
+            node.conflicts.suspend(&[keys(&read(0))], false, node.now);
+            node.now += duration;
+            node.win(&read(0), false);
+            for id in 1..6 {
+                let attempt = Attempt { context: 0, asked, duration, now: node.now };
+                node.conflicts.lose(&read(10 * burst + id), false, &attempt);
+            }
+        }
+        node.conflicts.suspend(&[keys(&read(0))], false, node.now);
+        let heat = node.conflicts.heat(&read(99), 0, node.now).unwrap();
+        assert!(heat.keys.locks_shape() && heat.grace.is_some() && !heat.is_starving);
     }
 
     #[test]
