@@ -151,6 +151,29 @@ def test_safe_methods_are_repeated_in_silence_and_take_the_lock_last(site, caplo
     assert (site.errors, caplog.records, mail.outbox) == ([], [], [])
 
 
+def test_a_page_does_not_wait_for_the_lock_of_a_form_that_begins_alike(site):
+    def show():
+        pages.append(Client().get("/").content)
+        connection.close()
+
+    @repeatable
+    def view(request):
+        [(count,)] = sql("SELECT count FROM stock")
+        if request.method == "POST":
+            site.runs += 1
+            if site.runs == 1:
+                site.rival.node.execute(["UPDATE stock SET count = 100"])
+            sql("UPDATE stock SET count = count + 1")
+            if site.runs == 2:
+                # The conflict has made the SELECT hot, so this run holds its lock.
+                threading.Thread(target=show).start()
+                wait("the page is served", lambda: pages, 15)
+        return HttpResponse(count)
+
+    pages = []
+    assert (site.serve(view).post("/").content, pages) == (b"100", [b"100"])
+
+
 def test_other_errors_are_reported_once(site, caplog):
     assert site.serve(lambda _: 1 / 0).get("/").status_code == 500
     assert (site.errors, len(caplog.records), len(mail.outbox)) == (["signal"], 1, 1)
