@@ -21,10 +21,10 @@ WITHOUT_RETRY = {"retry.py": "def retry(transaction, is_repeatable=False):\n    
 WITHOUT_TRANSACT = ('import { transact } from "ferrolite";', "const transact = (run) => run();")
 # They read and rewrite one row, so a transaction that loses the write lock conflicts.
 CONFLICTING = ["with-client.mjs", "with_libsql.py"]
-OTHERS = ["failover-knex.mjs", "failover-mikro-orm.mjs", "failover_libsql.py"]
+OTHERS = ["keyed-knex.mjs", "failover-mikro-orm.mjs", "failover_libsql.py"]
 WEBSOCKET = "over-websocket.mjs"
-# They cannot learn the outcome of a request whose response is lost.
-BLIND = ["with_libsql.py", "failover-knex.mjs", WEBSOCKET]
+# It has neither `failover` nor a key, so it cannot learn the outcome of a request whose response is lost.
+BLIND = ["with_libsql.py"]
 PAUSE_S = 0.05
 
 
@@ -40,7 +40,7 @@ class Client(NamedTuple):
         for name, code in (examples_of("docs/drivers.md") | ({} if self.retries else WITHOUT_RETRY)).items():
             (folder / name).write_text(re.sub(r"http://localhost:(4001|8080)", url, code if self.retries else code.replace(*WITHOUT_TRANSACT)))
         script = "deposits" + Path(self.example).suffix
-        for path in (HERE.parent / "drivers" / script, HERE.parent / "drivers" / WEBSOCKET, HERE / "failover_libsql.py", HERE / "plain-api.mjs"):
+        for path in (HERE.parent / "drivers" / script, HERE.parent / "drivers" / WEBSOCKET, HERE / "failover_libsql.py", *HERE.glob("*.mjs")):
             shutil.copy(path, folder)
         program = "node" if script.endswith(".mjs") else str(work / "venv/bin/python")
         environment = {"PATH": os.environ["PATH"], "DO_NOT_TRACK": "1", "FERROLITE_URL": url, "FERROLITE_TOKEN": ""} | self.entrance.variables
@@ -66,7 +66,7 @@ def depositing(work: Path, cluster: Cluster, clients: list[Client], may_fail: li
 def rolling_restart(work: Path, cluster: Backend, entrance: Entrance) -> None:
     """No transaction fails, although only the client with a WebSocket retries."""
     clients = [*(Client(entrance, example, 0, retries=False) for example in CONFLICTING),
-               *(Client(entrance, example, at + 1, retries=False) for at, example in enumerate(OTHERS[:2])),
+               *(Client(entrance, example, at + 1, retries=False) for at, example in enumerate(["failover-knex.mjs", "failover-mikro-orm.mjs"])),
                Client(entrance, WEBSOCKET, 0, transport="ws"), Client(entrance, "plain-api.mjs", 7)]
     with depositing(work, cluster, clients, may_fail=[]) as progress:
         leader = cluster.nodes.index(cluster.leader())
@@ -79,11 +79,11 @@ def rolling_restart(work: Path, cluster: Backend, entrance: Entrance) -> None:
 def retrying_clients(entrance: Entrance) -> list[Client]:
     return [*(Client(entrance, example, 0) for example in CONFLICTING),
             *(Client(entrance, example, at + 1) for at, example in enumerate(OTHERS)),
-            Client(entrance, WEBSOCKET, 7, transport="ws")]
+            Client(entrance, "keyed-websocket.mjs", 7, transport="ws")]
 
 
 def killed_leader(work: Path, cluster: Backend, entrance: Entrance) -> None:
-    """Only blind clients see errors, and no transaction is applied twice."""
+    """Only the blind client sees errors, and no transaction is applied twice."""
     with depositing(work, cluster, retrying_clients(entrance), may_fail=BLIND) as progress:
         for _ in range(2):
             leader = cluster.leader()
@@ -105,12 +105,12 @@ def partitioned_node(work: Path, cluster: Backend, entrance: Entrance) -> None:
 
 
 def failing_proxy(fault: str, work: Path, cluster: Cluster) -> None:
-    """The same, whichever request fails. Python's helper also repeats after status 503."""
+    """The same, whichever request fails. After status 503, no transaction of any kind fails."""
     examples = [*CONFLICTING, *OTHERS]
     with contextlib.ExitStack() as stack:
         proxies = [stack.enter_context(FlakyProxy(cluster.nodes[0].port, fault)) for _ in examples]
         clients = [Client(Entrance(proxy.url), example, at) for at, (example, proxy) in enumerate(zip(examples, proxies))]
-        with depositing(work, cluster, clients, may_fail=BLIND[1:] if fault == "status 503" else BLIND) as progress:
+        with depositing(work, cluster, clients, may_fail=[] if fault == "status 503" else BLIND) as progress:
             while not all(proxy.is_done() for proxy in proxies):
                 progress()
             progress()
