@@ -20,6 +20,8 @@ export interface TransactOptions {
 /**
  * Calls a function that runs a transaction, and calls it again after a conflict or a failover, unless it may have committed something.
  * So the function should have no effects outside the database. Inside another `transact`, only the outermost repeats.
+ * What a failed call has left running can store nothing once the function is repeated. Give the client `concurrency: Infinity`, because
+ * its own queue hides whose write it sends. `failover` then sends 64 requests at a time, apart from those of transactions.
  *
  * The first attempts overlap with other transactions, and the later ones take the write lock. The ids of new rows therefore have gaps,
  * and need not follow the order of commits.

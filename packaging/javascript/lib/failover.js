@@ -7,7 +7,8 @@ const { randomUUID } = require("node:crypto");
 const { LOST, OutcomeUnknownError, TransactionLostError } = require("./errors.js");
 const { Cluster, Failure, PIPELINE } = require("./nodes.js");
 const { faultsOf, foresee, isLone } = require("./pipeline.js");
-const { beginOf, currentAttempt, noteStoredByWoken } = require("./transact.js");
+const { Queue } = require("./queue.js");
+const { beginOf, busyQueues, currentAttempt, isVoid, noteStoredByWoken } = require("./transact.js");
 const { Tries } = require("./tries.js");
 
 /** @import { Headers, Node, Reply } from "./nodes.js" */
@@ -53,20 +54,35 @@ class Call {
     this.mayHaveStored = this.plan.mayStore;
     this.closes = orders.at(-1)?.type === "close";
     this.isCommit = stream.isOpen && this.plan.mayStore && isLone("commit", orders);
-    this.tries = new Tries(cluster, cluster.nodes[stream.holder ?? -1] ?? cluster.current, timeout, this.plan.mayStore);
+    if (this.plan.begin) this.plan.after.owner = this.attempt?.id;
+    this.tries = this.newTries();
   }
 
-  async run() {
+  newTries() {
+    const { cluster } = this;
+    return new Tries(cluster, cluster.nodes[this.stream.holder ?? -1] ?? cluster.current, this.timeout, this.plan.mayStore);
+  }
+
+  /** @param {Buffer} original The body as the client has encoded it. */
+  async run(original) {
+    // The request may have waited in the queue.
+    this.tries = this.newTries();
     const { attempt, orders, plan, stream, tries } = this;
     if (this.closes && (orders.length === 1 || isLone("rollback", orders))) {
       // An ORM would report an error of its rollback in place of the one that has caused it.
       await this.abandon(stream.baton, tries.node);
       return respond({ baton: null, results: orders.map(({ type }) => ({ type: "ok", response: { type, result: NO_ROWS } })) });
     }
+    // A write in a transaction that is not the attempt's own outlasts the attempt.
+    const mayLast = plan.mayStore || (plan.writes && stream.isOpen && stream.owner !== attempt?.id);
+    if (attempt && isVoid(attempt) && (mayLast || plan.after.owner === attempt.id)) {
+      this.mayHaveStored = false;
+      throw new TransactionLostError("transact() has called its function twice, and only the other call may store anything");
+    }
     if (attempt && plan.begin?.sql && /^BEGIN( DEFERRED| IMMEDIATE)?$/i.test(plan.begin.sql)) plan.begin.sql = beginOf(attempt);
-    if (attempt && plan.mayStore) attempt.stored++;
+    if (attempt && mayLast) attempt.stored++;
     const headers = plan.mayStore ? { ...this.headers, "idempotency-key": randomUUID(), "idempotency-key-lifetime": "short" } : this.headers;
-    const body = encode(stream.baton, this.closes ? orders : [...orders, GET_AUTOCOMMIT]);
+    const body = !stream.baton && this.closes ? original : encode(stream.baton, this.closes ? orders : [...orders, GET_AUTOCOMMIT]);
     // Healthy nodes would wait for a frozen holder.
     const needsHolder = stream.baton && !this.isCommit;
     for (;;) {
@@ -198,13 +214,15 @@ function failover(nodes, { timeout = 30_000, tls } = {}) {
   if (!(typeof timeout === "number" && timeout >= 0 && timeout < 2 ** 31)) throw new TypeError("the option timeout must be a number of milliseconds");
   const cluster = new Cluster(nodes, tls);
   const endpoints = new Set(cluster.nodes.flatMap(({ url }) => [`${url.origin}/v2/pipeline`, url.origin + PIPELINE]));
+  const queue = new Queue(busyQueues);
   let isDelivering = false;
   return async (request) => {
     if (!endpoints.has(request.url)) {
       throw new TypeError(`failover() serves only @libsql/client, whose url must be one of the nodes, but it was asked for ${request.url ?? request}`);
     }
     const [sent, followsAtOnce] = [performance.now(), isDelivering];
-    const { baton, requests } = JSON.parse(await request.text());
+    const body = Buffer.from(await request.arrayBuffer());
+    const { baton, requests } = JSON.parse(body.toString());
     /** @type {Stream} */
     const stream = baton ? JSON.parse(baton) : { ...NEW_STREAM };
     // Prisma runs a batch in the context of another caller. In an interactive transaction, it waits a tick before each statement.
@@ -213,7 +231,7 @@ function failover(nodes, { timeout = 30_000, tls } = {}) {
     // A busy client queues requests outside of transactions, and later sends each in the context of another caller.
     const mayBeForeign = stream.mayBeBatch || (!baton && call.closes && !PRISMA_WRITE.test(requests[0].stmt?.sql ?? ""));
     try {
-      return await call.run();
+      return await (!baton && call.closes ? queue.run(call.plan.mayStore, () => call.run(body)) : call.run(body));
     } finally {
       if (mayBeForeign && call.mayHaveStored) noteStoredByWoken(sent);
       isDelivering = true;

@@ -11,6 +11,7 @@
  * @property {string | null} baton
  * @property {number} [holder] The position of the node that has last answered. Others forward to it.
  * @property {boolean} isOpen Whether a BEGIN has opened a transaction.
+ * @property {number} [owner] The id of the attempt that has opened it.
  * @property {boolean} hasWritten
  * @property {boolean} mayBeBatch Whether the transaction has looked like Prisma's `$transaction([...])` so far.
  * @property {Record<number, Kind>} kinds Of the stored SQL texts.
@@ -36,25 +37,26 @@ function statementsOf(order) {
 
 /**
  * @param {Stream} stream @param {Order[]} orders
- * @returns {{ after: Stream, mayStore: boolean, hasParts: boolean, begin: Statement | undefined }} `begin` opens a transaction that stays open.
+ * @returns {{ after: Stream, writes: boolean, mayStore: boolean, hasParts: boolean, begin: Statement | undefined }}
+ *   `begin` opens a transaction that stays open.
  */
 function foresee(stream, orders) {
   const after = { ...stream, kinds: { ...stream.kinds } };
-  let [commits, hasScript] = [0, false];
+  let [commits, writes, hasScript] = [0, false, false];
   let begin;
   for (const order of orders) {
     if (order.type === "store_sql") after.kinds[Number(order.sql_id)] = kindOf(String(order.sql));
     if (order.type === "sequence") {
       // The END of a trigger or a CASE also counts, which only makes `transact` more careful.
       if (!after.isOpen || /\b(commit|end|rollback)\b/i.test(order.sql ?? "commit")) commits++;
-      after.hasWritten = hasScript = true;
+      after.hasWritten = writes = hasScript = true;
     }
     for (const statement of statementsOf(order)) {
       const kind = statement.sql === undefined ? (after.kinds[Number(statement.sql_id)] ?? "write") : kindOf(statement.sql);
       if (kind === "begin" && !after.isOpen) {
         [after.isOpen, after.hasWritten, begin] = [true, false, statement];
       } else if (kind === "write") {
-        after.hasWritten = true;
+        after.hasWritten = writes = true;
         if (!after.isOpen) commits++;
       } else if (kind === "commit" || kind === "rollback") {
         if (kind === "commit" && after.isOpen && after.hasWritten) commits++;
@@ -62,7 +64,7 @@ function foresee(stream, orders) {
       }
     }
   }
-  return { after, mayStore: commits > 0, hasParts: hasScript || commits > 1, begin };
+  return { after, writes, mayStore: commits > 0, hasParts: hasScript || commits > 1, begin };
 }
 
 /** Whether the orders are this one statement, and perhaps the end of the stream. @param {Kind} kind @param {Order[]} orders */

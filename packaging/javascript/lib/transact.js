@@ -6,11 +6,14 @@ const { LOST, OutcomeUnknownError, describe, isOutcomeUnknown } = require("./err
 
 /**
  * @typedef {object} Attempt
+ * @property {number} id
+ * @property {Attempt} [previous]
  * @property {number} number
  * @property {number} began
  * @property {number} stored How many of its requests may have committed something.
  * @property {boolean} isLost
  * @property {boolean} isOver
+ * @property {boolean} isReplaced Whether the function runs again. What this attempt has left running must then store nothing.
  */
 
 const OPTIMISTIC_ATTEMPTS = 3;
@@ -18,19 +21,32 @@ const OPTIMISTIC_ATTEMPTS = 3;
 const WITH_FAILOVER = { attemptsMax: 8, pauseMs: 2 };
 // Such a driver neither takes the lock at last nor waits for a node that works.
 const WITHOUT_FAILOVER = { attemptsMax: 40, pauseMs: 50 };
+// Status 503 alone is not among these, because a proxy such as Envoy also returns it for a COMMIT that has run.
 const NOT_DONE = /SQLITE_BUSY|UNAVAILABLE|STREAM_EXPIRED|TRANSACTION_(TIMEOUT|BUSY)|ECONNREFUSED|node is stopping/;
 
 // Bundlers and hot reloading make several copies of this module, which must see each other's commits.
-const globals = /** @type {Record<symbol, { storage: AsyncLocalStorage<Attempt>, running: number }>} */ (/** @type {unknown} */ (globalThis));
+/** @typedef {{ storage: AsyncLocalStorage<Attempt>, running: number, lastId: number, busyQueues: Set<import("./queue.js").Queue> }} Shared */
+const globals = /** @type {Record<symbol, Shared>} */ (/** @type {unknown} */ (globalThis));
 const KEY = Symbol.for("ferrolite.attempts");
-globals[KEY] ??= { storage: new AsyncLocalStorage(), running: 0 };
+globals[KEY] ??= { storage: new AsyncLocalStorage(), running: 0, lastId: 0, busyQueues: new Set() };
 const shared = globals[KEY];
-const { storage } = shared;
+const { busyQueues, storage } = shared;
 
-/** A timer or task that an attempt has started may outlive it. */
+/** A timer or task that an attempt has started may outlive it. It is then on its own, unless the attempt was replaced. */
 function currentAttempt() {
   const attempt = storage.getStore();
-  return attempt?.isOver ? undefined : attempt;
+  return attempt?.isOver && !attempt.isReplaced ? undefined : attempt;
+}
+
+/**
+ * Whether the attempt must store nothing more. That an earlier one has stored something may show only after it was replaced.
+ * @param {Attempt} attempt
+ */
+function isVoid(attempt) {
+  for (let earlier = attempt.previous; earlier; earlier = earlier.previous) {
+    if (earlier.stored) return true;
+  }
+  return attempt.isReplaced;
 }
 
 /**
@@ -61,8 +77,11 @@ async function transact(run, { withoutFailover = false } = {}) {
   if (typeof run !== "function") throw new TypeError("transact() needs a function, such as () => db.transaction(...)");
   if (currentAttempt()) return await run();
   const { attemptsMax, pauseMs } = withoutFailover ? WITHOUT_FAILOVER : WITH_FAILOVER;
+  /** @type {Attempt | undefined} */
+  let previous;
   for (let number = 1; ; number++) {
-    const attempt = { number, began: performance.now(), stored: 0, isLost: false, isOver: false };
+    /** @type {Attempt} */
+    const attempt = { id: ++shared.lastId, previous, number, began: performance.now(), stored: 0, isLost: false, isOver: false, isReplaced: false };
     shared.running++;
     try {
       // The queries of ORMs run only when they are awaited, so that must happen in the attempt.
@@ -74,13 +93,20 @@ async function transact(run, { withoutFailover = false } = {}) {
       // After a loss, the driver refuses a further statement without naming the cause.
       const isLost = text.includes(LOST) || (attempt.isLost && text.includes("TRANSACTION_CLOSED")) || (withoutFailover && NOT_DONE.test(text));
       if (!isLost || attempt.stored || number === attemptsMax) throw error;
+      // A write in the client's own queue cannot be refused, because only its response shows whose it is.
+      for (const queue of [...busyQueues]) {
+        if (queue.isBehindClient && !(await queue.flush())) throw error;
+      }
+      if (attempt.stored || isVoid(attempt)) throw error;
+      attempt.isReplaced = true;
+      previous = attempt;
+      // The pause is random, so that rivals do not meet again.
+      await sleep(Math.random() * pauseMs * number);
     } finally {
       attempt.isOver = true;
       shared.running--;
     }
-    // The pause is random, so that rivals do not meet again.
-    await sleep(Math.random() * pauseMs * number);
   }
 }
 
-module.exports = { beginOf, currentAttempt, noteStoredByWoken, transact };
+module.exports = { beginOf, busyQueues, currentAttempt, isVoid, noteStoredByWoken, transact };

@@ -116,7 +116,100 @@ for (const [name, open] of Object.entries(stacks)) {
     }
     assert.deepEqual([await count(), await balance()], [2, 1]);
   });
+
+  test(`${name}: what a repeated function has left running stores nothing`, async () => {
+    const { deposit, insert } = open(connection);
+    const [repeated, left] = [gate(), []];
+    await transact(async () => {
+      const isFirst = !left.length;
+      const late = isFirst ? repeated.opened : Promise.resolve();
+      const work = [() => insert("a"), () => deposit(0), () => transact(() => insert("a"))];
+      if (isFirst) left.push(...work.map((run) => assert.rejects(late.then(run))));
+      await deposit(0, () => isFirst && overtake());
+      for (const run of work) await run();
+    });
+    repeated.open();
+    await Promise.all(left);
+    assert.deepEqual([await count(), await balance()], [2, 102]);
+  });
 }
+
+function gate() {
+  const it = {};
+  it.opened = new Promise((resolve) => { it.open = resolve; });
+  return it;
+}
+
+test("an open transaction of a repeated function is not committed", async () => {
+  const { deposit } = stacks.drizzle(connection);
+  const [repeated, commits] = [gate(), []];
+  await transact(async () => {
+    const tx = await db.transaction("write");
+    await tx.execute(INSERT);
+    const commit = repeated.opened.then(() => tx.commit());
+    if (commits.push(commit) > 1) repeated.open();
+    await Promise.all([commit, commits.length > 1 || deposit(0, overtake)]);
+  });
+  await assert.rejects(commits[0], TransactionLostError);
+  assert.equal(await count(), 1);
+});
+
+test("what the last call of a function has left running goes on", async () => {
+  const [ended, left] = [gate(), []];
+  const leave = () => left.push(ended.opened.then(() => db.execute(INSERT)), ended.opened.then(() => transact(() => db.execute(INSERT))));
+  await transact(leave);
+  await assert.rejects(transact(() => leave() && Promise.reject(new RangeError())), RangeError);
+  ended.open();
+  await Promise.all(left);
+  assert.equal(await count(), 4);
+});
+
+for (const concurrency of [undefined, connection.concurrency]) {
+  test(`a queued write of a failed call is stored at most once, with concurrency ${concurrency}`, async () => {
+    const failed = gate();
+    const client = createClient({ ...await through(async (body, forward) => {
+      if (/other/.test(body)) await failed.opened;
+      return forward();
+    }), concurrency });
+    const { deposit } = stacks.drizzle(connection);
+    const others = times(70, () => client.execute("INSERT INTO done(kind) VALUES('other')"));
+    const writes = [];
+    const [{ status }] = await Promise.allSettled([transact(() => {
+      const isFirst = writes.push(client.execute(INSERT)) === 1;
+      return Promise.all([writes.at(-1), isFirst && deposit(0, overtake).finally(() => setTimeout(failed.open, 100))]);
+    })]);
+    await Promise.allSettled([others, ...writes]);
+    assert.deepEqual([status, await count(), await count("other")], [concurrency ? "fulfilled" : "rejected", 1, 70]);
+  });
+}
+
+test("a repeat stores nothing after a write of the failed call has left the client's queue", async () => {
+  const repeated = gate();
+  const client = createClient({ ...await through((_, forward) => repeated.opened.then(forward)), concurrency: 1 });
+  const other = client.execute("SELECT 1");
+  let runs = 0;
+  await assert.rejects(transact(async () => {
+    if (!runs++) return Promise.all([client.execute(INSERT), stacks.drizzle(connection).deposit(0, overtake)]);
+    repeated.open();
+    const tx = await client.transaction("write");
+    await tx.execute(INSERT);
+    await tx.commit();
+  }), /only the other call/);
+  await other;
+  assert.deepEqual([runs, await count()], [2, 1]);
+});
+
+test("a function that has written in a transaction of its caller is not repeated", async () => {
+  const tx = await db.transaction("write");
+  await tx.execute("SELECT 1");
+  let runs = 0;
+  await assert.rejects(transact(async () => {
+    await tx.execute(INSERT);
+    if (!runs++) throw new TransactionLostError("another one");
+  }), TransactionLostError);
+  await tx.commit();
+  assert.equal(await count(), 1);
+});
 
 test("only the outermost call repeats, and reads do not stop it", async () => {
   const { deposit } = stacks.drizzle(await through(first(/update/, drop)));
