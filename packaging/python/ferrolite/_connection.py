@@ -254,10 +254,10 @@ class Cursor:
         if "\0" in sql:
             raise sqlite3.ProgrammingError("the query contains a null character")
         if self.connection.autocommit == LEGACY_TRANSACTION_CONTROL and session.is_in_way_of(does, sql):
-            with session.out_of_way(does, sql):
+            with session.out_of_way(does):
                 return self.execute(sql, parameters)
         result = NO_ROWS
-        if does == "BEGIN" and BEGIN.fullmatch(sql):
+        if does == "BEGIN" and (session.reads or BEGIN.fullmatch(sql)):
             self.connection._trace(sql)
             if self.connection.autocommit is False and session.in_transaction and "IMMEDIATE" in sql.upper():
                 session.take_write_lock()
@@ -274,9 +274,9 @@ class Cursor:
             if does not in READS and does not in ("PRAGMA", "EXPLAIN"):
                 [result] = session.run(does, [encoded])
             elif (self.stream and does in READS) or not (result := session.read(does, encoded)):
-                columns, groups = session.stream(encoded)
-                self._describe(columns)
-                self._rows = Streamed(groups)
+                spool = session.stream(encoded)
+                self._describe(spool.columns)
+                self._rows = Streamed(spool.rows())
                 return self
         if does in WRITES:
             self._count(result["affected_row_count"])

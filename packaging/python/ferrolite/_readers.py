@@ -7,54 +7,51 @@ ones, which the nodes let take turns for that row. They still take the write loc
 """
 import contextlib
 import functools
-import hashlib
-import marshal
 import re
 import sqlite3
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterator
 from typing import TypeVar
 
 from ._errors import TransactionLostError, exception
-from ._session import Json, Session, exclusive, request_for
+from ._journal import Journal, redo
+from ._session import TAKES_LOCK, Json, Outcome, Session, exclusive, request_for
+from ._spool import Spool
 from ._statements import CREATE_TEMP, READS, WRITES
 
 T = TypeVar("T")
 
-# For the statements of one transaction. One that has more cannot begin again.
-KEPT_BYTES_MAX = 1 << 20
 CONTENDED_S, CONTENDED_MAX = 600, 256
 # When each first query has last led to a conflict.
 CONTENDED: dict[str, float] = {}
-CREATE_TABLE = re.compile(r"\s*CREATE\s+TABLE\b", re.IGNORECASE)
-OF_SCHEMA = re.compile("sqlite_|pragma_", re.IGNORECASE)
+SCHEMA_CHANGES = {"CREATE", "ALTER", "DROP", "ANALYZE"}
+# In JSON, a letter may stand for the space before the word.
+NAMES_TABLE = re.compile(r"(FROM|IN)\b", re.IGNORECASE)
 DESCRIBING_PRAGMA = re.compile(r"_(x?info|list|check)\b(?!\s*=)", re.IGNORECASE)
+ACTING_PRAGMA = re.compile("[=(]|optimize|vacuum|checkpoint", re.IGNORECASE)
+POLLING_ADVICE = ". To poll on one connection, call rollback() between the reads, or use SQLAlchemy's isolation level READ COMMITTED"
 
 
 def only_reads(verb: str, sql: str) -> bool:
-    return verb in READS or verb == "EXPLAIN" or (verb == "PRAGMA" and bool(DESCRIBING_PRAGMA.search(sql)))
+    return verb in READS or verb == "EXPLAIN" or (verb == "PRAGMA" and bool(DESCRIBING_PRAGMA.search(sql) or not ACTING_PRAGMA.search(sql)))
 
 
-def digest(result: Json) -> bytes:
-    # Later versions of this format depend on the identity of objects.
-    return hashlib.sha256(marshal.dumps(result["rows"], 2)).digest()
-
-
-class Reads:
+class Reads(Journal):
     def __init__(self, begin: str, first: str) -> None:
         self.first = first
         self.takes_turns = bool(first) and begin == "BEGIN READONLY" and time.monotonic() < CONTENDED.get(first, -CONTENDED_S) + CONTENDED_S
-        self.begin = "BEGIN CONCURRENT" if self.takes_turns else begin
-        self.digests: dict[str, bytes] = {}
-        self.size = 0
-        self.is_complete = True
+        super().__init__("BEGIN CONCURRENT" if self.takes_turns else begin)
+        # The reads that have found no row.
+        self.empty: set[Hashable] = set()
+        # Why the transaction cannot begin again. It can still be committed, because it has nothing to store.
+        self.refusal: str | None = None
 
-    def add(self, encoded: str, result: Json | None) -> None:
-        """A streamed read has no result here."""
-        self.size += 0 if encoded in self.digests else len(encoded)
-        self.is_complete &= result is not None and self.size <= KEPT_BYTES_MAX
-        if self.is_complete:
-            self.digests[encoded] = digest(result)
+    def note(self, encoded: str, result: Json | Spool) -> None:
+        is_streamed = isinstance(result, Spool)
+        if NAMES_TABLE.search(encoded):
+            self.add(encoded, lambda it: Session.stream(it, encoded) if is_streamed else Session.read(it, "SELECT", encoded), len(encoded), result)
+            if self.is_complete and not is_streamed and not result["rows"]:
+                self.empty.add(encoded)
 
 
 class ReaderSession(Session):
@@ -62,10 +59,19 @@ class ReaderSession(Session):
     reads: Reads | None = None
     # Whether the transaction began with CONCURRENT or EXCLUSIVE, and so has decided about the write lock.
     has_own_mode = False
+    # A conflict that `prepare_savepoint` has put off.
+    doubt: str | None = None
 
     def begin(self, sql: str) -> None:
         with self.lock:
-            super().begin(sql)
+            if not (self.reads and self.reads.first):
+                super().begin(sql)
+            elif not self.reads.steps:
+                self.commit()
+                super().begin(sql)
+            else:
+                # The program's own transaction takes over what has been read.
+                self.resuming(super().take_write_lock if TAKES_LOCK.search(sql) else lambda: None, ends_reading=True)
             self.has_own_mode = bool(re.search("CONCURRENT|EXCLUSIVE", sql, re.IGNORECASE))
 
     def begin_reader(self, sql: str, first: str) -> None:
@@ -76,21 +82,21 @@ class ReaderSession(Session):
             self.pending = self.reads.begin
 
     def end(self, free: str | None) -> None:
-        self.reads = None
+        self.reads = self.doubt = None
         super().end(free)
 
     @exclusive
     def read(self, verb: str, encoded: str) -> Json | None:
         result = self.resuming(functools.partial(super().read, verb, encoded), ends_reading=not only_reads(verb, encoded))
-        if self.reads and verb in READS:
-            self.reads.add(encoded, result)
+        if self.reads and result and verb in READS:
+            self.reads.note(encoded, result)
         return result
 
     @exclusive
-    def stream(self, encoded: str) -> tuple[Json, Iterator[list[Json]]]:
+    def stream(self, encoded: str) -> Spool:
         result = self.resuming(functools.partial(super().stream, encoded), ends_reading=False)
         if self.reads:
-            self.reads.add(encoded, None)
+            self.reads.note(encoded, result)
         return result
 
     @exclusive
@@ -116,7 +122,35 @@ class ReaderSession(Session):
         self.resuming(super().take_write_lock, ends_reading=True)
 
     @exclusive
+    def prepare_savepoint(self) -> None:
+        """A program that has found no row may insert it in a savepoint, and go on after IntegrityError, which tells it of the rival's row.
+
+        So if only such reads have changed, the transaction goes on under the lock. It is lost after all unless an INSERT then fails.
+        """
+        reads = self.reads
+        try:
+            self.take_write_lock()
+        except TransactionLostError as error:
+            if not (reads and reads.first and reads.is_complete and is_conflict(error)):
+                raise
+            why = str(self.lost)
+            with self.beginning_again("BEGIN IMMEDIATE", why):
+                if not set(reads.changes(self)) <= reads.empty:
+                    raise
+            self.doubt = why
+
+    def dispatch(self, verb: str, request: str, *, continues: bool = False) -> Outcome:
+        if self.doubt and verb not in {*READS, "SAVEPOINT", "INSERT"}:
+            self.lose(self.doubt)
+        outcome = super().dispatch(verb, request, continues=continues)
+        if outcome.error and outcome.error.get("extended_code") in ("SQLITE_CONSTRAINT_UNIQUE", "SQLITE_CONSTRAINT_PRIMARYKEY"):
+            self.doubt = None
+        return outcome
+
+    @exclusive
     def commit(self) -> None:
+        if self.doubt:
+            self.lose(self.doubt)
         if self.reads:
             self.leave("COMMIT")
         else:
@@ -124,20 +158,53 @@ class ReaderSession(Session):
 
     def is_in_way_of(self, verb: str, sql: str) -> bool:
         """Whether `sqlite3` would run the statement outside of a transaction, in which it would be refused, ignored or not yet stored."""
-        return bool(self.reads) and verb not in {*WRITES, CREATE_TEMP, "SAVEPOINT", "COMMIT", "ROLLBACK", ""} and not only_reads(verb, sql)
+        return bool(self.reads) and verb not in {*WRITES, CREATE_TEMP, "BEGIN", "SAVEPOINT", "COMMIT", "ROLLBACK", ""} and not only_reads(verb, sql)
 
     @contextlib.contextmanager
-    def out_of_way(self, verb: str, sql: str) -> Iterator[None]:
-        """The reader goes on if the statement cannot have changed its results. Otherwise a migration would conflict with itself, halfway."""
-        with self.lock:
+    def out_of_way(self, verb: str) -> Iterator[None]:
+        """Stores the statement at once. A new transaction then takes over the reads, unless a rival has changed them.
+
+        Digests cannot tell a rival from the clock or from `random()`, but a node can. So a witness keeps an older snapshot with the same reads.
+        """
+        with self.lock, contextlib.closing(Session(self.cluster, self.headers, "linearizable", self.timeout)) as witness:
             reads = self.reads
-            self.commit()
+            if not (reads and reads.size):
+                self.commit()
+                yield
+                return
+            vouched = set(reads.steps)
+            if verb in SCHEMA_CHANGES:
+                # Under the lock, the reads are still valid, and only this statement can change them.
+                self.take_write_lock()
+            else:
+                self.resuming(lambda: None, ends_reading=True)
+                witness.held, witness.holder = self.held, self.holder
+                self.end(None)
             try:
                 yield
             finally:
-                if (verb == "PRAGMA" or CREATE_TABLE.match(sql)) and reads and reads.is_complete and not self.in_transaction:
-                    reads.digests = {read: known for read, known in reads.digests.items() if not OF_SCHEMA.search(read)}
-                    self.reads, self.lost = reads, f"a {verb} statement has interrupted it"
+                if self.held:
+                    vouched = self.commit_before(witness, reads)
+                if not self.in_transaction:
+                    self.lost = f"a {verb} statement has interrupted it"
+                    # The next statement reports a loss, because this one is stored.
+                    with contextlib.suppress(TransactionLostError):
+                        self.resume(reads, witness, vouched)
+                    self.reads, reads.refusal = reads, self.lost
+
+    def commit_before(self, witness: Session, reads: Reads) -> set[Hashable]:
+        """Commits a schema change. Returns the reads that the witness has made, which are those that the change does not affect."""
+        try:
+            affected = {key for key in reads.changes(self) if redo(reads.steps[key][0], self) == reads.steps[key][1]}
+            witness.begin("BEGIN READONLY")
+            vouched = reads.steps.keys() - affected
+            for key in vouched:
+                redo(reads.steps[key][0], witness)
+            self.commit()
+        except BaseException:
+            self.lose("its schema change has failed")
+            raise
+        return vouched
 
     def resuming(self, work: Callable[[], T], *, ends_reading: bool) -> T:
         if not (reads := self.reads):
@@ -163,20 +230,29 @@ class ReaderSession(Session):
         finally:
             self.reads = reads if self.in_transaction and not ends_reading else None
 
-    def resume(self, reads: Reads) -> None:
-        if not reads.is_complete:
-            self.raise_lost()
-        why = self.lost
-        self.lost, self.pending = None, reads.begin
+    @contextlib.contextmanager
+    def beginning_again(self, begin: str, why: str) -> Iterator[None]:
+        self.lost, self.pending = None, begin
         try:
-            for encoded, known in reads.digests.items():
-                if not (result := super().read("SELECT", encoded)) or digest(result) != known:
-                    self.lost = why = f"{why}, and another write has changed what it has read"
-                    self.raise_lost()
+            yield
         except BaseException:
             self.pending = None
-            self.lose(str(why))
+            self.lose(self.lost or why)
             raise
+
+    def resume(self, reads: Reads, witness: Session | None = None, vouched: Collection[Hashable] = ()) -> None:
+        self.reads, why = None, str(self.lost)
+        advice = POLLING_ADVICE if reads.first else ""
+        if reads.refusal or not reads.is_complete:
+            self.lost = reads.refusal or f"{why}, and it has read too much to begin again{advice}"
+            self.raise_lost()
+        with self.beginning_again(reads.begin, why):
+            changed = set(reads.changes(self))
+            if changed.difference(vouched):
+                self.lost = f"{why}, and another write has changed what it has read{advice}"
+                self.raise_lost()
+            if changed and witness:
+                witness.take_write_lock()
 
     def raise_violation(self, request: str) -> None:
         """A program that looks for a row and then inserts it expects IntegrityError if a rival was faster. The transaction stays lost."""

@@ -2,39 +2,22 @@
 
 Its statements are sent again. If each has the result that the application has seen, the new transaction is as good as the old one.
 """
-import hashlib
+import contextlib
 import os
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 from ._errors import OutcomeUnknownError, TransactionLostError
-from ._process import reraise_interruption
+from ._journal import Journal, Work
 from ._readers import ReaderSession
 from ._retry import running
 from ._session import TAKES_LOCK, Json, Session
+from ._spool import Spool
 
 T = TypeVar("T")
 
-JOURNAL_BYTES_MAX = 4 * 1024 * 1024
 REPLAYS_MAX = 3
-VISIBLE = ("cols", "rows", "affected_row_count", "last_insert_rowid")
-
-
-def digest(outcome: list[Json] | Json | sqlite3.Error) -> bytes:
-    """A copy would keep all rows in memory."""
-    if not isinstance(outcome, sqlite3.Error | None):
-        outcome = [[result[name] for name in VISIBLE] for result in (outcome if isinstance(outcome, list) else [outcome])]
-    return hashlib.sha256(ascii(outcome).encode()).digest()
-
-
-class Journal:
-    def __init__(self, begin: str) -> None:
-        self.begin = begin
-        self.pid = os.getpid()
-        # Each step takes the session as its argument, because a cycle would keep a dropped connection alive.
-        self.steps: list[tuple[Callable[[Session], Any], bytes]] = []
-        self.size = self.replays = 0
 
 
 class ReplayingSession(ReaderSession):
@@ -64,7 +47,7 @@ class ReplayingSession(ReaderSession):
         self.journal = None
         super().run_script(sql)
 
-    def stream(self, encoded: str) -> tuple[Json, Iterator[list[Json]]]:
+    def stream(self, encoded: str) -> Spool:
         self.journal = None
         return super().stream(encoded)
 
@@ -88,11 +71,10 @@ class ReplayingSession(ReaderSession):
                     return result
             return work(self)
 
-    def note(self, journal: Journal, work: Callable[[Session], Any], size: int, outcome: Any) -> None:
-        journal.size += size
-        if self.held and work is not Session.commit and journal.size <= JOURNAL_BYTES_MAX:
-            journal.steps.append((work, digest(outcome)))
-            self.journal = journal
+    def note(self, journal: Journal, work: Work, size: int, outcome: Any) -> None:
+        if self.held and work is not Session.commit:
+            journal.add(len(journal.steps), work, size, outcome)
+            self.journal = journal if journal.is_complete else None
 
     def replay(self, journal: Journal) -> bool:
         """If it fails, the session is as it was: lost, or after a failed commit."""
@@ -103,16 +85,10 @@ class ReplayingSession(ReaderSession):
         try:
             Session.rollback(self)
             Session.begin(self, journal.begin)
-            is_replayed = all(self.redo(work) == seen and self.held for work, seen in journal.steps)
+            with contextlib.suppress(TransactionLostError):
+                is_replayed = next(journal.changes(self), None) is None
         finally:
             if not is_replayed:
                 Session.rollback(self)
                 self.lost, self.failure = lost, failure
         return is_replayed
-
-    def redo(self, work: Callable[[Session], Any]) -> bytes:
-        try:
-            return digest(work(self))
-        except sqlite3.Error as error:
-            reraise_interruption(error)
-            return digest(error)

@@ -10,13 +10,16 @@ Nothing here does I/O, so that plain and asynchronous callers share it:
         time.sleep(attempt.advance())
 
 A caller whose connection is in a transaction already makes no attempt, because only the outermost call can begin again.
-Sessions report to the attempt of their context, so a thread that works for the function must run in a copy of that context.
+Sessions report to the attempt of their context. The threads that a function starts, and the tasks that it gives to a pool, report there too.
 """
 import contextvars
+import functools
 import random
+import threading
 import weakref
-from collections.abc import Iterator
-from typing import Protocol, Self
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Protocol, Self
 
 from ._errors import TransactionLostError
 
@@ -65,6 +68,7 @@ class Attempt:
         return random.SystemRandom().uniform(0, FIRST_PAUSE_S * 2.0 ** (self.number - 2))
 
     def __enter__(self) -> Self:
+        follow_threads()
         self.token = CURRENT.set(self)
         self.is_running = True
         return self
@@ -108,6 +112,42 @@ def note_loss(session: Participant) -> None:
 def note_write(session: Participant) -> None:
     for attempt in enclosing():
         attempt.sessions.add(session)
+
+
+def refuse_after_loss() -> None:
+    """A function that has caught its loss may want to record it. Once stored, that would forbid the repetition."""
+    if (attempt := running()) and attempt.is_repeated(None):
+        raise TransactionLostError("the transaction is lost, and its function will run again")
+
+
+def reporting(work: Callable[..., Any]) -> Callable[..., Any]:
+    """Lets another thread report what it stores. Its attempt is not running, so its transactions are not optimistic."""
+    attempt = Attempt()
+
+    def call(*arguments: Any, **options: Any) -> Any:
+        token = CURRENT.set(attempt)
+        try:
+            return work(*arguments, **options)
+        finally:
+            CURRENT.reset(token)
+    return call
+
+
+@functools.cache
+def follow_threads() -> None:
+    """Python gives a thread no copy of the context, and has no hook for that."""
+    start, submit = threading.Thread.start, ThreadPoolExecutor.submit
+
+    def start_reporting(self: Any) -> None:
+        if CURRENT.get():
+            self.run = reporting(self.run)
+        start(self)
+
+    def submit_reporting(self: ThreadPoolExecutor, work: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
+        return submit(self, reporting(work) if CURRENT.get() else work, *arguments, **options)
+
+    threading.Thread.start = start_reporting  # type: ignore[method-assign]
+    ThreadPoolExecutor.submit = submit_reporting  # type: ignore[method-assign, assignment]
 
 
 def note_stored() -> None:

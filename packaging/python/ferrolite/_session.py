@@ -16,7 +16,7 @@ import threading
 import time
 import warnings
 import weakref
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable
 from json.encoder import encode_basestring
 from typing import Any, Concatenate, NamedTuple, NoReturn, ParamSpec, TypeVar
 
@@ -26,7 +26,7 @@ from ._heartbeat import HEARTBEAT, INTERVAL_S
 from ._link import SILENCE_S
 from ._nodes import Cluster, close_all
 from ._process import reraise_interruption, runtime
-from ._retry import note_loss, note_stored, note_write
+from ._retry import note_loss, note_stored, note_write, refuse_after_loss
 from ._spool import Spool
 from ._statements import DECODER, READS, STORED_PRAGMA, WRITES, statement
 
@@ -49,6 +49,7 @@ RENEWALS_MAX = 8
 TAKES_LOCK = re.compile("IMMEDIATE|EXCLUSIVE", re.IGNORECASE)
 SCRIPT = "a script"
 LOST = "the transaction is lost, and nothing of it is stored"
+RESULT_LOST = "outcome unknown: the write has run, but its result was lost with a response. Do not repeat it"
 CONFLICT_ADVICE = ". transact() does that. To take the write lock before the first read instead, use isolation_level=IMMEDIATE or BEGIN IMMEDIATE"
 # Even a concurrent transaction is validated and takes the write lock for a write that names `sqlite_sequence`. SQLite then refuses this one.
 LOCKING_WRITE = "DELETE FROM sqlite_schema AS sqlite_sequence WHERE 0"
@@ -288,13 +289,14 @@ class Session:
         def attempt(attempts: Attempts) -> Outcome:
             outcome = self.unless_transient(self.ask(attempts, None, request, key), has_parts=verb == SCRIPT)
             if (error := outcome.error) and error["message"].startswith(APPLIED_BEFORE):
-                raise OutcomeUnknownError("outcome unknown: the write has run, but its result was lost with a response. Do not repeat it")
+                raise OutcomeUnknownError(RESULT_LOST)
             if error and error["code"] in REFUSED_EARLY and attempts.is_in_doubt:
                 attempts.give_up(error["message"])
             return outcome
 
         key = None if verb in HARMLESS else secrets.token_hex(16)
         if key and verb != "BEGIN" and (verb != "PRAGMA" or STORED_PRAGMA.search(request)):
+            refuse_after_loss()
             note_stored()
         return self.enter(verb, self.outside(attempt, writes=bool(key), continues=continues))
 
@@ -389,6 +391,8 @@ class Session:
         except TransactionLostError as lost:
             reraise_interruption(lost)
             self.fail(lost)
+        if error and error["message"].startswith(APPLIED_BEFORE[0]):
+            self.fail(OutcomeUnknownError(RESULT_LOST), baton)
         if error and not is_open:
             is_lost = error["code"] not in {"SQLITE_CONSTRAINT", "SQLITE_FULL"}
             self.fail(exception(error | {"message": f"{LOST}: {error['message']}"}, TransactionLostError) if is_lost else exception(error), baton)
@@ -466,8 +470,8 @@ class Session:
         raise TransactionLostError(f"{LOST}: {self.lost}") from None
 
     @exclusive
-    def stream(self, encoded: str) -> tuple[Json, Iterator[list[Json]]]:
-        """Runs a read of any size. Returns its columns, and its rows in groups."""
+    def stream(self, encoded: str) -> Spool:
+        """Runs a read of any size."""
         def attempt(attempts: Attempts) -> Spool:
             spool = self.post(attempts, "/v3/cursor", self.held, f'"batch":{steps([encoded])}', Spool)
             if not self.held and spool.error and spool.error["code"] in NOT_NOW:
@@ -481,7 +485,7 @@ class Session:
         spool = self.inside(attempt) if is_open else self.outside(attempt, writes=False)
         self.go_on(spool.baton, is_open)
         self.check(spool.error)
-        return spool.columns, spool.rows()
+        return spool
 
     def ask(self, attempts: Attempts, held: str | None, request: str, key: str | None = None) -> Outcome:
         outcome = self.post(attempts, "/v3/pipeline", held, f'"requests":[{request},{GET_AUTOCOMMIT}]', self.outcome, key)

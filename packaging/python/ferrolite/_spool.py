@@ -1,4 +1,5 @@
 """The response of a cursor, in a temporary file. The application may then take any time for its rows, and needs the node no more."""
+import hashlib
 import itertools
 import json
 import mmap
@@ -37,12 +38,24 @@ class Spool:
         self.position = self.data.find(b"\n", start + bytes_min) + 1 or len(self.data)
         return self.data[start:self.position - 1]
 
-    def rows(self) -> Iterator[list[Any]]:
+    def groups(self) -> Iterator[bytes]:
         while lines := self.lines(GROUP_BYTES):
             if isinstance(self.data, mmap.mmap) and hasattr(mmap, "MADV_DONTNEED"):
                 # The pages that were read would count as memory of the process.
                 self.data.madvise(mmap.MADV_DONTNEED)
+            yield lines
+
+    def rows(self) -> Iterator[list[Any]]:
+        for lines in self.groups():
             yield [entry["row"] for entry in DECODER.decode((b"[%b]" % lines.replace(b"\n", b",")).decode()) if entry["type"] == "row"]
+
+    def digest(self) -> bytes:
+        """Of the rows that are still to be read."""
+        start, state = self.position, hashlib.sha256()
+        for lines in self.groups():
+            state.update(lines if self.position < len(self.data) else lines.rpartition(b"\n")[0])
+        self.position = start
+        return state.digest()
 
 
 def store(parts: Iterator[bytes]) -> bytes | mmap.mmap:

@@ -4,6 +4,7 @@ import contextlib
 import io
 import os
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import django
 import pytest
@@ -368,12 +369,42 @@ def test_an_effect_waits_until_the_transaction_cannot_conflict(site, other, effe
     assert (site.runs, len(mail.outbox) + len(sql("SELECT * FROM log", other)), site.rival.count()) == (2, 1, 11)
 
 
+@pytest.mark.parametrize("is_pooled", [True, False])
+def test_the_write_of_a_worker_thread_is_not_doubled(site, is_pooled):
+    def log():
+        sql("INSERT INTO log(a) VALUES(1)")
+        connection.close()
+
+    def view(_):
+        if is_pooled:
+            pool.submit(log).result()
+        else:
+            (thread := threading.Thread(target=log)).start()
+            thread.join()
+        return transaction.atomic(site.sell)(0)
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(int).result()
+        assert site.serve(transaction.non_atomic_requests(view)).get("/").status_code == 200
+    assert (site.begins, sql("SELECT a FROM log")) == (["EXCLUSIVE"], [(1,)])
+
+
+def test_a_view_that_records_its_conflict_is_repeated(site):
+    def view(_):
+        try:
+            return transaction.atomic(site.sell)()
+        except DatabaseError:
+            return HttpResponse(sql("INSERT INTO log(a) VALUES('failed')"))
+
+    assert (site.serve(transaction.non_atomic_requests(view)).get("/").content, sql("SELECT a FROM log")) == (b"sold", [])
+
+
 def test_a_read_of_another_database_is_no_effect(site, other):
     assert site.serve(lambda _: sql("SELECT 1", other) and site.sell()).get("/").status_code == 200
 
 
 def test_an_error_is_reported_if_an_inner_middleware_has_written_since(site, caplog):
-    around.call = lambda request, get_response: [get_response(request), sql("INSERT INTO log(a) VALUES(1)")][0]
+    around.call = lambda request, get_response: [get_response(request), transaction.atomic(sql)("INSERT INTO log(a) VALUES(1)")][0]
     with override_settings(MIDDLEWARE=[RETRY, AROUND]):
         assert site.serve(lambda _: site.sell()).get("/").status_code == 500
     assert (site.runs, site.errors, caplog.records[0].exc_info[0]) == (1, ["signal"], OperationalError)

@@ -108,7 +108,26 @@ def test_a_level_of_sqlite3_takes_no_lock_for_a_read(engine, cluster, level):
     engine.dispose()
 
 
-@pytest.mark.parametrize("between", ["SELECT 1", "PRAGMA table_info(accounts)", "PRAGMA foreign_keys = ON", "CREATE TABLE log(a)"])
+BETWEEN = pytest.mark.parametrize("between", [
+    "SELECT 1", "PRAGMA table_info(accounts)", "PRAGMA user_version", "PRAGMA foreign_keys = ON", "CREATE TABLE log(a)", "VACUUM", "BEGIN",
+    "CREATE INDEX i ON accounts(balance)", "ALTER TABLE accounts ADD note",
+])
+
+
+@BETWEEN
+@pytest.mark.parametrize("query", ["SELECT * FROM accounts", "SELECT *, random(), datetime('now', 'subsec') FROM (SELECT id, balance FROM accounts)"])
+@pytest.mark.parametrize(("has_rival", "options"), [(False, {}), (True, {}), (False, {"yield_per": 1}), (True, {"yield_per": 1})])
+def test_after_any_statement_only_a_rival_causes_a_conflict(engine, other, between, query, has_rival, options):
+    with pytest.raises(exc.OperationalError, match="another write") if has_rival else contextlib.nullcontext(), engine.begin() as connection:
+        [row] = connection.execute(text(query), execution_options=options)
+        connection.exec_driver_sql(between)
+        if has_rival:
+            other.execute(DEPOSIT)
+        connection.execute(update(Account).values(balance=row.balance - 10))
+    assert stored(engine) == [(1, 50 if has_rival else -10)]
+
+
+@BETWEEN
 def test_a_transaction_includes_its_reads(engine, other, between):
     with pytest.raises(exc.OperationalError) as caught, engine.begin() as connection:
         balance = connection.scalar(BALANCE)
@@ -176,6 +195,22 @@ def test_the_loser_of_a_race_to_insert_gets_an_integrity_error(engine, other, cl
     assert stored(engine) == [(1, 0), (2, 7), (3, 7)]
 
 
+@pytest.mark.parametrize(("rival", "goes_on"), [
+    ("INSERT INTO accounts VALUES(2, 7)", True), ("INSERT INTO accounts VALUES(3, 7)", False), (f"INSERT INTO accounts VALUES(2, 7); {DEPOSIT}", False),
+])
+def test_get_or_create_goes_on_if_its_integrity_error_explains_the_conflict(engine, other, cluster, rival, goes_on):
+    with contextlib.nullcontext() if goes_on else pytest.raises(exc.OperationalError), Session(engine) as session:
+        account = session.get(Account, 1)
+        assert not session.scalar(select(Account).where(Account.id > 1))
+        other.executescript(rival)
+        with contextlib.suppress(exc.IntegrityError), session.begin_nested():
+            session.add(Account(id=2, balance=0))
+        account.balance += session.get(Account, 2).balance
+        session.commit()
+    assert not is_locked(cluster)
+    assert ((1, 7) in stored(engine), (2, 0) in stored(engine)) == (goes_on, False)
+
+
 @pytest.mark.parametrize("options", [{}, {"isolation_level": "IMMEDIATE"}])
 def test_a_migration_runs_after_a_read_as_with_sqlite3(engine, other, options):
     other.executescript("CREATE TABLE child(account REFERENCES accounts ON DELETE CASCADE); INSERT INTO child VALUES(1)")
@@ -217,7 +252,7 @@ def test_a_reader_outlives_its_node_unless_its_rows_have_changed(engine, other, 
         for connection in (outdated, outdated, streamer):
             with pytest.raises(exc.OperationalError) as caught:
                 connection.scalar(BALANCE)
-            assert is_lost(caught)
+            assert is_lost(caught) and "rollback() between the reads" in str(caught.value)
     assert stored(engine) == [(1, 50), (2, 0), (3, 3)]
 
 
@@ -270,6 +305,21 @@ def test_transact_reads_loaded_objects_again(engine, other):
     assert stored(engine) == [(1, 51)]
 
 
+@pytest.mark.parametrize("kind", ["connection", "session", "bound session"])
+def test_transact_joins_no_transaction_that_a_statement_has_begun(engine, kind):
+    with engine.connect() as connection, Session(engine if kind == "session" else connection) as session:
+        first, target = session if kind == "session" else connection, connection if kind == "connection" else session
+        first.scalar(BALANCE)
+        if kind == "session":
+            account = session.get(Account, 1)
+            account.balance = 0
+        transact(target, add_one)
+        add_one(first)
+        with pytest.raises(exc.InvalidRequestError, match="before transact"):
+            transact(target, add_one)
+    assert stored(engine) == [(1, 1)]
+
+
 def conflicting_once(other, calls):
     def work(it):
         calls.append(it.scalar(BALANCE))
@@ -291,6 +341,7 @@ def test_only_the_outermost_transact_repeats(engine, other, target, inside):
 def test_transact_does_not_repeat_in_a_transaction_of_the_application(engine, other, is_bound):
     calls = []
     with pytest.raises(exc.OperationalError), engine.connect() as connection:
+        connection.begin()
         connection.exec_driver_sql("BEGIN CONCURRENT")
         transact(Session(connection) if is_bound else connection, conflicting_once(other, calls))
         connection.commit()

@@ -5,6 +5,7 @@ import contextlib
 import ferrolite
 import pytest
 from ferrolite._retry import ATTEMPTS_MAX
+from ferrolite._session import APPLIED_BEFORE, Session
 from pyexamples import examples_of
 from rivals import Rival
 from test_failover import Proxy
@@ -61,6 +62,17 @@ def test_the_attempts_are_bounded(cluster, connect, rival):
     with Proxy(cluster.nodes) as proxy, pytest.raises(ferrolite.TransactionLostError):
         ferrolite.transact(connect(proxy.url), lose)
     assert (proxy.faults, rival.count()) == (ATTEMPTS_MAX, 0)
+
+
+def test_a_commit_that_was_applied_before_is_not_repeated(connect, rival, monkeypatch):
+    def ask(session, attempts, held, request, key=None, ask=Session.ask):
+        outcome = ask(session, attempts, held, request, key)
+        return outcome._replace(error={"code": "SQLITE_ERROR", "message": APPLIED_BEFORE[0]}) if "COMMIT" in request else outcome
+
+    monkeypatch.setattr(Session, "ask", ask)
+    with pytest.raises(ferrolite.OutcomeUnknownError):
+        ferrolite.transact(connect(), lambda db: db.execute("UPDATE stock SET count = count + 1"))
+    assert rival.count() == 1
 
 
 def test_an_unknown_outcome_is_not_repeated(cluster, connect, rival):

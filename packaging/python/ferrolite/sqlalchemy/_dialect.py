@@ -40,14 +40,14 @@ def in_driver(connection: Connection, work: Callable[[ferrolite.Connection], Non
         connection._handle_dbapi_exception(error, None, None, None, None)
 
 
-def prepare_to_write(driver: ferrolite.Connection) -> None:
+def prepare_to_write(driver: ferrolite.Connection, *, is_savepoint: bool = False) -> None:
     level, session = driver.isolation_level, driver._open_session()
     if level is None or driver.autocommit is True:
         return
     if not session.in_transaction:
         driver.execute(f"BEGIN {level}")
     elif (level == "IMMEDIATE" or session.reads) and not session.has_own_mode:
-        session.take_write_lock()
+        (session.prepare_savepoint if is_savepoint else session.take_write_lock)()
 
 
 class Compiler(SQLiteCompiler):
@@ -164,7 +164,7 @@ class Dialect(SQLiteDialect_pysqlite):
             warn_of_script(pid)
 
     def do_savepoint(self, connection: Connection, name: str) -> None:
-        in_driver(connection, prepare_to_write)
+        in_driver(connection, functools.partial(prepare_to_write, is_savepoint=True))
         connection.exec_driver_sql(f"SAVEPOINT {self.identifier_preparer.quote(name)}")
 
 

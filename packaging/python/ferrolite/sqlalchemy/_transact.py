@@ -4,6 +4,7 @@ import contextlib
 import functools
 import inspect
 import time
+import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
@@ -39,6 +40,17 @@ S = TypeVar("S", bound=Session)
 A = TypeVar("A", bound="AsyncSession")
 
 HAS_WRITTEN = "ferrolite_has_written"
+# The transactions of connections that a statement has begun. SQLAlchemy records that only for sessions.
+AUTOBEGUN: weakref.WeakSet[object] = weakref.WeakSet()
+
+
+def autobegin(connection: Connection, begin: Callable[[Connection], None] = Connection._autobegin) -> None:
+    begin(connection)
+    if transaction := connection.get_transaction():
+        AUTOBEGUN.add(transaction)
+
+
+Connection._autobegin = autobegin  # type: ignore[method-assign, assignment]
 
 
 @overload
@@ -56,7 +68,7 @@ def transact(target: Any, function: Callable[..., Any], /, *arguments: Any, **op
     """Calls `function(session_or_connection, ...)` in a transaction, commits, and returns the result. Any exception rolls back.
 
     After a conflict or a failover the function runs again, unless something of it may have been committed. So it should have no other effects.
-    In an open transaction it runs once, in a savepoint. The ids of new rows have gaps, and need not follow the order of commits.
+    After `begin()` it runs once, in a savepoint. The ids of new rows have gaps, and need not follow the order of commits.
     A sessionmaker or an engine lends a session or connection for the call. For an asynchronous target, await the result.
     """
     def call(it: Any) -> Any:
@@ -95,8 +107,9 @@ async def transact_async(target: Any, call: Callable[[Any], Any]) -> Any:
 
 
 def run(target: Session | Connection, call: Callable[[], T], sleep: Callable[[float], object]) -> T:
-    if isinstance(target, Session) and has_only_read(target):
-        target.commit()
+    end_unless_explicit(target)
+    if isinstance(target, Session) and isinstance(target.bind, Connection):
+        end_unless_explicit(target.bind)
     if target.in_transaction():
         with beginning(target, None), target.begin_nested():
             return call()
@@ -138,17 +151,22 @@ def has_begun(connection: Connection) -> bool:
     return connection.dialect.name != "sqlite" or bool(getattr(connection.connection.driver_connection, "in_transaction", True))
 
 
-def has_only_read(session: Session) -> bool:
-    """Whether only queries have begun its transaction, such as that for a request's user. Nobody would think of committing that one."""
+def end_unless_explicit(target: Session | Connection) -> None:
+    """Nobody may think of committing a transaction that a statement has begun, such as the query for a request's user. So none is joined."""
     def is_reader(connection: Connection) -> bool:
         driver: Any = connection.connection.driver_connection
-        return not has_begun(connection) or (isinstance(connection.dialect, Dialect) and bool(driver._session.reads))
+        if not isinstance(connection.dialect, Dialect):
+            return not has_begun(connection)
+        return not ((driver._session.held and driver._session.has_written) or (driver._session.lost and not driver._session.reads))
 
-    transaction = session.get_transaction()
-    if not transaction or transaction.origin is not SessionTransactionOrigin.AUTOBEGIN or not transaction.is_active:
-        return False
-    has_changes = session.in_nested_transaction() or session.new or session.dirty or session.deleted
-    return not has_changes and all(map(is_reader, connections_of(session)))
+    if not (transaction := target.get_transaction()) or target.in_nested_transaction():
+        return
+    if transaction not in AUTOBEGUN and getattr(transaction, "origin", None) is not SessionTransactionOrigin.AUTOBEGIN:
+        return
+    has_changes = isinstance(target, Session) and (target.new or target.deleted or any(map(target.is_modified, target.dirty)))
+    if has_changes or not transaction.is_active or not all(map(is_reader, connections_of(target))):
+        raise exc.InvalidRequestError("there are uncommitted changes: call commit() or rollback() before transact(), or begin() before the changes")
+    target.commit()
 
 
 @contextlib.contextmanager
