@@ -50,7 +50,7 @@ class Reads(Journal):
         is_streamed = isinstance(result, Spool)
         if NAMES_TABLE.search(encoded):
             self.add(encoded, lambda it: Session.stream(it, encoded) if is_streamed else Session.read(it, "SELECT", encoded), len(encoded), result)
-            if self.is_complete and not is_streamed and not result["rows"]:
+            if self.is_complete and not isinstance(result, Spool) and not result["rows"]:
                 self.empty.add(encoded)
 
 
@@ -186,7 +186,7 @@ class ReaderSession(Session):
                 if self.held:
                     vouched = self.commit_before(witness, reads)
                 if not self.in_transaction:
-                    self.lost = f"a {verb} statement has interrupted it"
+                    self.lost = f"{verb} has interrupted it"
                     # The next statement reports a loss, because this one is stored.
                     with contextlib.suppress(TransactionLostError):
                         self.resume(reads, witness, vouched)
@@ -252,7 +252,9 @@ class ReaderSession(Session):
                 self.lost = f"{why}, and another write has changed what it has read{advice}"
                 self.raise_lost()
             if changed and witness:
+                self.lost = f"{why}, and what it has read may have changed"
                 witness.take_write_lock()
+                self.lost = None
 
     def raise_violation(self, request: str) -> None:
         """A program that looks for a row and then inserts it expects IntegrityError if a rival was faster. The transaction stays lost."""
