@@ -16,7 +16,7 @@
 //! attempts fail. So a retry loop succeeds at its fifth attempt. A value such as a timestamp may
 //! differ in each retry. Conflicts are therefore also counted for the shape alone, and for each of
 //! the first eight values; by those counts a statement is hot after three conflicts and starves
-//! after nine. A shape that starves also gets one lock for all its values (`shape_locks`).
+//! after nine. A shape can also get one lock for all its values (`shape_locks`).
 
 use super::shape_locks::ShapeLocks;
 use super::texts::{TextCache, TextHashes, hash, split_literals};
@@ -110,7 +110,7 @@ pub(crate) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    fn hot_time(&self) -> Duration {
+    pub(super) fn hot_time(&self) -> Duration {
         (PAUSE + self.duration.saturating_mul(DURATIONS)).min(HOT_MAX)
     }
 }
@@ -238,6 +238,7 @@ impl Conflicts {
         } else {
             usize::MAX
         };
+        let mut shape_starves = false;
         for (key, limits) in keys.all().take(keys_to_score) {
             let streak = state.extend(key, now, until);
             streak.duration = streak.duration.max(attempt.duration);
@@ -257,14 +258,10 @@ impl Conflicts {
                 streak.starves_until = until;
                 state.extend(key, now, until + PAUSE);
                 state.note_hot(keys.shape, until + PAUSE);
-                if key == keys.partial[0] {
-                    state.shape_locks.begin(keys.shape, attempt.hot_time(), now);
-                }
+                shape_starves |= key == keys.partial[0];
             }
         }
-        if let Some(lock) =
-            state.shape_locks.lose(keys.shape, attempt.context, attempt.duration, now)
-        {
+        if let Some(lock) = state.shape_locks.lose(keys.shape, keys.lock, shape_starves, attempt) {
             let until = lock.trial_ends();
             state.note_hot(keys.shape, until);
         }
@@ -281,6 +278,7 @@ impl Conflicts {
         let state = &mut *self.state.lock();
         let now = attempt.now;
         state.wins = state.wins.saturating_add(1);
+        state.shape_locks.note_commit(attempt);
         for keys in statements {
             state.shape_locks.win(keys.shape, attempt.context, keys.locks_shape(), now);
             // A contended lock has prevented a conflict, so the statement must stay hot.
@@ -521,15 +519,15 @@ mod tests {
         assert!(node.conflicts.heat(&statement, 9, node.now).unwrap().is_starving);
     }
 
-    /// Six checkouts at once, after pages that have suspended the statement. One of them wins.
+    /// Seven checkouts at once, after pages that have suspended the statement. Two of them win.
     #[test]
     fn a_shape_gets_its_lock_if_it_loses_in_bursts_between_readers() {
         let (mut node, asked) = (Node::new(), &BTreeMap::new());
         let duration = Duration::from_millis(500);
-        for burst in 0..3 {
+        for burst in 0..4 {
             node.conflicts.suspend(&[keys(&read(0))], false, node.now);
             node.now += duration;
-            node.win(&read(0), false);
+            (0..2).for_each(|_| node.win(&read(0), false));
             for id in 1..6 {
                 let attempt = Attempt { context: 0, asked, duration, now: node.now };
                 node.conflicts.lose(&read(10 * burst + id), false, &attempt);

@@ -236,40 +236,86 @@ fn a_reader_with_another_name_than_the_writers_waits_for_nobody() {
     }
 }
 
-/// As in django-oscar, where each page and each checkout reads the stock through its own basket.
+/// How many checkouts fail if six shoppers buy `rounds` times. As in django-oscar, each addition to
+/// the basket, each page and each checkout reads the stock through its own basket.
+fn failed_checkouts(
+    rounds: usize,
+    additions: usize,
+    pages: usize,
+    tick: Duration,
+    seed: u64,
+) -> usize {
+    let (mut world, node, _) = two_rows(Setup::voters(1));
+    let shoppers = [(); 6].map(|()| world.open_stream(node));
+    let mut basket = 0;
+    let mut visits = shoppers.map(|_| {
+        let mut visit = Vec::new();
+        for _ in 0..rounds {
+            basket += 1;
+            let read = format!("SELECT n FROM t WHERE rowid = 1 AND {basket}");
+            let addition = [BEGIN, "SELECT 1, 2", &read, PLAIN, "COMMIT"];
+            let page = [BEGIN, "SELECT 1", &read, "SELECT 2", "COMMIT"];
+            let checkout = [&[BEGIN, "SELECT 1", &read, BLIND][..], &["SELECT 2"; 12], &["COMMIT"]];
+            let requests = [addition.repeat(additions), page.repeat(pages), checkout.concat()];
+            visit.extend(requests.concat().into_iter().map(str::to_owned));
+        }
+        visit.into_iter()
+    });
+    let mut replies = shoppers.map(|_| None::<Reply<Vec<StepResult>>>);
+    let mut rng = Rng::new(seed);
+    // Nobody repeats a checkout, and each pauses at random before a statement.
+    while replies.iter().any(Option::is_some) || visits.iter().any(|it| it.len() > 0) {
+        world.run_for(tick);
+        let at = rng.below(shoppers.len() as u64) as usize;
+        if replies[at].as_ref().is_none_or(Reply::has_response) {
+            let send =
+                |sql: String| world.pipeline(shoppers[at], &[&sql], options(Consistency::Weak));
+            replies[at] = visits[at].next().map(send);
+        }
+    }
+    shoppers.len() * rounds - world.read(node, Consistency::Strong, READ[0])[0] as usize
+}
+
 #[test]
 fn writers_that_reach_one_row_by_different_values_take_turns_among_readers_that_begin_alike() {
-    const CHECKOUTS: usize = 60;
     for pages in [0, 3] {
-        let (mut world, node, _) = two_rows(Setup::voters(1));
-        let shoppers = [(); 6].map(|()| world.open_stream(node));
-        let mut basket = 0;
-        let mut visits = shoppers.map(|_| {
-            let mut visit = Vec::new();
-            for _ in 0..CHECKOUTS {
-                basket += 1;
-                let read = format!("SELECT n FROM t WHERE rowid = 1 AND {basket}");
-                let page = [BEGIN, "SELECT 1", &read, "SELECT 2", "COMMIT"];
-                let checkout = [BEGIN, "SELECT 1", &read, BLIND, "SELECT 2", "COMMIT"];
-                let requests = page.repeat(pages).into_iter().chain(checkout);
-                visit.extend(requests.map(str::to_owned));
-            }
-            visit.into_iter()
-        });
-        let mut replies = shoppers.map(|_| None::<Reply<Vec<StepResult>>>);
-        let mut rng = Rng::new(1);
-        // Nobody repeats a checkout, and each pauses at random before a statement.
-        while replies.iter().any(Option::is_some) || visits.iter().any(|it| it.len() > 0) {
-            world.run_for(ms(1));
-            let at = rng.below(shoppers.len() as u64) as usize;
-            if replies[at].as_ref().is_none_or(Reply::has_response) {
-                let send = |sql| world.pipeline(shoppers[at], &[sql], options(Consistency::Weak));
-                replies[at] = visits[at].next().map(send);
-            }
-        }
-        let sold = world.read(node, Consistency::Strong, READ[0])[0] as usize;
-        let failed = shoppers.len() * CHECKOUTS - sold;
+        let failed = failed_checkouts(60, 0, pages, ms(1), 1);
         assert!(failed < 30, "{failed} checkouts have failed, with {pages} pages before each");
+    }
+}
+
+#[test]
+fn checkouts_soon_take_turns_and_go_on_doing_so_although_other_writers_mostly_win() {
+    let failed = [1, 2, 3, 4].map(|seed| failed_checkouts(18, 6, 3, ms(4), seed));
+    assert!(failed.iter().sum::<usize>() < 4 * 108 / 10, "of 108 checkouts each: {failed:?}");
+}
+
+/// As with the districts of TPC-C, where each of several rows has its own queue.
+#[test]
+fn a_burst_of_conflicts_over_rows_that_the_values_name_does_not_make_all_take_turns() {
+    for nodes in [1, 3] {
+        let (mut world, node, _) = two_rows(Setup::voters(nodes));
+        world.write(node, "INSERT INTO t SELECT 0 FROM t, t, t");
+        let client = |n: usize| {
+            let [read, write] = [READ[0], WRITE[0]]
+                .map(|sql| &*sql.replace("rowid = 1", &format!("rowid = {}", n % 10 + 1)).leak());
+            Client::new(
+                world.open_stream(n % 3 % world.hosts.len()),
+                5,
+                &[BEGIN, read, write, "COMMIT"],
+            )
+        };
+        let mut clients: Vec<_> = (0..32).map(client).collect();
+        run_clients(&mut world, &mut clients);
+        assert!(clients.iter().any(|it| it.conflicts > 0));
+        for at in 0..world.hosts.len() {
+            let [holder, other] = [(); 2].map(|()| world.open_stream(at));
+            world.run_all(holder, &[BEGIN, READ[0], PLAIN]);
+            let took =
+                world.time_of(|world| world.run_all(other, &[BEGIN, READ[1], PLAIN, "COMMIT"]));
+            assert!(took < ms(200), "{nodes} nodes: {took:?}");
+            world.run_all(holder, &["COMMIT"]);
+        }
     }
 }
 
