@@ -14,6 +14,7 @@ use super::head::{self, HeadScan, Refusal};
 use super::output::Output;
 use super::receive::Reading;
 use super::reply;
+use super::shared::WorkerJob;
 use super::slots::{
     BROKEN, COMPLETED, CUT, ConnToken, EVICT, HANGUP, LATE, NEVER, Phase, READABLE, RECHECK,
     RESUME, STOP, Slot, WATCH, WRITABLE,
@@ -211,6 +212,10 @@ impl Conn {
     pub(super) fn drive(&mut self, worker: &mut Worker, slot: &Slot, mut signals: u32) -> NextStep {
         if !worker.is_spare {
             signals |= std::mem::take(&mut self.deferred);
+        } else if self.deferred != 0 && signals & RESUME != 0 {
+            // The worker that took the deferred job found the spare one still at this connection,
+            // and left the signal to it. Without a new job, nobody would ever come back.
+            worker.shared.spare.defer(WorkerJob::Signal(self.token, RESUME));
         }
         self.flow.readable |= signals & (READABLE | HANGUP) != 0;
         self.flow.hangup |= signals & HANGUP != 0;
@@ -443,7 +448,8 @@ impl Conn {
             ConnStage::Body(reading) if reading.admission.is_some() => {
                 if let Some(time) = reading.admission.as_mut().and_then(|it| it.wait()) {
                     self.deadline_ms = now + time.as_millis() as u64 + 1;
-                    return NextStep::Park;
+                    // The signal that its turn has come may have arrived with this one.
+                    return NextStep::Again;
                 }
                 reading.admission = None;
                 self.refuse_busy(worker)

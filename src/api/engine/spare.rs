@@ -36,7 +36,7 @@ const IDLE_POLLS_MAX: u32 = 250;
 #[derive(Default)]
 pub(super) struct Spare {
     pub is_running: AtomicBool,
-    /// At most one for each connection, and the work of the executor.
+    /// About one for each connection, and the work of the executor.
     deferred: Mutex<VecDeque<WorkerJob>>,
     has_deferred: AtomicBool,
 }
@@ -112,5 +112,42 @@ impl Conn {
         }
         self.deferred |= signals | RESUME;
         NextStep::Park
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::slots::READABLE;
+    use super::super::socket::Socket;
+    use super::super::{EngineConfig, Handler, HttpRequest, Responder};
+    use super::*;
+    use ferrolite_base::sys::byte_budget::Charge;
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+    use std::sync::Arc;
+
+    struct Nothing;
+
+    impl Handler for Nothing {
+        fn handle(&self, _: HttpRequest, _: Responder) {}
+    }
+
+    #[test]
+    fn a_job_that_comes_back_to_the_spare_worker_is_deferred_again() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.write_all(b"POST /db/query HTTP/1.1\r\n").unwrap();
+        let (stream, peer) = listener.accept().unwrap();
+        let shared = EngineShared::new(EngineConfig::default(), Arc::new(Nothing)).unwrap();
+        let shared = Arc::new(shared);
+        let token = shared.slots.take().unwrap();
+        let mut conn = Conn::new(Socket::Plain(stream), peer, token, Charge::none(&shared.memory));
+        let mut worker = Worker::new(Arc::clone(&shared), Arc::default());
+        worker.is_spare = true;
+        let mut jobs_after = |signals| {
+            conn.drive(&mut worker, shared.slots.at(token.index()), signals);
+            std::iter::from_fn(|| shared.spare.take_deferred()).count()
+        };
+        assert_eq!([READABLE, READABLE, RESUME].map(&mut jobs_after), [1, 0, 1]);
     }
 }
