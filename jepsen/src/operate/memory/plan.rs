@@ -164,6 +164,10 @@ fn send(dice: &mut Dice, nodes: &[Who], is_crowd: bool, is_beside: bool) -> Step
         // They stay in the schema, which every later step pays for.
         kib = kib.min(4 * M);
     }
+    if shape == Shape::Window {
+        // Its time grows faster than its size: 300 MiB take minutes, in little memory.
+        kib = kib.min(if is_crowd { 14 * M } else { 60 * M });
+    }
     let work = loop {
         let verb = dice.pick(&[Verb::Read, Verb::Read, Verb::Write, Verb::Write, Verb::Return]);
         let routes = dice.pick(&[ROUTES, &USUAL]);
