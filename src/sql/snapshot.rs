@@ -8,6 +8,7 @@ use crate::fatal::Fatal;
 use crate::integrity::checksums;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, Record};
+use crate::sqlite::schema_copies;
 use crate::sqlite::{Access, Connection, PreparedStatement, SqliteError, Step, checking_vfs, code};
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::sys::machine::loans::Loan;
@@ -109,7 +110,9 @@ impl SqlPages {
 /// applied.
 pub(crate) fn pin(path: &Path) -> Result<(Connection, Record), Fatal> {
     let failed = |error| Fatal::sqlite("opening it to read a snapshot", &error).within(path);
-    let connection =
+    // Its callers cannot be refused, or have reserved the memory. So it only waits for a moment.
+    schema_copies::has_room();
+    let mut connection =
         Connection::open(path, Access::ReadOnly, Some(checking_vfs())).map_err(failed)?;
     connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
     let settings = format!(
@@ -122,6 +125,7 @@ pub(crate) fn pin(path: &Path) -> Result<(Connection, Record), Fatal> {
             let in_force = InForce::read(&connection).map_err(|fatal| fatal.within(path))?;
             add_for_reads(&connection, &in_force.extensions).map_err(failed)?;
             debug_assert!(connection.has_snapshot(), "later reads see the state of this record");
+            connection.count_schema();
             Ok((connection, record))
         }
         Ok(None) => Err(Fatal::new("it holds no applied row").within(path)),

@@ -104,6 +104,7 @@ impl Writer {
         }
         let connection = connect(path).map_err(within)?;
         let found = Record::read(&connection, options.cluster).map_err(within)?;
+        sqlite::schema_copies::note(connection.schema_bytes());
         agree(found.as_ref().map_or(LogId::default(), |record| record.applied))?;
         let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
             .map_err(within)?;

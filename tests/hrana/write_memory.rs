@@ -297,3 +297,29 @@ fn views_do_not_keep_their_columns() {
     }
     assert_eq!(node.number("SELECT count(*) FROM sqlite_schema WHERE type = 'view'"), 200);
 }
+
+#[test]
+fn a_large_schema_is_backed_up_in_turn_and_refused_by_a_node_that_cannot_check_it() {
+    let group = Group::start("write-memory-schema-copies", 1, &["-memory-budget=192MiB"]);
+    let node = group.node(0);
+    // Each takes over a megabyte in memory.
+    for n in 0..17 {
+        let view = format!("CREATE VIEW v{n} AS SELECT 1 IN ({})", ["1"; 20_000].join(","));
+        node.execute(&json!([view]).to_string());
+    }
+    let backup = || node.client().with_timeout(LIMIT).get("/db/backup?vacuum").expect("an answer");
+    let [first, second] = std::thread::scope(|scope| {
+        [scope.spawn(backup), scope.spawn(backup)].map(|it| it.join().unwrap())
+    });
+    assert_eq!([first.status, second.status], [200; 2]);
+
+    let load = |node: &Node| {
+        let mut client = node.client().with_timeout(LIMIT);
+        client.call("POST", "/db/load", &[], &first.body).expect("an answer")
+    };
+    assert_eq!(load(node).status, 200);
+    let small = Group::start("write-memory-small-load", 1, &[SMALL]);
+    let refusal = load(small.node(0));
+    assert_eq!(refusal.status, 413, "{}", refusal.text());
+    assert!(refusal.text().contains("36 MiB") && refusal.text().contains("-memory-budget"));
+}

@@ -16,6 +16,7 @@ use ferrolite_replica::coordinator::{
     is_packed,
 };
 use ferrolite_sql::language::tokens::has_statement;
+use ferrolite_sql::load::Upload;
 
 /// Longer SQL goes through the log in parts. Shorter SQL is one entry, and waits for no other load.
 const ENTRY_SQL_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -50,6 +51,9 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
         // This runs on a worker, because it reads the whole file and writes each part into the log.
         reply.send_with(move || match start.and_then(|start| start()) {
             Ok(written) => loaded(&call, Ok(written)),
+            Err(Error::UnfitDatabase(text)) if text.starts_with(Upload::TEXT_NO_MEMORY) => {
+                reply::text_error(413, format_args!("{text}"))
+            }
             Err(Error::UnfitDatabase(text)) => {
                 reply::text_error(500, format_args!("error swapping databases: {text}"))
             }

@@ -86,7 +86,8 @@ impl MemoryLimit {
     pub fn refusal(&self) -> String {
         format!(
             "the statement needs too much memory: a write may take {} MiB, because of the \
-             -memory-budget of node {}. Split the statement, or give that node more memory",
+             -memory-budget of node {}. Split the statement. If that is impossible, as for an \
+             index on very long rows, give that node a larger budget",
             self.mib, self.member
         )
     }

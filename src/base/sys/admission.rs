@@ -50,6 +50,8 @@ pub static NEW_OVERLAYS: Semaphore = Semaphore::of(Kind::Urgent, usize::MAX);
 /// Held by a backup until it is sent. A backup holds a snapshot, and SQLite cannot reset its WAL
 /// before the snapshot ends.
 pub static BACKUPS: Semaphore = Semaphore::new(2);
+/// Held by a backup while it has further copies of a large schema.
+pub static SCHEMA_COPIES: Semaphore = Semaphore::of(Kind::Read, 1);
 /// Held by a client that waits for an automatic backup, which takes a thread.
 pub static BACKUP_DEMANDS: Semaphore = Semaphore::new(32);
 /// Held by a client's load of a database file. The log takes the parts of one file at a time.

@@ -87,7 +87,7 @@ impl Semaphore {
         Semaphore { at_once, kind, granted: AtomicU64::new(0), served: AtomicU64::new(0) }
     }
 
-    pub(super) fn is_in_use(&self) -> bool {
+    pub fn is_in_use(&self) -> bool {
         self.served.load(Relaxed) < self.granted.load(Relaxed)
     }
 

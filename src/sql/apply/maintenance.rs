@@ -6,6 +6,7 @@ use crate::apply::observers::schema::StatementInfo;
 use crate::changes::tables::TableSet;
 use crate::fatal::{Fatal, refusal};
 use crate::own_table::catalogue;
+use crate::sqlite::schema_copies;
 use ferrolite_base::command::Outcome;
 
 /// Runs `PRAGMA optimize` on all tables, not only on those that this connection happened to
@@ -75,6 +76,7 @@ pub(super) fn apply_vacuum(db: &mut Applier) -> Result<Outcome, Fatal> {
     supervision::show("VACUUM");
     large::before_vacuum(db, u64::MAX)?;
     db.observers.written.add(TableSet::ALL);
+    schema_copies::reserve_for_vacuum();
     let request_error = refusal("rebuilding the database", db.connection.execute("VACUUM"))?;
     if request_error.is_none() {
         db.record.vacuum_us = db.record.time_us;

@@ -138,6 +138,18 @@ impl Backup {
     }
 }
 
+impl Format {
+    /// How many copies of the schema [`Backup::open`] makes: for the snapshot, for the overlay, and
+    /// for the new file.
+    pub fn schema_copies(&self) -> usize {
+        match self {
+            Format::Text { .. } => 1,
+            Format::Wal | Format::Delete => 2,
+            Format::Vacuumed => 3,
+        }
+    }
+}
+
 /// Waits for `out` only as long as the backup may go on.
 struct CancellableWriter<'a> {
     out: &'a mut dyn Write,

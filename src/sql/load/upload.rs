@@ -187,6 +187,9 @@ pub struct Upload {
 }
 
 impl Upload {
+    /// The beginning of the error for a file that is too much for this node.
+    pub const TEXT_NO_MEMORY: &str = "the database needs too much memory";
+
     /// Checks the whole file, which may take long for a large one. The database may need the
     /// extensions of SQLite that the flags of this process name.
     pub fn check(source: LoadSource) -> Result<Upload, String> {
@@ -219,12 +222,19 @@ impl Upload {
         let overlay = Arc::new(Overlay::spilling(&spill, page_bytes, pages, Box::new(read)));
         let mut upload =
             Upload { overlay, page_bytes, given: 0, extensions, warning: None, settings: None };
-        let _budget = Budget::begin_check();
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));
         let writer_version = BE::read_i32(&header[96..]);
-        let checked = upload.check_content(writer_version);
+        let (checked, exceeded) = Budget::for_check(|| upload.check_content(writer_version));
         CHECK_ENDS.set(None);
+        if let Some(limit) = exceeded.filter(|_| checked.is_err()) {
+            return Err(format!(
+                "{}: its check, which holds the schema twice, may take {} MiB if the machine has \
+                 them free. Give the node more memory (-memory-budget)",
+                Upload::TEXT_NO_MEMORY,
+                limit >> 20
+            ));
+        }
         match (checked, upload.overlay.failure()) {
             (Ok(()), _) => Ok(upload),
             (Err(_), Some(failure)) => Err(failure.text),

@@ -1,5 +1,6 @@
 //! Counts the memory of a read connection that the shares of the caches do not cover.
 
+use crate::sqlite::schema_copies;
 use ferrolite_base::sys::byte_budget::{ByteBudget, Charge};
 use std::sync::Arc;
 
@@ -29,6 +30,9 @@ impl Footprint {
     ) {
         let known = self.schema.filter(|it| it.0 == version).map(|it| it.1);
         let schema_bytes = known.unwrap_or_else(schema_bytes);
+        if known.is_none() {
+            schema_copies::note(schema_bytes);
+        }
         self.schema = Some((version, schema_bytes));
         let rest = if self.has_full_cache { 0 } else { connections * OWN_BYTES + statement_bytes };
         // The allocator adds about half to the small blocks of a schema.

@@ -463,7 +463,8 @@ impl Readers {
         }
     }
 
-    fn renew_connections(&self) {
+    /// Closes the idle connections now, and the others when their reads end.
+    pub fn renew_connections(&self) {
         self.overlays.renew();
         let mut pool = self.pool.lock();
         pool.outdated = pool.last_id;
@@ -686,7 +687,9 @@ impl Readers {
         if self.options.connections_max != 0 && pool.open >= self.options.connections_max {
             return false;
         }
-        if pool.open >= CONNECTIONS_MIN && !self.has_memory(pool) {
+        // A backup may have been given the memory of the second one.
+        let granted = if admission::SCHEMA_COPIES.is_in_use() { 1 } else { CONNECTIONS_MIN };
+        if pool.open >= granted && !self.has_memory(pool) {
             return false;
         }
         if pool.open >= RESERVED_CONNECTIONS {

@@ -5,6 +5,7 @@
 use super::error::checked;
 use super::{Message, PreparedStatement, SqliteError, Step, hooks};
 use crate::language::quote::identifier;
+use ferrolite_base::sys::budget::Lasting;
 use rusqlite::ffi;
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::path::Path;
@@ -49,6 +50,8 @@ pub struct Connection {
     #[cfg(test)]
     pub(crate) prepared: std::cell::Cell<usize>,
     interrupt: Arc<InterruptTarget>,
+    /// See [`Connection::count_schema`].
+    schema_memory: Lasting,
 }
 
 // SAFETY: SQLite is compiled thread-safe. Any thread may use a NOMUTEX connection, but only one at
@@ -114,6 +117,7 @@ impl Connection {
             #[cfg(test)]
             prepared: 0.into(),
             interrupt,
+            schema_memory: Lasting::default(),
         }
     }
 
@@ -488,6 +492,11 @@ impl Connection {
     /// The memory of its parsed schema. SQLite walks the whole schema for this.
     pub(crate) fn schema_bytes(&self) -> usize {
         self.used_bytes(ffi::SQLITE_DBSTATUS_SCHEMA_USED)
+    }
+
+    /// Counts its parsed schema as lasting memory, until it is closed.
+    pub(crate) fn count_schema(&mut self) {
+        self.schema_memory = Lasting::of(super::schema_copies::copy_bytes(self.schema_bytes()));
     }
 
     fn used_bytes(&self, what: c_int) -> usize {

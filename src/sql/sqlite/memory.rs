@@ -109,6 +109,8 @@ pub(crate) enum Origin {
     Log,
     /// It goes on, because neither a refusal nor a snapshot can replace its entry.
     Lifted,
+    /// The check of a file. As `Log`, but it counts only what SQLite asks for.
+    Check,
 }
 
 /// Why a write has found no memory.
@@ -163,10 +165,10 @@ impl Limited {
         self.excess = match self.origin {
             Origin::Transaction => (!self.is_large || !has_room()).then_some(Excess::Busy),
             // Other replicas may have committed a smaller statement without asking the leader.
-            Origin::Log if most + missing > budget::WRITE_BYTES_MIN as i64 => {
+            Origin::Log | Origin::Check if most + missing > budget::WRITE_BYTES_MIN as i64 => {
                 (!has_room()).then_some(Excess::OverLimit)
             }
-            Origin::Log | Origin::Lifted => None,
+            Origin::Log | Origin::Check | Origin::Lifted => None,
         };
         self.excess.is_none().then_some(step)
     }
@@ -319,13 +321,19 @@ impl Budget {
         }
     }
 
-    /// Begins the budget for the check of a database that a client has sent.
-    pub(crate) fn begin_check() -> Budget {
-        match budget::get() {
-            // This is no node, so nothing is known of its memory.
-            shares if shares.source == "default" => Budget::begin(),
-            shares => Budget::of(shares.write_bytes_max() as i64, Kind::Write),
-        }
+    /// Runs the check of a database that a client has sent, which takes its memory as a write does.
+    /// Also returns its limit, if it has found no memory.
+    pub(crate) fn for_check<T>(check: impl FnOnce() -> T) -> (T, Option<i64>) {
+        let (shares, fixed) = (budget::get(), WRITE_BYTES_MAX.get());
+        // Outside a node, nothing is known of the memory.
+        let own = (shares.source != "default").then(|| shares.write_bytes_max() as i64);
+        let budget = own.and_then(|bytes| Budget::begin_write(bytes, 0, Origin::Check));
+        let budget = budget.unwrap_or_else(Budget::begin);
+        IS_EXCEEDED.set(false);
+        let checked = check();
+        drop(budget);
+        admission::end_large_write();
+        (checked, IS_EXCEEDED.get().then_some(own.unwrap_or(fixed)))
     }
 
     /// Begins a phase of a write that holds `held` bytes. `None`: one is running already.
@@ -426,6 +434,7 @@ fn inner() -> &'static ffi::sqlite3_mem_methods {
 fn overhead() -> i64 {
     match ACCOUNT.get() {
         None | Some(Account { kind: Kind::Write, .. }) => 0,
+        Some(Account { kind: Kind::Limited(Limited { origin: Origin::Check, .. }), .. }) => 0,
         Some(_) => OVERHEAD_BYTES,
     }
 }

@@ -21,6 +21,7 @@ mod message;
 pub mod overlay;
 pub(crate) mod page_cache;
 pub(crate) mod pages;
+pub mod schema_copies;
 mod statement;
 pub mod version;
 pub(crate) mod view_columns;

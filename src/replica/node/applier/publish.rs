@@ -7,6 +7,7 @@ use crate::node::snapshots::pins::Pin;
 use crate::node::state::shared::SharedState;
 use ferrolite_base::command::{Command, Outcome, Repeat, StatementResult};
 use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::sqlite::schema_copies;
 use ferrolite_sql::transfer::swap;
 use ferrolite_sql::{Fatal, HashSource, Incoming, Item, Readers, Writer};
 use raft::LogId;
@@ -64,7 +65,11 @@ impl SharedState {
     pub(in crate::node) fn begin_hash(&self, writer: &Writer) -> Option<(HashSource, Pin)> {
         let id = writer.applied().id;
         self.copy.hashes.begin(id.index);
-        let pinned = self.copy.pins.take().and_then(|pin| match HashSource::pin(writer.path()) {
+        let source = || match schema_copies::has_room() {
+            true => HashSource::pin(writer.path()),
+            false => Err(Fatal::new(schema_copies::TEXT_NO_MEMORY)),
+        };
+        let pinned = self.copy.pins.take().and_then(|pin| match source() {
             Ok(source) => {
                 assert_eq!(source.applied(), id, "nobody else writes this database");
                 Some((source, pin))

@@ -4,6 +4,7 @@ use super::local_snapshot::Permit;
 use super::pins::Pin;
 use crate::node::NodeHandle;
 use ferrolite_sql::backup::{Backup, BackupOptions, Format};
+use ferrolite_sql::sqlite::schema_copies;
 use ferrolite_sql::{LogicalHash, LongRead};
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -36,6 +37,9 @@ impl NodeHandle {
         if let Some(report) = self.state.damage_report().filter(|_| !may_salvage) {
             return Err(report);
         }
+        // The connection that holds the snapshot counts its own copy afterwards.
+        let make_room = || self.readers.renew_connections();
+        let _memory = schema_copies::reserve(options.format.schema_copies(), make_room)?;
         let Permit { may_go_on, long_read, pin } =
             self.permit_snapshot().map_err(|error| error.to_string())?;
         let backup = Backup::open(self.readers.path(), options, may_go_on)
@@ -50,6 +54,7 @@ impl OwnBackup {
     /// # Errors
     /// The database cannot be read, or the backup must end early.
     pub fn hash(&self) -> Result<LogicalHash, String> {
+        let _memory = schema_copies::reserve(1, || ())?;
         self.backup.hash().map_err(|error| error.to_string())
     }
 

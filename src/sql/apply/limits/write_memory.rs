@@ -21,6 +21,7 @@ use crate::fatal::Fatal;
 use crate::language::tokens::{self, Token, Tokens};
 use crate::monitor::applying::{MemoryRequest, MemoryVerdicts};
 use crate::sqlite::memory::{Budget, Excess, Origin};
+use crate::sqlite::schema_copies;
 use crate::sqlite::view_columns::ViewColumns;
 use crate::sqlite::{Connection, SqliteError, code};
 use ferrolite_base::command::{Action, Command, Settings, StatementId, codec};
@@ -244,6 +245,9 @@ impl WriteMemory {
     pub fn schema_changes(&mut self, connection: &Connection, sql: &str) {
         let may_grow = self.limit.is_some() && tokens::begins_with(sql, &["create", "alter"]);
         self.statement.schema_bytes = may_grow.then(|| connection.schema_bytes());
+        if let Some(bytes) = self.statement.schema_bytes {
+            schema_copies::note(bytes);
+        }
         if tokens::begins_with(sql, &["alter"]) {
             // SQLite reads the whole schema anew, in small blocks.
             self.statement.credit = self.statement.schema_bytes.unwrap_or(0).saturating_mul(2);

@@ -26,6 +26,7 @@ use crate::policy::change_counts;
 use crate::policy::functions::NO_ROWID;
 use crate::session::{self, spool};
 use crate::sqlite::memory::Budget;
+use crate::sqlite::schema_copies;
 use crate::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
 use crate::unfit_rows;
 use ferrolite_base::command::{Column, Ending, VALUE_BYTES, ValueRef};
@@ -95,7 +96,10 @@ impl Core<'_> {
         }
 
         let mut executed = match meta.leading {
-            Leading::Vacuum => self.step(compiled),
+            Leading::Vacuum => {
+                schema_copies::reserve_for_vacuum();
+                self.step(compiled)
+            }
             _ => self.limited(|core| core.step(compiled)),
         };
         self.db.memory.check()?;
