@@ -23,8 +23,11 @@ from sqlite3 import (
     register_converter,
 )
 
-from ._connection import LEGACY_TRANSACTION_CONTROL, Connection, Cursor, Row
+from ._connection import Connection, connect
+from ._control import LEGACY_TRANSACTION_CONTROL
+from ._cursor import Cursor
 from ._errors import OutcomeUnknownError, TransactionLostError
+from ._row import Row
 from ._transact import transact
 
 __all__ = [
@@ -41,5 +44,3 @@ threadsafety = 2
 # Every server has at least this. `Connection.server_version()` asks for its own.
 sqlite_version_info = (3, 47, 0)
 sqlite_version = ".".join(map(str, sqlite_version_info))
-
-connect = Connection

@@ -183,6 +183,8 @@ class Awaited:
                 yield row
 
     async def _call(self, method: Callable[..., object], *arguments: Any, **options: Any) -> Any:
+        if method.__name__ == "interrupt":
+            return method()  # The worker is busy with the statement.
         result = await self._worker.call(functools.partial(method, *arguments, **options))
         return Awaited(self._worker, result) if isinstance(result, ferrolite.Cursor) else result
 

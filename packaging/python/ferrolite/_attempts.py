@@ -9,7 +9,8 @@ import time
 from collections.abc import Callable, Iterable
 from typing import NoReturn, TypeVar
 
-from ._errors import OutcomeUnknownError
+from ._errors import OutcomeUnknownError, failure
+from ._heartbeat import start
 from ._link import SILENCE_S, NoAnswerError, Peer
 from ._nodes import Cluster, Node, NotSentError, Response
 from ._process import reraise_interruption
@@ -23,6 +24,7 @@ KEY_LIFETIME_S = 120
 FORWARDING_S_MIN = 3
 # An error waits this long for the rollback that it causes.
 ABANDON_S = 1
+INTERRUPT_INTERVAL_S = 0.02
 # This refusal has the code of a passing failure, but it lasts.
 EDGE_REFUSAL = "this node is an edge replica"
 EDGE_ADVICE = ". To read from an edge replica, set the option level to none or auto"
@@ -56,13 +58,14 @@ class RefusedError(Exception):
 class Call:
     """A call of the driver that another thread may cancel. From then on it sends nothing but rollbacks."""
 
-    def __init__(self, is_cancelled: Callable[[], bool]) -> None:
+    def __init__(self, is_cancelled: Callable[[], bool] | None = None) -> None:
         self.is_cancelled = is_cancelled
+        self.is_interrupted = self.is_over = False
         # The node of its latest request, and the headers with that request's key.
         self.request: tuple[Node, str] | None = None
 
     def check(self) -> None:
-        if self.is_cancelled():
+        if self.is_cancelled and self.is_cancelled():
             raise sqlite3.OperationalError("the call is cancelled")
 
     def interrupt(self) -> None:
@@ -71,6 +74,17 @@ class Call:
             node, headers = self.request
             with contextlib.suppress(NoAnswerError):
                 node.post("/db/activity", headers, b"", time.monotonic() + SILENCE_S, Response.skip, "DELETE")
+
+    def keep_interrupting(self) -> None:
+        """Returns at once. The request may not have arrived yet, or may be repeated on another node."""
+        def repeat() -> None:
+            while not self.is_over:
+                self.interrupt()
+                time.sleep(INTERRUPT_INTERVAL_S)
+
+        if not self.is_interrupted:
+            self.is_interrupted = True
+            start(repeat)
 
 
 class Attempts:
@@ -116,12 +130,12 @@ class Attempts:
             reraise_interruption(error)
             raise RetryError(f"the response is incomplete: {error}", may_have_run=True) from None
 
-    def failed(self, failure: RetryError) -> bool:
+    def failed(self, retry: RetryError) -> bool:
         """Returns whether to try again."""
         self.count += 1
         self.deadline = self.deadline or time.monotonic() + self.timeout
-        self.failures[self.node] = str(failure)
-        self.is_in_doubt |= self.writes and failure.may_have_run
+        self.failures[self.node] = str(retry)
+        self.is_in_doubt |= self.writes and retry.may_have_run
         if self.peer:
             self.node.avoid(self.peer)
         rounds, within = divmod(self.count, len(self.cluster.nodes) * max(node.peer_count for node in self.cluster.nodes))
@@ -147,7 +161,7 @@ class Attempts:
         return report + EDGE_ADVICE if EDGE_REFUSAL in report else report
 
     def error(self, why: str) -> sqlite3.Error:
-        return OutcomeUnknownError(f"outcome unknown: the write may have been applied. {why}") if self.is_in_doubt else sqlite3.OperationalError(why)
+        return OutcomeUnknownError(f"outcome unknown: the write may have been applied. {why}") if self.is_in_doubt else failure(why, "SQLITE_IOERR")
 
     def give_up(self, why: str) -> NoReturn:
         raise self.error(why) from None

@@ -6,9 +6,13 @@ from typing import Any
 class TransactionLostError(sqlite3.OperationalError):
     """Nothing of the transaction is stored, because of a conflict, a failover or a timeout. Roll back, and run it again."""
 
+    sqlite_errorcode, sqlite_errorname = sqlite3.SQLITE_ABORT, "SQLITE_ABORT"
+
 
 class OutcomeUnknownError(sqlite3.OperationalError):
     """A write or a COMMIT may have been applied, and the cluster did not tell in time or no longer has the result."""
+
+    sqlite_errorcode, sqlite_errorname = sqlite3.SQLITE_IOERR, "SQLITE_IOERR"
 
 
 CLASSES: dict[str, type[sqlite3.Error]] = {
@@ -34,7 +38,11 @@ def exception(error: dict[str, Any], kind: type[sqlite3.Error] | None = None) ->
     message = error["message"].removeprefix("SQLite error: ")
     if code == "SQL_MANY_STATEMENTS":
         message = f"You can only execute one statement at a time: {message}"
-    made = (kind or CLASSES.get(code, sqlite3.OperationalError))(message)
-    made.sqlite_errorname = error.get("extended_code", code)
-    made.sqlite_errorcode = getattr(sqlite3, made.sqlite_errorname, sqlite3.SQLITE_ERROR)
+    return failure(message, error.get("extended_code", code), kind or CLASSES.get(code, sqlite3.OperationalError))
+
+
+def failure(message: str, name: str = "SQLITE_ERROR", kind: type[sqlite3.Error] = sqlite3.OperationalError) -> sqlite3.Error:
+    made = kind(message)
+    made.sqlite_errorname = name
+    made.sqlite_errorcode = getattr(sqlite3, name, sqlite3.SQLITE_ERROR)
     return made

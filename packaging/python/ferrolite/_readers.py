@@ -17,7 +17,7 @@ from ._errors import TransactionLostError, exception
 from ._journal import Journal, redo
 from ._session import TAKES_LOCK, Json, Outcome, Session, exclusive, request_for
 from ._spool import Spool
-from ._statements import CREATE_TEMP, READS, WRITES
+from ._statements import READS, WRITES
 
 T = TypeVar("T")
 
@@ -34,6 +34,11 @@ POLLING_ADVICE = ". To poll on one connection, call rollback() between the reads
 
 def only_reads(verb: str, sql: str) -> bool:
     return verb in READS or verb == "EXPLAIN" or (verb == "PRAGMA" and bool(DESCRIBING_PRAGMA.search(sql) or not ACTING_PRAGMA.search(sql)))
+
+
+def is_apart(verb: str, sql: str) -> bool:
+    """Whether `sqlite3` would run the statement outside of a transaction, in which it would be refused, ignored or not yet stored."""
+    return verb not in {*WRITES, "BEGIN", "SAVEPOINT", "COMMIT", "ROLLBACK", ""} and not only_reads(verb, sql)
 
 
 class Reads(Journal):
@@ -112,10 +117,10 @@ class ReaderSession(Session):
             raise
 
     @exclusive
-    def run_script(self, sql: str) -> None:
+    def run_script(self, script: str | list[str]) -> None:
         # A script may commit, so it is not sent twice.
         self.reads = None
-        super().run_script(sql)
+        super().run_script(script)
 
     @exclusive
     def take_write_lock(self) -> None:
@@ -157,8 +162,7 @@ class ReaderSession(Session):
             super().commit()
 
     def is_in_way_of(self, verb: str, sql: str) -> bool:
-        """Whether `sqlite3` would run the statement outside of a transaction, in which it would be refused, ignored or not yet stored."""
-        return bool(self.reads) and verb not in {*WRITES, CREATE_TEMP, "BEGIN", "SAVEPOINT", "COMMIT", "ROLLBACK", ""} and not only_reads(verb, sql)
+        return bool(self.reads) and is_apart(verb, sql)
 
     @contextlib.contextmanager
     def out_of_way(self, verb: str) -> Iterator[None]:

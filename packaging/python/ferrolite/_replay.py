@@ -43,9 +43,9 @@ class ReplayingSession(ReaderSession):
         self.journal = None
         super().rollback()
 
-    def run_script(self, sql: str) -> None:
+    def run_script(self, script: str | list[str]) -> None:
         self.journal = None
-        super().run_script(sql)
+        super().run_script(script)
 
     def stream(self, encoded: str) -> Spool:
         self.journal = None

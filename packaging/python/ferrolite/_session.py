@@ -21,7 +21,7 @@ from json.encoder import encode_basestring
 from typing import Any, Concatenate, NamedTuple, NoReturn, ParamSpec, TypeVar
 
 from ._attempts import ABANDON_S, Attempts, Call, RefusedError, RetryError
-from ._errors import OutcomeUnknownError, TransactionLostError, exception
+from ._errors import OutcomeUnknownError, TransactionLostError, exception, failure
 from ._heartbeat import HEARTBEAT, INTERVAL_S
 from ._link import SILENCE_S
 from ._nodes import Cluster, close_all
@@ -116,7 +116,7 @@ def exclusive(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[S,
 
 class Session:
     def __init__(self, cluster: Cluster, headers: str, level: str, timeout: float) -> None:
-        self.cluster, self.headers, self.query, self.timeout = cluster, headers, f"?level={level}", timeout
+        self.cluster, self.headers, self.level, self.timeout = cluster, headers, level, timeout
         self.pid = os.getpid()
         self.locks: dict[Hashable, threading.RLock] = {}
         # The last baton outside of a transaction, and that of the open transaction.
@@ -138,6 +138,10 @@ class Session:
         self.failure: sqlite3.Error | None = None
         self.has_written = self.has_asked_for_lock = self.began_with_savepoint = self.began_without_lock = False
         self.used_at = 0.0
+        # The rows that writes have changed, without those of triggers.
+        self.changes = 0
+        # For how many seconds a statement waits for the write lock. With None, the node decides.
+        self.lock_timeout: float | None = None
         # The running call, if it can be cancelled. Each of its requests has a key, by which it can be interrupted.
         self.call: Call | None = None
         self.script_warning: weakref.finalize[[int], Session] | None = None
@@ -163,7 +167,7 @@ class Session:
     def begin(self, sql: str) -> None:
         with self.lock:
             if self.in_transaction:
-                raise sqlite3.OperationalError("cannot start a transaction within a transaction")
+                raise failure("cannot start a transaction within a transaction")
             self.failure = None
             self.pending = sql
 
@@ -181,6 +185,8 @@ class Session:
     def run(self, verb: str, statements: list[str], *, continues: bool = False) -> list[Json]:
         """Runs statements that have the same verb, and returns their results. `continues` says that earlier ones of the same call have run."""
         outcome = self.dispatch(verb, request_for(verb, statements), continues=continues)
+        if verb in WRITES:
+            self.count(outcome)
         if self.held and outcome.results and outcome.error and outcome.error["code"] == "RESPONSE_TOO_LARGE":
             # The response was full, and the statement with this error has changed nothing.
             return outcome.results + self.run(verb, statements[len(outcome.results):])
@@ -188,8 +194,22 @@ class Session:
         return outcome.results
 
     @exclusive
-    def run_script(self, sql: str) -> None:
-        self.check(self.dispatch(SCRIPT, f'{{"type":"sequence","sql":{encode_basestring(sql)}}}').error)
+    def run_script(self, script: str | list[str]) -> None:
+        """Takes SQL, or statements whose changes then count."""
+        request = f'{{"type":"sequence","sql":{encode_basestring(script)}}}' if isinstance(script, str) else request_for(SCRIPT, script)
+        outcome = self.dispatch(SCRIPT, request)
+        self.count(outcome)
+        self.check(outcome.error)
+
+    def count(self, outcome: Outcome) -> None:
+        self.changes += sum(result["affected_row_count"] for result in outcome.results)
+
+    @exclusive
+    def compiles(self, sql: str) -> bool:
+        return not self.dispatch("EXPLAIN", f'{{"type":"describe","sql":{encode_basestring(sql)}}}').error
+
+    def is_lock_timeout(self, error: sqlite3.Error) -> bool:
+        return self.lock_timeout is not None and str(error) == "database is locked"
 
     def warn_unless_ended(self) -> None:
         """Version 0.5.0 committed every script, so an application may not know that it must end this transaction."""
@@ -242,9 +262,9 @@ class Session:
         while True:
             try:
                 return attempt(attempts)
-            except RetryError as failure:
+            except RetryError as retry:
                 self.abandon()
-                if attempts.failed(failure):
+                if attempts.failed(retry):
                     continue
                 why = f"No node could serve the request. {attempts.report()}"
             except RefusedError as refusal:
@@ -267,8 +287,8 @@ class Session:
         while True:
             try:
                 return attempt(attempts)
-            except RetryError as failure:
-                if attempts.failed(failure):
+            except RetryError as retry:
+                if attempts.failed(retry):
                     continue
                 why = attempts.report()
             except RefusedError as refusal:
@@ -430,8 +450,8 @@ class Session:
                 outcome = self.ask(attempts, self.unwanted, execute(statement(sql)))
                 if not outcome.is_open:
                     self.free = outcome.baton
-            except RetryError as failure:
-                if attempts.failed(failure):
+            except RetryError as retry:
+                if attempts.failed(retry):
                     continue
             except RefusedError:
                 pass
@@ -458,7 +478,7 @@ class Session:
             self.call = call
             return work()
         finally:
-            self.call = None
+            self.call, call.is_over = None, True
 
     @exclusive
     def after_cancellation(self) -> None:
@@ -503,8 +523,8 @@ class Session:
         renewals = 0
         while True:
             try:
-                body = f'{{"baton":{json.dumps(held or self.free)},"plain_values":true,{members}}}'
-                result = attempts.post(path + self.query, headers, body.encode(), read)
+                body = f'{{"baton":{json.dumps(held or self.free)},"plain_values":true,"text_bytes":true,{members}}}'
+                result = attempts.post(f"{path}?level={self.level}", headers, body.encode(), read)
                 self.holder = attempts.node
                 return result
             except RefusedError as refusal:

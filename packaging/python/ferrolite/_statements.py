@@ -1,6 +1,7 @@
 """Statements and values in the JSON of Hrana. Requests are built as text, because `json` cannot write an infinite float for it."""
 import base64
 import functools
+import itertools
 import json
 import math
 import os
@@ -21,11 +22,11 @@ Converter = Callable[[bytes], Any]
 WRITES = {"INSERT", "UPDATE", "DELETE", "REPLACE"}
 CREATE_TEMP = "CREATE TEMP"
 READS = {"SELECT", "VALUES"}
-TOKEN = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w[\w$]*|[^\s;])""", re.DOTALL)
+TOKEN = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|((?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|[:@$]?\w[\w$]*|[^\s;])""", re.DOTALL)
 BEGIN = re.compile(r"\s*BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE|CONCURRENT|READONLY))?(\s+TRANSACTION(\s+_\d+)?)?[\s;]*", re.IGNORECASE)
 COMMON_VERB = re.compile("(SELECT|INSERT|UPDATE|DELETE|BEGIN) ")
 END = re.compile(r"(COMMIT|END|ROLLBACK)( TRANSACTION( \S+)?)?")
-FOREIGN_KEYS = re.compile(r"""PRAGMA (\S+ \. )?\W?foreign_keys\W? [=(] \W?(?P<off>0|off|no|false)?""", re.IGNORECASE)
+TEMPORARY = re.compile(r"TEMP(ORARY)? |(UNIQUE )?\w+ (IF NOT EXISTS )?\W?TEMP\W? \. ")
 STORED_PRAGMA = re.compile(r"(user_version|application_id)\W*[=(]", re.IGNORECASE)
 NULL = '{"type":"null"}'
 # These types cannot have `__conform__`, so only a registered adapter changes them.
@@ -45,7 +46,7 @@ def verb(sql: str) -> str:
     if first in ("COMMIT", "END", "ROLLBACK"):
         whole = " ".join([first, *words])
         return whole if not END.fullmatch(whole) else "ROLLBACK" if first == "ROLLBACK" else "COMMIT"
-    if first == "CREATE" and next(words, "") in ("TEMP", "TEMPORARY"):
+    if first == "CREATE" and TEMPORARY.match(" ".join(itertools.islice(words, 8))):
         return CREATE_TEMP
     if first == "WITH":
         depth, last = 0, ""
@@ -66,10 +67,18 @@ def split(script: str) -> Iterator[str]:
     yield script[start:]
 
 
-def wanted_foreign_keys(sql: str) -> bool | None:
-    """Whether the statement switches foreign keys on or off, if it does either."""
-    match = verb(sql) == "PRAGMA" and FOREIGN_KEYS.match(" ".join(tokens(sql)))
-    return not match["off"] if match else None
+def begins_with_cte(sql: str) -> bool:
+    return not COMMON_VERB.match(sql) and next(tokens(sql)).upper() == "WITH"
+
+
+def quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def unquoted(token: str) -> str:
+    """A name in the form in which SQLite compares it."""
+    name = token[1:-1].replace(token[0] * 2, token[0]) if token[0] in "'\"`" else token[1:-1] if token[0] == "[" else token
+    return name.encode().lower().decode()
 
 
 def may_store(sql: str) -> bool:
@@ -102,6 +111,11 @@ def statement(sql: str, parameters: Parameters = ()) -> str:
     return f'{{"sql":{encode_basestring(sql)},"args":[{",".join(map(encode, values))}]}}'
 
 
+def plain_statement(sql: str, values: Sequence[Any] = ()) -> str:
+    """For the driver's own SQL, to which no adapter applies."""
+    return f'{{"sql":{encode_basestring(sql)},"args":[{",".join(map(tagged, values))}]}}'
+
+
 def as_application(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """The deprecated adapters and converters of `sqlite3` warn their caller, so they are called in the name of the application's line."""
     if getattr(function, "__module__", None) != "sqlite3.dbapi2":
@@ -122,6 +136,10 @@ def adapt(value: Any) -> Any:
 def encode(value: Any) -> str:
     if type(value) not in BUILT_IN or (type(value), sqlite3.PrepareProtocol) in sqlite3.adapters:
         value = adapt(value)
+    return tagged(value)
+
+
+def tagged(value: Any) -> str:
     if isinstance(value, str):
         return f'{{"type":"text","value":{encode_basestring(value)}}}'
     if isinstance(value, int):
@@ -140,26 +158,43 @@ def encode(value: Any) -> str:
     return f'{{"type":"blob","base64":"{base64.b64encode(blob).decode()}"}}'
 
 
+class InvalidText(bytes):
+    """A text that is not UTF-8."""
+
+    # Whether this process has received any. Until then, no row needs a look.
+    has_occurred = False
+
+
 def decode(entry: dict[str, Any]) -> Any:
-    """Replaces an object of a response if it is a value. With `plain_values`, only a blob is one."""
-    return base64.b64decode(entry["base64"] + "==") if "base64" in entry else entry
+    """Replaces an object of a response if it is a value. With `plain_values`, only a blob or an invalid text is one."""
+    if "base64" not in entry:
+        return entry
+    data = base64.b64decode(entry["base64"] + "==")
+    if entry.get("type") != "text":
+        return data
+    InvalidText.has_occurred = True
+    return InvalidText(data)
 
 
 DECODER = json.JSONDecoder(object_hook=decode)
 
 
-def convert(rows: list[list[Any]], converters: list[Converter | None], text_factory: Converter) -> None:
-    for at, converter in enumerate(converters):
+def convert(rows: list[list[Any]], columns: list[tuple[str, Converter | None]], text_factory: Converter) -> None:
+    for at, (name, converter) in enumerate(columns):
         if converter:
             converted = as_application(converter)
             for row in rows:
                 if (value := row[at]) is not None:
-                    data = value if isinstance(value, bytes) else f"{value}".encode()
+                    data = bytes(value) if isinstance(value, bytes) else f"{value}".encode()
                     row[at] = converted(data) if data else None
         elif text_factory is not str:
             for row in rows:
-                if isinstance(row[at], str):
-                    row[at] = text_factory(row[at].encode())
+                if isinstance(value := row[at], str | InvalidText):
+                    row[at] = text_factory(value.encode() if isinstance(value, str) else bytes(value))
+        elif InvalidText.has_occurred:
+            for row in rows:
+                if type(row[at]) is InvalidText:
+                    raise sqlite3.OperationalError(f"Could not decode to UTF-8 column '{name}' with text '{row[at].decode('ascii', 'replace')[:200]}'")
 
 
 def column(described: dict[str, Any], detect_types: int) -> tuple[str, Converter | None]:

@@ -191,7 +191,8 @@ def main() -> None:
     parser.add_argument("--only", default="")
     options = parser.parse_args()
     it, bound = Checks(options.server, options.work), functools.partial
-    own = ("driver", "failover", "transact", "django", "middleware", "sqlalchemy", "inserts", "asyncio", "random_calls")
+    own = ("driver", "failover", "transact", "django", "middleware", "sqlalchemy", "inserts", "asyncio", "random_calls",
+           "like_sqlite3", "connection")
     checks = {"git URL": it.git_url} | {f"own {name}": bound(it.own, name) for name in own}
     checks["oldest versions"] = bound(it.oldest, "test" if options.all else "not (hundred or parallel or memory or dumps or zones)")
     checks[f"Django {DJANGO_5} small"] = bound(it.django, DJANGO_5, "small")
@@ -200,6 +201,7 @@ def main() -> None:
         checks |= {f"Django {version} {group}": bound(it.django, version, group) for version in (DJANGO_5, DJANGO_6) for group in DJANGO_TESTS}
         checks |= {"a million rows": it.million_rows, "Wagtail": it.wagtail, "django-oscar": it.oscar}
         checks[f"Django {DJANGO_6} middleware"] = lambda: it.pytest(it.newest, "test_middleware.py")
+        checks["newest like_sqlite3"] = lambda: it.pytest(it.newest, "test_like_sqlite3.py")
         checks["oldest middleware"] = lambda: it.pytest(it.environment("oldest", *OLDEST, *FOR_TESTS), "test_middleware.py")
         checks["SQLAlchemy's applications"] = it.applications
     if options.restarts:

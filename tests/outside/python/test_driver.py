@@ -149,7 +149,7 @@ def test_a_block_commits_or_rolls_back_and_rows_have_names(connect):
     db = connect()
     db.execute("CREATE TABLE t(a)")
     with db:
-        assert db.execute(NUMBERS + "INSERT INTO t SELECT i FROM n", [3]).rowcount == 3
+        assert db.execute(f"INSERT INTO t {NUMBERS} SELECT i FROM n", [3]).rowcount == 3
         assert connect().execute("SELECT count(*) FROM t").fetchone() == (0,)
     with pytest.raises(KeyError), db:
         db.execute("DELETE FROM t")
@@ -188,13 +188,10 @@ def test_autocommit_overrides_the_isolation_level(connect):
 @pytest.mark.parametrize(("script", "kept"), [
     ("INSERT INTO t VALUES(2); CREATE TRIGGER r DELETE ON t BEGIN SELECT ';BEGIN;'; END; -- COMMIT;", []),
     ("INSERT INTO t VALUES(2); COMMIT; BEGIN; INSERT INTO t VALUES(3)", [1, 2]),
-    ("ROLLBACK; INSERT INTO t VALUES(2)", [2]),
-    ("BEGIN; INSERT INTO t VALUES(2); COMMIT", [1, 2]),
-    ("INSERT INTO t VALUES(2); VACUUM", [1, 2]),
-    ("PRAGMA foreign_keys = OFF; INSERT INTO t VALUES(2)", [1, 2]),
+    ("ROLLBACK; BEGIN; INSERT INTO t VALUES(2); COMMIT", [2]),
     ("PRAGMA foreign_keys = ON; PRAGMA defer_foreign_keys = OFF; INSERT INTO t VALUES(2)", []),
 ])
-def test_a_script_is_a_part_of_the_transaction_if_it_can_be(connect, script, kept):
+def test_a_script_is_a_part_of_the_transaction(connect, script, kept):
     connect().execute("CREATE TABLE t(a)")
     db = connect(autocommit=False)
     db.execute("INSERT INTO t VALUES(1)")
@@ -203,11 +200,37 @@ def test_a_script_is_a_part_of_the_transaction_if_it_can_be(connect, script, kep
     assert [a for (a,) in db.execute("SELECT a FROM t")] == kept
 
 
-def test_a_script_switches_foreign_keys_on_again(connect):
+@pytest.mark.parametrize("autocommit", [False, True])
+@pytest.mark.parametrize("script", ["BEGIN; INSERT INTO t VALUES(2); COMMIT", "INSERT INTO t VALUES(2); VACUUM", "PRAGMA foreign_keys = OFF; DELETE FROM t"])
+def test_a_script_that_cannot_run_in_the_transaction_is_an_error(connect, script, autocommit):
+    connect().execute("CREATE TABLE t(a)")
+    db = connect(autocommit=autocommit)
+    db.execute("BEGIN" if autocommit else "SELECT 1")
+    db.execute("INSERT INTO t VALUES(1)")
+    with pytest.raises(ferrolite.OperationalError, match="a transaction"):
+        db.executescript(script)
+    db.execute("ROLLBACK")
+    assert db.execute("SELECT a FROM t").fetchall() == []
+
+
+@pytest.mark.parametrize("method", ["execute", "executescript"])
+def test_foreign_keys_switch_before_the_first_statement_of_a_transaction(connect, method):
     db = connect(autocommit=False)
-    db.executescript("PRAGMA foreign_keys = OFF")
-    db.executescript("CREATE TABLE t(a); PRAGMA foreign_keys = ON")
+    getattr(db, method)("PRAGMA foreign_keys = OFF")
+    assert db.execute("PRAGMA foreign_keys").fetchone() == (0,)
+    with pytest.raises(ferrolite.OperationalError, match="no effect in a transaction"):
+        getattr(db, method)("PRAGMA foreign_keys = ON")
+    db.commit()
+    db.executescript("BEGIN; CREATE TABLE t(a); COMMIT; PRAGMA foreign_keys = ON")
     assert db.execute("PRAGMA foreign_keys").fetchone() == (1,)
+
+
+def test_a_rollback_that_comes_too_late_is_an_error(connect):
+    db = connect(autocommit=False)
+    db.executescript("CREATE TABLE t(a); COMMIT; INSERT INTO t VALUES(1)")
+    with pytest.raises(ferrolite.OperationalError, match="cannot rollback"):
+        db.rollback()
+    assert (db.in_transaction, db.execute("SELECT a FROM t").fetchall()) == (True, [(1,)])
 
 
 @pytest.mark.parametrize("script", ["CREATE TABLE t(a)", "CREATE TABLE t(a); SELECT missing", "PRAGMA user_version = 3"])
@@ -218,17 +241,6 @@ def test_closing_with_an_uncommitted_script_warns(connect, script):
     with pytest.warns(RuntimeWarning, match="not committed"):
         db.close()
     connect().execute("CREATE TABLE t(a)")
-
-
-def test_a_temporary_table_lasts_until_the_commit(connect):
-    with connect() as db:
-        db.execute("CREATE TEMP TABLE scratch AS SELECT 1 AS a")
-        assert db.execute("SELECT a FROM scratch").fetchall() == [(1,)]
-        with pytest.raises(ferrolite.OperationalError, match="temporary table scratch has rows"):
-            db.commit()
-        db.execute("DELETE FROM scratch")
-    with pytest.raises(ferrolite.OperationalError, match="no such table"):
-        db.execute("SELECT a FROM scratch")
 
 
 def test_a_conflict_loses_the_whole_transaction(connect):

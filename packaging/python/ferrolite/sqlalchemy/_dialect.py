@@ -14,12 +14,12 @@ from sqlalchemy.engine.interfaces import ExecuteStyle
 
 import ferrolite
 from ferrolite._asyncio import AsyncConnection
-from ferrolite._connection import ForWrites
+from ferrolite._control import ForWrites
 from ferrolite._session import warn_of_script
 
 OPTIONS: dict[str, Callable[[str], object]] = {
     "timeout": float, "level": str, "isolation_level": str, "detect_types": int, "ca_file": str, "cert_file": str, "key_file": str,
-    "user": str, "password": str,
+    "user": str, "password": str, "foreign_keys": util.asbool,
 }
 READ_COMMITTED = "READ COMMITTED"
 

@@ -1,0 +1,74 @@
+"""`executescript`. Statements share a request, except for those that the driver must follow."""
+import re
+
+from ._control import RETURNS_ONLY, Control
+from ._pragmas import is_lasting, parse
+from ._statements import CREATE_TEMP, may_store, split, statement, verb
+from ._temporary import is_about_savepoint, leaves_nothing
+
+# The results of a request must be small enough to be stored with its idempotency key.
+BATCH_STATEMENTS_MAX = 500
+# A longer script is split only if it must be, because that takes time.
+SHORT_BYTES = 64 * 1024
+MAY_NEED_FOLLOWING = re.compile(r"\b(temp|temporary|savepoint|pragma)\b", re.IGNORECASE)
+
+
+def run_script(control: Control, script: str) -> None:
+    session = control.session
+    if verb(script) != "COMMIT":
+        session.failure = None
+    if control.is_legacy:
+        control.end("COMMIT")
+    control.prepare()
+    is_inside = control.in_transaction
+    is_plain = not (is_inside or control.temporaries.may_exist)
+    if is_plain and len(script) > SHORT_BYTES and not (control.trace_callback or MAY_NEED_FOLLOWING.search(script)):
+        control.has_stored = True
+        return control.run("", "", lambda: session.run_script(script))
+    statements = [sql for sql in split(script) if verb(sql)]
+    # Temporary tables of any size can live within one request.
+    is_closed = is_plain and leaves_nothing(statements, lambda does, sql: is_followed(does, sql, is_inside=False))
+    stores = is_inside and any(map(may_store, statements))
+    waiting: list[str] = []
+    try:
+        for sql in statements:
+            does = verb(sql)
+            has_temporaries = control.temporaries.may_exist or (does == CREATE_TEMP and (session.in_transaction or not is_closed))
+            # A node would take a lone COMMIT for the repetition of a lost one.
+            if has_temporaries or is_followed(does, sql, is_inside=control.in_transaction) or (does == "COMMIT" and not waiting):
+                send(control, waiting)
+                waiting = []
+                run_alone(control, does, sql.strip(), is_inside=is_inside)
+            else:
+                waiting.append(sql)
+        send(control, waiting)
+    finally:
+        if stores:
+            session.warn_unless_ended()
+
+
+def is_followed(does: str, sql: str, *, is_inside: bool) -> bool:
+    if does == "PRAGMA":
+        return is_lasting(sql) or (is_inside and parse(sql)[0] == "foreign_keys")
+    # A COMMIT is sent alone, so that a failover resolves it.
+    return is_about_savepoint(does) or (is_inside and does in ("BEGIN", "COMMIT", "ROLLBACK", "VACUUM"))
+
+
+def run_alone(control: Control, does: str, sql: str, *, is_inside: bool) -> None:
+    if does == "PRAGMA" and is_inside and control.session.in_transaction:
+        control.pragmas.may_go_ahead(sql, is_needed=True)
+    control.execute(does, sql, is_in_script=True)
+
+
+def send(control: Control, statements: list[str]) -> None:
+    if not statements:
+        return
+    control.prepare()
+    if stored := next(filter(may_store, statements), None):
+        control.begin_for(verb(statements[0]), stored, is_in_script=True)
+    for sql in statements:
+        control.trace(sql.strip())
+    # Only a batch tells how many rows it has changed, but it would also return those of queries.
+    has_rows = any(verb(sql) in RETURNS_ONLY or "returning" in sql.lower() for sql in statements)
+    script = "".join(statements) if has_rows or len(statements) > BATCH_STATEMENTS_MAX else [statement(sql) for sql in statements]
+    control.run("", "", lambda: control.session.run_script(script))

@@ -1,0 +1,282 @@
+"""Lets temporary tables, views and triggers last as long as their connection.
+
+On a node they end with their transaction. So the driver reads and drops them before a commit, and creates them again when a statement needs them.
+Outside of a transaction, such a statement gets a short one of its own, so it sees current data, and its changes are stored at once.
+"""
+import contextlib
+import re
+import sqlite3
+from collections.abc import Callable
+from typing import NamedTuple, TypeVar
+
+from ._copy import SEQUENCES, inserts, objects, query
+from ._errors import OutcomeUnknownError, TransactionLostError
+from ._process import reraise_interruption
+from ._readers import ReaderSession, is_apart, only_reads
+from ._session import TAKES_LOCK
+from ._statements import (
+    CREATE_TEMP,
+    READS,
+    WRITES,
+    plain_statement,
+    quoted,
+    tokens,
+    unquoted,
+    verb,
+)
+
+T = TypeVar("T")
+
+# Half of the smallest limit of a transaction's size, with base64.
+BYTES_MAX = 8 * 1024 * 1024
+ATTEMPTS_MAX = 4
+# These list or describe temporary objects without naming them in the SQL.
+GENERAL_WORDS = r"temp|sqlite_temp_\w+|sqlite_sequence|table_list|pragma_\w+"
+SAVEPOINT = "ferrolite_temporary"
+UNDO = [f"ROLLBACK TO {SAVEPOINT}", f"RELEASE {SAVEPOINT}"]
+COUNTERS = "ferrolite_counters"
+SAVE_COUNTERS = f"CREATE TEMP TABLE {COUNTERS} AS SELECT last_insert_rowid() AS id, changes() AS count"
+# The first sets `last_insert_rowid()`, and the second `changes()`.
+RESTORE_COUNTERS = [
+    f"REPLACE INTO temp.{COUNTERS}(rowid, id, count) SELECT id, id, count FROM temp.{COUNTERS}",
+    (f"REPLACE INTO temp.{COUNTERS}(rowid, id, count) WITH RECURSIVE n(id, count) AS (SELECT id, count FROM temp.{COUNTERS} WHERE rowid = id "
+     f"UNION ALL SELECT * FROM n LIMIT (SELECT max(count) FROM temp.{COUNTERS})) SELECT id, id, count FROM n"),
+    f"DROP TABLE temp.{COUNTERS}",
+]
+# With these words, a statement may use permanent tables that it does not name.
+SHARED = {"main", "sqlite_master", "sqlite_schema", "view", "trigger"}
+IN_DOUBT = "the temporary tables are unknown, because the outcome of their commit is. Open a new connection"
+ADVICE = "Create, use and drop it between BEGIN and COMMIT, or create it without TEMP"
+
+
+class CannotOutlastError(sqlite3.OperationalError):
+    sqlite_errorcode, sqlite_errorname = sqlite3.SQLITE_ERROR, "SQLITE_ERROR"
+
+
+class Object(NamedTuple):
+    kind: str
+    name: str
+    # They create and fill it.
+    statements: list[str]
+
+
+def is_about_savepoint(does: str) -> bool:
+    return does in ("SAVEPOINT", "RELEASE") or does.startswith("ROLLBACK ")
+
+
+def words_of(does: str, sql: str) -> set[str]:
+    """All but queries, writes and CREATE TEMP count as a use of `main`."""
+    return {*map(unquoted, tokens(sql))} if does in READS or does in WRITES or does == CREATE_TEMP else {"main"}
+
+
+def leaves_nothing(script: list[str], ends_request: Callable[[str, str], bool]) -> bool:
+    """Whether each request of a script drops all temporary objects that it makes, if it runs to its end."""
+    made: set[str] = set()
+    for sql in script:
+        does = verb(sql)
+        if made and (ends_request(does, sql) or does == "ROLLBACK" or (does == "ALTER" and made & {*map(unquoted, tokens(sql))})):
+            return False
+        if does in (CREATE_TEMP, "DROP"):
+            words = [unquoted(it) for it in tokens(sql)][2:]
+            name = next((it for it in words if it not in ("table", "view", "trigger", "if", "not", "exists", "temp", ".")), "")
+            (made.add if does == CREATE_TEMP else made.discard)(name)
+    return not made
+
+
+class Temporaries:
+    def __init__(self, session: ReaderSession) -> None:
+        self.session = session
+        # As of the last commit, and what a statement may call them.
+        self.kept: list[Object] = []
+        self.names = re.compile(GENERAL_WORDS)
+        # Those of a commit whose outcome is not known.
+        self.committing: list[Object] | None = None
+        self.savepoints: list[str] = []
+        self.began_with_savepoint = False
+        # How many savepoints were open when the transaction got the objects. None if it lacks them.
+        self.depth: int | None = None
+        self.may_have_changed = False
+        # A query has begun the transaction, which `sqlite3` would not have, and there have been only queries since.
+        self.is_reader = False
+        # The BEGIN of a transaction that may have used only temporary tables so far, the words of its statements, and the names of other tables.
+        self.private_begin: str | None = None
+        self.words: set[str] = set()
+        self.shared: set[str] = set()
+
+    @property
+    def may_exist(self) -> bool:
+        return bool(self.kept or self.committing) or self.depth is not None
+
+    def forget_transaction(self) -> None:
+        self.savepoints.clear()
+        self.depth = self.private_begin = None
+        self.began_with_savepoint = self.may_have_changed = self.is_reader = False
+
+    def are_needed_by(self, does: str, sql: str) -> bool:
+        if does == CREATE_TEMP:
+            return True
+        if not (self.kept or self.committing) or does in ("", "VACUUM", "BEGIN") or is_about_savepoint(does):
+            return False
+        if does == "PRAGMA" and not only_reads(does, sql):
+            return False
+        if self.committing is not None or does == "ALTER" or self.names.search(sql):
+            return True
+        return (does in WRITES or does == "DROP") and any(it.kind == "trigger" for it in self.kept)
+
+    def are_in_way_of(self, does: str, sql: str) -> bool:
+        return self.is_reader and self.session.in_transaction and (is_apart(does, sql) or does == "BEGIN")
+
+    def run(self, does: str, sql: str, work: Callable[[], T]) -> T:
+        """Runs `work`, which sends the statement, where the objects exist if it needs them."""
+        if self.depth is None and self.are_needed_by(does, sql):
+            if self.committing is not None:
+                raise OutcomeUnknownError(IN_DOUBT)
+            if not self.session.in_transaction:
+                return self.run_apart(does, sql, work)
+            self.create(does, sql)
+        elif self.private_begin:
+            self.renew_for(does, sql, self.private_begin)
+        if self.depth is not None and not only_reads(does, sql):
+            self.may_have_changed, self.is_reader = True, False
+        return self.follow_savepoints(does, sql, work) if is_about_savepoint(does) else work()
+
+    def run_apart(self, does: str, sql: str, work: Callable[[], T]) -> T:
+        session, attempts = self.session, 0
+        while True:
+            attempts += 1
+            try:
+                session.begin("BEGIN READONLY")
+                try:
+                    return self.run(does, sql, work)
+                except sqlite3.IntegrityError:
+                    raise  # OR FAIL keeps the earlier rows.
+                except BaseException:
+                    self.may_have_changed = False
+                    raise
+                finally:
+                    if self.may_have_changed:
+                        self.commit(session.commit)
+            except TransactionLostError as error:
+                if attempts == ATTEMPTS_MAX or session.is_lock_timeout(error):
+                    raise
+            finally:
+                session.rollback()
+                self.forget_transaction()
+
+    def follow_savepoints(self, does: str, sql: str, work: Callable[[], T]) -> T:
+        name, is_first = unquoted([*tokens(sql)][-1]), not self.session.in_transaction
+        at = max((at for at, it in enumerate(self.savepoints) if it == name), default=None)
+        result = self.commit(work) if does == "RELEASE" and at == 0 and self.began_with_savepoint else work()
+        if does == "SAVEPOINT":
+            self.savepoints.append(name)
+            self.began_with_savepoint |= is_first
+        elif at is not None:
+            del self.savepoints[at if does == "RELEASE" else at + 1:]
+            if self.depth is not None and self.depth > at:
+                self.depth = at if does == "RELEASE" else None
+        return result
+
+    def create(self, does: str, sql: str) -> None:
+        session = self.session
+        self.is_reader = bool(session.reads and session.reads.first)
+        begin = session.pending
+        self.restore(self.kept)
+        self.depth = len(self.savepoints)
+        if begin and not TAKES_LOCK.search(begin) and all(it.kind != "trigger" for it in self.kept):
+            self.private_begin, self.words, self.shared = begin, words_of(does, sql), set()
+
+    def restore(self, found: list[Object]) -> None:
+        if found:
+            self.send([f"SAVEPOINT {SAVEPOINT}", SAVE_COUNTERS], [sql for it in found for sql in it.statements], [*RESTORE_COUNTERS, f"RELEASE {SAVEPOINT}"])
+
+    def renew_for(self, does: str, sql: str, begin: str) -> None:
+        """SQLite takes its snapshot at the first use of a permanent table, but a node at the first statement. So the transaction begins again."""
+        session = self.session
+        if not self.shared:
+            listed = [name for (name,) in query(session, "SELECT name FROM main.sqlite_master WHERE type IN ('table', 'view')")]
+            self.shared = SHARED | {unquoted(quoted(name)) for name in listed + [it.name for it in self.kept if it.kind == "view"]}
+        has_snapshot, self.words = self.words & self.shared, words_of(does, sql)
+        if has_snapshot or self.words & self.shared:
+            self.private_begin = None
+        if has_snapshot or self.private_begin:
+            return
+        try:
+            found = self.read() if self.may_have_changed else self.kept
+        except CannotOutlastError:
+            return
+        try:
+            session.rollback()
+            session.begin(begin)
+            self.restore(found)
+        except BaseException:
+            session.lose("its temporary tables could not be created again")
+            raise
+
+    def send(self, before: list[str], encoded: list[str], after: list[str]) -> None:
+        """The first statement sets the savepoint."""
+        try:
+            self.session.run(CREATE_TEMP, [*map(plain_statement, before), *encoded, *map(plain_statement, after)])
+        except sqlite3.Error as error:
+            reraise_interruption(error)
+            self.undo()
+            raise
+
+    def undo(self) -> None:
+        if self.session.held and not self.session.committing:
+            with contextlib.suppress(sqlite3.Error):
+                self.session.run(CREATE_TEMP, [*map(plain_statement, UNDO)])
+
+    def commit(self, work: Callable[[], T]) -> T:
+        """Runs `work`, which commits. If that fails and the transaction stays open, it still has the objects."""
+        session = self.session
+        if self.depth is None or not session.in_transaction:
+            return work()
+        with session.lock:
+            if not session.committing:
+                try:
+                    found = self.read() if self.may_have_changed else self.kept
+                    drops = [f"DROP {it.kind} temp.{quoted(it.name)}" for it in reversed(found) if it.kind != "index" and it.name != SEQUENCES]
+                    self.send([f"SAVEPOINT {SAVEPOINT}", SAVE_COUNTERS, *drops], [], RESTORE_COUNTERS)
+                except TransactionLostError:
+                    work()
+                    raise
+                self.committing = found
+            try:
+                result = work()
+            except sqlite3.Error as error:
+                reraise_interruption(error)
+                if not isinstance(error, OutcomeUnknownError) or self.committing == self.kept:
+                    self.committing = None
+                self.undo()
+                raise
+            self.keep(self.committing or [])
+            return result
+
+    def keep(self, found: list[Object]) -> None:
+        self.kept, self.committing, self.depth = found, None, None
+        # However a name is quoted, its first word appears as it is.
+        words = [re.search(r"\w+", it.name) for it in found]
+        self.names = re.compile(rf"\b({'|'.join([GENERAL_WORDS, *(it[0] for it in words if it)])})\b" if all(words) else "", re.IGNORECASE)
+
+    def read(self) -> list[Object]:
+        found, size = [], 0
+        for kind, name, _, sql in objects(self.session, "temp"):
+            if name.startswith("sqlite_") and name != SEQUENCES:
+                continue
+            statements = [plain_statement(f"DELETE FROM temp.{name}" if name == SEQUENCES else as_temporary(sql))]
+            for insert in inserts(self.session, "temp", name, sql) if kind == "table" else ():
+                statements.append(plain_statement(*insert))
+                size += len(statements[-1])
+                if size > BYTES_MAX:
+                    raise CannotOutlastError(f"cannot commit: the temporary table {name} is too large to outlast its transaction. {ADVICE}")
+            # SQLite makes that table only for AUTOINCREMENT.
+            if name != SEQUENCES or len(statements) > 1:
+                found.append(Object(kind, name, statements))
+        return found
+
+
+def as_temporary(sql: str) -> str:
+    """SQLite stores a definition without TEMP."""
+    if head := re.match("CREATE (UNIQUE )?INDEX ", sql):
+        return f"{head[0]}temp.{sql[head.end():]}"
+    return f"CREATE TEMP {sql.removeprefix('CREATE ')}"
