@@ -152,9 +152,9 @@ class Control:
         if self.autocommit is False and session.in_transaction and "IMMEDIATE" in sql.upper():
             return session.take_write_lock()
         session.begin(sql)
-        if session.lock_timeout is not None and session.pending and TAKES_LOCK.search(sql):
+        if session.lock_timeout is not None and TAKES_LOCK.search(sql):
             try:
-                session.read("SELECT", statement("SELECT 1"))
+                session.begin_now()
             except BaseException:
                 session.rollback()
                 raise

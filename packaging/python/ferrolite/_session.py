@@ -24,6 +24,7 @@ from ._attempts import ABANDON_S, Attempts, Call, RefusedError, RetryError
 from ._errors import OutcomeUnknownError, TransactionLostError, exception, failure
 from ._heartbeat import HEARTBEAT, INTERVAL_S
 from ._link import SILENCE_S
+from ._lock_wait import LockWait
 from ._nodes import Cluster, close_all
 from ._process import reraise_interruption, runtime
 from ._retry import note_loss, note_stored, note_write, refuse_after_loss
@@ -47,6 +48,7 @@ APPLIED_BEFORE = ("SQLite error: the request was applied before", "SQLite error:
 # Behind a load balancer, the process on the other side of a fork may have spent the next free baton too.
 RENEWALS_MAX = 8
 TAKES_LOCK = re.compile("IMMEDIATE|EXCLUSIVE", re.IGNORECASE)
+IS_DEFERRED = re.compile(r"\s*BEGIN(\s+(DEFERRED|TRANSACTION))*[\s;]*", re.IGNORECASE)
 SCRIPT = "a script"
 LOST = "the transaction is lost, and nothing of it is stored"
 RESULT_LOST = "outcome unknown: the write has run, but its result was lost with a response. Do not repeat it"
@@ -172,6 +174,11 @@ class Session:
             self.pending = sql
 
     @exclusive
+    def begin_now(self) -> None:
+        if self.pending:
+            self.run_first(self.pending, "SELECT", "")
+
+    @exclusive
     def take_write_lock(self) -> None:
         """Makes the open transaction an immediate one. A node takes the lock for any write, even for one that SQLite then refuses."""
         if self.pending:
@@ -207,9 +214,6 @@ class Session:
     @exclusive
     def compiles(self, sql: str) -> bool:
         return not self.dispatch("EXPLAIN", f'{{"type":"describe","sql":{encode_basestring(sql)}}}').error
-
-    def is_lock_timeout(self, error: sqlite3.Error) -> bool:
-        return self.lock_timeout is not None and str(error) == "database is locked"
 
     def warn_unless_ended(self) -> None:
         """Version 0.5.0 committed every script, so an application may not know that it must end this transaction."""
@@ -323,8 +327,10 @@ class Session:
     def run_first(self, begin: str, verb: str, request: str) -> Outcome:
         """The first statement can simply begin again. BEGIN goes ahead, because only its baton can free the lock without a response."""
         def attempt(attempts: Attempts) -> Outcome:
-            begun = self.unless_transient(self.ask(attempts, None, execute(statement(begin))))
+            begun = self.send_begin(attempts, begin, verb)
             self.check(begun.error)
+            if not request:
+                return begun
             try:
                 return self.unless_transient(self.ask(attempts, begun.baton, request))
             except RefusedError as refusal:
@@ -336,6 +342,16 @@ class Session:
         # The statement may also have rolled the transaction back.
         self.pending = None
         return outcome
+
+    def send_begin(self, attempts: Attempts, begin: str, verb: str) -> Outcome:
+        """With `lock_timeout`, it also takes the write lock if the first statement would, because only such a wait can be told from a long statement."""
+        if self.lock_timeout is not None and verb in WRITES and IS_DEFERRED.fullmatch(begin):
+            begin = "BEGIN IMMEDIATE"
+        if self.lock_timeout is None or not self.call or not TAKES_LOCK.search(begin):
+            return self.unless_transient(self.ask(attempts, None, execute(statement(begin))))
+        query = statement("SELECT 1")
+        with LockWait(self.call, self.lock_timeout, lambda: Session(self.cluster, self.headers, "linearizable", 0).read("SELECT", query)):
+            return self.unless_transient(self.ask(attempts, None, request_for("BEGIN", [statement(begin), query])))
 
     def unless_transient(self, outcome: Outcome, *, has_parts: bool = False) -> Outcome:
         """A transaction that has begun is unwanted until `enter` takes it."""

@@ -156,8 +156,8 @@ class Temporaries:
                 finally:
                     if self.may_have_changed:
                         self.commit(session.commit)
-            except TransactionLostError as error:
-                if attempts == ATTEMPTS_MAX or session.is_lock_timeout(error):
+            except TransactionLostError:
+                if attempts == ATTEMPTS_MAX:
                     raise
             finally:
                 session.rollback()

@@ -33,7 +33,9 @@ class Results(unittest.TestResult):
     def stopTest(self, case: unittest.TestCase) -> None:
         self.names.add(name_of(case))
         while self.connections:
-            self.connections.pop()._session.rollback()
+            # A factory may have left it without one.
+            if session := getattr(self.connections.pop(), "_session", None):
+                session.rollback()
         db = ferrolite.connect(self.url)
         drops = db.execute("""SELECT format('DROP %s IF EXISTS "%w";', type, name) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'""")
         db.executescript("PRAGMA foreign_keys = OFF;" + "".join(sql for (sql,) in drops))

@@ -119,6 +119,43 @@ def test_pragmas_outlast_a_transaction_that_is_lost_with_all_nodes(connect, othe
     assert [db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("foreign_keys", "legacy_alter_table", "recursive_triggers")] == [0, 1, 1]
 
 
+@pytest.mark.parametrize(("sql", "is_open"), [("BEGIN IMMEDIATE", False), ("INSERT INTO orders VALUES(3)", True)])
+def test_a_wait_for_the_lock_ends_and_leaves_it_to_its_holder(connect, other, sql, is_open):
+    holder, db = connect(lock_timeout=5), connect(lock_timeout=600)
+    assert db.execute("PRAGMA busy_timeout = 10").fetchall() == [(10,)]
+    holder.execute("BEGIN EXCLUSIVE")
+    with pytest.raises(ferrolite.OperationalError, match=r"^database is locked$") as raised:
+        db.execute(sql)
+    assert (raised.value.sqlite_errorcode, db.in_transaction) == (sqlite3.SQLITE_BUSY, is_open)
+    with holder:
+        holder.execute("INSERT INTO orders VALUES(2)")
+    db.execute("PRAGMA busy_timeout = 60000")
+    with db:
+        db.execute(sql)
+    assert other.execute("SELECT count(*) FROM orders").fetchone() == (2 + is_open,)
+
+
+def test_an_election_is_no_wait_for_the_lock(connect, other, cluster):
+    db = connect(lock_timeout=0)
+    cluster.leader().kill()
+    with db:
+        db.execute("DELETE FROM orders")
+    assert other.execute("SELECT * FROM orders").fetchall() == []
+
+
+def test_invalid_text_is_an_error_unless_a_factory_takes_its_bytes(connect, other):
+    db, query = connect(), "SELECT CAST(x'4dfc' AS TEXT) AS name, 'é', x'fc'"
+    for stream in (False, True):
+        db.text_factory = str
+        with pytest.raises(ferrolite.OperationalError, match="Could not decode to UTF-8 column 'name'"):
+            next(db.cursor(stream=stream).execute(query))
+        for db.text_factory in (bytes, lambda data: data.decode("latin-1")):
+            expected = (db.text_factory(b"M\xfc"), db.text_factory("é".encode()), b"\xfc")
+            assert repr(db.cursor(stream=stream).execute(query).fetchall()) == repr([expected])
+    db.execute("UPDATE orders SET id = 2")
+    assert db.execute(query).fetchone()[0] == "Mü"
+
+
 def test_a_subclass_has_attributes_and_rows_of_sqlite3(connect, other):
     class Named(ferrolite.Connection):
         def __init__(self, *arguments, **options):

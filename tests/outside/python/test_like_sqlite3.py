@@ -73,7 +73,7 @@ def test_random_calls_do_what_they_do_on_a_file(connect, tmp_path, autocommit, i
     with contextlib.closing(sqlite3.connect(tmp_path / "db")) as their_second:
         our_second = connect()
         for db in (our_second, their_second):
-            db.executescript(f"PRAGMA journal_mode = WAL; {SCHEMA}")
+            db.executescript(f"PRAGMA journal_mode = WAL; PRAGMA user_version = 0; {SCHEMA}")
         for temporary in ([], [TEMPORARY] * 3):
             groups, calls = [WRITES, WRITES, DDL, PRAGMAS, SAVEPOINTS, ENDS, READS, *temporary], []
             with contextlib.closing(sqlite3.connect(tmp_path / "db", **options)) as theirs, contextlib.closing(connect(foreign_keys=False, **options)) as ours:

@@ -19,7 +19,7 @@ from ferrolite._session import warn_of_script
 
 OPTIONS: dict[str, Callable[[str], object]] = {
     "timeout": float, "level": str, "isolation_level": str, "detect_types": int, "ca_file": str, "cert_file": str, "key_file": str,
-    "user": str, "password": str, "foreign_keys": util.asbool,
+    "user": str, "password": str, "foreign_keys": util.asbool, "lock_timeout": float,
 }
 READ_COMMITTED = "READ COMMITTED"
 
