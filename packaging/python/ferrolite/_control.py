@@ -73,13 +73,14 @@ class Control:
 
     def end(self, how: str) -> None:
         """Ends the transaction on the node. With `autocommit=False`, the next statement begins another."""
-        if self.in_transaction:
-            self.trace(how)
-        if how == "COMMIT":
-            self.temporaries.commit(self.session.commit)
-        else:
-            self.session.rollback()
-        self.is_implicit &= self.autocommit is False
+        with self.session.lock:
+            if self.in_transaction:
+                self.trace(how)
+            if how == "COMMIT":
+                self.temporaries.commit(self.session.commit)
+            else:
+                self.session.rollback()
+            self.is_implicit &= self.autocommit is False
 
     def finish(self, how: str) -> None:
         """What `commit()` and `rollback()` do."""

@@ -20,8 +20,9 @@ ROWID_NAMES = ("rowid", "_rowid_", "oid")
 
 def query(session: Session, sql: str) -> Iterator[list[Any]]:
     if result := session.read("SELECT", statement(sql)):
-        return iter(result["rows"])
-    return itertools.chain.from_iterable(session.stream(statement(sql)).rows())
+        yield from result["rows"]
+    else:
+        yield from itertools.chain.from_iterable(session.stream(statement(sql)).rows())
 
 
 def objects(session: Session, schema: str) -> list[list[Any]]:

@@ -231,26 +231,25 @@ class Temporaries:
         session = self.session
         if self.depth is None or not session.in_transaction:
             return work()
-        with session.lock:
-            if not session.committing:
-                try:
-                    found = self.read() if self.may_have_changed else self.kept
-                    drops = [f"DROP {it.kind} temp.{quoted(it.name)}" for it in reversed(found) if it.kind != "index" and it.name != SEQUENCES]
-                    self.send([f"SAVEPOINT {SAVEPOINT}", SAVE_COUNTERS, *drops], [], RESTORE_COUNTERS)
-                except TransactionLostError:
-                    work()
-                    raise
-                self.committing = found
+        if not session.committing:
             try:
-                result = work()
-            except sqlite3.Error as error:
-                reraise_interruption(error)
-                if not isinstance(error, OutcomeUnknownError) or self.committing == self.kept:
-                    self.committing = None
-                self.undo()
+                found = self.read() if self.may_have_changed else self.kept
+                drops = [f"DROP {it.kind} temp.{quoted(it.name)}" for it in reversed(found) if it.kind != "index" and it.name != SEQUENCES]
+                self.send([f"SAVEPOINT {SAVEPOINT}", SAVE_COUNTERS, *drops], [], RESTORE_COUNTERS)
+            except TransactionLostError:
+                work()
                 raise
-            self.keep(self.committing or [])
-            return result
+            self.committing = found
+        try:
+            result = work()
+        except sqlite3.Error as error:
+            reraise_interruption(error)
+            if not isinstance(error, OutcomeUnknownError) or self.committing == self.kept:
+                self.committing = None
+            self.undo()
+            raise
+        self.keep(self.committing or [])
+        return result
 
     def keep(self, found: list[Object]) -> None:
         self.kept, self.committing, self.depth = found, None, None

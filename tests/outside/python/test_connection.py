@@ -35,6 +35,15 @@ def test_a_temporary_table_holds_no_lock_and_no_snapshot(connect, other, cluster
     assert other.execute("SELECT * FROM copy").fetchall() == [(1,), (2,)]
 
 
+def test_a_temporary_table_waits_for_no_writer(connect, other, cluster):
+    other.executescript("BEGIN IMMEDIATE; DELETE FROM orders")
+    with connect() as db:
+        db.execute("CREATE TEMP TABLE copy AS SELECT * FROM orders")
+        db.execute("INSERT INTO copy VALUES(2)")
+    assert db.execute("SELECT * FROM copy").fetchall() == [(1,), (2,)]
+    assert is_locked(cluster)
+
+
 @pytest.mark.parametrize("options", [{}, {"autocommit": False}])
 def test_a_snapshot_begins_with_the_first_use_of_a_permanent_table(connect, other, options):
     db = connect(**options)
