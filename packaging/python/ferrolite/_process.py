@@ -1,11 +1,13 @@
 """What can happen to the process around the driver: a fork, the patches of gevent or eventlet, and signals."""
-import inspect
 import os
 import signal
 import socket
 import threading
 from collections.abc import Hashable
 from types import FrameType
+
+# `inspect.CO_VARARGS`. That module is slow to import.
+HAS_VARARGS = 4
 
 
 def runtime() -> Hashable:
@@ -30,7 +32,9 @@ def reraise_interruption(error: BaseException) -> None:
 
 def is_signal_handler(frame: FrameType) -> bool:
     """A handler may have uninstalled itself, so it is known by its argument, the interrupted frame, unless it has deleted that."""
-    names, rest, _, values = inspect.getargvalues(frame)
+    code, values = frame.f_code, frame.f_locals
+    count = code.co_argcount + code.co_kwonlyargcount
+    names, rest = code.co_varnames[:count], code.co_varnames[count] if code.co_flags & HAS_VARARGS else None
     if any(name not in values for name in [*names, rest] if name):
         return any(getattr(signal.getsignal(number), "__code__", None) is frame.f_code for number in signal.valid_signals())
     arguments = [values[name] for name in names]

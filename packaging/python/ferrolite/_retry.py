@@ -18,7 +18,6 @@ import random
 import threading
 import weakref
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, Self
 
 from ._errors import TransactionLostError
@@ -136,6 +135,9 @@ def reporting(work: Callable[..., Any]) -> Callable[..., Any]:
 @functools.cache
 def follow_threads() -> None:
     """Python gives a thread no copy of the context, and has no hook for that."""
+    # A program may first connect while it exits, when this import fails.
+    from concurrent.futures import ThreadPoolExecutor
+
     start, submit = threading.Thread.start, ThreadPoolExecutor.submit
 
     def start_reporting(self: Any) -> None:

@@ -191,7 +191,7 @@ def main() -> None:
     parser.add_argument("--only", default="")
     options = parser.parse_args()
     it, bound = Checks(options.server, options.work), functools.partial
-    own = ("driver", "failover", "transact", "django", "middleware", "sqlalchemy", "inserts", "asyncio", "random_calls",
+    own = ("driver", "failover", "transact", "django", "middleware", "sqlalchemy", "inserts", "asyncio", "random_calls", "redirect",
            "like_sqlite3", "connection")
     checks = {"git URL": it.git_url} | {f"own {name}": bound(it.own, name) for name in own}
     checks["oldest versions"] = bound(it.oldest, "test" if options.all else "not (hundred or parallel or memory or dumps or zones)")

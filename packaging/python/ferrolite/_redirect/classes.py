@@ -1,0 +1,243 @@
+"""What takes the place of `sqlite3.connect`, `Connection` and `Cursor`.
+
+The classes extend the real ones, and forward to the driver if they belong to the redirected file. The real handle is then an empty database in
+memory. It checks arguments and threads, and gives `sqlite3.Row` the names of columns, but refuses all other work.
+"""
+from __future__ import annotations
+
+import _sqlite3
+import abc
+import functools
+import sys
+
+from .names import access
+from .target import RedirectError, Target
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+RealConnection: Any = _sqlite3.Connection
+RealCursor: Any = _sqlite3.Cursor
+OPTIONS = ("timeout", "detect_types", "isolation_level", "check_same_thread", "factory", "cached_statements", "uri")
+# It fails if the connection is closed or belongs to another thread, and is fast.
+check = RealConnection.getlimit
+
+
+class Replacing(abc.ABCMeta):
+    """Connections to other files, and their cursors, are of the real classes, and still count as instances."""
+
+    def __instancecheck__(cls, instance: object) -> bool:
+        return isinstance(instance, cls.__base__ or ()) if cls in (Connection, Cursor) else type.__instancecheck__(cls, instance)
+
+    def __subclasscheck__(cls, other: type) -> bool:
+        return issubclass(other, cls.__base__ or ()) if cls in (Connection, Cursor) else type.__subclasscheck__(cls, other)
+
+
+@functools.cache
+def mixed(factory: type, own: type) -> type:
+    """For a subclass that is older than the redirection."""
+    return own if factory is own.__base__ else type(factory.__name__, (factory, own), {"__module__": factory.__module__})
+
+
+def redirecting(factory: Any, own: type) -> Any:
+    is_older = isinstance(factory, type) and issubclass(factory, own) and own not in factory.__mro__
+    return mixed(factory, own) if is_older else factory
+
+
+def connect(database: Any, *arguments: Any, **options: Any) -> Any:
+    """Opens the cluster if `database` names the redirected file, and is `sqlite3.connect` otherwise."""
+    given = dict(zip(OPTIONS, arguments, strict=False)) | options
+    if access(database, given.get("uri")):
+        factory = redirecting(given.get("factory", Connection), Connection)
+        if len(arguments) > (at := OPTIONS.index("factory")):
+            arguments = (*arguments[:at], factory, *arguments[at + 1:])
+        elif factory is Connection and "factory" not in options:
+            return Connection(database, *arguments, **options)
+        else:
+            options["factory"] = factory
+    return _sqlite3.connect(database, *arguments, **options)
+
+
+def only_describes(action: int, *_: object) -> int:
+    return _sqlite3.SQLITE_OK if action == _sqlite3.SQLITE_SELECT else _sqlite3.SQLITE_DENY
+
+
+class Connection(RealConnection, metaclass=Replacing):  # type: ignore[misc]
+    __slots__ = ("_ferrolite",)
+    __module__ = "sqlite3"
+    _ferrolite: Any
+
+    def __new__(cls, *_: Any, **__: Any) -> Any:
+        connection = super().__new__(cls)
+        connection._ferrolite = None
+        return connection
+
+    def __init__(self, database: Any, *arguments: Any, **options: Any) -> None:
+        given = dict(zip(OPTIONS, arguments, strict=False)) | options
+        if earlier := self._ferrolite:
+            self._ferrolite = None
+            earlier.close()
+        if not ((mode := access(database, given.get("uri"))) and (target := Target.current)):
+            RealConnection.__init__(self, database, *arguments, **options)
+            return
+        from .remote import Remote
+
+        try:
+            target.check()
+            cluster = target.options()
+        except RedirectError as error:
+            raise _sqlite3.OperationalError(str(error)) from None
+        if sys.version_info >= (3, 12):
+            options.pop("autocommit", None)
+        RealConnection.__init__(self, ":memory:", *arguments, **options)
+        try:
+            # With an open transaction, the handle cannot be the target of a backup.
+            RealCursor(self).executescript("BEGIN; PRAGMA user_version")
+            RealConnection.set_authorizer(self, only_describes)
+            self._ferrolite = Remote(target.path, given, cluster, is_read_only=mode == "ro")
+        except BaseException:
+            RealConnection.close(self)
+            raise
+
+    def cursor(self, factory: Any = None) -> Any:
+        if self._ferrolite is None:
+            return RealConnection.cursor(self, factory or RealCursor)
+        return RealConnection.cursor(self, Cursor if factory is None else redirecting(factory, Cursor))
+
+    def execute(self, /, *arguments: Any) -> Any:
+        return RealConnection.cursor(self, Cursor).execute(*arguments) if self._ferrolite else RealConnection.execute(self, *arguments)
+
+    def executemany(self, /, *arguments: Any) -> Any:
+        return RealConnection.cursor(self, Cursor).executemany(*arguments) if self._ferrolite else RealConnection.executemany(self, *arguments)
+
+    def executescript(self, /, *arguments: Any) -> Any:
+        return RealConnection.cursor(self, Cursor).executescript(*arguments) if self._ferrolite else RealConnection.executescript(self, *arguments)
+
+    def close(self) -> None:
+        RealConnection.close(self)
+        if self._ferrolite:
+            self._ferrolite.close()
+
+    def interrupt(self) -> None:
+        (self._ferrolite or super()).interrupt()
+
+
+def forwarded_method(name: str) -> Callable[..., Any]:
+    def method(self: Connection, /, *arguments: Any, **options: Any) -> Any:
+        if (remote := self._ferrolite) is None:
+            return real(self, *arguments, **options)
+        if is_registration:
+            real(self, *arguments, **options)
+        else:
+            check(self, 0)
+        return (getattr(remote, name, None) or remote.refuse(f"{name}()"))(*arguments, **options)
+
+    real, is_registration = getattr(RealConnection, name), name.startswith("create_")
+    return functools.update_wrapper(method, real)
+
+
+def forwarded_attribute(owner: type, name: str) -> property:
+    def get(self: Any) -> Any:
+        return real.__get__(self) if self._ferrolite is None else getattr(self._ferrolite, name)
+
+    def put(self: Any, value: Any) -> None:
+        if self._ferrolite is None or name not in ("autocommit", "isolation_level", "text_factory"):
+            real.__set__(self, value)
+        else:
+            setattr(self._ferrolite, name, value)
+
+    real = getattr(owner, name)
+    return property(get, put)
+
+
+@functools.lru_cache(maxsize=512)
+def describing(description: tuple[tuple[str, ...], ...]) -> str:
+    return "SELECT " + ", ".join('0 AS "' + name.replace('"', '""') + '"' for name, *_ in description) + " WHERE 0"
+
+
+class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
+    __module__ = "sqlite3"
+    _ferrolite: Any = None
+
+    def __init__(self, connection: Any, /) -> None:
+        RealCursor.__init__(self, connection)
+        remote = getattr(connection, "_ferrolite", None)
+        self._ferrolite = remote and remote.cursor_class(remote)
+
+    def execute(self, sql: str, parameters: Any = (), /) -> Any:
+        if (remote := self._ferrolite) is None:
+            return RealCursor.execute(self, sql, parameters)
+        check(self.connection, 0)
+        if description := remote.execute(sql, parameters).description:
+            RealCursor.execute(self, describing(description))
+        return self
+
+    def executemany(self, sql: str, parameters: Any, /) -> Any:
+        usable(self).executemany(sql, parameters)
+        return self
+
+    def executescript(self, script: str, /) -> Any:
+        usable(self).executescript(script)
+        return self
+
+    def fetchone(self) -> Any:
+        if self._ferrolite is None:
+            return RealCursor.fetchone(self)
+        rows = fetch(self, 1)
+        return rows[0] if rows else None
+
+    def fetchmany(self, size: int | None = None) -> Any:
+        size = self.arraysize if size is None else size
+        return RealCursor.fetchmany(self, size) if self._ferrolite is None else fetch(self, size if size > 0 or takes_no_rows(size) else None)
+
+    def fetchall(self) -> Any:
+        return RealCursor.fetchall(self) if self._ferrolite is None else fetch(self, None)
+
+    def __next__(self) -> Any:
+        if (remote := self._ferrolite) is None:
+            return RealCursor.__next__(self)
+        check(self.connection, 0)
+        row = tuple(next(remote._rows)) if remote.is_plain() else next(remote)
+        return row if (factory := self.row_factory) is None else factory(self, row)
+
+    def close(self) -> None:
+        if self._ferrolite:
+            usable(self).close()
+        RealCursor.close(self)
+
+
+def usable(cursor: Cursor) -> Any:
+    """What does the work of the cursor."""
+    if cursor._ferrolite is None:
+        return super(Cursor, cursor)
+    check(cursor.connection, 0)
+    return cursor._ferrolite
+
+
+def fetch(cursor: Cursor, count: int | None) -> Any:
+    check(cursor.connection, 0)
+    rows = cursor._ferrolite._fetch(count)
+    return rows if (factory := cursor.row_factory) is None else [factory(cursor, row) for row in rows]
+
+
+def takes_no_rows(size: int) -> bool:
+    """What `fetchmany` does with 0 or less depends on the release of Python."""
+    db = RealConnection(":memory:")
+    try:
+        return not db.execute("SELECT 1").fetchmany(size)
+    finally:
+        db.close()
+
+
+def forward_the_rest() -> None:
+    """A method of a later Python is thus refused, and does not reach the empty handle."""
+    for name, member in vars(RealConnection).items():
+        if name not in vars(Connection) and (name[0] != "_" or name == "__exit__") and name != "row_factory" and not name[0].isupper():
+            setattr(Connection, name, forwarded_method(name) if callable(member) else forwarded_attribute(RealConnection, name))
+    for name in ("description", "lastrowid", "rowcount"):
+        setattr(Cursor, name, forwarded_attribute(RealCursor, name))
+
+
+forward_the_rest()
