@@ -210,6 +210,8 @@ class Control:
             raise
         if does == "PRAGMA":
             self.pragmas.note(sql)
+        elif does == "RELEASE":
+            self.is_implicit &= session.in_transaction
         return result
 
     def is_invalid(self, sql: str, error: sqlite3.Error) -> bool:

@@ -1,10 +1,11 @@
 """`executescript`. Statements share a request, except for those that the driver must follow."""
+import collections
 import re
 
 from ._control import RETURNS_ONLY, Control
 from ._pragmas import is_lasting, parse
 from ._statements import CREATE_TEMP, may_store, split, statement, verb
-from ._temporary import is_about_savepoint, leaves_nothing
+from ._temporary import CannotOutlastError, is_about_savepoint
 
 # The results of a request must be small enough to be stored with its idempotency key.
 BATCH_STATEMENTS_MAX = 500
@@ -21,30 +22,51 @@ def run_script(control: Control, script: str) -> None:
         control.end("COMMIT")
     control.prepare()
     is_inside = control.in_transaction
-    is_plain = not (is_inside or control.temporaries.may_exist)
-    if is_plain and len(script) > SHORT_BYTES and not (control.trace_callback or MAY_NEED_FOLLOWING.search(script)):
+    if len(script) > SHORT_BYTES and not (is_inside or control.temporaries.may_exist or control.trace_callback or MAY_NEED_FOLLOWING.search(script)):
         control.has_stored = True
         return control.run("", "", lambda: session.run_script(script))
     statements = [sql for sql in split(script) if verb(sql)]
-    # Temporary tables of any size can live within one request.
-    is_closed = is_plain and leaves_nothing(statements, lambda does, sql: is_followed(does, sql, is_inside=False))
     stores = is_inside and any(map(may_store, statements))
-    waiting: list[str] = []
     try:
-        for sql in statements:
-            does = verb(sql)
-            has_temporaries = control.temporaries.may_exist or (does == CREATE_TEMP and (session.in_transaction or not is_closed))
-            # A node would take a lone COMMIT for the repetition of a lost one.
-            if has_temporaries or is_followed(does, sql, is_inside=control.in_transaction) or (does == "COMMIT" and not waiting):
-                send(control, waiting)
-                waiting = []
-                run_alone(control, does, sql.strip(), is_inside=is_inside)
-            else:
-                waiting.append(sql)
-        send(control, waiting)
+        run_statements(control, collections.deque(statements), is_inside=is_inside)
     finally:
         if stores:
             session.warn_unless_ended()
+
+
+def run_statements(control: Control, statements: collections.deque[str], *, is_inside: bool) -> None:
+    waiting: list[str] = []
+    while statements:
+        does = verb(sql := statements.popleft())
+        is_temporary = does == CREATE_TEMP or control.temporaries.may_exist
+        # A node would take a lone COMMIT for the repetition of a lost one.
+        if not (is_temporary or is_followed(does, sql, is_inside=control.in_transaction) or (does == "COMMIT" and not waiting)):
+            waiting.append(sql)
+            continue
+        send(control, waiting)
+        waiting = []
+        if does == "PRAGMA" and is_inside and control.session.in_transaction:
+            control.pragmas.may_go_ahead(sql, is_needed=True)
+        was_open = control.in_transaction
+        try:
+            control.execute(does, sql.strip(), is_in_script=True)
+        except CannotOutlastError:
+            if was_open:
+                raise
+            statements.appendleft(sql)
+            run_together(control, statements)
+    send(control, waiting)
+
+
+def run_together(control: Control, statements: collections.deque[str]) -> None:
+    """A temporary table of any size can live in one transaction. This one ends before the script's own next one."""
+    control.session.begin("BEGIN READONLY")
+    try:
+        while statements and not is_followed(does := verb(statements[0]), statements[0], is_inside=True):
+            control.execute(does, statements.popleft().strip(), is_in_script=True)
+        control.end("COMMIT")
+    finally:
+        control.session.rollback()
 
 
 def is_followed(does: str, sql: str, *, is_inside: bool) -> bool:
@@ -52,12 +74,6 @@ def is_followed(does: str, sql: str, *, is_inside: bool) -> bool:
         return is_lasting(sql) or (is_inside and parse(sql)[0] == "foreign_keys")
     # A COMMIT is sent alone, so that a failover resolves it.
     return is_about_savepoint(does) or (is_inside and does in ("BEGIN", "COMMIT", "ROLLBACK", "VACUUM"))
-
-
-def run_alone(control: Control, does: str, sql: str, *, is_inside: bool) -> None:
-    if does == "PRAGMA" and is_inside and control.session.in_transaction:
-        control.pragmas.may_go_ahead(sql, is_needed=True)
-    control.execute(does, sql, is_in_script=True)
 
 
 def send(control: Control, statements: list[str]) -> None:

@@ -22,7 +22,6 @@ from ._statements import (
     quoted,
     tokens,
     unquoted,
-    verb,
 )
 
 T = TypeVar("T")
@@ -67,20 +66,6 @@ def is_about_savepoint(does: str) -> bool:
 def words_of(does: str, sql: str) -> set[str]:
     """All but queries, writes and CREATE TEMP count as a use of `main`."""
     return {*map(unquoted, tokens(sql))} if does in READS or does in WRITES or does == CREATE_TEMP else {"main"}
-
-
-def leaves_nothing(script: list[str], ends_request: Callable[[str, str], bool]) -> bool:
-    """Whether each request of a script drops all temporary objects that it makes, if it runs to its end."""
-    made: set[str] = set()
-    for sql in script:
-        does = verb(sql)
-        if made and (ends_request(does, sql) or does == "ROLLBACK" or (does == "ALTER" and made & {*map(unquoted, tokens(sql))})):
-            return False
-        if does in (CREATE_TEMP, "DROP"):
-            words = [unquoted(it) for it in tokens(sql)][2:]
-            name = next((it for it in words if it not in ("table", "view", "trigger", "if", "not", "exists", "temp", ".")), "")
-            (made.add if does == CREATE_TEMP else made.discard)(name)
-    return not made
 
 
 class Temporaries:

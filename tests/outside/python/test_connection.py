@@ -82,6 +82,8 @@ def test_a_commit_fails_if_a_temporary_table_cannot_outlast_it(connect, other):
     db, create = connect(), "CREATE TEMP TABLE copy AS SELECT zeroblob(4000000) FROM (VALUES(1), (2))"
     with pytest.raises(ferrolite.OperationalError, match="too large"):
         db.execute(create)
+    with pytest.raises(ferrolite.OperationalError, match="too large"):
+        db.executescript(f"{create}; INSERT INTO orders VALUES(3)")
     db.executescript(f"{create}; INSERT INTO orders VALUES(2); DROP TABLE copy")
     db.execute("DELETE FROM orders")
     db.execute(create)

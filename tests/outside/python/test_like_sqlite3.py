@@ -83,11 +83,10 @@ def test_random_calls_do_what_they_do_on_a_file(connect, tmp_path, autocommit, i
                     if not call[0].startswith("execute") and expected:
                         # After SQL has ended the transaction of `autocommit=False`, `sqlite3` refuses these for good. The driver begins the next one.
                         theirs.execute("BEGIN")
-                        theirs.rollback()
                         ours.commit()
-                    else:
-                        found = outcome(ours, *call)
-                        assert found == expected, calls[-12:]
+                        expected = outcome(theirs, *call)
+                    found = outcome(ours, *call)
+                    assert found == expected, calls[-12:]
                     assert ours.in_transaction == theirs.in_transaction, calls[-12:]
                     assert our_second.execute(VIEW).fetchall() == their_second.execute(VIEW).fetchall(), calls[-12:]
                 outcome(ours, "execute", "ROLLBACK")
