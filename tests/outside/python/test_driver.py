@@ -188,7 +188,7 @@ def test_autocommit_overrides_the_isolation_level(connect):
 @pytest.mark.parametrize(("script", "kept"), [
     ("INSERT INTO t VALUES(2); CREATE TRIGGER r DELETE ON t BEGIN SELECT ';BEGIN;'; END; -- COMMIT;", []),
     ("INSERT INTO t VALUES(2); COMMIT; BEGIN; INSERT INTO t VALUES(3)", [1, 2]),
-    ("ROLLBACK; BEGIN; INSERT INTO t VALUES(2); COMMIT", [2]),
+    ("ROLLBACK; INSERT INTO t VALUES(2); BEGIN", [2]),
     ("PRAGMA foreign_keys = ON; PRAGMA defer_foreign_keys = OFF; INSERT INTO t VALUES(2)", []),
 ])
 def test_a_script_is_a_part_of_the_transaction(connect, script, kept):
