@@ -121,7 +121,7 @@ def as_application(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
     if getattr(function, "__module__", None) != "sqlite3.dbapi2":
         return function
     frame = sys._getframe()
-    while frame.f_back and frame.f_globals.get("__package__") == __package__:
+    while frame.f_back and frame.f_globals.get("__package__") in (__package__, f"{__package__}._redirect"):
         frame = frame.f_back
     call = (lambda it, value: it(value)).__code__.replace(co_filename=frame.f_code.co_filename, co_firstlineno=frame.f_lineno)
     return functools.partial(types.FunctionType(call, frame.f_globals), function)

@@ -1,7 +1,11 @@
 #!/usr/bin/env python3
-"""Runs CPython's `test_sqlite3` with the driver in the place of `sqlite3`. Exactly the tests in cpython_differences.txt must fail."""
+"""Runs CPython's `test_sqlite3` with the driver in the place of `sqlite3`. Exactly the tests in cpython_differences.txt must fail.
+
+With --redirect, each database is the redirected file instead, and the list is cpython_redirect_differences.txt.
+"""
 import contextlib
 import fnmatch
+import os
 import sqlite3
 import sys
 import unittest
@@ -23,12 +27,22 @@ class Results(unittest.TestResult):
     def __init__(self, url: str) -> None:
         super().__init__()
         self.url = url
-        self.connections: list[ferrolite.Connection] = []
+        self.connections: list[object] = []
         self.names: set[str] = set()
 
     def connect(self, database: object, *more: Any, **options: Any) -> ferrolite.Connection:
         self.connections.append(ferrolite.connect(self.url, *more, **options))
         return self.connections[-1]
+
+    def redirect(self) -> None:
+        def connect(database: object, *more: Any, **options: Any) -> sqlite3.Connection:
+            db = redirecting("app.db", *more, **options)
+            self.connections.append(getattr(db, "_ferrolite", None))
+            return db
+
+        os.environ["RQLITE_HOST"] = self.url
+        ferrolite.redirect("app.db")
+        redirecting, sqlite3.connect = sqlite3.connect, connect
 
     def stopTest(self, case: unittest.TestCase) -> None:
         self.names.add(name_of(case))
@@ -48,16 +62,21 @@ def name_of(case: unittest.TestCase) -> str:
 def main() -> int:
     parser = arguments(__doc__)
     parser.add_argument("tests", type=lambda path: Path(path).resolve(), help="Lib/test of CPython's source")
+    parser.add_argument("--redirect", action="store_true")
     given = parser.parse_args()
     test.__path__ = [str(given.tests)]
     with folder_in_memory() as folder, contextlib.chdir(folder), Node(given.server, "serve", f"{folder}/data", ["-write-lock-wait=1s"]) as node:
         results = Results(node.url)
-        vars(sqlite3).update(connect=results.connect, Connection=ferrolite.Connection, Cursor=ferrolite.Cursor, Row=ferrolite.Row)
+        if given.redirect:
+            results.redirect()
+        else:
+            vars(sqlite3).update(connect=results.connect, Connection=ferrolite.Connection, Cursor=ferrolite.Cursor, Row=ferrolite.Row)
         modules = [f"test.test_sqlite3.{path.stem}" for path in sorted(given.tests.glob("test_sqlite3/test_*.py"))]
         unittest.defaultTestLoader.loadTestsFromNames(modules).run(results)
     failures = {name_of(case): report for case, report in results.errors + results.failures}
     ran = results.names - {name_of(case) for case, _ in results.skipped}
-    patterns = [it for line in (HERE / "cpython_differences.txt").read_text().splitlines() if not line.startswith("#") for it in line.split()]
+    differences = HERE / ("cpython_redirect_differences.txt" if given.redirect else "cpython_differences.txt")
+    patterns = [it for line in differences.read_text().splitlines() if not line.startswith("#") for it in line.split()]
     listed = {name for pattern in patterns for name in fnmatch.filter(ran, pattern)}
     surprises = [f"{name} fails:\n{failures[name]}" for name in sorted(failures.keys() - listed)]
     surprises += [f"{name} is listed, but passes" for name in sorted(listed - failures.keys())]

@@ -2,6 +2,8 @@
 
 The classes extend the real ones, and forward to the driver if they belong to the redirected file. The real handle is then an empty database in
 memory. It checks arguments and threads, and gives `sqlite3.Row` the names of columns, but refuses all other work.
+
+A method may get an object of the real class, as in `sqlite3.Connection.commit(db)`, so the driver's object in `_ferrolite` may be missing.
 """
 from __future__ import annotations
 
@@ -69,14 +71,9 @@ class Connection(RealConnection, metaclass=Replacing):  # type: ignore[misc]
     __module__ = "sqlite3"
     _ferrolite: Any
 
-    def __new__(cls, *_: Any, **__: Any) -> Any:
-        connection = super().__new__(cls)
-        connection._ferrolite = None
-        return connection
-
     def __init__(self, database: Any, *arguments: Any, **options: Any) -> None:
         given = dict(zip(OPTIONS, arguments, strict=False)) | options
-        if earlier := self._ferrolite:
+        if earlier := getattr(self, "_ferrolite", None):
             self._ferrolite = None
             earlier.close()
         if not ((mode := access(database, given.get("uri"))) and (target := Target.current)):
@@ -101,32 +98,35 @@ class Connection(RealConnection, metaclass=Replacing):  # type: ignore[misc]
             RealConnection.close(self)
             raise
 
-    def cursor(self, factory: Any = None) -> Any:
-        if self._ferrolite is None:
-            return RealConnection.cursor(self, factory or RealCursor)
-        return RealConnection.cursor(self, Cursor if factory is None else redirecting(factory, Cursor))
+    def cursor(self, factory: Any = RealCursor) -> Any:
+        if getattr(self, "_ferrolite", None) is None:
+            return RealConnection.cursor(self, factory)
+        return RealConnection.cursor(self, redirecting(factory, Cursor))
 
     def execute(self, /, *arguments: Any) -> Any:
-        return RealConnection.cursor(self, Cursor).execute(*arguments) if self._ferrolite else RealConnection.execute(self, *arguments)
+        return RealConnection.cursor(self, Cursor if getattr(self, "_ferrolite", None) else RealCursor).execute(*arguments)
 
     def executemany(self, /, *arguments: Any) -> Any:
-        return RealConnection.cursor(self, Cursor).executemany(*arguments) if self._ferrolite else RealConnection.executemany(self, *arguments)
+        return RealConnection.cursor(self, Cursor if getattr(self, "_ferrolite", None) else RealCursor).executemany(*arguments)
 
     def executescript(self, /, *arguments: Any) -> Any:
-        return RealConnection.cursor(self, Cursor).executescript(*arguments) if self._ferrolite else RealConnection.executescript(self, *arguments)
+        return RealConnection.cursor(self, Cursor if getattr(self, "_ferrolite", None) else RealCursor).executescript(*arguments)
 
     def close(self) -> None:
         RealConnection.close(self)
-        if self._ferrolite:
+        if getattr(self, "_ferrolite", None):
             self._ferrolite.close()
 
     def interrupt(self) -> None:
-        (self._ferrolite or super()).interrupt()
+        if remote := getattr(self, "_ferrolite", None):
+            remote.interrupt()
+        else:
+            RealConnection.interrupt(self)
 
 
 def forwarded_method(name: str) -> Callable[..., Any]:
     def method(self: Connection, /, *arguments: Any, **options: Any) -> Any:
-        if (remote := self._ferrolite) is None:
+        if (remote := getattr(self, "_ferrolite", None)) is None:
             return real(self, *arguments, **options)
         if is_registration:
             real(self, *arguments, **options)
@@ -140,10 +140,10 @@ def forwarded_method(name: str) -> Callable[..., Any]:
 
 def forwarded_attribute(owner: type, name: str) -> property:
     def get(self: Any) -> Any:
-        return real.__get__(self) if self._ferrolite is None else getattr(self._ferrolite, name)
+        return real.__get__(self) if getattr(self, "_ferrolite", None) is None else getattr(self._ferrolite, name)
 
     def put(self: Any, value: Any) -> None:
-        if self._ferrolite is None or name not in ("autocommit", "isolation_level", "text_factory"):
+        if getattr(self, "_ferrolite", None) is None or name not in ("autocommit", "isolation_level", "text_factory"):
             real.__set__(self, value)
         else:
             setattr(self._ferrolite, name, value)
@@ -159,7 +159,7 @@ def describing(description: tuple[tuple[str, ...], ...]) -> str:
 
 class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
     __module__ = "sqlite3"
-    _ferrolite: Any = None
+    _ferrolite: Any
 
     def __init__(self, connection: Any, /) -> None:
         RealCursor.__init__(self, connection)
@@ -167,7 +167,7 @@ class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
         self._ferrolite = remote and remote.cursor_class(remote)
 
     def execute(self, sql: str, parameters: Any = (), /) -> Any:
-        if (remote := self._ferrolite) is None:
+        if (remote := getattr(self, "_ferrolite", None)) is None:
             return RealCursor.execute(self, sql, parameters)
         check(self.connection, 0)
         if description := remote.execute(sql, parameters).description:
@@ -175,45 +175,47 @@ class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
         return self
 
     def executemany(self, sql: str, parameters: Any, /) -> Any:
-        usable(self).executemany(sql, parameters)
+        call(self, "executemany", sql, parameters)
         return self
 
     def executescript(self, script: str, /) -> Any:
-        usable(self).executescript(script)
+        call(self, "executescript", script)
         return self
 
     def fetchone(self) -> Any:
-        if self._ferrolite is None:
+        if getattr(self, "_ferrolite", None) is None:
             return RealCursor.fetchone(self)
         rows = fetch(self, 1)
         return rows[0] if rows else None
 
     def fetchmany(self, size: int | None = None) -> Any:
         size = self.arraysize if size is None else size
-        return RealCursor.fetchmany(self, size) if self._ferrolite is None else fetch(self, size if size > 0 or takes_no_rows(size) else None)
+        if getattr(self, "_ferrolite", None) is None:
+            return RealCursor.fetchmany(self, size)
+        return fetch(self, size if size > 0 or takes_no_rows(size) else None)
 
     def fetchall(self) -> Any:
-        return RealCursor.fetchall(self) if self._ferrolite is None else fetch(self, None)
+        return RealCursor.fetchall(self) if getattr(self, "_ferrolite", None) is None else fetch(self, None)
 
     def __next__(self) -> Any:
-        if (remote := self._ferrolite) is None:
+        if (remote := getattr(self, "_ferrolite", None)) is None:
             return RealCursor.__next__(self)
         check(self.connection, 0)
         row = tuple(next(remote._rows)) if remote.is_plain() else next(remote)
         return row if (factory := self.row_factory) is None else factory(self, row)
 
     def close(self) -> None:
-        if self._ferrolite:
-            usable(self).close()
+        if getattr(self, "_ferrolite", None):
+            call(self, "close")
         RealCursor.close(self)
 
 
-def usable(cursor: Cursor) -> Any:
-    """What does the work of the cursor."""
-    if cursor._ferrolite is None:
-        return super(Cursor, cursor)
-    check(cursor.connection, 0)
-    return cursor._ferrolite
+def call(cursor: Cursor, name: str, *arguments: Any) -> None:
+    if remote := getattr(cursor, "_ferrolite", None):
+        check(cursor.connection, 0)
+        getattr(remote, name)(*arguments)
+    else:
+        getattr(RealCursor, name)(cursor, *arguments)
 
 
 def fetch(cursor: Cursor, count: int | None) -> Any:

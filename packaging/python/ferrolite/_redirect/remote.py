@@ -90,6 +90,8 @@ class RemoteCursor(Cursor):
         with remote.callbacks.explaining():
             if "\0" in checked_text(script) or not (remote.is_guarded or remote.callbacks.may_concern(script)):
                 return super().executescript(script)
+            if len(script.encode()) > remote.getlimit(sqlite3.SQLITE_LIMIT_SQL_LENGTH):
+                raise sqlite3.DataError("query string is too large")
             # Each statement is judged by the schema that those before it have made.
             if control.is_legacy:
                 remote.commit()
