@@ -201,7 +201,9 @@ class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
         if (remote := getattr(self, "_ferrolite", None)) is None:
             return RealCursor.__next__(self)
         check(self.connection, 0)
-        row = tuple(next(remote._rows)) if remote.is_plain() else next(remote)
+        connection = remote.connection
+        is_plain = remote.plain_at == connection._control.interruptions and connection.text_factory is str
+        row = tuple(next(remote._rows)) if is_plain else remote.next_row()
         return row if (factory := self.row_factory) is None else factory(self, row)
 
     def close(self) -> None:

@@ -9,7 +9,7 @@ from typing import Any, NoReturn, Self, TypeVar
 
 from .._connection import Connection
 from .._control import LEGACY_TRANSACTION_CONTROL
-from .._cursor import Cursor
+from .._cursor import Cursor, Streamed
 from .._errors import failure
 from .._journal import Journal
 from .._pragmas import IS_ON, parse
@@ -49,10 +49,12 @@ class RemoteCursor(Cursor):
     connection: "Remote"
     # How often the connection had been interrupted when the statement began.
     interruptions = 0
+    # The same, once its rows are known to need no conversion.
+    plain_at = -1
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
         remote = self.connection
-        self.interruptions = remote._control.interruptions
+        self.interruptions, self.plain_at = remote._control.interruptions, -1
         try:
             if type(sql) is str and not remote.is_guarded and remote.callbacks.are_unused_by(sql) and "database_list" not in sql:
                 return Cursor.execute(self, sql, parameters)
@@ -103,11 +105,16 @@ class RemoteCursor(Cursor):
                         remote.watched(does, sql, functools.partial(control.interruptibly, work), is_in_script=True)
         return self
 
-    def is_plain(self) -> bool:
-        """Whether the next row needs no check and no conversion."""
-        if self.interruptions != self.connection._control.interruptions:
-            self.end_after_interrupt()
-        return not (self._is_closed or self._converts())
+    def next_row(self) -> Any:
+        for row in self._fetch(1):
+            if not (self._converts() or isinstance(self._rows, Streamed)):
+                self.plain_at = self.interruptions
+            return row
+        raise StopIteration
+
+    def close(self) -> None:
+        super().close()
+        self.plain_at = -1
 
     def _fetch(self, count: int | None) -> list[Any]:
         if self.interruptions != self.connection._control.interruptions:
