@@ -1,6 +1,6 @@
 """Programs that open a SQLite file and know nothing of Ferrolite. `redirected.py` runs each as `file_programs.py NAME`, and compares what they print.
 
-Each imports only its own packages, and prints HALFWAY where the leader is to be killed.
+Each imports only its own packages, and prints HALFWAY where the leader is to be killed. `before_NAME` makes the file that is loaded first.
 """
 import asyncio
 import concurrent.futures
@@ -20,6 +20,7 @@ from pyscript import serving
 
 HALFWAY = "halfway"
 FILES = {"diskcache": "cache/cache.db"}
+SYNAPSE = [sys.executable, "-m", "synapse.app.homeserver", "-c", "server.yaml"]
 
 
 def steps(count):
@@ -64,8 +65,9 @@ def peewee():
     texts = [None, "", "2024-02-29", "2024-02-29 23:59", "2024-02-29T23:59:58.5Z", "2024-02-29 23:59:58+05:30", "07:08", "07:08:09.123456"]
     Event.insert_many([{"at": orm.Value(it, converter=False)} for it in texts]).execute()
     units = ("year", "month", "day", "hour", "minute", "second")
-    print(list(Event.select(Event.parent, *(getattr(Event.at, it) for it in units), *map(Event.at.truncate, units)).tuples()))
-    print(list(Event.select(Event.at.year, orm.fn.count(Event.id), db.extract_date("day", orm.fn.max(Event.at))).group_by(Event.at.year).tuples()))
+    print(db.execute(Event.select(Event.parent, *(getattr(Event.at, it) for it in units), *map(Event.at.truncate, units))).fetchall())
+    years = Event.select(Event.at.year, orm.fn.count(Event.id), db.extract_date("day", orm.fn.max(Event.at)))
+    print(list(years.where(Event.name.is_null(False)).group_by(Event.at.year).tuples()))
     print([Event.select().where(it).count() for it in (Event.name.regexp(r"^\w1"), ~Event.name.regexp(r"(?i)ä\d$"))])
 
 
@@ -180,16 +182,22 @@ def airflow():
     print(Path("results").read_text(), [it["state"] for it in json.loads(call("dags", "list-runs", "sums", "-o", "json").splitlines()[-1])])
 
 
+def before_synapse():
+    """Its migrations need `PRAGMA writable_schema`, so they run on the file."""
+    subprocess.run([*SYNAPSE, "--generate-config", "--server-name", "localhost", "--report-stats=no"], check=True, capture_output=True)
+    Path("server.yaml").write_text(Path("server.yaml").read_text().replace("homeserver.db", "app.db"))
+    subprocess.run([sys.executable, "-m", "synapse._scripts.update_synapse_database", "--database-config", "server.yaml"], check=True, capture_output=True)
+
+
 def synapse():
-    port, command = free_port(), [sys.executable, "-m", "synapse.app.homeserver", "-c", "server.yaml"]
-    subprocess.run([*command, "--generate-config", "--server-name", "localhost", "--report-stats=no"], check=True, capture_output=True)
+    port = free_port()
     Path("own.yaml").write_text(json.dumps({
         "listeners": [{"port": port, "type": "http", "bind_addresses": ["127.0.0.1"], "resources": [{"names": ["client"]}]}], "trusted_key_servers": [],
-        "database": {"name": "sqlite3", "args": {"database": "app.db"}}, "enable_registration": True, "enable_registration_without_verification": True,
+        "enable_registration": True, "enable_registration_without_verification": True,
         "rc_message": {"per_second": 1000, "burst_count": 1000}, "federation_domain_whitelist": [],
     }))
     url = f"http://127.0.0.1:{port}/_matrix/client/v3"
-    with serving([*command, "-c", "own.yaml"], Path("log"), "127.0.0.1", port, 120):
+    with serving([*SYNAPSE, "-c", "own.yaml"], Path("log"), "127.0.0.1", port, 120):
         token = fetch(f"{url}/register", {"username": "a", "password": "a long password", "auth": {"type": "m.login.dummy"}})["access_token"]
         room = fetch(f"{url}/createRoom", {"name": "room"}, token)["room_id"]
         for number in steps(20):

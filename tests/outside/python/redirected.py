@@ -13,14 +13,15 @@ import tempfile
 
 import file_programs
 from pycluster import Cluster, electing
-from pyscript import arguments, conclude, expect, folder_in_memory
+from pyscript import arguments, conclude, expect, folder_in_memory, output
 from pysettings import Settings
 
+PROGRAM = [sys.executable, file_programs.__file__]
 
-def printed(name, prefix=(), variables=None, halfway=lambda: None):
+
+def printed(name, folder, prefix=(), variables=None, halfway=lambda: None):
     lines = []
-    command = [*prefix, sys.executable, file_programs.__file__, name]
-    with tempfile.TemporaryDirectory() as folder, subprocess.Popen(command, cwd=folder, env=variables, stdout=subprocess.PIPE, text=True) as program:
+    with subprocess.Popen([*prefix, *PROGRAM, name], cwd=folder, env=variables, stdout=subprocess.PIPE, text=True) as program:
         for line in program.stdout:
             lines.append(line)
             if line.strip() == file_programs.HALFWAY:
@@ -30,11 +31,19 @@ def printed(name, prefix=(), variables=None, halfway=lambda: None):
 
 
 def compare(name, cluster, settings):
-    login = {"RQLITE_USER": f"app:{settings.password('app')}"} if settings.needs_login else {}
-    leader = cluster.leader()
-    variables = os.environ | settings.trust | login | {"RQLITE_HOST": leader.url, "FERROLITE_HOSTS": ",".join(node.url for node in cluster.nodes)}
-    expected = printed(name)
-    got = printed(name, [sys.executable, "-m", "ferrolite", "run", file_programs.FILES.get(name, "app.db"), "--"], variables, leader.kill)
+    def variables(user):
+        login = {"RQLITE_USER": f"{user}:{settings.password(user)}"} if settings.needs_login else {}
+        return os.environ | settings.trust | login | {"RQLITE_HOST": leader.url, "FERROLITE_HOSTS": ",".join(node.url for node in cluster.nodes)}
+
+    leader, file = cluster.leader(), file_programs.FILES.get(name, "app.db")
+    with tempfile.TemporaryDirectory() as plain, tempfile.TemporaryDirectory() as redirected:
+        if hasattr(file_programs, f"before_{name}"):
+            for folder in (plain, redirected):
+                output(*PROGRAM, f"before_{name}", cwd=folder)
+            output(settings.server, "shell", f".restore {file}", cwd=redirected, env=variables("admin"))
+            os.remove(f"{redirected}/{file}")
+        expected = printed(name, plain)
+        got = printed(name, redirected, [sys.executable, "-m", "ferrolite", "run", file, "--"], variables("app"), leader.kill)
     expect(got == expected, "".join(difflib.unified_diff(expected, got, "file", "cluster")))
     expect(not leader.is_running(), "the leader was not killed")
     cluster.start()

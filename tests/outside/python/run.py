@@ -4,7 +4,8 @@
     run.py --server target/release/ferrolite [--all] [--restarts] [--work DIR] [--only TEXT]
 
 It runs the package's own tests, also with the oldest Django and SQLAlchemy that it declares, and a part of Django's and SQLAlchemy's tests.
---all runs the rest of those, Django 6, a dump of a million rows, and Wagtail and django-oscar under faults. The packages come from PyPI into --work
+--all runs the rest of those, Django 6, a dump of a million rows, and Wagtail, django-oscar and redirected programs under faults.
+The packages come from PyPI into --work
 (default target/python), and a newer Python and uWSGI from conda-forge. --restarts runs restarts.py instead, which measures times; --all then
 chooses its long form. --only selects the checks whose printed name contains the text. Exit status 0 if all passed.
 """
@@ -34,6 +35,15 @@ DJANGO_5, DJANGO_6, SQLALCHEMY = "5.2.20", "6.1.4", "2.1.10"
 # The lower bounds of pyproject.toml.
 OLDEST = ("Django==5.2.0", "SQLAlchemy[asyncio]==2.0.0")
 FOR_TESTS = ("pytest==9.2.0", "PyYAML==6.0.3", "pytest-django==4.14.0", "pytest-xdist==3.9.0", "fastapi==0.170.9", "uvicorn==0.58.0")
+DISKCACHE = "5.6.4"
+# The programs of file_programs.py, and their packages.
+REDIRECTED = {
+    "libraries": ("huey peewee diskcache datasette langgraph sqlalchemy", (
+        "huey==3.6.1", "peewee==4.5.6", f"diskcache=={DISKCACHE}", "datasette==0.65.7", "langgraph==1.3.6", "langgraph-checkpoint-sqlite==3.2.0",
+        f"SQLAlchemy=={SQLALCHEMY}", FOR_TESTS[0])),
+    "Synapse": ("synapse", ("matrix-synapse==1.167.1",)),
+    "Airflow": ("airflow", ("apache-airflow==3.4.1",)),
+}
 # Directories of Django's tests. Each group has a run of its own, because the time of many tests grows with the number of tables.
 DJANGO_TESTS = {
     "small": "transactions transaction_hooks timezones dates datetimes db_functions",
@@ -155,6 +165,22 @@ class Checks:
         work = self.environment("applications", f"SQLAlchemy=={SQLALCHEMY}", "optuna==5.1.0", "Flask-Security==5.9.4", "Flask-SQLAlchemy==3.1.1", "argon2-cffi==25.1.0")
         self.run(python_of(work), "sqlalchemy_apps.py", "--server", self.server)
 
+    def redirected(self, name: str) -> None:
+        programs, packages = REDIRECTED[name]
+        self.run(python_of(self.environment(f"redirected-{name}", *packages)), "redirected.py", "--server", self.server, *programs.split())
+
+    def redirected_suites(self) -> None:
+        work = self.environment("redirected-libraries", *REDIRECTED["libraries"][1])
+        [huey] = work.glob("venv/lib/*/site-packages/huey")
+        diskcache = self.source(work, "diskcache", DISKCACHE)
+        for files, tests, selection in (
+            ("huey_storage.db", [f"{huey}/tests/test_storage.py::TestSqliteStorage"], ""),
+            ("*/cache.db", [f"{diskcache}/tests/test_{it}.py" for it in ("core", "deque", "index", "recipes")], ""),
+        ):
+            with folder_in_memory() as folder, Node(self.server, "serve", f"{folder}/data") as node:
+                self.run(python_of(work), "-m", "ferrolite", "run", "app.db", "--", python_of(work), "-m", "pytest", "-q", "-p", "redirected_suite",
+                         "-k", selection, *tests, cwd=Path(folder), RQLITE_HOST=node.url, SUITE_FILES=files)
+
     def million_rows(self) -> None:
         self.run(python_of(self.main), "million_rows.py", "--server", self.server)
 
@@ -204,6 +230,7 @@ def main() -> None:
         checks["newest like_sqlite3"] = lambda: it.pytest(it.newest, "test_like_sqlite3.py")
         checks["oldest middleware"] = lambda: it.pytest(it.environment("oldest", *OLDEST, *FOR_TESTS), "test_middleware.py")
         checks["SQLAlchemy's applications"] = it.applications
+        checks |= {f"redirected {name}": bound(it.redirected, name) for name in REDIRECTED} | {"redirected suites": it.redirected_suites}
     if options.restarts:
         checks = {"restarts": bound(it.restarts, [] if options.all else ["--together", "--rounds", "1"])}
     conclude([passes(name, check) for name, check in checks.items() if options.only in name])

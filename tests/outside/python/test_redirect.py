@@ -22,7 +22,7 @@ LONG = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n <
 COUNT = "import sqlite3; print(sqlite3.connect('app.db').execute('SELECT count(*) FROM t').fetchone()[0])"
 WRITES = [
     "INSERT INTO t VALUES(2, 'b')", "WITH x AS (SELECT 2) INSERT INTO t(a) SELECT * FROM x", "/* SELECT */ delete from t", "WITH x AS (SELECT 2) UPDATE t SET a = 2",
-    "DROP TABLE t", "CREATE TABLE u(a)", "ALTER TABLE t ADD c", "PRAGMA user_version = 2", "REPLACE INTO t VALUES(2, 'b') RETURNING a",
+    "DROP TABLE t", "CREATE TABLE IF NOT EXISTS u(a)", "ALTER TABLE t ADD c", "PRAGMA user_version = 2", "REPLACE INTO t VALUES(2, 'b') RETURNING a",
 ]
 
 
@@ -185,7 +185,7 @@ def test_a_guard_lets_no_write_pass(opened, guard):
     if guard == "authorizer":
         db.set_authorizer(deny_changes)
     else:
-        db.executescript("PRAGMA query_only = ON" if guard == "query_only" else "SELECT 1; PRAGMA main.'query_only'(0)")
+        db.executescript("PRAGMA query_only = ON" if guard == "query_only" else "CREATE TABLE IF NOT EXISTS t(a); PRAGMA main.'query_only'(0)")
     for sql in WRITES:
         for attempt in (db.execute, lambda sql: db.executescript(f"SELECT 1; {sql};"), lambda sql: db.executescript(f"BEGIN; {sql}; COMMIT")):
             with pytest.raises(sqlite3.DatabaseError, match="not authorized" if guard == "authorizer" else "readonly"):

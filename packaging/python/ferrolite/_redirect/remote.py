@@ -9,6 +9,7 @@ from typing import Any, NoReturn, Self, TypeVar
 
 from .._connection import Connection
 from .._control import LEGACY_TRANSACTION_CONTROL
+from .._copy import query
 from .._cursor import Cursor, Streamed
 from .._errors import failure
 from .._journal import Journal
@@ -30,7 +31,10 @@ LIMITS = {getattr(sqlite3, f"SQLITE_LIMIT_{name}"): value for name, value in {
 }.items()}
 # The options of `setconfig` that a PRAGMA sets too, and those that are fixed.
 CONFIG_PRAGMAS = {"ENABLE_FKEY": "foreign_keys", "LEGACY_ALTER_TABLE": "legacy_alter_table"}
-CONFIG_VALUES = {"ENABLE_TRIGGER": True, "ENABLE_VIEW": True, "ENABLE_LOAD_EXTENSION": False, "WRITABLE_SCHEMA": False, "RESET_DATABASE": False}
+CONFIG_VALUES = dict.fromkeys(["ENABLE_TRIGGER", "ENABLE_VIEW", "DEFENSIVE", "DQS_DML", "DQS_DDL"], True) | dict.fromkeys(
+    ["ENABLE_LOAD_EXTENSION", "ENABLE_FTS3_TOKENIZER", "WRITABLE_SCHEMA", "RESET_DATABASE"], False)
+# These change no result, or only permit what then fails by itself.
+HARMLESS_CONFIG = {"DEFENSIVE", "ENABLE_LOAD_EXTENSION", "ENABLE_QPSG", "NO_CKPT_ON_CLOSE", "TRIGGER_EQP", "WRITABLE_SCHEMA"}
 
 
 class Session(ReplayingSession):
@@ -170,7 +174,12 @@ class Remote(Connection):
         return is_automatic and does in WRITES and not begins_with_cte(sql)
 
     def answer(self, does: str, sql: str) -> Any:
-        """Under `mode=ro`, no SQL may reach the switch with which the nodes refuse writes."""
+        """The result of a statement that is not sent. Under `mode=ro`, no SQL may reach the switch with which the nodes refuse writes."""
+        if self.is_read_only and does in ("CREATE", "DROP") and "EXISTS" in sql.upper():
+            # SQLite permits these if they have nothing to do.
+            self._control.prepare()
+            writes = any(opcode == "Transaction" and p2 for _, opcode, _, p2, *_ in query(self._session, f"EXPLAIN {sql}"))
+            return None if writes else NO_ROWS
         if not (self.is_read_only and does in ("PRAGMA", "EXPLAIN") and "query_only" in map(unquoted, tokens(sql))):
             return None
         if does == "EXPLAIN" or parse(sql)[0] != "query_only" or sum(bool(verb(it)) for it in split(sql)) > 1:
@@ -280,7 +289,7 @@ class Remote(Connection):
         name = config_name(op)
         if name in CONFIG_PRAGMAS:
             Cursor(self).execute(f"PRAGMA {CONFIG_PRAGMAS[name]} = {int(bool(enable))}")
-        if self.getconfig(op) != bool(enable):
+        if name not in HARMLESS_CONFIG and self.getconfig(op) != bool(enable):
             self.refuse(f"this change of SQLITE_DBCONFIG_{name}")
 
 
