@@ -73,7 +73,9 @@ class ReplayingSession(ReaderSession):
 
     def note(self, journal: Journal, work: Work, size: int, outcome: Any) -> None:
         if self.held and work is not Session.commit:
-            journal.add(len(journal.steps), work, size, outcome)
+            # An interrupted query has had no effect, and might never end if it ran again.
+            if getattr(outcome, "sqlite_errorcode", None) != sqlite3.SQLITE_INTERRUPT or not (self.call and self.call.is_interrupted):
+                journal.add(len(journal.steps), work, size, outcome)
             self.journal = journal if journal.is_complete else None
 
     def replay(self, journal: Journal) -> bool:

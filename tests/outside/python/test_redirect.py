@@ -225,8 +225,15 @@ def test_a_statement_can_be_ended(opened, by):
         with pytest.raises(sqlite3.OperationalError, match="interrupted"):
             work()
         timer.join()
-    db.set_progress_handler(lambda: 0, 1000)
+    db.set_progress_handler(None, 0)
+    db.execute("BEGIN")
     db.execute("INSERT INTO t VALUES(2, 2)")
+    calls = []
+    db.set_progress_handler(lambda: calls.append(1) or len(calls) > 100, 1000)
+    with pytest.raises(sqlite3.OperationalError, match="interrupted"):
+        db.execute(LONG)
+    db.set_progress_handler(lambda: 0, 1000)
+    db.commit()
     rows = db.execute("SELECT a FROM t")
     assert (rows.fetchone(), opened().execute("SELECT count(*) FROM t").fetchone()) == ((1,), (2,))
     db.interrupt()
