@@ -261,6 +261,9 @@ def test_a_callback_is_harmless_until_sql_needs_it(opened):
                 attempt(sql)
     db.execute("INSERT INTO lower(a) VALUES('lower(1) LIKE')")
     assert db.execute("SELECT upper('a'), count(*) FROM u").fetchall() == [("A", 0)]
+    opened().execute("CREATE VIEW newer AS SELECT lower(b) FROM t")
+    with pytest.raises(sqlite3.NotSupportedError, match="lower"):
+        db.execute("SELECT * FROM newer")
 
 
 def test_floor_is_that_of_python(opened):

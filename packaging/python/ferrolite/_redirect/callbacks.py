@@ -4,6 +4,7 @@ A node refuses a name that it does not know. If it has a function of the same na
 """
 import contextlib
 import functools
+import math
 import re
 import sqlite3
 import time
@@ -17,9 +18,12 @@ from .._statements import READS, WRITES, tokens, unquoted, verb
 from .calls import calls
 from .equivalents import Plan, equivalent_of, rewritten
 
-# For so long, a view or trigger that another connection has created may go unnoticed.
+# For so long, a change that another connection has made to a known table or view may go unnoticed.
 SCHEMA_S = 1
-PLANS_MAX = 512
+SOURCE = re.compile(r"\b(?:FROM|JOIN)\b\s*([^\s(),;]+)", re.IGNORECASE)
+# What this process has selected from.
+SOURCES: set[str] = set()
+PLANS_MAX, SOURCES_MAX = 512, 10_000
 COLLATIONS = {"nocase", "rtrim"}
 UNKNOWN = re.compile(r"(?:no such|unknown) (function|collation sequence): (.+?)(?:\(\))?$")
 FUNCTIONS: dict[Cluster, dict[str, bool]] = {}
@@ -60,7 +64,7 @@ class Callbacks:
         self.words: list[str] = []
         # The views and tables whose definitions, triggers or indexes need a callback: what they need, and whether a read does too.
         self.dependents: dict[str, tuple[str, bool]] = {}
-        self.valid_until = float("inf")
+        self.valid_until = math.inf
 
     def add_function(self, name: str, count: int, function: object) -> None:
         self.functions.setdefault(folded(name), {})[count] = function
@@ -96,6 +100,11 @@ class Callbacks:
         """What to send for the statement. Raises if a node would run a function of its own in place of the program's."""
         if not (self.functions or self.collations) or verb(sql) in ("COMMIT", "ROLLBACK"):
             return Plan(sql)
+        if sql not in self.plans and self.valid_until != math.inf and not SOURCES.issuperset(sources := SOURCE.findall(sql)):
+            if len(SOURCES) >= SOURCES_MAX:
+                SOURCES.clear()
+            SOURCES.update(sources)
+            self.valid_until = 0
         is_of_concern = self.may_concern(sql)
         if sql not in self.plans:
             if len(self.plans) >= PLANS_MAX:
@@ -145,7 +154,7 @@ class Callbacks:
         self.dependents = dependents
         # A name may have quotes in it, which SQL doubles.
         self.words = [re.split("[\"'`]", name.lower())[0] for name in {*self.functions, *shadowing, *dependents}]
-        self.valid_until = time.monotonic() + SCHEMA_S if shadowing else float("inf")
+        self.valid_until = time.monotonic() + SCHEMA_S if shadowing else math.inf
 
     def find_dependents(self, schema: list[list[str]]) -> dict[str, tuple[str, bool]]:
         found: dict[str, tuple[str, bool]] = {}
