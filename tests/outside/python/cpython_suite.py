@@ -65,7 +65,8 @@ def main() -> int:
     parser.add_argument("--redirect", action="store_true")
     given = parser.parse_args()
     test.__path__ = [str(given.tests)]
-    with folder_in_memory() as folder, contextlib.chdir(folder), Node(given.server, "serve", f"{folder}/data", ["-write-lock-wait=1s"]) as node:
+    flags = [] if given.redirect else ["-write-lock-wait=1s"]
+    with folder_in_memory() as folder, contextlib.chdir(folder), Node(given.server, "serve", f"{folder}/data", flags) as node:
         results = Results(node.url)
         if given.redirect:
             results.redirect()

@@ -174,6 +174,14 @@ def test_the_defaults_are_those_of_sqlite3(opened, file):
     assert "same thread" in str(errors[0].value)
 
 
+def test_with_auto_vacuum_the_count_of_pages_falls(opened):
+    db = opened(isolation_level=None)
+    db.execute("PRAGMA auto_vacuum = FULL")
+    before = db.execute("PRAGMA page_count").fetchone()
+    db.executescript("INSERT INTO t VALUES(2, zeroblob(100000)); DELETE FROM t WHERE a = 2")
+    assert db.execute("PRAGMA page_count").fetchone() == before
+
+
 def deny_changes(action, first, second, *_):
     reads = action in (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_FUNCTION)
     return sqlite3.SQLITE_OK if reads or (action == sqlite3.SQLITE_PRAGMA and second is None) else sqlite3.SQLITE_DENY

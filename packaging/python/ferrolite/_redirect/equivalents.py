@@ -1,9 +1,12 @@
-"""SQL for the functions that peewee and SQLAlchemy register. It has their results, and fails for a value whose result is not certain."""
+"""SQL for the functions that peewee, SQLAlchemy and Datasette register. It has their results, and fails for a value whose result is not certain."""
+import collections
+import itertools
 import re
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from .._regexp import for_server
 from .._statements import TOKEN, Parameters
 from .calls import Call, calls
 
@@ -50,6 +53,8 @@ FUNCTIONS: dict[tuple[str, str, int], Callable[..., str]] = {
 }
 # These call `re.search`. The value says whether NULL gives false.
 SEARCHES = {("peewee", "_sqlite_regexp"): True, ("sqlalchemy.dialects.sqlite.pysqlite", "regexp"): False}
+# These depend only on their argument, so for a named parameter they can run before the statement.
+PURE = {("datasette.utils", "escape_fts")}
 
 
 class Plan(NamedTuple):
@@ -59,13 +64,16 @@ class Plan(NamedTuple):
     patterns: tuple[int, ...] = ()
     # Each new text, and what it has replaced.
     replaced: tuple[tuple[str, str], ...] = ()
+    # The name of each new parameter, the function that gives its value, and the name of that function's argument.
+    computed: tuple[tuple[str, Any, str], ...] = ()
 
     def bind(self, parameters: Parameters) -> Parameters:
-        if not (self.patterns and isinstance(parameters, list | tuple)):
-            if self.patterns:
-                raise sqlite3.ProgrammingError("the parameters of REGEXP must be in a list or tuple")
-            return parameters
-        return [for_server(it) if at in self.patterns and isinstance(it, str) else it for at, it in enumerate(parameters)]
+        if self.computed and isinstance(parameters, Mapping):
+            values = {name: function(parameters[argument]) for name, function, argument in self.computed}
+            return collections.ChainMap(values, parameters)  # type: ignore[arg-type]
+        if self.computed or (self.patterns and not isinstance(parameters, list | tuple)):
+            raise sqlite3.ProgrammingError("give named parameters in a dict, and others in a list or tuple")
+        return [for_server(it) if at in self.patterns and isinstance(it, str) else it for at, it in enumerate(parameters)] if self.patterns else parameters
 
     def original(self, column: str) -> str:
         """A column without an alias is named after its text."""
@@ -74,17 +82,13 @@ class Plan(NamedTuple):
         return column
 
 
-def for_server(pattern: str) -> str:
-    from .._regexp import for_server
-
-    return for_server(pattern)
-
-
 def origin(function: object) -> tuple[Any, Any]:
     return getattr(function, "__module__", None), getattr(function, "__name__", None)
 
 
 def equivalent_of(function: object, call: Call, words: list[str]) -> bool:
+    if origin(function) in PURE:
+        return call.marks == (call.at + 1, call.at + 3) and words[call.at + 2].startswith(":")
     if call.marks:
         return (*origin(function), call.count) in FUNCTIONS and call.marks[-1] < len(words)
     pattern, after = [*words[call.at + 1:call.at + 3], ")", ")"][:2]
@@ -104,15 +108,15 @@ def rewritten(sql: str, registered: Callable[[str, int], object]) -> Plan:
     texts, numbers = words.copy(), numbered(words)
     for at, number in numbers.items():
         texts[at] = f"?{number}"
-    patterns, replaced = [], []
+    patterns, replaced, computed = [], [], []
     # Inner calls come first. The first token of a call takes all of its text.
     for call, function in reversed(found):
-        def text(first: int, end: int) -> str:
-            return "".join(spaces[at] + texts[at] for at in range(first, end))
-
         last = call.marks[-1] if call.marks else call.at + 1
-        if call.marks:
-            arguments = [f"({text(mark + 1, end)})" for mark, end in zip(call.marks, call.marks[1:], strict=False)]
+        if origin(function) in PURE:
+            new = f":ferrolite_{call.at}"
+            computed.append((new[1:], function, words[call.at + 2][1:]))
+        elif call.marks:
+            arguments = [f"({''.join(spaces[at] + texts[at] for at in range(mark + 1, end))})" for mark, end in itertools.pairwise(call.marks)]
             new = f"({FUNCTIONS[*origin(function), call.count](*arguments)})"
         else:
             if last in numbers:
@@ -126,7 +130,7 @@ def rewritten(sql: str, registered: Callable[[str, int], object]) -> Plan:
         texts[call.at:last + 1] = [new, *[""] * (last - call.at)]
         spaces[call.at + 1:last + 1] = [""] * (last - call.at)
     replaced = replaced[::-1] + [(f"?{number}", "?") for number in sorted(numbers.values(), reverse=True)]
-    return Plan("".join(map(str.__add__, spaces, texts)) + sql[starts[-1]:], False, tuple(patterns), tuple(replaced))
+    return Plan("".join(map(str.__add__, spaces, texts)) + sql[starts[-1]:], False, tuple(patterns), tuple(replaced), tuple(computed))
 
 
 def numbered(words: list[str]) -> dict[int, int]:

@@ -18,12 +18,14 @@ from .._replay import ReplayingSession
 from .._session import NO_ROWS
 from .._statements import WRITES, Parameters, begins_with_cte, split, tokens, unquoted, verb
 from .callbacks import Callbacks, unsupported
+from .equivalents import Plan
 from .mirror import COMPILE_LIMITS, Mirror
 from .progress import Progress
 
 T = TypeVar("T")
 
 FAILOVER_S = 30
+COMMON = {"SELECT ", "INSERT ", "UPDATE "}
 # Those of the nodes, by their names without SQLITE_LIMIT_.
 LIMITS = {getattr(sqlite3, f"SQLITE_LIMIT_{name}"): value for name, value in {
     "LENGTH": 16 << 20, "SQL_LENGTH": 33 << 20, "COLUMN": 2000, "EXPR_DEPTH": 1000, "COMPOUND_SELECT": 500, "VDBE_OP": 250_000_000, "FUNCTION_ARG": 127,
@@ -60,7 +62,7 @@ class RemoteCursor(Cursor):
         remote = self.connection
         self.interruptions, self.plain_at = remote._control.interruptions, -1
         try:
-            if type(sql) is str and not remote.is_guarded and remote.callbacks.are_unused_by(sql) and "database_list" not in sql:
+            if type(sql) is str and not remote.is_guarded and remote.callbacks.are_unused_by(sql) and (sql[:7] in COMMON or verb(sql) != "PRAGMA"):
                 return Cursor.execute(self, sql, parameters)
             return self.execute_with_care(sql, parameters)
         except sqlite3.OperationalError as error:
@@ -79,8 +81,8 @@ class RemoteCursor(Cursor):
         remote.watched(does, sql, lambda: Cursor.execute(self, plan.sql, plan.bind(parameters)))
         if self.description and plan.sql != sql:
             self.description = tuple((plan.original(name), *[None] * 6) for name, *_ in self.description)  # type: ignore[misc]
-        if does == "PRAGMA" and parse(sql)[0] == "database_list":
-            self._rows = iter([[number, name, remote.path if name == "main" else ""] for number, name, _ in self._rows])
+        if does == "PRAGMA":
+            self._rows = remote.as_for_file(*parse(sql), self._rows)
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Self:
@@ -89,7 +91,7 @@ class RemoteCursor(Cursor):
         does = verb(checked_text(sql))
         with remote.callbacks.explaining():
             plan = remote.admit(does, sql)
-            return remote.watched(does, sql, lambda: Cursor.executemany(self, plan.sql, map(plan.bind, parameters) if plan.patterns else parameters))
+            return remote.watched(does, sql, lambda: Cursor.executemany(self, plan.sql, parameters if plan.is_plain else map(plan.bind, parameters)))
 
     def executescript(self, script: str, /) -> Self:
         remote, control = self.connection, self._reset()
@@ -149,6 +151,7 @@ class Remote(Connection):
         self.progress: Progress | None = None
         # What the program has set, which under `mode=ro` the nodes never learn.
         self.query_only = False
+        self.shrinks = False
         timeout = max(float(given.get("timeout", 5)), 0)
         super().__init__(
             **cluster, timeout=max(timeout, FAILOVER_S), lock_timeout=timeout, foreign_keys=False, isolation_level=given.get("isolation_level", ""),
@@ -161,7 +164,7 @@ class Remote(Connection):
     def refuse(self, what: str) -> NoReturn:
         raise unsupported(f"{what} needs a local file, but {self.path} is in a Ferrolite cluster")
 
-    def admit(self, does: str, sql: str, *, is_in_script: bool = False) -> Any:
+    def admit(self, does: str, sql: str, *, is_in_script: bool = False) -> Plan:
         """Raises if a guard forbids the statement. Returns its plan."""
         if self.mirror and does:
             if self.begins_transaction(does, sql, is_in_script=is_in_script):
@@ -188,6 +191,18 @@ class Remote(Connection):
             return NO_ROWS | {"cols": [{"name": "query_only", "decltype": None}], "rows": [[int(self.query_only)]]}
         self.query_only = bool(IS_ON.fullmatch(value))
         return NO_ROWS
+
+    def as_for_file(self, pragma: str, value: str | None, rows: Iterator[list[Any]]) -> Iterator[list[Any]]:
+        """A cache that has asked for `auto_vacuum` evicts until `page_count` falls, so then the free pages do not count."""
+        if pragma == "database_list":
+            return iter([[number, name, self.path if name == "main" else ""] for number, name, _ in rows])
+        if pragma == "auto_vacuum" and value is not None:
+            self.shrinks = value in ("1", "full")
+        elif self.shrinks and pragma == "page_count":
+            return iter([[count - next(query(self._session, "PRAGMA freelist_count"))[0]] for (count,) in rows])
+        elif self.shrinks and pragma == "freelist_count":
+            return iter([[0]])
+        return rows
 
     def watched(self, does: str, sql: str, work: Callable[[], T], *, is_in_script: bool = False) -> T:
         if not self.progress:
