@@ -65,7 +65,7 @@ def main() -> int:
     parser.add_argument("--redirect", action="store_true")
     given = parser.parse_args()
     test.__path__ = [str(given.tests)]
-    flags = [] if given.redirect else ["-write-lock-wait=1s"]
+    flags = [f"-write-lock-wait={3 if given.redirect else 1}s"]
     with folder_in_memory() as folder, contextlib.chdir(folder), Node(given.server, "serve", f"{folder}/data", flags) as node:
         results = Results(node.url)
         if given.redirect:

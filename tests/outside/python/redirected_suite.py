@@ -6,8 +6,24 @@ import sqlite3
 
 import pytest
 
+# The tests that must fail, by their reason.
+EXCEPTIONS = {
+    "the server refuses ATTACH": "db_tests.py::TestAttachDatabase::test_attach db_tests.py::TestAttachDatabase::test_attach_detach "
+                                 "db_tests.py::TestAttachDatabase::test_sqlite_schema_support",
+    "PRAGMAs for speed, such as cache_size, keep the node's value": "db_tests.py::TestDatabase::test_pragmas test_core.py::test_pragmas",
+    "page_count includes the cluster's own pages": "test_core.py::test_size_limit_with_database test_core.py::test_cull_size_limit_0 test_core.py::test_custom_eviction_policy",
+    "it needs the file in its own directory": "test_core.py::test_integrity_check test_core.py::test_cleanup_dirs",
+    "it needs two databases": "test_deque.py::test_init test_deque.py::test_reverse",
+}
 FILE, connect = os.environ["FERROLITE_REDIRECT"], sqlite3.connect
 sqlite3.connect = lambda name, *more, **options: connect(FILE if fnmatch.fnmatch(name, os.environ["SUITE_FILES"]) else name, *more, **options)
+
+
+def pytest_collection_modifyitems(items):
+    for item in items:
+        for reason, names in EXCEPTIONS.items():
+            if f"{item.path.name}::{item.nodeid.partition('::')[2]}" in names.split():
+                item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
 
 
 @pytest.fixture(autouse=True)

@@ -36,6 +36,7 @@ DJANGO_5, DJANGO_6, SQLALCHEMY = "5.2.20", "6.1.4", "2.1.10"
 OLDEST = ("Django==5.2.0", "SQLAlchemy[asyncio]==2.0.0")
 FOR_TESTS = ("pytest==9.2.0", "PyYAML==6.0.3", "pytest-django==4.14.0", "pytest-xdist==3.9.0", "fastapi==0.170.9", "uvicorn==0.58.0")
 DISKCACHE = "5.6.4"
+PEEWEE_TESTS = "models fields keys transactions regressions manytomany prefetch_tests results schema db_tests model_save expressions migrations reflection shortcuts"
 # The programs of file_programs.py, and their packages.
 REDIRECTED = {
     "libraries": ("huey peewee diskcache datasette langgraph sqlalchemy", (
@@ -170,16 +171,21 @@ class Checks:
         self.run(python_of(self.environment(f"redirected-{name}", *packages)), "redirected.py", "--server", self.server, *programs.split())
 
     def redirected_suites(self) -> None:
+        """redirected_suite.py lists the exceptions."""
         work = self.environment("redirected-libraries", *REDIRECTED["libraries"][1])
         [huey] = work.glob("venv/lib/*/site-packages/huey")
-        diskcache = self.source(work, "diskcache", DISKCACHE)
-        for files, tests, selection in (
-            ("huey_storage.db", [f"{huey}/tests/test_storage.py::TestSqliteStorage"], ""),
-            ("*/cache.db", [f"{diskcache}/tests/test_{it}.py" for it in ("core", "deque", "index", "recipes")], ""),
-        ):
+        diskcache, peewee = self.source(work, "diskcache", DISKCACHE), work / "peewee"
+        if not (peewee / "tests").exists():
+            # PyPI's source has no tests.
+            output(str(HERE.parent / "sqlite/fetch.sh"), str(peewee), "peewee", "trixie")
+        for files, tests in {
+            "huey_storage.db": [f"{huey}/tests/test_storage.py::TestSqliteStorage"],
+            "*/cache.db": [f"{diskcache}/tests/test_{it}.py" for it in ("core", "deque", "index", "recipes")],
+            "peewee_test.db": [f"{peewee}/tests/{it}.py" for it in PEEWEE_TESTS.split()],
+        }.items():
             with folder_in_memory() as folder, Node(self.server, "serve", f"{folder}/data") as node:
                 self.run(python_of(work), "-m", "ferrolite", "run", "app.db", "--", python_of(work), "-m", "pytest", "-q", "-p", "redirected_suite",
-                         "-k", selection, *tests, cwd=Path(folder), RQLITE_HOST=node.url, SUITE_FILES=files)
+                         "-p", "no:cacheprovider", *tests, cwd=Path(folder), RQLITE_HOST=node.url, SUITE_FILES=files)
 
     def million_rows(self) -> None:
         self.run(python_of(self.main), "million_rows.py", "--server", self.server)

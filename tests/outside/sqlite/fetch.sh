@@ -16,4 +16,4 @@ apt-get indextargets --no-release-info --format "deb-src \$(REPO_URI) ${3:-$inst
 apt=(apt-get -qq -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$work/lists" -o "Dir::Cache=$work")
 "${apt[@]}" update
 "${apt[@]}" source --download-only "$package"
-tar -xf "$package"_*.orig.tar.xz --strip-components 1 -C "$destination"
+tar -xf "$package"_*.orig.tar.[gx]z --strip-components 1 -C "$destination"

@@ -4,6 +4,7 @@ A node refuses a name that it does not know. If it has a function of the same na
 """
 import contextlib
 import functools
+import itertools
 import math
 import re
 import sqlite3
@@ -195,5 +196,4 @@ def names_in(sql: str) -> frozenset[str]:
 
 
 def parents(sql: str) -> list[str]:
-    words = [*tokens(sql)]
-    return [unquoted(name) for word, name in zip(words, words[1:], strict=False) if word.upper() == "REFERENCES"]
+    return [unquoted(name) for word, name in itertools.pairwise(tokens(sql)) if word.upper() == "REFERENCES"]

@@ -6,7 +6,6 @@ import sqlite3
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from .._regexp import for_server
 from .._statements import TOKEN, Parameters
 from .calls import Call, calls
 
@@ -80,6 +79,12 @@ class Plan(NamedTuple):
         for new, old in self.replaced:
             column = column.replace(new, old)
         return column
+
+
+def for_server(pattern: str) -> str:
+    from .._regexp import for_server
+
+    return for_server(pattern)
 
 
 def origin(function: object) -> tuple[Any, Any]:

@@ -54,6 +54,8 @@ class Progress:
                 control.session.rollback()
 
     def watch(self, control: Control, does: str, work: Callable[[], T]) -> T:
+        cluster, is_done, deciding, has_ended = control.session.cluster, threading.Event(), threading.Lock(), False
+
         def tick() -> None:
             nonlocal has_ended
             node, calls, before = cluster.current, 0.0, time.monotonic()
@@ -69,7 +71,6 @@ class Progress:
                     if has_ended and not is_done.is_set():
                         control.interrupt()
 
-        cluster, is_done, deciding, has_ended = control.session.cluster, threading.Event(), threading.Lock(), False
         context = contextvars.copy_context()
         if not start(lambda: context.run(tick)):
             raise failure("cannot start the thread that calls the progress handler")

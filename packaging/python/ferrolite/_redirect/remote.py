@@ -16,7 +16,15 @@ from .._journal import Journal
 from .._pragmas import IS_ON, parse
 from .._replay import ReplayingSession
 from .._session import NO_ROWS
-from .._statements import WRITES, Parameters, begins_with_cte, split, tokens, unquoted, verb
+from .._statements import (
+    WRITES,
+    Parameters,
+    begins_with_cte,
+    split,
+    tokens,
+    unquoted,
+    verb,
+)
 from .callbacks import Callbacks, unsupported
 from .equivalents import Plan
 from .mirror import COMPILE_LIMITS, Mirror
