@@ -21,7 +21,7 @@ fn the_pragmas_that_open_sqlite_are_accepted_without_effect_but_not_by_the_own_a
     }
     assert_eq!(stream.run("PRAGMA synchronous = NORMAL")["result"]["cols"], json!([]));
     stream.run("PRAGMA wal_autocheckpoint = 0");
-    for sql in ["PRAGMA query_only = 1", "PRAGMA synchronous = 1; DELETE FROM t"] {
+    for sql in ["PRAGMA query_only = 0; DELETE FROM t", "PRAGMA synchronous = 1; DELETE FROM t"] {
         stream.error(sql);
     }
     for path in ["/db/execute", "/db/transactions"] {

@@ -18,6 +18,8 @@ mod modes;
 mod passwords;
 mod pipelines;
 mod plain;
+mod pragmas;
+mod rebuilds;
 mod restarts;
 mod revocation;
 mod savepoints;

@@ -81,3 +81,39 @@ fn the_size_limit_counts_the_bytes_that_are_sent() {
         }
     }
 }
+
+#[test]
+fn text_that_is_not_utf8_comes_as_bytes_only_on_request() {
+    const TEXT: &str = "CAST(x'4dfc' AS TEXT)";
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    let mut ask = |path: &str, sql: &str, has_bytes: bool| {
+        let batch = json!({"steps": [{"stmt": {"sql": sql}}]});
+        let body = json!({
+            "baton": stream.baton, "text_bytes": has_bytes, "plain_values": true,
+            "batch": batch, "requests": [execute(sql)],
+        });
+        let text = stream.post(path, &body).text();
+        stream.baton = text.split('"').nth(3).into();
+        text
+    };
+    let write = format!("INSERT INTO t VALUES(NULL) RETURNING 'é', {TEXT}");
+    let read = |count| repeated(&format!("SELECT 'é', {TEXT}"), count);
+    for has_bytes in [false, true, false] {
+        for (begin, end) in [("SELECT 1", "SELECT 1"), ("BEGIN", "COMMIT")] {
+            ask("/v3/pipeline", begin, has_bytes);
+            for (path, sql, rows) in [
+                ("/v3/pipeline", read(1), 1),
+                ("/v3/pipeline", write.clone(), 1),
+                ("/v3/cursor", read(5000), 5000),
+            ] {
+                let text = ask(path, &sql, has_bytes);
+                let found = text.matches(r#"["é",{"type":"text","base64":"Tfw"}]"#).count();
+                assert_eq!(found, if has_bytes { rows } else { 0 }, "{sql}: {text:.300}");
+                assert_eq!(text.contains("not valid UTF-8"), !has_bytes, "{sql}: {text:.300}");
+            }
+            ask("/v3/pipeline", end, has_bytes);
+        }
+    }
+    assert_eq!(server.count(), 2);
+}

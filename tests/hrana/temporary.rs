@@ -1,6 +1,6 @@
 //! Nothing temporary ends in silence while a later statement may rely on it.
 
-use crate::support::hrana::{Server, Stream, await_level_4};
+use crate::support::hrana::{Server, Stream, await_level_4, integer};
 use serde_json::json;
 
 const COPY: &str = "CREATE TEMP TABLE t AS SELECT * FROM main.t";
@@ -67,5 +67,41 @@ fn temporary_rows_and_triggers_must_be_dropped_from_level_9_on() {
         let text =
             post(&old, "/db/execute", &["INSERT INTO t VALUES (1)", create, "DELETE FROM t"]);
         assert!(!text.contains("error"), "{text}");
+    }
+}
+
+#[test]
+fn a_transaction_that_writes_only_temporary_tables_takes_no_lock_and_cannot_conflict() {
+    let server = Server::start(&["-write-lock-wait=1h", "-write-lock-idle=1h"]);
+    let (mut stream, mut writer) = (Stream::of(&server.node), Stream::of(&server.node));
+    for begin in ["BEGIN", "BEGIN CONCURRENT"] {
+        writer.run("BEGIN IMMEDIATE");
+        writer.run("INSERT INTO t VALUES (NULL)");
+        let before = server.count();
+        for sql in [
+            begin,
+            "CREATE TEMP TABLE s AS SELECT * FROM t",
+            "CREATE INDEX by_a ON s(a)",
+            "WITH n(a) AS (VALUES (7)) INSERT INTO s SELECT a FROM n",
+            "ALTER TABLE s RENAME TO r",
+            "UPDATE r SET a = 8",
+        ] {
+            stream.run(sql);
+        }
+        writer.run("COMMIT");
+        assert_eq!(integer(&stream.run("SELECT count(*) FROM r")), before + 1);
+        stream.run("DROP TABLE r");
+        stream.run("COMMIT");
+    }
+
+    // A name means the permanent table again once the temporary one is gone.
+    for begin in ["BEGIN", "BEGIN CONCURRENT"] {
+        let before = server.count();
+        for sql in [begin, "SAVEPOINT a", COPY, "DELETE FROM t", "ROLLBACK TO a"] {
+            stream.run(sql);
+        }
+        stream.run("INSERT INTO t VALUES (NULL)");
+        stream.run("COMMIT");
+        assert_eq!(server.count(), before + 1);
     }
 }

@@ -8,6 +8,9 @@
 //! details of a transaction = index u64, and the byte 1
 //! ```
 //!
+//! The highest bit of `kind` is `PRAGMA query_only`. So a node of 0.7.0 refuses such a baton,
+//! instead of going on without the guard.
+//!
 //! The id is random, and it alone guards an open transaction. The check needs no secret, so that
 //! every node can read a ticket: it only refuses damaged ones and those of another user. Whoever
 //! forges a ticket gets at most a new session with their own permissions.
@@ -23,6 +26,7 @@ pub(super) type StreamId = [u8; 16];
 
 const CHECK_BYTES: usize = 8;
 const BYTES_MAX: usize = 128;
+const QUERY_ONLY: u8 = 0x80;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -42,6 +46,7 @@ pub(super) struct Ticket {
     /// Rises with each request, so that a baton is used only once.
     pub sequence: u32,
     pub state: SessionState,
+    pub is_query_only: bool,
     /// An index of the log that lies before the commit of the open transaction. 0: none is known.
     pub began_after: Index,
     /// Whether the commit's outcome is stored under [`Ticket::commit_name`], so that a retry finds
@@ -57,7 +62,7 @@ impl Ticket {
 
     pub fn encode(&self, user: &Credentials) -> String {
         let mut bytes = Vec::with_capacity(BYTES_MAX);
-        bytes.push(self.kind as u8);
+        bytes.push(self.kind as u8 | if self.is_query_only { QUERY_ONLY } else { 0 });
         bytes.extend_from_slice(&self.holder);
         bytes.extend_from_slice(&self.id);
         if self.kind == Kind::Transaction {
@@ -83,8 +88,9 @@ impl Ticket {
             return None;
         }
         let (kind, rest) = content.split_first()?;
+        let is_query_only = kind & QUERY_ONLY != 0;
         let kinds = [Kind::Free, Kind::Held, Kind::Transaction];
-        let kind = kinds.into_iter().find(|known| *known as u8 == *kind)?;
+        let kind = kinds.into_iter().find(|known| *known as u8 == kind & !QUERY_ONLY)?;
         let (holder, rest) = rest.split_first_chunk()?;
         let (id, rest) = rest.split_first_chunk()?;
         let (sequence, state, index, has_own_verdict) = match kind {
@@ -108,6 +114,7 @@ impl Ticket {
             id: *id,
             sequence,
             state,
+            is_query_only,
             began_after,
             has_own_verdict,
         })
@@ -134,6 +141,7 @@ mod tests {
                 id: [2; 16],
                 sequence: 3,
                 state,
+                is_query_only: kind == Kind::Free,
                 began_after: Index(4),
                 has_own_verdict: true,
             };

@@ -132,7 +132,16 @@ fn target(streams: &Streams, asked: &StreamRequest) -> Result<(Verb, Ticket), Re
         let state = initial_state(&asked.query)?;
         let began_after = streams.coordinator.replica.applied_index();
         let has_own_verdict = false;
-        let ticket = Ticket { kind, holder, id, sequence: 0, state, began_after, has_own_verdict };
+        let ticket = Ticket {
+            kind,
+            holder,
+            id,
+            sequence: 0,
+            state,
+            is_query_only: false,
+            began_after,
+            has_own_verdict,
+        };
         return Ok((Verb::Begin, ticket));
     }
     let rest = rest.strip_prefix('/').ok_or_else(explain::unknown_path)?;

@@ -54,6 +54,7 @@ impl Code {
     /// A transaction conflicts with another write, and is rolled back.
     pub const BUSY: Code = Code(5);
     pub const NOMEM: Code = Code(7);
+    pub const READONLY: Code = Code(8);
     /// A statement has used up its time or its steps.
     pub const INTERRUPT: Code = Code(9);
     pub const FULL: Code = Code(13);

@@ -119,6 +119,10 @@ pub(crate) struct Rules {
     pub stops_at_errors: bool,
     /// The names of columns and the texts of errors count as a part of an entry's results.
     pub counts_descriptions: bool,
+    /// A tool's rebuild may copy rows that had no parent before (`session::copy_rows`).
+    pub copies_orphans: bool,
+    /// A pattern of REGEXP may begin with a map of characters.
+    pub maps_characters: bool,
 }
 
 impl Rules {
@@ -182,6 +186,8 @@ impl Rules {
             switches_keys_in_added_transactions: ninth,
             protects_temporary: ninth,
             stops_at_errors: ninth,
+            copies_orphans: ninth,
+            maps_characters: ninth,
         }
     }
 }

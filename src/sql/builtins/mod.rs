@@ -33,8 +33,10 @@ use variance::{Exact, Rounded, Sums, Variance};
 /// A function's name, number of arguments (-1: any), and implementation.
 type Scalar = (&'static CStr, i32, ScalarFunction);
 
-const GENERAL: [Scalar; 2] =
-    [(c"regexp", 2, |call| call.run(regexp::regexp)), (c"sha256", 1, |call| call.run(sha256))];
+const GENERAL: [Scalar; 2] = [
+    (c"regexp", 2, |call| call.run(regexp::regexp::<false>)),
+    (c"sha256", 1, |call| call.run(sha256)),
+];
 
 const OF_VECTORS: [Scalar; 6] = [
     (c"vector", 1, |call| call.run(vector::vector32)),
@@ -127,6 +129,9 @@ fn add(
         connection.create_metered_function(name, arguments, function)
     };
     GENERAL.iter().filter(|(name, ..)| is_free(name)).try_for_each(create)?;
+    if rules.maps_characters && is_free(c"regexp") {
+        create(&(c"regexp", 2, |call| call.run(regexp::regexp::<true>)))?;
+    }
     if is_free(c"uuid4") {
         connection.create_function(c"uuid4", 0, Volatility::PerRow, uuid4)?;
     }

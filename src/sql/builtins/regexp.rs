@@ -2,6 +2,10 @@
 //!
 //! `regex-lite` simulates an automaton, so a match takes at most one unit of work for each state
 //! and byte. Its version is pinned: the syntax, the messages and the sizes decide writes.
+//!
+//! Its classes know only ASCII, because tables of Unicode would differ between releases. From
+//! feature level 9 on a client can bring its own: `(*MAP:n)` and `n` pairs of characters before the
+//! pattern. Each pair has the start of a range, and the character that stands for it in the text.
 
 use super::automaton::Automaton;
 use crate::limits::LIKE_PATTERN_BYTES_MAX;
@@ -9,6 +13,7 @@ use crate::policy::work;
 use crate::sqlite::memory::MemoryCharge;
 use crate::sqlite::{Arguments, SqliteError};
 use regex_lite::{Regex, RegexBuilder};
+use std::borrow::Cow;
 use std::cell::OnceCell;
 
 /// What `regex-lite` counts for a state of its automaton.
@@ -23,6 +28,21 @@ const WORK_MAX: usize = 1 << 30;
 /// The most work of a search that cannot be interrupted: some milliseconds.
 const SHORT_WORK_MAX: usize = 1 << 20;
 const WORK_PER_STEP: usize = 4;
+const MAP_START: &[u8] = b"(*MAP:";
+const MAP_RANGES_MAX: usize = 16_384;
+
+fn invalid(why: &str) -> SqliteError {
+    SqliteError::in_sql(&format!("invalid REGEXP pattern: {why}"))
+}
+
+/// Splits what follows [`MAP_START`] into the ranges and the pattern.
+fn split_map(bytes: &[u8]) -> Option<(Vec<(char, char)>, &str)> {
+    let (count, rest) = str::from_utf8(bytes).ok()?.split_once(')')?;
+    let count = count.parse::<usize>().ok().filter(|count| *count <= MAP_RANGES_MAX)?;
+    let mut rest = rest.chars();
+    let map = (0..count).map(|_| Some((rest.next()?, rest.next()?))).collect::<Option<Vec<_>>>()?;
+    map.is_sorted_by(|left, right| left.0 < right.0).then_some((map, rest.as_str()))
+}
 
 struct Pattern {
     regex: Regex,
@@ -30,12 +50,38 @@ struct Pattern {
     states: usize,
     /// Built for the first long search.
     automaton: OnceCell<Option<Automaton>>,
-    _memory: MemoryCharge,
+    /// The start of each range, in order, and the character that stands for it.
+    map: Vec<(char, char)>,
+    memory: MemoryCharge,
 }
 
 impl Pattern {
+    fn compile_with_map(bytes: &[u8]) -> Result<Pattern, SqliteError> {
+        work::charge(bytes.len() / WORK_PER_STEP)?;
+        let (map, pattern) = split_map(bytes).ok_or_else(|| {
+            invalid("(*MAP:n) needs n pairs of characters in ascending order, at most 16384")
+        })?;
+        let mut compiled = Pattern::compile(pattern.as_bytes())?;
+        compiled.memory.add(size_of_val(&map[..]))?;
+        compiled.map = map;
+        Ok(compiled)
+    }
+
+    /// The text as the pattern sees it. Characters below the first range stay as they are.
+    fn mapped<'a>(&self, text: &'a [u8]) -> Result<Cow<'a, [u8]>, SqliteError> {
+        if self.map.is_empty() {
+            return Ok(Cow::Borrowed(text));
+        }
+        work::charge(text.len())?;
+        let stand_in = |it: char| {
+            let ranges_below = &self.map[..self.map.partition_point(|range| range.0 <= it)];
+            ranges_below.last().map_or(it, |range| range.1)
+        };
+        let mapped: String = String::from_utf8_lossy(text).chars().map(stand_in).collect();
+        Ok(Cow::Owned(mapped.into_bytes()))
+    }
+
     fn compile(pattern: &[u8]) -> Result<Pattern, SqliteError> {
-        let invalid = |why: &str| SqliteError::in_sql(&format!("invalid REGEXP pattern: {why}"));
         if pattern.len() > LIKE_PATTERN_BYTES_MAX as usize {
             return Err(invalid(&format!("it is longer than {LIKE_PATTERN_BYTES_MAX} bytes")));
         }
@@ -56,7 +102,7 @@ impl Pattern {
         }
         let mut memory = MemoryCharge::default();
         memory.add(slot_bytes + 3 * states * STATE_BYTES)?;
-        Ok(Pattern { regex, states, automaton: OnceCell::new(), _memory: memory })
+        Ok(Pattern { regex, states, automaton: OnceCell::new(), map: Vec::new(), memory })
     }
 
     /// Charges for the worst case, however soon the search ends. A long search pays as it goes, so
@@ -84,16 +130,19 @@ impl Pattern {
 }
 
 /// `regexp(pattern, text)`: whether the pattern matches anywhere in the text.
-pub fn regexp(call: &Arguments<'_>) -> Result<(), SqliteError> {
+pub fn regexp<const TAKES_MAPS: bool>(call: &Arguments<'_>) -> Result<(), SqliteError> {
     let (Some(pattern), Some(text)) = (call.bytes(0), call.bytes(1)) else { return Ok(()) };
-    let pattern = call.derived(0, || Pattern::compile(pattern))?;
+    let pattern = call.derived(0, || match pattern.strip_prefix(MAP_START) {
+        Some(rest) if TAKES_MAPS => Pattern::compile_with_map(rest),
+        _ => Pattern::compile(pattern),
+    })?;
     let bytes_max = WORK_MAX / pattern.states;
     if text.len() > bytes_max {
         return Err(SqliteError::in_sql(&format!(
             "the text is too long for this REGEXP pattern, which can search {bytes_max} bytes"
         )));
     }
-    call.return_integer(pattern.is_match(text, work::charge)?.into());
+    call.return_integer(pattern.is_match(&pattern.mapped(text)?, work::charge)?.into());
     Ok(())
 }
 

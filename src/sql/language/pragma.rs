@@ -15,6 +15,11 @@ pub struct Assignment<'a> {
 impl Assignment<'_> {
     /// `None`, unless the text is exactly one PRAGMA with a value.
     pub fn of(sql: &str) -> Option<Assignment<'_>> {
+        Assignment::or_query(sql).filter(|it| !it.value.is_empty())
+    }
+
+    /// Also takes a PRAGMA without a value, whose `value` is then empty.
+    pub fn or_query(sql: &str) -> Option<Assignment<'_>> {
         use Token::Symbol;
         let mut tokens = Tokens::new(sql);
         tokens.find(|it| *it != Symbol(';')).filter(|it| it.is("pragma"))?;
@@ -22,13 +27,15 @@ impl Assignment<'_> {
         let rest = Vec::from_iter(tokens.by_ref().take_while(|it| *it != Symbol(';')));
         let ([Symbol('='), Symbol('='), value @ ..]
         | [Symbol('='), value @ ..]
-        | [Symbol('('), value @ .., Symbol(')')]) = &rest[..]
+        | [Symbol('('), value @ .., Symbol(')')]
+        | value @ []) = &rest[..]
         else {
             return None;
         };
         let value = value.strip_prefix(&[Symbol('+')]).unwrap_or(value).to_vec();
         let name = name.to_ascii_lowercase();
-        tokens.all(|it| it == Symbol(';')).then_some(Assignment { schema, name, value })
+        let is_whole = value.is_empty() == rest.is_empty() && tokens.all(|it| it == Symbol(';'));
+        is_whole.then_some(Assignment { schema, name, value })
     }
 }
 

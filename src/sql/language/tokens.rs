@@ -190,14 +190,19 @@ fn is_first_word(sql: &[u8], word: &[u8]) -> bool {
 /// The word that says what the first statement does: its first, or the one behind WITH and its
 /// tables. The applier uses it, so what it says is part of feature level 3.
 pub(crate) fn verb(sql: &str) -> Option<Token<'_>> {
-    let mut tokens = statement_tokens(sql);
-    let first = tokens.next()?;
+    verb_and_rest(sql).map(|(verb, _)| verb)
+}
+
+/// The [`verb`], and the tokens behind it.
+pub(crate) fn verb_and_rest(sql: &str) -> Option<(Token<'_>, Tokens<'_>)> {
+    let mut tokens = Tokens::new(sql);
+    let first = tokens.find(|token| *token != Token::Symbol(';'))?;
     if !first.is("with") {
-        return Some(first);
+        return Some((first, tokens));
     }
     let mut depth = 0_usize;
     let mut follows_table = false;
-    tokens.find(|token| {
+    let verb = tokens.find(|token| {
         let is_verb = follows_table && matches!(token, Token::Word(_)) && !token.is("as");
         match token {
             Token::Symbol('(') => depth += 1,
@@ -206,7 +211,8 @@ pub(crate) fn verb(sql: &str) -> Option<Token<'_>> {
         }
         follows_table = depth == 0 && *token == Token::Symbol(')');
         is_verb
-    })
+    })?;
+    Some((verb, tokens))
 }
 
 /// Classifies the first word of the first statement, after any blanks, comments and semicolons.

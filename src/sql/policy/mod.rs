@@ -1,7 +1,8 @@
 //! What a client's SQL may do, and what keeps its results equal on all nodes.
 //!
 //! - Permissions: `authorizer` is the way in. `callable`, `pragma`, `shadow` and `grants` have the
-//!   rules for functions, PRAGMAs, the storage of virtual tables, and users.
+//!   rules for functions, PRAGMAs, the storage of virtual tables, and users. `stream_pragma` has
+//!   the PRAGMAs of drivers that a node answers itself.
 //! - Determinism: `clock`, `random`, `functions`, `geopoly`, `change_counts` and `settings`.
 //! - Tracking a statement: its properties (`facts`), changed rows (`captured_rows`) and `work`.
 //!
@@ -22,4 +23,5 @@ pub mod pragma;
 pub mod random;
 pub mod settings;
 pub mod shadow;
+pub mod stream_pragma;
 pub mod work;

@@ -4,8 +4,8 @@
 //! the API promises. The authorizer uses [`rule`]: it sees the names as SQLite has parsed them, so
 //! no spelling can mislead it.
 //!
-//! Drivers, the shell and loads put a [`replacement`] in the place of the PRAGMAs with which
-//! programs open SQLite, before those reach either check.
+//! The shell and loads put a [`replacement`] in the place of the PRAGMAs with which programs open
+//! SQLite, before those reach either check. For drivers, `stream_pragma` does that.
 
 use crate::language::pragma::Assignment;
 use crate::language::split;
@@ -13,7 +13,7 @@ use crate::language::tokens::{Token, Tokens, begins_with};
 use crate::policy::settings::PragmaSetting;
 
 /// Has no effect, and no result.
-const NOTHING: &str = "PRAGMA fullfsync = 0";
+pub(super) const NOTHING: &str = "PRAGMA fullfsync = 0";
 
 /// What happens to a PRAGMA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub fn rule(name: &str) -> Rule {
 }
 
 /// How SQLite reads the value of a PRAGMA that is either on or off.
-fn is_true(value: &str) -> bool {
+pub(super) fn is_true(value: &str) -> bool {
     let is = |word: &str| value.eq_ignore_ascii_case(word);
     // SQLite keeps only one byte of a number.
     is("on") || is("yes") || is("true") || number(value).is_some_and(|number| number as u8 != 0)
@@ -219,7 +219,7 @@ pub fn is_disallowed_pragma(sql: &str) -> bool {
 /// If a node gives what this one PRAGMA asks for, or more: a statement without an effect, which
 /// responds as SQLite does when it keeps its setting.
 pub fn replacement(sql: &str) -> Option<&'static str> {
-    // Every statement of a driver comes here, and this needs no lexer.
+    // Every statement of a script comes here, and this needs no lexer.
     if !begins_with(sql, &["pragma"]) {
         return None;
     }

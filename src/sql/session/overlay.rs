@@ -13,6 +13,7 @@ use crate::apply::legacy::rowids::FullTables;
 use crate::apply::session::{SessionRun, Stepped};
 use crate::apply::statement::BudgetUsage;
 use crate::fatal::{self, Fatal};
+use crate::language::quote::literal;
 use crate::limits;
 use crate::own_table::record::{self, Record};
 use crate::policy::{grants, shadow};
@@ -430,6 +431,20 @@ impl SessionOverlay {
 
     pub fn has_changed_schema(&self) -> bool {
         self.applier.observers.schema.is_changed()
+    }
+
+    /// Whether a page of the permanent database was written, even if that is undone.
+    pub fn has_changed_main(&self) -> bool {
+        self.applier.connection.overwritten_bytes() > 0
+    }
+
+    /// Whether a temporary table, view or index has this name.
+    pub fn has_temporary(&mut self, name: &str) -> Result<bool, SqlError> {
+        let name = literal(name);
+        let sql = format!("SELECT 1 FROM temp.sqlite_schema WHERE name = {name} COLLATE NOCASE");
+        let find = |applier: &mut Applier| applier.connection.query_integer(&sql);
+        let found = self.file.with_temporary_files(|| self.applier.in_context(find));
+        Ok(found?.is_some())
     }
 
     pub fn interrupter(&self) -> Interrupter {

@@ -426,7 +426,7 @@ pub struct OpenOverlay {
     /// The size of the steps so far. `None` for a validation, which has no limit.
     size: Option<Size>,
     /// The last step may have changed data.
-    has_just_written: bool,
+    pub has_just_written: bool,
     /// The last statement that was described and has not run, if compiling it taints the schema.
     described: Option<String>,
     /// A tainting statement was compiled here that the commit will not contain.
@@ -439,6 +439,8 @@ pub struct OpenOverlay {
     pub state: SessionState,
     pub is_autocommit: bool,
     pub has_written: bool,
+    /// See [`SessionOverlay::has_changed_main`].
+    pub has_changed_main: bool,
     pub has_changed_schema: bool,
     /// DDL has run, even without effect: a migration may find that its table exists already.
     pub is_migration: bool,
@@ -487,6 +489,7 @@ impl OpenOverlay {
                 state: start.state,
                 is_autocommit: true,
                 has_written: false,
+                has_changed_main: false,
                 has_changed_schema: false,
                 is_migration: false,
                 row_hash: None,
@@ -596,7 +599,7 @@ impl OpenOverlay {
     pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
         let mut supply = self.supply.take();
         let size = self.size.map(|size| size.with(step));
-        let (result, after, has_changed_schema, row_hash) = self.with(|held| {
+        let (result, after, changes, row_hash) = self.with(|held| {
             if let Some(size) = size {
                 size.check()?;
             }
@@ -629,13 +632,15 @@ impl OpenOverlay {
             }
             let number = u32::try_from(session.scope.statements).expect("their number is limited");
             let after = (session.state, session.is_autocommit(), session.has_written, number);
-            Ok((result, after, held.overlay.has_changed_schema(), held.overlay.row_hash()))
+            let changes = (held.overlay.has_changed_main(), held.overlay.has_changed_schema());
+            Ok((result, after, changes, held.overlay.row_hash()))
         })?;
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
         self.has_written |= self.has_just_written;
-        self.has_changed_schema = has_changed_schema;
+        (self.has_changed_main, self.has_changed_schema) = changes;
         self.row_hash = row_hash;
-        self.is_migration |= has_changed_schema || creates_or_drops(&step.sql) && result.is_ok();
+        self.is_migration |=
+            self.has_changed_schema || creates_or_drops(&step.sql) && result.is_ok();
         // A step that lacks rowids runs again, and is counted then.
         if supply.as_ref().is_none_or(|supply| supply.missing.is_empty()) {
             self.size = size;
@@ -652,6 +657,11 @@ impl OpenOverlay {
             self.has_unlogged_taint |= earlier.is_some_and(|earlier| earlier != sql);
         }
         self.with(|held| held.overlay.describe(sql))
+    }
+
+    /// Whether a temporary table, view or index has this name. An error rolls the transaction back.
+    pub fn has_temporary(&self, name: &str) -> bool {
+        self.with(|held| held.overlay.has_temporary(name)) == Ok(true)
     }
 
     /// Restarts the idle timeout after `time`, during which the transaction waits for the cluster.

@@ -99,6 +99,19 @@ def test_durations_texts_and_aggregates(both):
     both(lambda rows: rows.filter(id__gt=0).values("number").order_by("number").annotate(a=models.Variance("id"), b=models.Variance("id", sample=True)))
 
 
+def test_regular_expressions_find_what_they_find_on_sqlite(both):
+    for alias in connections:
+        texts = ["Émile", "émile\n", "STRAẞE", "Ǆ ٣", "a-b", "ΟΔΟΣ odos", "İı", "\u212a", "\x1c"]
+        Event.objects.using(alias).bulk_create(Event(id=1000 + number, text=text) for number, text in enumerate(texts))
+    for pattern in [r"\W", "^émile$", r"e\Z", r"^\w+\s\d$", r"\bοδος\b", r"m\Bi", "[j-l]|ß", "i{2}", r"(?a:\w)-", r"^\s", "%s", r"^(\w+-?){2,40}$"]:
+        for lookup in ("text__regex", "text__iregex"):
+            both(lambda rows, where=models.Q((lookup, pattern)): rows.filter(where).values_list("id"))  # noqa: B008
+    both(lambda rows: rows.filter(id=1004, text__iregex=F("text")).values_list("id"))
+    for pattern, why in [(r"(a)\1", "backreference"), (r"e$\s", "newline"), ("(", "invalid"), (F("text"), "Pass it as a value")]:
+        with pytest.raises(OperationalError, match=why):
+            Event.objects.filter(text__iregex=pattern).count()
+
+
 def test_all_replicas_store_the_same_local_and_random_values(both, cluster):
     with transaction.atomic():
         Event.objects.update(day=functions.TruncDate("at", tzinfo=zoneinfo.ZoneInfo("Pacific/Apia")), text=functions.Random())

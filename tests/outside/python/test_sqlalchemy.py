@@ -11,12 +11,14 @@ from pyexamples import examples_of
 from pynode import free_port
 from pyscript import wait
 from sqlalchemy import (
+    bindparam,
     create_engine,
     event,
     exc,
     func,
     insert,
     inspect,
+    literal,
     select,
     text,
     update,
@@ -479,3 +481,15 @@ def test_the_options_of_the_driver_work_in_the_url_and_in_connect_args(engine, i
     with engine.connect() as connection:
         assert (connection.scalar(text("SELECT 1")), connection.connection.isolation_level) == (1, "CONCURRENT")
     engine.dispose()
+
+
+def test_regular_expressions_are_those_of_python(engine):
+    with engine.connect() as connection:
+        # All but the first use the statement that was compiled for another pattern.
+        for pattern, expected in [(r"^\w+$", True), (r"\W", False), ("(?i)^é", True), (r"\bm", False)]:
+            found = literal("Émile").regexp_match(pattern)
+            assert connection.execute(select(found, ~found)).one() == (expected, not expected)
+        named = select(bindparam("text", type_=literal("").type).regexp_match(bindparam("pattern")))
+        assert connection.scalar(named, {"text": "a-b", "pattern": r"\W"})
+        with pytest.raises(exc.OperationalError, match="other rows than in Python"):
+            connection.scalar(named, {"text": "Émile", "pattern": r"\W"})

@@ -1,14 +1,19 @@
 """Compiles the functions that Django's SQLite backend defines in Python into those of the server."""
 import contextlib
+import sqlite3
 from typing import Any
 
 from django.core.exceptions import FieldError
+from django.db import OperationalError
 from django.db.models import Func
 from django.db.models.expressions import Combinable, CombinedExpression
 from django.db.models.functions import Random
+from django.db.models.lookups import Regex
 from django.db.models.sql import compiler
 
-from .compose import compose
+from ferrolite._regexp import checked, for_server
+
+from .compose import Sql, compose, param
 
 HASHES = ("MD5", "SHA1", "SHA224", "SHA256", "SHA384", "SHA512")
 FILLING = "replace(hex(zeroblob({1})), '00', {2})"
@@ -37,7 +42,20 @@ def function_of(node: Any) -> str | None:
 
 
 class SQLCompiler(compiler.SQLCompiler):
+    def compile_regex(self, node: Any) -> Sql:
+        """On SQLite, Django searches with Python's `re`."""
+        text, (sql, params) = node.process_lhs(self, self.connection), node.process_rhs(self, self.connection)
+        flags = "(?i)" if node.lookup_name == "iregex" else ""
+        if sql != "%s":
+            return compose("{0} REGEXP " + checked("{0}", "{1}"), text, (f"'{flags}' || {sql}", params))
+        try:
+            return compose("{0} REGEXP {1}", text, param(for_server(f"{flags}{params[0]}")))
+        except sqlite3.OperationalError as error:
+            raise OperationalError(*error.args) from None
+
     def compile(self, node: Any) -> Any:
+        if getattr(type(node), "as_sql", None) is Regex.as_sql and not hasattr(node, "as_sqlite"):
+            return self.compile_regex(node)
         name = function_of(node)
         if not name or not (template := TEMPLATES.get((name, len(node.get_source_expressions())))):
             return super().compile(node)

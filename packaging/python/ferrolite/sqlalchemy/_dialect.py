@@ -6,7 +6,7 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from sqlalchemy import exc, pool, util
+from sqlalchemy import BindParameter, String, TypeDecorator, exc, pool, type_coerce, util
 from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteExecutionContext
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection
@@ -15,6 +15,7 @@ from sqlalchemy.engine.interfaces import ExecuteStyle
 import ferrolite
 from ferrolite._asyncio import AsyncConnection
 from ferrolite._control import ForWrites
+from ferrolite._regexp import checked, for_server
 from ferrolite._session import warn_of_script
 
 OPTIONS: dict[str, Callable[[str], object]] = {
@@ -50,8 +51,28 @@ def prepare_to_write(driver: ferrolite.Connection, *, is_savepoint: bool = False
         (session.prepare_savepoint if is_savepoint else session.take_write_lock)()
 
 
+class Pattern(TypeDecorator[str]):
+    """On SQLite, SQLAlchemy searches with Python's `re`. A compiled statement is used again with other patterns, so the type rewrites them."""
+
+    impl = String
+    cache_ok = True
+
+    def process_bind_param(self, value: str | None, dialect: Any) -> str | None:
+        return value and for_server(value)
+
+
 class Compiler(SQLiteCompiler):
     locks_rows = False
+
+    def visit_regexp_match_op_binary(self, binary: Any, operator: Any, **kw: Any) -> str:
+        text, pattern = self.process(binary.left, **kw), binary.right
+        # A parameter with a name may also stand elsewhere, where it must keep its value.
+        if isinstance(pattern, BindParameter) and pattern.unique and not isinstance(pattern.type, TypeDecorator):
+            return f"{text} REGEXP {self.process(type_coerce(pattern, Pattern()), **kw)}"
+        return f"{text} REGEXP {checked(text, self.process(pattern, **kw))}"
+
+    def visit_not_regexp_match_op_binary(self, binary: Any, operator: Any, **kw: Any) -> str:
+        return f"(NOT {self.visit_regexp_match_op_binary(binary, operator, **kw)})"
 
     def for_update_clause(self, select: Any, **kw: Any) -> str:
         self.locks_rows = True

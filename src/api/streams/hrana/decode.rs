@@ -4,7 +4,7 @@
 //! serde's derive takes as many lines for this and more instructions: it refuses repeated members,
 //! and its tagged enums cannot read numbers of arbitrary precision.
 
-use super::Shape;
+use super::{Shape, ValueForm};
 use crate::scan::{Malformed, Scanner};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -76,8 +76,7 @@ pub(super) enum Request {
 pub(super) struct Body<'a> {
     pub baton: Option<Cow<'a, str>>,
     pub requests: Vec<Request>,
-    /// The client wants the values of rows without type tags, as `POST /` has them.
-    pub is_plain: bool,
+    pub values: ValueForm,
 }
 
 /// A message on a WebSocket.
@@ -100,7 +99,7 @@ pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
     let mut reader = Reader::new(text);
     let mut baton = None;
     let mut requests = None;
-    let mut is_plain = false;
+    let mut values = ValueForm::default();
     reader.object("the body", |reader, key| {
         let run = |shape, batch| Some(vec![Request::SqlRequest(SqlRequest::Run(shape, batch))]);
         match (key, single) {
@@ -109,7 +108,11 @@ pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
             }
             ("plain_values", None | Some(Shape::Cursor)) if reader.scanner.peek() == Some(b't') => {
                 reader.scanner.word("true")?;
-                is_plain = true;
+                values.is_plain = true;
+            }
+            ("text_bytes", None | Some(Shape::Cursor)) if reader.scanner.peek() == Some(b't') => {
+                reader.scanner.word("true")?;
+                values.has_text_bytes = true;
             }
             ("requests", None) => {
                 requests = Some(reader.list("requests", |reader| Ok(reader.request()?.1))?);
@@ -135,7 +138,7 @@ pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
         Some(Shape::Statements) => "statements",
         Some(_) => "batch",
     };
-    Ok(Body { baton, requests: needed(requests, name)?, is_plain })
+    Ok(Body { baton, requests: needed(requests, name)?, values })
 }
 
 pub(super) fn message(text: &str) -> Read<Message<'_>> {

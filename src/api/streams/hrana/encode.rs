@@ -5,8 +5,8 @@
 //! `query_duration_ms` includes the waits for the write lock and for replication; the statements of
 //! one log entry have equal shares of it.
 
-use super::Shape;
 use super::statements::write_plain_value;
+use super::{Shape, ValueForm};
 use crate::engine::{Response, ResponseBody};
 use crate::{headers, reply};
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -20,11 +20,15 @@ use ferrolite_sql::json::{
     write_string, write_text, write_u64,
 };
 use ferrolite_sql::limits::ENTRY_RESULT_BYTES_MAX;
+use ferrolite_sql::policy::authorizer::TEXT_PRAGMA;
 use serde::Serialize;
 use std::time::Duration;
 
 /// `@libsql/client` reads an error only if its content type is exactly this.
 pub(super) const JSON: &str = "application/json";
+
+const WHY_NO_PRAGMA: &str =
+    "no client controls the files of a node, their encryption, or the debugging of SQLite";
 
 const LONG_TEXT_BYTES: usize = 16 * 1024;
 
@@ -99,7 +103,11 @@ impl HranaError {
 
 impl From<SqlError> for HranaError {
     fn from(SqlError { code, message }: SqlError) -> HranaError {
-        let message = with_limit(&message).into_owned();
+        // The bare text is rqlite's, and is part of stored outcomes.
+        let message = match &*message {
+            TEXT_PRAGMA => format!("{TEXT_PRAGMA}: {WHY_NO_PRAGMA}"),
+            _ => with_limit(&message).into_owned(),
+        };
         let message = if code.0 > 0 { format!("SQLite error: {message}") } else { message };
         let extended_code = Some(code.extended_name()).filter(|name| *name != code.name());
         HranaError { code: code.name(), extended_code, message }
@@ -110,8 +118,7 @@ impl From<SqlError> for HranaError {
 pub(super) struct Encoder<'a> {
     pub out: &'a mut Vec<u8>,
     pub bytes_max: usize,
-    /// The values of rows have no type tags.
-    pub is_plain: bool,
+    pub values: ValueForm,
     /// The request has written, which an error about its rows must say.
     pub has_written: bool,
 }
@@ -244,7 +251,7 @@ impl Encoder<'_> {
     pub fn row_line(&mut self, columns: &[Column], row: &[Value]) -> Result<(), HranaError> {
         let start = self.out.len();
         self.put("{\"type\":\"row\",\"row\":");
-        self.row(columns, row, self.is_plain).inspect_err(|_| self.out.truncate(start))?;
+        self.row(columns, row, self.values.is_plain).inspect_err(|_| self.out.truncate(start))?;
         self.put("}\n");
         Ok(())
     }
@@ -272,7 +279,7 @@ impl Encoder<'_> {
         self.put(",\"rows\":[");
         for (at, row) in rows.rows.iter().enumerate() {
             self.put(if at == 0 { "" } else { "," });
-            self.row(&rows.columns, row, self.is_plain)?;
+            self.row(&rows.columns, row, self.values.is_plain)?;
             self.check_size()?;
         }
         self.put("],");
@@ -299,23 +306,35 @@ impl Encoder<'_> {
                 let escapes = text.iter().filter(|byte| matches!(byte, ..8 | 11 | 14..32)).count();
                 self.check_bytes(self.out.len() + text.len() + 5 * escapes)?;
             }
+            let start = self.out.len();
             let written = match is_plain {
                 true => write_plain_value(self.out, value),
                 false => write_value(self.out, value),
             };
-            written.map_err(|InvalidText| self.refuse_text(&columns[at]))?;
+            written.or_else(|InvalidText| self.replace_text(start, &columns[at], value))?;
         }
         self.out.push(b']');
         Ok(())
     }
 
+    /// Replaces an invalid text, which was written from `start` on, if the client takes its bytes.
     #[cold]
-    fn refuse_text(&self, column: &Column) -> HranaError {
+    fn replace_text(
+        &mut self,
+        start: usize,
+        column: &Column,
+        value: &Value,
+    ) -> Result<(), HranaError> {
+        if let (true, Value::Text(bytes)) = (self.values.has_text_bytes, value) {
+            self.out.truncate(start);
+            self.put("{\"type\":\"text\",\"base64\":");
+            write_base64(self.out, bytes);
+            self.put("}");
+            return Ok(());
+        }
         let text = invalid_text(&column.name);
-        HranaError::new(
-            Code::ERROR.name(),
-            if self.has_written { after_write(&text) } else { text },
-        )
+        let text = if self.has_written { after_write(&text) } else { text };
+        Err(HranaError::new(Code::ERROR.name(), text))
     }
 
     pub fn check_size(&self) -> Result<(), HranaError> {

@@ -22,6 +22,15 @@ fn first_state() -> SessionState {
     SessionState::new(Some(true))
 }
 
+/// How a client wants the values of rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ValueForm {
+    /// Without type tags, as `POST /` has them.
+    is_plain: bool,
+    /// A text that is not UTF-8 comes in base64, and is no error.
+    has_text_bytes: bool,
+}
+
 /// The type of an SQL request, which decides the form of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
@@ -44,7 +53,7 @@ enum Task {
 impl Task {
     fn start(mut self, session: Session, options: RequestOptions) -> (Shape, Progress) {
         let replace_needless = |sql: &mut String| {
-            if let Some(replacement) = ferrolite_sql::policy::pragma::replacement(sql) {
+            if let Some(replacement) = ferrolite_sql::policy::stream_pragma::replacement(sql) {
                 replacement.clone_into(sql);
             }
         };

@@ -435,7 +435,7 @@ impl Shared {
         let mut encoder = Encoder {
             out: &mut out,
             bytes_max: self.streams.result_bytes_max,
-            is_plain: false,
+            values: super::ValueForm::default(),
             has_written: false,
         };
         encoder.put("{\"type\":\"response_ok\",\"response\":");
@@ -591,7 +591,7 @@ impl Cursor {
         Encoder {
             out: &mut lines,
             bytes_max: streams.result_bytes_max,
-            is_plain: false,
+            values: super::ValueForm::default(),
             has_written: false,
         }
         .result(Shape::Cursor, result, durations)?;

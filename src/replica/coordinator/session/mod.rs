@@ -46,6 +46,8 @@ pub struct Session {
     /// False: BEGIN means what it says, whatever `-transaction-mode` is.
     uses_transaction_mode: bool,
     has_connection: bool,
+    /// `PRAGMA query_only`. It is no part of `state`, which goes into the log.
+    is_query_only: bool,
     /// How long each step of the last call took.
     durations: Vec<Duration>,
     /// `-db-max-result-size`.
@@ -77,6 +79,7 @@ impl Session {
             asks_since: None,
             uses_transaction_mode: true,
             has_connection: false,
+            is_query_only: false,
             durations: Vec::new(),
             response_bytes_max: VALUES_BYTES_MAX,
             spool: None,
@@ -90,6 +93,23 @@ impl Session {
     /// For a client that stays connected, so that a stop need not keep the port open for it.
     pub fn with_connection(self) -> Session {
         Session { has_connection: true, ..self }
+    }
+
+    /// With true, the session refuses all writes, until `PRAGMA query_only` allows them.
+    pub fn with_query_only(self, is_query_only: bool) -> Session {
+        Session { is_query_only, ..self }
+    }
+
+    pub fn is_query_only(&self) -> bool {
+        self.is_query_only
+    }
+
+    /// With true, the rows of writes may have text that is not UTF-8. An open transaction keeps its
+    /// choice. Below level 9 they always may.
+    pub fn take_any_text(&mut self, takes_any: bool) {
+        if self.is_autocommit() {
+            self.state.is_exact = takes_any && self.level().logs_response_limits();
+        }
     }
 
     /// With false, neither `-transaction-mode` nor the user's mode applies to this session.

@@ -8,6 +8,8 @@
 //! lock, moves in the same way before its first write, so that a conflict shows early. It also
 //! moves if the lock of a hot (often conflicting) statement had another holder since its snapshot.
 //!
+//! Until its first other write, a transaction that writes only temporary tables counts as a reader.
+//!
 //! The holder of the write lock notes the rowids of its new rows. If it yields the lock to other
 //! writes, it reserves those rowids and all later ones, so that no other insert takes them. A
 //! transaction that has waited for the lock in vain reserves them all.
@@ -33,6 +35,7 @@ use ferrolite_base::command::{
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::sys::{cancel, clock, random};
 use ferrolite_base::telemetry::metrics::{self, Ending, OpenTransaction};
+use ferrolite_sql::language::target::Target;
 use ferrolite_sql::language::tokens::{self, Leading};
 use ferrolite_sql::session::kind::{Kind, Mode};
 use ferrolite_sql::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
@@ -83,6 +86,8 @@ pub struct Transaction {
     can_keep_rowids: bool,
     /// A write has begun to run.
     has_tried_write: bool,
+    /// Writes to temporary objects have run as reads.
+    has_temporary: bool,
     /// The snapshot on which the steps have given their results.
     base: Base,
     /// The number of the next step, which selects its random numbers.
@@ -169,6 +174,7 @@ impl Transaction {
             locked_from: usize::MAX,
             can_keep_rowids: true,
             has_tried_write: false,
+            has_temporary: false,
             base: Base::default(),
             number: 0,
             row_hash: None,
@@ -242,6 +248,37 @@ impl Transaction {
         self.write_lock.iter().chain(&self.hot.claim)
     }
 
+    /// The last log entry that the transaction sees. `None`: it has no snapshot yet.
+    pub fn snapshot_index(&self) -> Option<Index> {
+        (!self.is_empty()).then_some(self.base.index)
+    }
+
+    /// Whether this write needs no lock, because it goes to a temporary object. It then runs as a
+    /// read does. A function may still write elsewhere, which the COMMIT notices and validates.
+    pub fn takes_as_temporary(&mut self, sql: &str) -> bool {
+        if !self.has_temporary && !tokens::begins_with(sql, &["create"])
+            || self.has_tried_write
+            || self.write_lock.is_some()
+        {
+            return false;
+        }
+        let is_temporary = match Target::of(sql) {
+            Target::Temporary => true,
+            Target::Named(name) => {
+                self.has_temporary && self.overlay().is_some_and(|it| it.has_temporary(&name))
+            }
+            Target::Other => false,
+        };
+        self.has_temporary |= is_temporary;
+        self.can_keep_rowids &= !is_temporary;
+        is_temporary
+    }
+
+    /// Whether it has writes, and [`Transaction::takes_as_temporary`] has taken them all.
+    pub fn has_only_temporary(&self) -> bool {
+        self.has_temporary && !self.has_tried_write
+    }
+
     /// The lock that the transaction must ask for before it runs this step.
     pub fn wanted_lock(
         &mut self,
@@ -260,7 +297,8 @@ impl Transaction {
             Mode::Immediate => true,
             Mode::Deferred => kind.writes(),
             Mode::Concurrent => {
-                *kind == Kind::Write && !changes_only_rows(&statement.sql)
+                // Rowids are reserved by a table's name, which a temporary table may have too.
+                *kind == Kind::Write && (self.has_temporary || !changes_only_rows(&statement.sql))
                     || self.rowids.are_unobtainable()
             }
         };

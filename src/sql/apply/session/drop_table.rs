@@ -222,7 +222,7 @@ pub(in crate::apply) fn is_violation(error: &SqliteError) -> bool {
 }
 
 /// The names under which a tool may have made the copy that will replace `table`.
-fn possible_copies(db: &Applier, table: &str) -> Result<Vec<String>, SqliteError> {
+pub(super) fn possible_copies(db: &Applier, table: &str) -> Result<Vec<String>, SqliteError> {
     let mut names = Vec::from(copy_names(table));
     if !db.rules.allows_rebuilds {
         return Ok(names);

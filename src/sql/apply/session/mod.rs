@@ -3,7 +3,7 @@
 //! transaction calls it on its overlay, a private view of the database, with equal results.
 //!
 //! `control` handles BEGIN, COMMIT and savepoints, and `alter_column` adds ALTER COLUMN.
-//! `drop_table` and `violations` let a transaction rebuild a table that foreign keys refer to.
+//! `copy_rows`, `drop_table` and `violations` let a transaction rebuild a table with foreign keys.
 //!
 //! All steps run inside one transaction of ours, so a crash leaves nothing of an entry. The
 //! client's transaction is a savepoint in it.
@@ -19,6 +19,7 @@ mod alter_column;
 pub(super) mod batch;
 pub(super) mod commit;
 mod control;
+mod copy_rows;
 pub(super) mod drop_table;
 pub(super) mod violations;
 mod whole_batch;
@@ -50,6 +51,7 @@ use crate::session::kind::{self, Kind};
 use crate::session::statement;
 use crate::sqlite::{Script, SqliteError};
 use alter_column::AlterColumn;
+use copy_rows::CopyRows;
 use drop_table::{DropPlan, DropTable, Dropped, may_change_schema};
 
 const TEXT_FORM: &str = "this form of the statement is not supported";
@@ -345,6 +347,12 @@ impl SessionRun {
         let is_planned = |_: &DropTable| db.pragmas.foreign_keys && may_change_schema();
         if let Some(drop) = DropTable::parse(&step.sql).filter(is_planned) {
             return self.run_drop_table(db, step, &drop);
+        }
+        if db.pragmas.foreign_keys
+            && db.rules.copies_orphans
+            && let Some(rows) = CopyRows::parse(&step.sql).filter(|_| may_change_schema())
+        {
+            return self.run_copy(db, step, &rows);
         }
         let stepped = self.run_in_sqlite(db, step, only_reads)?;
         if matches!(stepped, Stepped::Done(Ok(_))) && !self.dropped.is_empty() {

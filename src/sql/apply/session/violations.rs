@@ -67,6 +67,16 @@ impl ExistingViolations {
         Ok(())
     }
 
+    /// Counts the orphans that a table has now as older than the rebuild.
+    pub fn accept(&mut self, core: &mut Core<'_>, table: &str) -> Result<(), SqliteError> {
+        for (rowid, child) in children(&core.db.connection)? {
+            if child.eq_ignore_ascii_case(table) {
+                self.of_tables.remove(&rowid);
+            }
+        }
+        self.search(core, TableSet::of(table))
+    }
+
     fn search(&mut self, core: &mut Core<'_>, written: TableSet) -> Result<(), SqliteError> {
         for (rowid, child) in children(&core.db.connection)? {
             if self.of_tables.contains_key(&rowid) {
@@ -168,7 +178,7 @@ impl Reference {
     fn visit_orphans(
         &self,
         core: &mut Core<'_>,
-        mut visit: impl FnMut([u8; 16]) -> bool,
+        visit: impl FnMut([u8; 16]) -> bool,
     ) -> Result<(), SqliteError> {
         let quoted = |column: &String| format!("quote(child.{})", identifier(column));
         let mut values: Vec<_> = self.key.columns.iter().map(quoted).collect();
@@ -177,12 +187,38 @@ impl Reference {
             let rowid = table_info::rowid_name(columns.iter().map(|it| it.name.as_str()));
             values.extend(rowid.map(|rowid| format!("child.{rowid}")));
         }
+        self.visit_values(core, &values, visit)
+    }
+
+    /// Hands `visit` the hash of these expressions for each orphan, as long as it returns true.
+    fn visit_values(
+        &self,
+        core: &mut Core<'_>,
+        values: &[String],
+        mut visit: impl FnMut([u8; 16]) -> bool,
+    ) -> Result<(), SqliteError> {
         let rows = self.orphans(&core.db.connection)?;
         core.scan_part(&format!("SELECT {} {rows}", values.join(" || ',' || ")), |row| {
             let hash = blake3::hash(row.column_bytes(0));
             visit(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
         })
     }
+}
+
+/// The orphans of a table by their parent table and key. A rebuild may change their rowids, and
+/// the types of their values.
+pub(super) fn orphaned_keys(core: &mut Core<'_>, table: &str) -> Result<Orphans, SqliteError> {
+    let mut orphans = Orphans::new();
+    for reference in references_of(&core.db.connection, table)? {
+        let as_text = |column: &String| format!("hex(child.{})", identifier(column));
+        let mut values: Vec<_> = reference.key.columns.iter().map(as_text).collect();
+        values.push(literal(&reference.parent.to_ascii_lowercase()));
+        reference.visit_values(core, &values, |value| {
+            *orphans.entry(value).or_default() += 1;
+            true
+        })?;
+    }
+    Ok(orphans)
 }
 
 /// The tables that may have foreign keys, with their rowids in the catalogue.

@@ -190,6 +190,21 @@ fn regexp_searches_anywhere_in_a_text() {
     assert_results(&mut node(&[]), &cases);
 }
 
+#[test]
+fn a_pattern_can_map_the_characters_of_the_text_from_level_9_on() {
+    // From à to ÿ, each character is a letter. Those above are not.
+    let words =
+        "SELECT column1 REGEXP '(*MAP:2)àaĀ-^\\w+\\b$' FROM (VALUES('Zoë'), ('Zo€'), ('Z-'))";
+    let mut node = node(&[]);
+    node.one(at_level(FeatureLevel::EIGHTH));
+    assert_errors(&mut node, &[(words, "invalid REGEXP pattern")]);
+    node.one(at_level(FeatureLevel::NINTH));
+    assert_results(&mut node, &[(words, "1 0 0"), ("SELECT 'é' REGEXP '\\w'", "0")]);
+    for pattern in ["(*MAP:2)ab", "(*MAP:2)bxaxc", "(*MAP:x)", "(*MAP:99999999999)"] {
+        assert_errors(&mut node, &[(&format!("SELECT 'a' REGEXP '{pattern}'"), "needs n pairs")]);
+    }
+}
+
 /// If this fails, a new `regex-lite` or compiler has changed which writes succeed.
 #[test]
 fn the_limits_of_regexp_are_those_of_level_4() {

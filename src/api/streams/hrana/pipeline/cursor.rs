@@ -2,6 +2,7 @@
 
 use crate::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
 use crate::reply;
+use crate::streams::hrana::ValueForm;
 use crate::streams::hrana::encode::{Encoder, HranaError};
 use crate::streams::{ReplyTo, Streams, parts};
 use ferrolite_base::command::{StepResult, StepRows};
@@ -14,7 +15,7 @@ pub(in crate::streams) struct Cursor {
     steps: Vec<Option<StepResult>>,
     durations: Vec<Duration>,
     spool: Box<Spool>,
-    is_plain: bool,
+    values: ValueForm,
     has_written: bool,
     /// The step that is being sent, and how many of its rows in the spool are sent.
     number: usize,
@@ -28,7 +29,7 @@ impl Cursor {
         steps: Vec<Option<StepResult>>,
         durations: Vec<Duration>,
         spool: Box<Spool>,
-        is_plain: bool,
+        values: ValueForm,
         has_written: bool,
     ) -> Cursor {
         Cursor {
@@ -36,7 +37,7 @@ impl Cursor {
             steps,
             durations,
             spool,
-            is_plain,
+            values,
             has_written,
             number: 0,
             sent: 0,
@@ -74,7 +75,7 @@ impl Cursor {
         let mut encoder = Encoder {
             out,
             bytes_max: usize::MAX,
-            is_plain: self.is_plain,
+            values: self.values,
             has_written: self.has_written,
         };
         let number = self.number;

@@ -12,7 +12,7 @@ mod recovery;
 use super::decode::{self, Request, Sql, SqlRequest};
 use super::encode::{Encoder, JSON, write_optional};
 use super::statements::plan;
-use super::{HranaError, Shape, SqlStore, Task, first_state};
+use super::{HranaError, Shape, SqlStore, Task, ValueForm, first_state};
 use crate::engine::Response;
 use crate::streams::atomic::Plan;
 use crate::streams::registry::{Lease, Refusal, Stream};
@@ -85,7 +85,7 @@ pub(super) enum Action {
 struct Pipeline {
     streams: Arc<Streams>,
     form: Form,
-    is_plain: bool,
+    values: ValueForm,
     caller: Credentials,
     options: RequestOptions,
     /// The baton that came with the request.
@@ -132,13 +132,13 @@ pub(crate) fn may_write(path: &str, body: &[u8]) -> bool {
 }
 
 pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {
-    let (form, decode::Body { baton, mut requests, is_plain }) =
-        match read(&asked.path, &asked.body) {
-            Ok(body) => body,
-            Err(error) => {
-                return reply_to.send(HranaError::protocol(error.to_string()).response(400));
-            }
-        };
+    let (form, decode::Body { baton, mut requests, values }) = match read(&asked.path, &asked.body)
+    {
+        Ok(body) => body,
+        Err(error) => {
+            return reply_to.send(HranaError::protocol(error.to_string()).response(400));
+        }
+    };
     let plan = match &mut requests[..] {
         [Request::SqlRequest(SqlRequest::Run(Shape::Statements, batch))] => {
             match plan(&mut batch.steps, asked.params.is_atomic()) {
@@ -162,7 +162,7 @@ pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, re
     let pipeline = Box::new(Pipeline {
         streams: Arc::clone(streams),
         form,
-        is_plain,
+        values,
         options: asked.options(),
         caller: asked.caller,
         ticket,
@@ -230,7 +230,7 @@ impl Pipeline {
         let session = match self.ticket {
             None => Ok(self.streams.session(first_state())),
             Some(ticket) if ticket.kind == Kind::Free => {
-                registry.spend(&ticket).map(|()| self.streams.session(ticket.state))
+                registry.spend(&ticket).map(|()| self.resumed(&ticket))
             }
             Some(ticket) => registry.claim(&ticket, &self.caller).map(|(stream, lease)| {
                 self.texts = stream.texts;
@@ -256,8 +256,14 @@ impl Pipeline {
         }
     }
 
+    /// A new session with the settings that the baton carries.
+    fn resumed(&self, ticket: &Ticket) -> Session {
+        self.streams.session(ticket.state).with_query_only(ticket.is_query_only)
+    }
+
     fn start(mut self: Box<Self>, mut session: Session, actions: Vec<Action>, reply_to: ReplyTo) {
         session.keep_alive();
+        session.take_any_text(self.values.has_text_bytes);
         if let Some(ticket) = self.ticket.filter(|ticket| ticket.has_own_verdict)
             && let Some(key) = &mut self.options.idempotency_key
             && recovery::only_commits(&actions)
@@ -366,7 +372,7 @@ impl Pipeline {
         match (session.take_spool(), result) {
             (Some(spool), Answer::Steps { results, has_written }) => {
                 self.cursor =
-                    Some(Cursor::new(results, durations, spool, self.is_plain, has_written));
+                    Some(Cursor::new(results, durations, spool, self.values, has_written));
             }
             (_, result) => self.record_result(shape, result, &durations),
         }
@@ -381,7 +387,7 @@ impl Pipeline {
 
     fn encoder(&mut self) -> Encoder<'_> {
         let bytes_max = self.streams.result_bytes_max;
-        Encoder { out: &mut self.results, bytes_max, is_plain: self.is_plain, has_written: false }
+        Encoder { out: &mut self.results, bytes_max, values: self.values, has_written: false }
     }
 
     /// Adds one result of a pipeline.
@@ -410,7 +416,7 @@ impl Pipeline {
                 400
             });
         }
-        let (form, is_plain) = (self.form, self.is_plain);
+        let (form, is_plain) = (self.form, self.values.is_plain);
         let results = std::mem::take(&mut self.results);
         let stream = stream.filter(|_| !matches!(form, Form::Single(_)));
         let member = self.streams.coordinator.replica.member();
@@ -441,11 +447,20 @@ impl Pipeline {
         };
         let kind = if is_free { Kind::Free } else { Kind::Held };
         let holder = self.streams.own;
-        let state = session.state();
+        let (state, is_query_only) = (session.state(), session.is_query_only());
         let has_own_verdict = !session.is_autocommit();
         let applied = has_own_verdict.then(|| self.streams.coordinator.replica.applied_index());
         let began_after = applied.unwrap_or_default();
-        let ticket = Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict };
+        let ticket = Ticket {
+            kind,
+            holder,
+            id,
+            sequence,
+            state,
+            is_query_only,
+            began_after,
+            has_own_verdict,
+        };
         if !is_free {
             let stream = Stream { session, texts: self.texts };
             let held = self.streams.registry.hold(&ticket, &self.caller, stream, lease);

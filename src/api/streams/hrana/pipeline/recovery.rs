@@ -34,7 +34,7 @@ impl Pipeline {
         let ticket = self.ticket.take().expect("the caller has checked");
         // A COMMIT that has failed may have left the transaction open.
         self.streams.registry.abandon(&ticket, &self.caller);
-        let mut session = self.streams.session(ticket.state);
+        let mut session = self.resumed(&ticket);
         if let Some(key) = self.options.idempotency_key.as_mut().filter(|_| ticket.has_own_verdict)
         {
             // The client's key is dropped, because another request may have used it.
@@ -93,7 +93,7 @@ impl Pipeline {
             self.record_result(Shape::Describe, Answer::Described(Ok(description)), &[]);
             return reply_to.send(self.form.envelope(
                 Some(&ticket.encode(&self.caller)),
-                self.is_plain,
+                self.values.is_plain,
                 self.results,
             ));
         }
@@ -112,8 +112,10 @@ impl Pipeline {
 
     /// Runs the actions on a new stream that has the settings of the old one.
     fn start_anew(mut self: Box<Self>, actions: Vec<Action>, reply_to: ReplyTo) {
-        let state = self.ticket.take().map_or_else(first_state, |ticket| ticket.state);
-        let session = self.streams.session(state);
+        let session = match self.ticket.take() {
+            Some(ticket) => self.resumed(&ticket),
+            None => self.streams.session(first_state()),
+        };
         self.start(session, actions, reply_to);
     }
 }

@@ -2,6 +2,7 @@
 //! this node (`steps`) until one has a [`Need`] that only the cluster can meet. It asks for that
 //! (`requests`), and continues when the response arrives as an [`Event`].
 
+mod pragmas;
 mod requests;
 mod steps;
 

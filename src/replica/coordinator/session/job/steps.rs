@@ -2,6 +2,7 @@
 //! until one has a [`Need`] that only the cluster can meet. Most steps then run again from the
 //! start. A transaction's steps run on an overlay: its private changes over a snapshot.
 
+use super::pragmas::read_only;
 use super::{Job, Need, done, stopping};
 use crate::activity::Kind as ActivityKind;
 use crate::coordinator::read::delegated_read::Delegation;
@@ -12,19 +13,20 @@ use crate::coordinator::{Error, access};
 use crate::node::upgrade::LACKS_USERS;
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::outcome::VALUES_BYTES_MAX;
-use ferrolite_base::command::{Code, Description, Grants, SqlError, StepRows};
+use ferrolite_base::command::{Code, Description, Grants, Right, SqlError, StepRows};
 use ferrolite_base::sys::admission::TEXT_RESULTS_BUSY;
 use ferrolite_base::sys::held;
 use ferrolite_base::telemetry::metrics::Ending;
 use ferrolite_sql::Restriction;
 use ferrolite_sql::limits::ROW_COPIES;
+use ferrolite_sql::policy::stream_pragma::{StreamPragma, optimizes};
 use ferrolite_sql::session::kind::{Control, Kind, depends_on_pragmas};
 use ferrolite_sql::session::overlays::rolled_back;
 use ferrolite_sql::session::statement::no_transaction;
 use std::sync::Arc;
 
 /// Why a step has no result yet, or has failed before it ran.
-enum Stop {
+pub(super) enum Stop {
     Needs(Need),
     Fails(SqlError),
 }
@@ -110,7 +112,7 @@ impl Job {
     }
 
     /// Succeeds once this node's replica is fresh enough for the call's reads.
-    fn require_permit(&self) -> Result<(), Stop> {
+    pub(super) fn require_permit(&self) -> Result<(), Stop> {
         let permit = match &self.permit {
             None => return Err(Stop::Needs(Need::Permit)),
             Some(Err(error)) => return Err(error.clone().into()),
@@ -124,7 +126,8 @@ impl Job {
 
     fn describe(&mut self, sql: &str) -> Result<Description, Stop> {
         self.check_permitted(Operation::Query)?;
-        if matches!(Kind::of(sql), Kind::Control(_)) {
+        let sets_guard = matches!(self.stream_pragma(sql), Some(StreamPragma::SetQueryOnly(_)));
+        if sets_guard || matches!(Kind::of(sql), Kind::Control(_)) {
             return Ok(Description { is_readonly: true, ..Description::default() });
         }
         if let Stage::Open(transaction) = &mut self.session.stage
@@ -175,6 +178,10 @@ impl Job {
             _ if !held::reserve(ROW_COPIES * self.result_bytes) => {
                 return Err(SqlError::new(Code::UNAVAILABLE, TEXT_RESULTS_BUSY).into());
             }
+            kind if kind.writes() && self.session.is_query_only => {
+                let is_needless = optimizes(&self.steps[at].statement.sql);
+                return if is_needless { Ok(done()?) } else { Err(read_only().into()) };
+            }
             kind if kind.writes() => self.check_permitted(Operation::Execute)?.or_else(|| {
                 let statement = &self.steps[at].statement;
                 self.session.coordinator.permissions.guard([statement], &self.options.callers)
@@ -186,6 +193,14 @@ impl Job {
             && let Some(error) = transaction.ended()
         {
             self.abort(error);
+        }
+        // An overlay refuses `data_version` to a user who may not read everything.
+        let reads_all = || grants.as_ref().is_none_or(|it| it.allow_everywhere(Right::Read));
+        if let Some(pragma) = self.stream_pragma(&self.steps[at].statement.sql)
+            && (pragma != StreamPragma::DataVersion || reads_all())
+            && !matches!(self.session.stage, Stage::Aborted(_))
+        {
+            return self.run_stream_pragma(pragma);
         }
         match (&self.session.stage, kind) {
             (Stage::Autocommit, kind) => self.step_in_autocommit(at, kind),
@@ -206,8 +221,11 @@ impl Job {
     }
 
     fn step_in_autocommit(&mut self, at: usize, kind: Kind) -> Result<StepRows, Stop> {
-        if at >= self.unlogged_until {
-            let (end, writes) = closed_part(&self.kinds[at..]);
+        if at >= self.unlogged_until && !self.session.is_query_only {
+            let loggable = self.steps[at..]
+                .iter()
+                .take_while(|step| self.stream_pragma(&step.statement.sql).is_none());
+            let (end, writes) = closed_part(loggable.zip(&self.kinds[at..]).map(|(_, kind)| kind));
             self.unlogged_until = at + end;
             let operation = || access::of_steps(&self.steps[at..at + end]);
             // If the callers may not run all of these steps, each is checked on its own below.
@@ -301,6 +319,7 @@ impl Job {
 
     fn step_in_transaction(&mut self, at: usize, kind: &Kind) -> Result<StepRows, Stop> {
         let may_write = self.may_write(Operation::Execute);
+        let is_query_only = self.session.is_query_only;
         let Session { coordinator, stage: Stage::Open(transaction), state, .. } = &mut self.session
         else {
             unreachable!("the caller has checked");
@@ -310,8 +329,12 @@ impl Job {
             return Ok(done()?);
         }
         transaction.activity.runs(self.options.client(), &self.steps[at].statement.sql);
+        let statement = &self.steps[at].statement;
+        let is_temporary = *kind == Kind::Write && transaction.takes_as_temporary(&statement.sql);
+        let kind = if is_temporary { &Kind::OfSession } else { kind };
+        let has_only_temporary = transaction.has_only_temporary();
         let wanted =
-            transaction.wanted_lock(coordinator, &self.steps[at].statement, kind, may_write);
+            transaction.wanted_lock(coordinator, statement, kind, may_write && !is_query_only);
         let need = match wanted {
             Some(WantedLock::WriteLock) => Some(Need::WriteLock),
             // This round trip precedes a statement lock, so that the lock is not held during it.
@@ -345,7 +368,16 @@ impl Job {
         *state = overlay.state;
         // The overlay is back in autocommit if this step has ended the transaction.
         match (overlay.is_autocommit, &result) {
+            // A function of an extension has written inside a query.
+            _ if is_query_only && overlay.has_just_written => {
+                let SqlError { code, message } = read_only();
+                self.abort(rolled_back(code, &message));
+                return self.step(at);
+            }
             (false, _) => {}
+            (true, Ok(_)) if has_only_temporary && !overlay.has_changed_main => {
+                self.end(Ending::Committed);
+            }
             (true, Ok(_)) if overlay.has_written && !may_write => {
                 self.end(Ending::Aborted);
                 self.check_permitted(Operation::Execute)?;
@@ -373,12 +405,12 @@ impl Job {
 
 /// How many of these steps can be one log entry, and whether one of those writes. They begin
 /// outside of a transaction, and end there unless something fails.
-fn closed_part(kinds: &[Kind]) -> (usize, bool) {
+fn closed_part<'a>(kinds: impl Iterator<Item = &'a Kind>) -> (usize, bool) {
     // The statement that began the open transaction.
     let mut opener: Option<&Control> = None;
     let mut closed = (0, false);
     let mut writes = false;
-    for (number, kind) in kinds.iter().enumerate() {
+    for (number, kind) in kinds.enumerate() {
         match (kind, opener) {
             (Kind::Vacuum, None) => break,
             (Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))), None) => {
