@@ -22,7 +22,7 @@ jobs:
     timeout-minutes: 90
     # The tests need Debian's packages, and root to mount small disks and create network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --tmpfs /dev/shm:exec,size=8g
     steps:
       - uses: actions/checkout@v5
