@@ -11,9 +11,9 @@ fuzz_target!(|bytes: &[u8]| {
     check(bytes.to_vec());
     // Three bytes describe one change of the file: the position and the new value.
     let mut file = whole().clone();
-    for edit in bytes.chunks_exact(3) {
-        let at = usize::from(u16::from_le_bytes([edit[0], edit[1]])) % file.len();
-        file[at] = edit[2];
+    for &[low, high, value] in bytes.as_chunks().0 {
+        let at = usize::from(u16::from_le_bytes([low, high])) % file.len();
+        file[at] = value;
     }
     check(file);
 });

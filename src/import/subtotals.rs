@@ -118,7 +118,7 @@ impl Chain {
         self.amounts.push(found.group.sum);
         self.is_copy = found.group.summands == 1 && proof == Proof::Weak;
         self.group = Group::default();
-        self.longer = Some(found.group).filter(|_| proof != Proof::Strong);
+        self.longer = (proof != Proof::Strong).then_some(found.group);
         if let Some(longer) = &mut self.longer {
             longer.add(found.group.sum, 0.0);
         }

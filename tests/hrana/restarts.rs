@@ -131,8 +131,8 @@ fn nodes_that_stop_together_keep_the_quorum_for_each_other() {
     group.node(leader).signal(libc::SIGTERM);
     group.node(leader).wait_for_log(WAITING);
     (1..3).for_each(|step| group.node((leader + step) % 3).signal(libc::SIGTERM));
-    for at in 0..3 {
-        assert_exits(&mut group.nodes[at].take().unwrap());
+    for node in &mut group.nodes[..3] {
+        assert_exits(&mut node.take().unwrap());
     }
     (0..3).for_each(|at| group.spawn(at));
     assert_sum(&group, 2);
@@ -398,8 +398,8 @@ fn the_last_open_port_waits_for_the_transactions_that_it_forwards() {
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
     moved.run("COMMIT");
-    for at in 0..2 {
-        assert_exits(&mut group.nodes[at].take().unwrap());
+    for node in &mut group.nodes[..2] {
+        assert_exits(&mut node.take().unwrap());
     }
     (0..2).for_each(|at| group.spawn(at));
     assert_sum(&group, 55);

@@ -2,7 +2,6 @@
 //! the whole run.
 
 use crate::clock::Random;
-use byteorder::{ByteOrder, LE};
 
 /// A generator; the same as in the replica.
 pub(super) struct Chance {
@@ -51,11 +50,8 @@ pub(super) fn mix(hash: u64, value: u64) -> u64 {
 }
 
 pub(super) fn mix_bytes(hash: u64, bytes: &[u8]) -> u64 {
-    let words = bytes.chunks_exact(8);
-    let rest = words
-        .remainder()
-        .iter()
-        .fold(bytes.len() as u64, |sum, byte| (sum << 8) | u64::from(*byte));
-    let hash = words.fold(hash, |h, word| mix(h, LE::read_u64(word)));
+    let (words, rest) = bytes.as_chunks();
+    let rest = rest.iter().fold(bytes.len() as u64, |sum, byte| (sum << 8) | u64::from(*byte));
+    let hash = words.iter().fold(hash, |h, word| mix(h, u64::from_le_bytes(*word)));
     mix(hash, rest)
 }

@@ -181,8 +181,8 @@ impl World {
         for at in 0..world.nodes.len() {
             world.start(at);
         }
-        for at in 0..plan.events.len() {
-            world.push(plan.events[at].at_ms * 1000, Event::Fault(at));
+        for (at, event) in plan.events.iter().enumerate() {
+            world.push(event.at_ms * 1000, Event::Fault(at));
         }
         for client in 0..world.clients.len() {
             world.client_thinks(client);

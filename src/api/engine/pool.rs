@@ -139,7 +139,7 @@ impl WorkerPool {
             return false;
         }
         self.surplus
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |surplus| surplus.checked_sub(1))
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |surplus| surplus.checked_sub(1))
             .is_ok()
     }
 }

@@ -55,7 +55,7 @@ impl ByteBudget {
         debug_assert!(!self.is_common, "the common share cannot be exceeded");
         let bytes = bytes as u64;
         let add = |used| Some(used + bytes).filter(|sum| used == 0 || *sum <= self.max);
-        self.used.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.used.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Charge { budget: Arc::clone(self), bytes, lasting: Lasting::default() })
     }
 
@@ -64,7 +64,7 @@ impl ByteBudget {
             return take_common(&self.used, bytes, self.max);
         }
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.max);
-        self.used.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.used.try_update(Relaxed, Relaxed, add).is_ok()
     }
 
     fn give_back(&self, bytes: u64) {

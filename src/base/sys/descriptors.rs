@@ -54,7 +54,7 @@ pub fn borrow() -> Result<Descriptors, Exhausted> {
 
 fn take_up_to(count: usize, used_max: usize) -> Result<Descriptors, Exhausted> {
     let fits = |used: usize| Some(used + count).filter(|used| *used <= used_max);
-    let taken = USED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
+    let taken = USED.try_update(Ordering::Relaxed, Ordering::Relaxed, fits);
     taken.map(|_| Descriptors(count)).map_err(|_| Exhausted)
 }
 

@@ -514,7 +514,7 @@ impl<'a> Translator<'a> {
         if let Some(text) = words.of_kind(Kind::Text).map(|token| token.text()) {
             let (string, is_plain) = (Some(text.to_owned()), is_plain_text(text.trim().as_bytes()));
             let term = Term { string, is_plain, ..Term::new(literal(text), TEXT) };
-            return Some(term).filter(|_| !text.contains('\0'));
+            return (!text.contains('\0')).then_some(term);
         }
         match words.eat_any(&["null", "true", "false", "case"]) {
             Some("null") => return Some(Term::new("NULL".to_owned(), Sort::Null)),

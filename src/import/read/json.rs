@@ -186,7 +186,7 @@ impl Shape {
             shape.path = array.path;
             shape.has_keys = array.has_keys;
         }
-        Ok((shape, Some(choice).filter(|_| !is_doubtful)))
+        Ok((shape, (!is_doubtful).then_some(choice)))
     }
 
     fn skip_lines(&self, tokens: &mut Tokens) -> Result<(), Message> {

@@ -241,7 +241,7 @@ mod tests {
             Epoch { cluster: ClusterId(id), ancestors: named, forks: [].into(), file: None, cause };
         Description {
             cluster: epoch.cluster,
-            epoch: Some(epoch).filter(|_| !ancestors.is_empty()),
+            epoch: (!ancestors.is_empty()).then_some(epoch),
             level: FeatureLevel::NEWEST,
             extensions: None,
             index: Index(id as u64 * 1_000_000),

@@ -6,7 +6,6 @@
 //! content hash (`hash`).
 
 use crate::sqlite::WriteHashes;
-use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::FeatureLevel;
 use raft::Index;
 
@@ -57,7 +56,7 @@ impl Digest {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Digest> {
-        let number = |at: usize| bytes.chunks_exact(8).nth(at).map(LE::read_u64);
+        let number = |at: usize| bytes.as_chunks().0.get(at).copied().map(u64::from_le_bytes);
         Some(Digest {
             since: Index(number(0)?),
             value: number(1)?,

@@ -4,8 +4,6 @@
 //! `\u0026`, and U+2028 and U+2029 become `\u2028` and `\u2029`: in a web page they could end a
 //! script or a line of it.
 
-use byteorder::{ByteOrder, LE};
-
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
 /// A word with the lowest bit of each byte, and one with the highest.
@@ -59,9 +57,8 @@ fn write_escaped(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), InvalidText> {
 #[inline]
 fn clean_prefix(bytes: &[u8]) -> usize {
     let mut at = 0;
-    for word in bytes.chunks_exact(8) {
-        let word = LE::read_u64(word);
-        let marks = special_bytes(word);
+    for word in bytes.as_chunks().0 {
+        let marks = special_bytes(u64::from_le_bytes(*word));
         if marks != 0 {
             return at + (marks.trailing_zeros() / 8) as usize;
         }

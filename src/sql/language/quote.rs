@@ -70,9 +70,8 @@ fn blob(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     out.write_all(b"X'")?;
     for piece in bytes.chunks(512) {
         let mut hex = [0; 1024];
-        for (byte, digits) in piece.iter().zip(hex.chunks_exact_mut(2)) {
-            digits
-                .copy_from_slice(&[DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+        for (byte, digits) in piece.iter().zip(hex.as_chunks_mut().0) {
+            *digits = [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]];
         }
         out.write_all(&hex[..2 * piece.len()])?;
     }

@@ -422,7 +422,7 @@ impl Applying {
         #[cfg(any(test, feature = "testing"))]
         if self
             .blind_polls
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1))
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1))
             .is_ok()
         {
             return Err(false);

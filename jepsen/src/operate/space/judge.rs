@@ -22,7 +22,7 @@ const REPEATS_MAX: usize = 2;
 
 impl World {
     pub(super) fn applied(&self, at: usize) -> Option<u64> {
-        let machine = Some(&self.machines[at]).filter(|_| self.is_up(at))?;
+        let machine = self.is_up(at).then_some(&self.machines[at])?;
         if at == EDGE { machine.status("edge.applied_index")?.as_u64() } else { machine.applied() }
     }
 

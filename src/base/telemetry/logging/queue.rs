@@ -184,7 +184,7 @@ mod tests {
         let lines =
             [vec![b'a'; 3000], vec![b'b'; 2000], vec![b'c'; 9000], vec![b'd'; 10], vec![b'e'; 10]];
         let all: Vec<u8> =
-            lines.iter().flat_map(|line| line.iter().copied().chain([b'\n'])).collect();
+            lines.iter().flat_map(|line| line.iter().copied().chain(*b"\n")).collect();
         let sizes: Vec<usize> = pieces(&all).map(<[u8]>::len).collect();
         assert_eq!(sizes, [3001, 2001, 9001, 22]);
         assert_eq!(pieces(b"").count(), 0);

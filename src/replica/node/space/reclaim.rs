@@ -361,7 +361,7 @@ impl Space {
     fn review_decline(&self) -> u64 {
         let fits = |needed| self.log_disk().free_bytes() >= Some(needed);
         let review = |needed| fits(needed).then_some(0);
-        self.declined.fetch_update(AcqRel, Acquire, review).map_or_else(|needed| needed, |_| 0)
+        self.declined.try_update(AcqRel, Acquire, review).map_or_else(|needed| needed, |_| 0)
     }
 }
 

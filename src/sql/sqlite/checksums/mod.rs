@@ -434,7 +434,7 @@ impl PageChecksums {
             log::warn!(target: "store", "{} cannot be written: {error}", file.display());
         })?;
         let mut shared = self.shared.write();
-        shared.state.end = Some(end).filter(|_| shared.load == load);
+        shared.state.end = (shared.load == load).then_some(end);
         Ok(())
     }
 

@@ -69,7 +69,7 @@ fn a_copy_has_zeros_for_free_pages_and_the_same_rows() {
             let leaves: usize = free.leaves().map(|run| run.len()).sum();
             assert_eq!(leaves + free.trunks.len(), BE::read_u32(&file[36..]) as usize);
             let copy = copied(&file, &free).unwrap();
-            let holes = copy.chunks_exact(BLOCK_BYTES).filter(|it| it.iter().all(|it| *it == 0));
+            let holes = copy.as_chunks().0.iter().filter(|it| **it == [0; BLOCK_BYTES]);
             assert!(leaves > 0 && free.hole_bytes() <= (holes.count() * BLOCK_BYTES) as u64);
             assert!(page_bytes < BLOCK_BYTES || free.hole_bytes() == (leaves * page_bytes) as u64);
             assert_eq!(checked_rows(&copy), checked_rows(&file));

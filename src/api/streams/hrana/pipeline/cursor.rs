@@ -25,7 +25,7 @@ pub(in crate::streams) struct Cursor {
 }
 
 impl Cursor {
-    pub fn new(
+    pub(super) fn new(
         steps: Vec<Option<StepResult>>,
         durations: Vec<Duration>,
         spool: Box<Spool>,

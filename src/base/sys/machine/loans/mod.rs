@@ -212,7 +212,7 @@ impl Lender {
 
     /// Fails unless loans may grow by so many bytes now.
     pub fn admit(&self, bytes: u64) -> io::Result<()> {
-        if self.unchecked.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(bytes)).is_ok() {
+        if self.unchecked.try_update(SeqCst, SeqCst, |left| left.checked_sub(bytes)).is_ok() {
             return Ok(());
         }
         let free = self.free();
