@@ -4,6 +4,8 @@
 # It is always a directory of our own, because `clean_cache` deletes in it.
 cache=$(realpath -m "${FERROLITE_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}")/ferrolite-ci
 cache_megabytes_max=10000
+# It is read before the cache's own Node.js can be on the PATH.
+machine_node=$(node --version 2>/dev/null || true)
 
 # The lock lasts until the last process of this run has ended.
 lock_cache() {
@@ -25,7 +27,7 @@ has_text() {
 # Each marker is removed before a change and written after it, so the next run repeats a change that was interrupted.
 clean_cache() {
     local system checkout profile
-    system=$(echo "$cache" && rustc -V && cc --version && pkg-config --modversion openssl && python3 -VV && node --version)
+    system=$(echo "$cache" && rustc -V && cc --version && pkg-config --modversion openssl && python3 -VV && echo "$machine_node")
     if ! has_text "$cache/system" "$system" || [ "$(du -sm "$cache" | cut -f1)" -gt $cache_megabytes_max ]; then
         rm -rf "${cache:?}"/{system,cargo,tools}
         echo "$system" >"$cache/system"
@@ -57,6 +59,13 @@ install_once() (
 
 from_conda() {
     micromamba create --yes --quiet --channel conda-forge --prefix "$@"
+}
+
+# Only these three programs are offered, so that conda-forge's openssl does not hide the system's.
+node_from_conda() {
+    from_conda "$1/conda" "${@:2}"
+    mkdir "$1/bin"
+    ln -s ../conda/bin/{node,npm,npx} "$1/bin"
 }
 
 unpacked_from_debian() (

@@ -8,11 +8,18 @@ export FERROLITE_REQUIRE_ALL=1
 export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0
 export server=$PWD/target/release/ferrolite
 
+node_major=26
+
+has_node_js() {
+    [[ $machine_node =~ ^v([0-9]+) ]] && ((BASH_REMATCH[1] >= node_major))
+}
+
 # prepare [STAGE...]
 prepare() {
     choose_stages "$@"
     lock_cache
     PATH=$PATH:$cache/tools/programs/bin
+    has_node_js || PATH=$cache/tools/node/bin:$PATH
 }
 
 # Use it only for this workspace: Cargo would confuse the crates of another copy with ours. The programs still appear under target/.
@@ -59,7 +66,6 @@ packages() {
     command -v nft >/dev/null || missing+=(nftables)
     command -v nginx >/dev/null || missing+=(nginx)
     command -v tinyproxy >/dev/null || missing+=(tinyproxy-bin)
-    command -v npm >/dev/null || missing+=(nodejs npm)
     command -v chromium >/dev/null || missing+=(chromium)
     command -v Xvfb >/dev/null || missing+=(xvfb)
     command -v xdotool >/dev/null || missing+=(xdotool)
@@ -68,8 +74,10 @@ packages() {
     [ ${#missing[@]} -eq 0 ] || from_debian "${missing[@]}"
     clean_cache
     install_once programs from_conda minio-server consul kubernetes-helm docker-compose
+    has_node_js || install_once node node_from_conda nodejs=$node_major
     cargo --version
     python3 --version
+    node --version
 }
 
 build() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the release artefacts into target/dist: packaging/build.sh [amd64] [arm64] [armhf]. Default: all.
-# The npm package is always built. Needs Debian and Rust. As root it installs missing tools; otherwise it names them.
+# The npm package is always built. Needs Debian, Rust and Node.js 26. As root it installs other missing tools; otherwise it names them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source packaging/common.sh
@@ -8,7 +8,7 @@ source packaging/common.sh
 [ $# -gt 0 ] || set -- amd64 arm64 armhf
 for name; do select_architecture "$name"; done
 use_time_of_commit
-command -v npm >/dev/null || need_debian npm
+command -v npm >/dev/null || fail "first install Node.js 26, whose npm makes the JavaScript package"
 mkdir -p "$dist"
 [ "$(npm pack --silent --pack-destination "$dist" ./packaging/javascript)" = "ferrolite-$version.tgz" ] ||
     fail "packaging/javascript/package.json does not have version $version"

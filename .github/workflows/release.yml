@@ -37,6 +37,9 @@ jobs:
           need_python pip
           python3 -m pip wheel --no-deps --wheel-dir "$dist" packaging/python
           [ -e "$dist/ferrolite-$version-py3-none-any.whl" ] || fail "pyproject.toml does not have version $version"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
       - name: Build the Debian packages, the archives and the npm package
         run: packaging/build.sh

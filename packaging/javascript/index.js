@@ -1,6 +1,3 @@
-// CommonJS, so that `import` and `require` get the same module on every Node.js 20.
-const { OutcomeUnknownError, TransactionLostError, isOutcomeUnknown } = require("./lib/errors.js");
-const { failover } = require("./lib/failover.js");
-const { transact } = require("./lib/transact.js");
-
-module.exports = { OutcomeUnknownError, TransactionLostError, failover, isOutcomeUnknown, transact };
+export { isOutcomeUnknown, OutcomeUnknownError, TransactionLostError } from "./lib/errors.js";
+export { failover } from "./lib/failover.js";
+export { transact } from "./lib/transact.js";

@@ -1,5 +1,4 @@
-"""Installs packages from PyPI, npm and conda-forge into a working directory, where the next run finds them again."""
-import os
+"""Installs packages from PyPI and npm into a working directory, where the next run finds them again."""
 import shutil
 import subprocess
 import sys
@@ -54,11 +53,3 @@ def add_own_package(work: Path) -> None:
     """Gives the scripts below `work` the JavaScript package of this checkout."""
     shutil.rmtree(work / "node_modules/ferrolite", ignore_errors=True)
     shutil.copytree(Path(__file__).resolve().parents[2] / "packaging/javascript", work / "node_modules/ferrolite")
-
-
-def use_newer_node_js(work: Path) -> None:
-    """Puts a newer Node.js than Debian's on the PATH."""
-    prefix = work / "node"
-    if not (prefix / "bin/node").exists():
-        subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", prefix, "--channel", "conda-forge", "nodejs=22"], check=True)
-    os.environ["PATH"] = f"{prefix}/bin:{os.environ['PATH']}"

@@ -1,8 +1,8 @@
 // The errors of this package, and how to recognise them after an ORM has wrapped them or kept only their message.
-const LOST = "the transaction is lost, and nothing of it is stored";
+export const LOST = "the transaction is lost, and nothing of it is stored";
 const CAUSES_MAX = 16;
 
-class OutcomeUnknownError extends Error {
+export class OutcomeUnknownError extends Error {
   name = "OutcomeUnknownError";
   /** @readonly */
   code = "OUTCOME_UNKNOWN";
@@ -13,7 +13,7 @@ class OutcomeUnknownError extends Error {
   }
 }
 
-class TransactionLostError extends Error {
+export class TransactionLostError extends Error {
   name = "TransactionLostError";
   /** @readonly */
   code = "TRANSACTION_LOST";
@@ -28,7 +28,7 @@ class TransactionLostError extends Error {
  * The codes of an error and its causes, and the innermost message. Outer messages may quote the application's data.
  * @param {any} error
  */
-function describe(error) {
+export function describe(error) {
   const codes = [];
   let message = "";
   for (let cause = error; cause && codes.length < CAUSES_MAX; cause = cause.cause) {
@@ -39,8 +39,6 @@ function describe(error) {
 }
 
 /** @param {unknown} error */
-function isOutcomeUnknown(error) {
+export function isOutcomeUnknown(error) {
   return describe(error).includes("OUTCOME_UNKNOWN");
 }
-
-module.exports = { LOST, OutcomeUnknownError, TransactionLostError, describe, isOutcomeUnknown };

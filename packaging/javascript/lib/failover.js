@@ -3,13 +3,13 @@
 // A request that may store something has an idempotency key, under which any node can repeat it. Inside of a transaction, a baton is
 // valid only once, so a request can be sent again without harm: it is refused if it has already run, and then the transaction is lost.
 // Only a COMMIT is resolved instead.
-const { randomUUID } = require("node:crypto");
-const { LOST, OutcomeUnknownError, TransactionLostError } = require("./errors.js");
-const { Cluster, Failure, PIPELINE } = require("./nodes.js");
-const { faultsOf, foresee, isLone } = require("./pipeline.js");
-const { Queue } = require("./queue.js");
-const { beginOf, busyQueues, currentAttempt, isVoid, noteStoredByWoken } = require("./transact.js");
-const { Tries } = require("./tries.js");
+import { randomUUID } from "node:crypto";
+import { LOST, OutcomeUnknownError, TransactionLostError } from "./errors.js";
+import { Cluster, Failure, PIPELINE } from "./nodes.js";
+import { faultsOf, foresee, isLone } from "./pipeline.js";
+import { Queue } from "./queue.js";
+import { beginOf, busyQueues, currentAttempt, isVoid, noteStoredByWoken } from "./transact.js";
+import { Tries } from "./tries.js";
 
 /** @import { Headers, Node, Reply } from "./nodes.js" */
 /** @import { Order, Result, Stream } from "./pipeline.js" */
@@ -209,8 +209,8 @@ function respond(answer) {
   return Object.assign(new Response(), { json: async () => answer });
 }
 
-/** @type {typeof import("../index").failover} */
-function failover(nodes, { timeout = 30_000, tls } = {}) {
+/** @type {typeof import("../index.js").failover} */
+export function failover(nodes, { timeout = 30_000, tls } = {}) {
   if (!(typeof timeout === "number" && timeout >= 0 && timeout < 2 ** 31)) throw new TypeError("the option timeout must be a number of milliseconds");
   const cluster = new Cluster(nodes, tls);
   const endpoints = new Set(cluster.nodes.flatMap(({ url }) => [`${url.origin}/v2/pipeline`, url.origin + PIPELINE]));
@@ -239,5 +239,3 @@ function failover(nodes, { timeout = 30_000, tls } = {}) {
     }
   };
 }
-
-module.exports = { failover };

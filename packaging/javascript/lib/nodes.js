@@ -1,6 +1,6 @@
 // HTTP to the nodes of a cluster. It does not use `fetch`, which ends a statement after five minutes and cannot tell whether it has sent one.
-const http = require("node:http");
-const https = require("node:https");
+import http from "node:http";
+import https from "node:https";
 
 /** @typedef {{ status: number, headers: http.IncomingHttpHeaders, text: string }} Reply */
 /** @typedef {Record<string, string>} Headers */
@@ -13,10 +13,10 @@ const IDLE_MS = 50_000;
 // The leader may be missing from the list, so searches have this distance.
 const SEARCH_INTERVAL_MS = 3000;
 const SEARCH_MS = 500;
-const PIPELINE = "/v3/pipeline";
+export const PIPELINE = "/v3/pipeline";
 
 /** One try has failed, and another may succeed. */
-class Failure extends Error {
+export class Failure extends Error {
   /** @param {string} why @param {{ mayHaveRun: boolean, isFrozen?: boolean, isLasting?: boolean, code?: string }} facts */
   constructor(why, facts) {
     super(why);
@@ -24,8 +24,8 @@ class Failure extends Error {
   }
 }
 
-class Node {
-  /** @param {URL} url @param {import("../index").FailoverOptions["tls"]} tls */
+export class Node {
+  /** @param {URL} url @param {import("../index.js").FailoverOptions["tls"]} tls */
   constructor(url, tls) {
     this.url = url;
     this.protocol = url.protocol === "https:" ? https : http;
@@ -89,16 +89,16 @@ class Node {
 
 /** @param {unknown} text @param {number} at */
 function parseUrl(text, at) {
-  const url = URL.canParse(String(text)) ? new URL(String(text)) : undefined;
+  const url = URL.parse(String(text));
   if (url && /^https?:$/.test(url.protocol) && url.href === `${url.origin}/`) return url;
   // The text may contain a password.
   throw new TypeError(`URL ${at + 1} of the list of nodes does not have the form http://HOST:PORT or https://HOST:PORT`);
 }
 
-class Cluster {
+export class Cluster {
   #nextSearch = 0;
 
-  /** @param {Parameters<typeof import("../index").failover>[0]} urls @param {import("../index").FailoverOptions["tls"]} tls */
+  /** @param {Parameters<typeof import("../index.js").failover>[0]} urls @param {import("../index.js").FailoverOptions["tls"]} tls */
   constructor(urls, tls) {
     const list = typeof urls === "string" ? urls.split(",") : urls;
     if (!Array.isArray(list) || !list.length) throw new TypeError("failover() needs a list with the URLs of the nodes");
@@ -130,5 +130,3 @@ class Cluster {
 function roleIn(reply) {
   return reply.headers["x-ferrolite-role"];
 }
-
-module.exports = { Cluster, Failure, Node, PIPELINE };

@@ -40,7 +40,7 @@ function statementsOf(order) {
  * @returns {{ after: Stream, writes: boolean, mayStore: boolean, hasParts: boolean, begin: Statement | undefined }}
  *   `begin` opens a transaction that stays open.
  */
-function foresee(stream, orders) {
+export function foresee(stream, orders) {
   const after = { ...stream, kinds: { ...stream.kinds } };
   let [commits, writes, hasScript] = [0, false, false];
   let begin;
@@ -68,13 +68,11 @@ function foresee(stream, orders) {
 }
 
 /** Whether the orders are this one statement, and perhaps the end of the stream. @param {Kind} kind @param {Order[]} orders */
-function isLone(kind, [first, ...rest]) {
+export function isLone(kind, [first, ...rest]) {
   return first?.stmt?.sql !== undefined && kindOf(first.stmt.sql) === kind && rest.every((order) => order.type === "close");
 }
 
 /** @param {Result[]} results @returns {Fault[]} */
-function faultsOf(results) {
+export function faultsOf(results) {
   return results.flatMap((result) => result.error ?? result.response?.result?.step_errors ?? []).filter(Boolean);
 }
-
-module.exports = { faultsOf, foresee, isLone };

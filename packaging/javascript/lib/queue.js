@@ -1,5 +1,5 @@
 // Requests that are complete in themselves wait here, where each keeps its caller's context. In the client's own queue, they lose it.
-const { setTimeout: sleep } = require("node:timers/promises");
+import { setTimeout as sleep } from "node:timers/promises";
 
 const RUNNING_MAX = 64;
 // The default of the client's option `concurrency`.
@@ -7,7 +7,7 @@ const CLIENT_MAX = 20;
 const FLUSH_MS = 5000;
 const POLL_MS = 2;
 
-class Queue {
+export class Queue {
   /** @type {Set<{ mayStore: boolean }>} */
   #requests = new Set();
   /** @type {(() => void)[]} */
@@ -54,5 +54,3 @@ class Queue {
     return false;
   }
 }
-
-module.exports = { Queue };

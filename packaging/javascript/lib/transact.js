@@ -1,8 +1,8 @@
 // When a function runs again: optimistically at first, and at last under the write lock. `failover` reports to the running attempt.
-const { AsyncLocalStorage } = require("node:async_hooks");
-const { setTimeout: sleep } = require("node:timers/promises");
-const { promiseHooks } = require("node:v8");
-const { LOST, OutcomeUnknownError, describe, isOutcomeUnknown } = require("./errors.js");
+import { AsyncLocalStorage } from "node:async_hooks";
+import { setTimeout as sleep } from "node:timers/promises";
+import { promiseHooks } from "node:v8";
+import { LOST, OutcomeUnknownError, describe, isOutcomeUnknown } from "./errors.js";
 
 /**
  * @typedef {object} Attempt
@@ -30,10 +30,11 @@ const globals = /** @type {Record<symbol, Shared>} */ (/** @type {unknown} */ (g
 const KEY = Symbol.for("ferrolite.attempts");
 globals[KEY] ??= { storage: new AsyncLocalStorage(), running: 0, lastId: 0, busyQueues: new Set() };
 const shared = globals[KEY];
-const { busyQueues, storage } = shared;
+const { storage } = shared;
+export const { busyQueues } = shared;
 
 /** A timer or task that an attempt has started may outlive it. It is then on its own, unless the attempt was replaced. */
-function currentAttempt() {
+export function currentAttempt() {
   const attempt = storage.getStore();
   return attempt?.isOver && !attempt.isReplaced ? undefined : attempt;
 }
@@ -42,7 +43,7 @@ function currentAttempt() {
  * Whether the attempt must store nothing more. That an earlier one has stored something may show only after it was replaced.
  * @param {Attempt} attempt
  */
-function isVoid(attempt) {
+export function isVoid(attempt) {
   for (let earlier = attempt.previous; earlier; earlier = earlier.previous) {
     if (earlier.stored) return true;
   }
@@ -53,7 +54,7 @@ function isVoid(attempt) {
  * Both statements keep their meaning under every `-transaction-mode`. A function that cannot run again must not risk a conflict.
  * @param {Attempt} attempt
  */
-function beginOf(attempt) {
+export function beginOf(attempt) {
   return attempt.number <= OPTIMISTIC_ATTEMPTS && !attempt.stored ? "BEGIN CONCURRENT" : "BEGIN EXCLUSIVE";
 }
 
@@ -62,7 +63,7 @@ function beginOf(attempt) {
  * Call it in the microtask that delivers the response.
  * @param {number} sent
  */
-function noteStoredByWoken(sent) {
+export function noteStoredByWoken(sent) {
   if (!shared.running) return;
   const stop = promiseHooks.onSettled(() => {
     const attempt = currentAttempt();
@@ -72,8 +73,8 @@ function noteStoredByWoken(sent) {
   process.nextTick(stop);
 }
 
-/** @type {typeof import("../index").transact} */
-async function transact(run, { withoutFailover = false } = {}) {
+/** @type {typeof import("../index.js").transact} */
+export async function transact(run, { withoutFailover = false } = {}) {
   if (typeof run !== "function") throw new TypeError("transact() needs a function, such as () => db.transaction(...)");
   if (currentAttempt()) return await run();
   const { attemptsMax, pauseMs } = withoutFailover ? WITHOUT_FAILOVER : WITH_FAILOVER;
@@ -108,5 +109,3 @@ async function transact(run, { withoutFailover = false } = {}) {
     }
   }
 }
-
-module.exports = { beginOf, busyQueues, currentAttempt, isVoid, noteStoredByWoken, transact };

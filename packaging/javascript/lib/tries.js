@@ -1,10 +1,10 @@
 // The nodes for one request in turn, and when to give up.
-const { setTimeout: sleep } = require("node:timers/promises");
+import { setTimeout as sleep } from "node:timers/promises";
 
 // A write is not repeated later than this after it may have been applied, because the cluster keeps its key for only five minutes.
 const KEY_LIFETIME_MS = 120_000;
 
-class Tries {
+export class Tries {
   count = 0;
   /** Whether a write may have been applied. */
   isInDoubt = false;
@@ -29,7 +29,7 @@ class Tries {
     this.#failures.set(this.node, failure);
     this.isInDoubt ||= this.writes && failure.facts.mayHaveRun;
     this.node = this.cluster.leave(this.node);
-    if (this.count >= length && (performance.now() >= this.#deadline || [...this.#failures.values()].every((it) => it.facts.isLasting))) return false;
+    if (this.count >= length && (performance.now() >= this.#deadline || this.#failures.values().every((it) => it.facts.isLasting))) return false;
     if (this.count % length === 0) await sleep(Math.min((20 * this.count) / length, 250) * (1 + Math.random()));
     if (!this.isInDoubt) this.#began = now();
     return now().every((time, clock) => time - this.#began[clock] < KEY_LIFETIME_MS);
@@ -45,5 +45,3 @@ class Tries {
 function now() {
   return [performance.now(), Date.now()];
 }
-
-module.exports = { Tries };

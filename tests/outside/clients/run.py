@@ -30,7 +30,7 @@ from pysettings import HTTPS, Settings  # noqa: E402
 RQDB = "rqdb==1.6.5"
 PYTHON = [RQDB, "pyrqlite==2.2.3", "sqlalchemy==2.0.30", "sqlalchemy-rqlite==2.0", "pytest==8.3.4"]
 # rqlite-js needs the second package but does not list it as a dependency.
-JAVASCRIPT = ["rqlite-js@2.5.7", "@babel/runtime@7.26.0"]
+JAVASCRIPT = ["rqlite-js@2.5.7", "@babel/runtime@8.1.10"]
 RUN_MAX_S = 300
 
 

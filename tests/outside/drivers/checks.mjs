@@ -2,13 +2,14 @@
 import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
 import { createClient } from "@libsql/client";
-import { LibsqlDialect } from "@libsql/kysely-libsql";
 import { PrismaLibSql } from "@prisma/adapter-libsql";
 import { relations, TransactionRollbackError } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/libsql";
 import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import { transact } from "ferrolite";
-import { Kysely, Migrator } from "kysely";
+import { Kysely } from "kysely";
+import { Migrator } from "kysely/migration";
+import { Dialect } from "./dialect.mjs";
 
 const config = { url: process.env.FERROLITE_URL, authToken: process.env.FERROLITE_TOKEN };
 const isConcurrent = process.env.TRANSACTION_MODE === "concurrent";
@@ -219,7 +220,7 @@ test("Drizzle: nested transactions, relations and batches", async () => {
 });
 
 test("Kysely: migrations, introspection and rollback", async () => {
-  const orm = new Kysely({ dialect: new LibsqlDialect(config) });
+  const orm = new Kysely({ dialect: new Dialect(config) });
   try {
     const up = (on) => on.schema.createTable("notes").addColumn("id", "integer", (it) => it.primaryKey().autoIncrement()).execute();
     assert.ifError((await new Migrator({ db: orm, provider: { getMigrations: async () => ({ first: { up } }) } }).migrateToLatest()).error);

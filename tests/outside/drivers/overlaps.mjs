@@ -1,12 +1,12 @@
 // `node overlaps.mjs`: two transactions in each ORM, on the accounts 0 to 5. One line of input begins them all, and the next commits them.
 // It answers the first with the ids of their history rows, and the second with "ok" or the error of each. Nothing is retried.
 import { createInterface } from "node:readline";
-import { LibsqlDialect } from "@libsql/kysely-libsql";
 import { PrismaLibSql } from "@prisma/adapter-libsql";
 import { eq } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/libsql";
 import { integer, sqliteTable } from "drizzle-orm/sqlite-core";
 import { Kysely } from "kysely";
+import { Dialect } from "./dialect.mjs";
 
 const config = { url: process.env.FERROLITE_URL, authToken: process.env.FERROLITE_TOKEN };
 const accounts = sqliteTable("accounts", { id: integer().primaryKey(), balance: integer() });
@@ -20,7 +20,8 @@ const withDrizzle = (account, pause) => drizzle({ connection: config }).transact
   await pause((await tx.insert(history).values({ account }).returning().get()).id);
 });
 
-const withKysely = (account, pause) => new Kysely({ dialect: new LibsqlDialect(config) }).transaction().execute(async (tx) => {
+const kysely = new Kysely({ dialect: new Dialect(config) });
+const withKysely = (account, pause) => kysely.transaction().execute(async (tx) => {
   const { balance } = await tx.selectFrom("accounts").select("balance").where("id", "=", account).executeTakeFirstOrThrow();
   await tx.updateTable("accounts").set({ balance: balance + 1 }).where("id", "=", account).execute();
   await pause(Number((await tx.insertInto("history").values({ account }).executeTakeFirstOrThrow()).insertId));

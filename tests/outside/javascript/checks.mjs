@@ -1,7 +1,7 @@
 // The package against a real cluster, behind proxies that fail chosen requests.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
+import { cpSync, readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { text } from "node:stream/consumers";
@@ -119,35 +119,29 @@ for (const [name, open] of Object.entries(stacks)) {
 
   test(`${name}: what a repeated function has left running stores nothing`, async () => {
     const { deposit, insert } = open(connection);
-    const [repeated, left] = [gate(), []];
+    const [repeated, left] = [Promise.withResolvers(), []];
     await transact(async () => {
       const isFirst = !left.length;
-      const late = isFirst ? repeated.opened : Promise.resolve();
+      const late = isFirst ? repeated.promise : Promise.resolve();
       const work = [() => insert("a"), () => deposit(0), () => transact(() => insert("a"))];
       if (isFirst) left.push(...work.map((run) => assert.rejects(late.then(run))));
       await deposit(0, () => isFirst && overtake());
       for (const run of work) await run();
     });
-    repeated.open();
+    repeated.resolve();
     await Promise.all(left);
     assert.deepEqual([await count(), await balance()], [2, 102]);
   });
 }
 
-function gate() {
-  const it = {};
-  it.opened = new Promise((resolve) => { it.open = resolve; });
-  return it;
-}
-
 test("an open transaction of a repeated function is not committed", async () => {
   const { deposit } = stacks.drizzle(connection);
-  const [repeated, commits] = [gate(), []];
+  const [repeated, commits] = [Promise.withResolvers(), []];
   await transact(async () => {
     const tx = await db.transaction("write");
     await tx.execute(INSERT);
-    const commit = repeated.opened.then(() => tx.commit());
-    if (commits.push(commit) > 1) repeated.open();
+    const commit = repeated.promise.then(() => tx.commit());
+    if (commits.push(commit) > 1) repeated.resolve();
     await Promise.all([commit, commits.length > 1 || deposit(0, overtake)]);
   });
   await assert.rejects(commits[0], TransactionLostError);
@@ -155,20 +149,20 @@ test("an open transaction of a repeated function is not committed", async () => 
 });
 
 test("what the last call of a function has left running goes on", async () => {
-  const [ended, left] = [gate(), []];
-  const leave = () => left.push(ended.opened.then(() => db.execute(INSERT)), ended.opened.then(() => transact(() => db.execute(INSERT))));
+  const [ended, left] = [Promise.withResolvers(), []];
+  const leave = () => left.push(ended.promise.then(() => db.execute(INSERT)), ended.promise.then(() => transact(() => db.execute(INSERT))));
   await transact(leave);
   await assert.rejects(transact(() => leave() && Promise.reject(new RangeError())), RangeError);
-  ended.open();
+  ended.resolve();
   await Promise.all(left);
   assert.equal(await count(), 4);
 });
 
 for (const concurrency of [undefined, connection.concurrency]) {
   test(`a queued write of a failed call is stored at most once, with concurrency ${concurrency}`, async () => {
-    const failed = gate();
+    const failed = Promise.withResolvers();
     const client = createClient({ ...await through(async (body, forward) => {
-      if (/other/.test(body)) await failed.opened;
+      if (/other/.test(body)) await failed.promise;
       return forward();
     }), concurrency });
     const { deposit } = stacks.drizzle(connection);
@@ -176,7 +170,7 @@ for (const concurrency of [undefined, connection.concurrency]) {
     const writes = [];
     const [{ status }] = await Promise.allSettled([transact(() => {
       const isFirst = writes.push(client.execute(INSERT)) === 1;
-      return Promise.all([writes.at(-1), isFirst && deposit(0, overtake).finally(() => setTimeout(failed.open, 100))]);
+      return Promise.all([writes.at(-1), isFirst && deposit(0, overtake).finally(() => setTimeout(failed.resolve, 100))]);
     })]);
     await Promise.allSettled([others, ...writes]);
     assert.deepEqual([status, await count(), await count("other")], [concurrency ? "fulfilled" : "rejected", 1, 70]);
@@ -184,13 +178,13 @@ for (const concurrency of [undefined, connection.concurrency]) {
 }
 
 test("a repeat stores nothing after a write of the failed call has left the client's queue", async () => {
-  const repeated = gate();
-  const client = createClient({ ...await through((_, forward) => repeated.opened.then(forward)), concurrency: 1 });
+  const repeated = Promise.withResolvers();
+  const client = createClient({ ...await through((_, forward) => repeated.promise.then(forward)), concurrency: 1 });
   const other = client.execute("SELECT 1");
   let runs = 0;
   await assert.rejects(transact(async () => {
     if (!runs++) return Promise.all([client.execute(INSERT), stacks.drizzle(connection).deposit(0, overtake)]);
-    repeated.open();
+    repeated.resolve();
     const tx = await client.transaction("write");
     await tx.execute(INSERT);
     await tx.commit();
@@ -269,10 +263,11 @@ test("a batch that Prisma runs in another caller's context counts for its own", 
 });
 
 test("a second copy of the package sees the commits of the first", async () => {
-  const require = createRequire(import.meta.url);
-  assert.equal(require("ferrolite").transact, transact);
-  for (const path of Object.keys(require.cache).filter((it) => it.includes("/node_modules/ferrolite/"))) delete require.cache[path];
-  const client = createClient({ ...connection, fetch: require("ferrolite").failover(connection.url) });
+  assert.equal(createRequire(import.meta.url)("ferrolite").transact, transact);
+  cpSync("node_modules/ferrolite", "copy", { recursive: true });
+  const copy = await import("./copy/index.js");
+  assert.notEqual(copy.failover, failover);
+  const client = createClient({ ...connection, fetch: copy.failover(connection.url) });
   await expectNoRepeat(1, () => client.execute(INSERT));
 });
 

@@ -4,7 +4,7 @@
     run.py --server target/release/ferrolite [--work DIR] [--only TEXT] [--all]
 
 Needs root and nft. The packages come from npm into --work (default target/javascript). --only selects the checks whose printed name contains
-the text. Each fault hits the leader. --all adds partitions, lets each fault hit every node in turn, and installs from a clone with npm 10 and 11.
+the text. Each fault hits the leader. --all adds partitions, lets each fault hit every node in turn, and installs from a clone with npm 11 and 12.
 """
 import contextlib
 import functools
@@ -40,7 +40,7 @@ def install(project: Path, checkout: Path, *npm: str) -> None:
 
 def install_from_clone(folder: Path) -> None:
     output("git", "clone", "--quiet", str(ROOT), str(folder / "clone"))
-    for version in (10, 11):
+    for version in (11, 12):
         install(folder / f"npm{version}", folder / "clone", "npx", "--yes", f"npm@{version}")
 
 
@@ -48,7 +48,8 @@ def make_project(project: Path, work: Path) -> None:
     install(project, ROOT, "npm")
     for path in [*HERE.glob("*.mjs"), HERE / "schema.prisma"]:
         shutil.copy(path, project)
-    (project / "connection.mjs").write_text(examples_of("docs/drivers.md")["connection.mjs"])
+    for name in ("connection.mjs", "dialect.mjs"):
+        (project / name).write_text(examples_of("docs/drivers.md")[name])
     # Prisma would otherwise look for updates, and download an engine that only its migrations need.
     offline = {"CHECKPOINT_DISABLE": "1", "PRISMA_SCHEMA_ENGINE_BINARY": "/bin/false"}
     output(str(work / "node_modules/.bin/prisma"), "generate", cwd=project, env=os.environ | offline)

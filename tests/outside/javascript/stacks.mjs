@@ -1,10 +1,10 @@
 // The same work in each ORM. `deposit` is a transaction that calls `between` after its read, and `insert` is a single write.
-import { LibsqlDialect } from "@libsql/kysely-libsql";
 import { PrismaLibSql } from "@prisma/adapter-libsql";
 import { eq } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/libsql";
 import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import { Kysely } from "kysely";
+import { Dialect } from "./dialect.mjs";
 import { PrismaClient } from "./generated/index.js";
 
 const accounts = sqliteTable("accounts", { id: integer().primaryKey(), balance: integer() });
@@ -24,7 +24,7 @@ export const stacks = {
     };
   },
   kysely(connection) {
-    const db = new Kysely({ dialect: new LibsqlDialect(connection) });
+    const db = new Kysely({ dialect: new Dialect(connection) });
     return {
       db,
       insert: (kind) => db.insertInto("done").values({ kind }).execute(),

@@ -3,8 +3,8 @@
 
     run.py --server target/release/ferrolite [--work DIR] [--only TEXT]
 
-The tools connect as docs/drivers.md says. Their packages come from npm and PyPI, and Node.js 22 from conda-forge, into --work (default
-target/rebuilds). --only selects the checks whose printed name contains the text. Exit status 0 if all passed.
+The tools connect as docs/drivers.md says. Their packages come from npm and PyPI into --work (default target/rebuilds).
+--only selects the checks whose printed name contains the text. Exit status 0 if all passed.
 """
 import shutil
 import sys
@@ -15,7 +15,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE.parent / "drivers"), str(HERE.parents[1] / "support")]
 from project import Project, expect
-from pypackages import add_own_package, install_pinned, use_newer_node_js
+from pypackages import add_own_package, install_pinned
 from pyscript import arguments, conclude
 from run import Setup
 
@@ -68,8 +68,6 @@ def main() -> None:
     options = parser.parse_args()
     install_pinned(options.work, HERE)
     add_own_package(options.work)
-    # MikroORM needs it.
-    use_newer_node_js(options.work)
     with tempfile.TemporaryDirectory() as folder, Setup(options.server, folder, count=3) as cluster:
         cluster.environment["DO_NOT_TRACK"] = "1"
         conclude([cluster.passes(name, cluster.check, options.work, check, transport)

@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
-from pypackages import install_pinned, use_newer_node_js
+from pypackages import install_pinned
 from pyscript import arguments
 from pysettings import HTTPS, Settings
 
@@ -27,8 +27,6 @@ def main() -> int:
     options = arguments(__doc__, work="vectors").parse_args()
     work = options.work
     os.environ.update(NO_TELEMETRY)
-    # Mastra needs it.
-    use_newer_node_js(work)
     # LangChain names hundreds of integrations as its peers.
     python = install_pinned(work, HERE, "--legacy-peer-deps")
     failed = []

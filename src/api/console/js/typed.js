@@ -24,7 +24,7 @@ const EXAMPLES = {
 
 /** A typed value is not what its column holds. */
 export class NotUnderstood extends Error {
-  /** @param {string} label @param {string} text @param {keyof EXAMPLES} nature */
+  /** @param {string} label @param {string} text @param {keyof typeof EXAMPLES} nature */
   constructor(label, text, nature) {
     super(`${label}: ${text.trim() || "nothing"} is not a ${nature}. ${EXAMPLES[nature]}`);
   }
