@@ -25,7 +25,14 @@ const WITHOUT_FAILOVER = { attemptsMax: 40, pauseMs: 50 };
 const NOT_DONE = /SQLITE_BUSY|UNAVAILABLE|STREAM_EXPIRED|TRANSACTION_(TIMEOUT|BUSY)|ECONNREFUSED|node is stopping/;
 
 // Bundlers and hot reloading make several copies of this module, which must see each other's commits.
-/** @typedef {{ storage: AsyncLocalStorage<Attempt>, running: number, lastId: number, busyQueues: Set<import("./queue.js").Queue> }} Shared */
+/**
+ * @typedef {object} Shared
+ * @property {AsyncLocalStorage<Attempt>} storage
+ * @property {number} running
+ * @property {Function} [stopHook]
+ * @property {number} lastId
+ * @property {Set<import("./queue.js").Queue>} busyQueues
+ */
 const globals = /** @type {Record<symbol, Shared>} */ (/** @type {unknown} */ (globalThis));
 const KEY = Symbol.for("ferrolite.attempts");
 globals[KEY] ??= { storage: new AsyncLocalStorage(), running: 0, lastId: 0, busyQueues: new Set() };
@@ -65,12 +72,12 @@ export function beginOf(attempt) {
  */
 export function noteStoredByWoken(sent) {
   if (!shared.running) return;
-  const stop = promiseHooks.onSettled(() => {
+  const note = () => {
     const attempt = currentAttempt();
     if (attempt && attempt.began <= sent) attempt.stored++;
-  });
-  // This runs when no microtask is left, and before any other response arrives.
-  process.nextTick(stop);
+  };
+  // The hooks end when no microtask is left, and before any other response arrives.
+  process.nextTick(promiseHooks.createHook({ before: note, settled: note }));
 }
 
 /** @type {typeof import("../index.js").transact} */
@@ -83,7 +90,8 @@ export async function transact(run, { withoutFailover = false } = {}) {
   for (let number = 1; ; number++) {
     /** @type {Attempt} */
     const attempt = { id: ++shared.lastId, previous, number, began: performance.now(), stored: 0, isLost: false, isOver: false, isReplaced: false };
-    shared.running++;
+    // `noteStoredByWoken` sees the end of an `await` only if some hook was set at its beginning.
+    if (!shared.running++) shared.stopHook = promiseHooks.onSettled(() => {});
     try {
       // The queries of ORMs run only when they are awaited, so that must happen in the attempt.
       return await storage.run(attempt, async () => await run());
@@ -105,7 +113,7 @@ export async function transact(run, { withoutFailover = false } = {}) {
       await sleep(Math.random() * pauseMs * number);
     } finally {
       attempt.isOver = true;
-      shared.running--;
+      if (!--shared.running) shared.stopHook?.();
     }
   }
 }

@@ -1,5 +1,6 @@
 // The package against a real cluster, behind proxies that fail chosen requests.
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { once } from "node:events";
 import { cpSync, readFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -245,6 +246,24 @@ async function expectNoRepeat(callers, store) {
 for (const concurrency of [1, 20]) {
   test(`a write that has waited behind ${concurrency} in the client's queue counts for its own caller`,
     () => expectNoRepeat(concurrency + 10, stacks.drizzle({ ...connection, concurrency }).insert));
+}
+
+// Neither way settles a promise of the caller when the write ends.
+const WAITS = {
+  await: async (written, later) => {
+    await written;
+    await later;
+  },
+  "a callback": (written, later) => written.then(() => later),
+};
+for (const [name, wait] of Object.entries(WAITS)) {
+  test(`a write that another task sends counts for the caller that waits for it with ${name}`, () => {
+    const elsewhere = AsyncLocalStorage.snapshot();
+    return expectNoRepeat(1, () => {
+      const written = elsewhere(() => db.execute(INSERT));
+      return wait(written, elsewhere(() => written.then(() => sleep(10))));
+    });
+  });
 }
 
 test("a transaction that has waited for a write of Prisma is repeated", async () => {
