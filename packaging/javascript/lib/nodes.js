@@ -51,7 +51,19 @@ export class Node {
         const limit = setTimeout(() => fail(new Error("it has not answered in time")), limitMs);
         request.on("close", () => clearTimeout(limit));
       }
+      const onSilence = async () => {
+        if (!isConnected) return fail(new Error("no connection could be made in time"));
+        if (!body) return;
+        const received = request.socket?.bytesRead;
+        const isAlive = await this.isAlive();
+        if (request.destroyed) return;
+        if (isAlive || request.socket?.bytesRead !== received) request.socket?.setTimeout(SILENCE_MS);
+        else fail(new Error("it does not answer"), true);
+      };
       request.on("error", fail).on("socket", (socket) => {
+        // The request itself would report only the first timeout.
+        socket.on("timeout", onSilence);
+        request.on("close", () => socket.off("timeout", onSilence));
         isConnected = request.reusedSocket;
         socket.setTimeout(isConnected ? SILENCE_MS : CONNECT_MS);
         if (isConnected) return;
@@ -60,15 +72,6 @@ export class Node {
           // Otherwise nothing would end the wait for a machine that has restarted.
           socket.setKeepAlive(true, SILENCE_MS).setTimeout(SILENCE_MS);
         });
-      });
-      request.on("timeout", async () => {
-        if (!isConnected) return fail(new Error("no connection could be made in time"));
-        if (!body) return;
-        const received = request.socket?.bytesRead;
-        const isAlive = await this.isAlive();
-        if (request.destroyed) return;
-        if (isAlive || request.socket?.bytesRead !== received) request.socket?.setTimeout(SILENCE_MS);
-        else fail(new Error("it does not answer"), true);
       });
       request.on("response", (response) => {
         /** @type {Buffer[]} */

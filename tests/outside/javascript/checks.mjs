@@ -326,6 +326,17 @@ test("a slow node that is alive gets its request only once", async () => {
   assert.deepEqual([bodies.length, await count()], [1, 1]);
 });
 
+test("a slow node that freezes later is left", { timeout: 60_000 }, async () => {
+  let [writes, inquiries] = [0, 0];
+  const frozen = new Promise(() => {});
+  const client = createClient(await through((body, forward) => {
+    if (!body) return inquiries++ ? frozen : { status: 200, body };
+    return /INSERT/.test(body) && !writes++ ? forward().then(() => frozen) : forward();
+  }));
+  await client.execute(INSERT);
+  assert.deepEqual([writes, inquiries, await count()], [2, 2, 1]);
+});
+
 test("neither a redirect nor base_url leads to another host", async () => {
   let visits = 0;
   const other = await listen((_, response) => response.end(String(visits++)));
