@@ -14,7 +14,6 @@ from ._control import LEGACY_TRANSACTION_CONTROL, Control, ForWrites
 from ._copy import local_copy
 from ._cursor import Cursor
 from ._readers import ReaderSession
-from ._session import Session
 from ._statements import Converter, Parameters, statement
 
 C = TypeVar("C")
@@ -206,8 +205,7 @@ class Connection:
         """The version of the cluster's SQLite."""
         session = self._open_session()
         if not session.cluster.sqlite_version:
-            apart = Session(session.cluster, session.headers, "none", session.timeout)
-            [(text,)] = apart.run("SELECT", [statement("SELECT sqlite_version()")])[0]["rows"]
+            [(text,)] = session.apart("none").run("SELECT", [statement("SELECT sqlite_version()")])[0]["rows"]
             session.cluster.sqlite_version = tuple(map(int, text.split(".")))
         return session.cluster.sqlite_version
 

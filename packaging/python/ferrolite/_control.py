@@ -94,9 +94,7 @@ class Control:
                 raise failure("cannot rollback - no transaction is active")
 
     def interruptibly(self, work: Callable[[], T]) -> T:
-        session = self.session
-        with session.lock:
-            return work() if session.call else session.perform(Call(), work)
+        return self.session.perform(Call(), work)
 
     def interrupt(self) -> None:
         self.interruptions += 1

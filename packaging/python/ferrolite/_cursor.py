@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Self
 from ._control import Control
 from ._row import stand_in
 from ._scripts import BATCH_STATEMENTS_MAX, run_script
-from ._session import Json
+from ._session import Json, Rowid
 from ._spool import Spool
 from ._statements import (
     WRITES,
@@ -40,28 +40,34 @@ class Cursor:
         if not hasattr(connection, "_open_session"):
             raise TypeError(f"a cursor needs a ferrolite.Connection, not {type(connection).__name__}")
         self._is_closed = False
-        self._check_usable()
+        if self._converting_thread:
+            self._check_usable()
         self.connection, self.row_factory = connection, connection.row_factory
         self.arraysize, self.stream, self.rowcount = 1, False, -1
-        self.lastrowid: int | None = None
+        self._rowid: Rowid | None = None
         self.description: tuple[tuple[str, None, None, None, None, None, None], ...] | None = None
         self._rows: Iterator[list[Any]] = iter(())
         self._columns: list[tuple[str, Converter | None]] = []
         self._has_converters = False
 
+    @property
+    def lastrowid(self) -> int | None:
+        return self._rowid and (self._rowid.value or self.connection._session.value_of(self._rowid))
+
     def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
         control, does = self._reset(), verb(sql)
         if "\0" in sql:
             raise sqlite3.ProgrammingError("the query contains a null character")
-        result = control.interruptibly(lambda: control.execute(does, sql, parameters, streams=self.stream, includes_reads=self._includes_reads))
+        result, rowid = control.interruptibly(
+            lambda: (control.execute(does, sql, parameters, streams=self.stream, includes_reads=self._includes_reads), control.session.rowid))
+        if does:
+            self._rowid = rowid
         if isinstance(result, Spool):
             self._describe(result.columns)
             self._rows = Streamed(result.rows())
             return self
         if does in WRITES:
             self.rowcount = result["affected_row_count"]
-        if result["last_insert_rowid"] is not None:
-            self.lastrowid = int(result["last_insert_rowid"])
         self._describe(result["cols"])
         self._rows = iter(result["rows"])
         return self
@@ -159,9 +165,10 @@ class Cursor:
         return self._open_control()
 
     def _describe(self, columns: list[Json]) -> None:
-        self._columns = [column(it, self.connection._detect_types) for it in columns]
-        self.description = tuple((name, None, None, None, None, None, None) for name, _ in self._columns) or None
-        self._has_converters = any(converter for _, converter in self._columns)
+        detect_types = self.connection._detect_types
+        self._columns = [column(it, detect_types) if detect_types else (it["name"], None) for it in columns]
+        self.description = tuple([(name, None, None, None, None, None, None) for name, _ in self._columns]) or None
+        self._has_converters = bool(detect_types) and any(converter for _, converter in self._columns)
 
     def _converts(self) -> bool:
         return self._has_converters or self.connection.text_factory is not str or InvalidText.has_occurred

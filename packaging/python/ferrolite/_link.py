@@ -144,9 +144,10 @@ class Link:
         return False
 
     def current_inode(self) -> int | None:
-        with contextlib.suppress(NoAnswerError):
+        try:
             return on_network(os.fstat, self.socket.fileno()).st_ino
-        return None
+        except NoAnswerError:
+            return None
 
     def close(self) -> None:
         """Sends nothing, so a child does not disturb its parent. A daemon may have closed the descriptor, and used its number again."""

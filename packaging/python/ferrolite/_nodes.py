@@ -68,7 +68,7 @@ class Node:
     """One URL. Its name may have the addresses of several nodes, and the one that has not failed for the longest time comes first."""
 
     def __init__(self, address: Address, tls: ssl.SSLContext | None) -> None:
-        self.address, self.tls = address, tls
+        self.address, self.host, self.tls = address, str(address), tls
         self.idle: collections.deque[Link] = collections.deque()
         # What its last response has said, and when a search may ask it again.
         self.role: bytes | None = None
@@ -118,7 +118,7 @@ class Node:
     def check_alive(self, peer: Peer, deadline: float) -> None:
         try:
             with contextlib.closing(self.connect([peer], deadline)) as probe:
-                probe.send(f"GET /v3 HTTP/1.1\r\nHost: {self.address}\r\nConnection: close\r\n\r\n".encode())
+                probe.send(f"GET /v3 HTTP/1.1\r\nHost: {self.host}\r\nConnection: close\r\n\r\n".encode())
                 probe.receive()
         except NoAnswerError as failure:
             # A node that is stopping still finishes its requests.
@@ -128,7 +128,7 @@ class Node:
     def post(self, path: str, headers: str, body: bytes, deadline: float, read: Callable[["Response"], T], method: str = "POST",
              check_wanted: Callable[[], None] | None = None) -> T:
         """Raises NoAnswerError. The socket is used again if `read` takes the whole body."""
-        head = f"{method} {path} HTTP/1.1\r\nHost: {self.address}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n{headers}\r\n"
+        head = f"{method} {path} HTTP/1.1\r\nHost: {self.host}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n{headers}\r\n"
         response = None
         link = self.take(deadline)
         try:

@@ -90,8 +90,11 @@ class ReaderSession(Session):
         self.reads = self.doubt = None
         super().end(free)
 
-    @exclusive
     def read(self, verb: str, encoded: str) -> Json | None:
+        return self.read_noting(verb, encoded) if self.reads else super().read(verb, encoded)
+
+    @exclusive
+    def read_noting(self, verb: str, encoded: str) -> Json | None:
         result = self.resuming(functools.partial(super().read, verb, encoded), ends_reading=not only_reads(verb, encoded))
         if self.reads and result and verb in READS:
             self.reads.note(encoded, result)
@@ -170,7 +173,7 @@ class ReaderSession(Session):
 
         Digests cannot tell a rival from the clock or from `random()`, but a node can. So a witness keeps an older snapshot with the same reads.
         """
-        with self.lock, contextlib.closing(Session(self.cluster, self.headers, "linearizable", self.timeout)) as witness:
+        with self.lock, contextlib.closing(self.apart("linearizable")) as witness:
             reads = self.reads
             if not (reads and reads.size):
                 self.commit()

@@ -83,13 +83,14 @@ class ReplayingSession(ReaderSession):
         if journal.pid != os.getpid() or journal.replays == REPLAYS_MAX:
             return False
         journal.replays += 1
-        lost, failure, is_replayed = self.lost, self.failure, False
+        lost, failure, changes, rowid, is_replayed = self.lost, self.failure, self.changes, self.rowid, False
         try:
             Session.rollback(self)
             Session.begin(self, journal.begin)
             with contextlib.suppress(TransactionLostError):
                 is_replayed = next(journal.changes(self), None) is None
         finally:
+            self.changes, self.rowid = changes, rowid
             if not is_replayed:
                 Session.rollback(self)
                 self.lost, self.failure = lost, failure

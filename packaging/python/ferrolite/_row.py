@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Sequence
 from typing import Any, Protocol, Self
 
-from ._statements import quoted
+from ._statements import folded, quoted
 
 
 class Described(Protocol):
@@ -37,7 +37,7 @@ class Row(tuple[Any, ...]):
         if isinstance(key, slice) or hasattr(key, "__index__"):
             return super().__getitem__(key)
         # SQLite ignores the case of ASCII only, so "é" and "É" may be two columns.
-        for fold in (lambda name: name.encode().lower(), str.lower):
+        for fold in (folded, str.lower):
             for name, value in zip(self._names, self, strict=True):
                 if isinstance(key, str) and fold(name) == fold(key):
                     return value

@@ -2,9 +2,10 @@
 import collections
 import re
 
-from ._control import RETURNS_ONLY, Control
+from ._control import Control
 from ._pragmas import is_lasting, parse
-from ._statements import CREATE_TEMP, may_store, split, statement, verb
+from ._readers import only_reads
+from ._statements import CREATE_TEMP, WRITES, may_store, split, statement, verb
 from ._temporary import CannotOutlastError, is_about_savepoint
 
 # The results of a request must be small enough to be stored with its idempotency key.
@@ -24,6 +25,7 @@ def run_script(control: Control, script: str) -> None:
     is_inside = control.in_transaction
     if len(script) > SHORT_BYTES and not (is_inside or control.temporaries.may_exist or control.trace_callback or MAY_NEED_FOLLOWING.search(script)):
         control.has_stored = True
+        session.lose_count()
         return control.run("", "", lambda: session.run_script(script))
     statements = [sql for sql in split(script) if verb(sql)]
     stores = is_inside and any(map(may_store, statements))
@@ -85,6 +87,8 @@ def send(control: Control, statements: list[str]) -> None:
     for sql in statements:
         control.trace(sql.strip())
     # Only a batch tells how many rows it has changed, but it would also return those of queries.
-    has_rows = any(verb(sql) in RETURNS_ONLY or "returning" in sql.lower() for sql in statements)
+    has_rows = any(only_reads(verb(sql), sql) or "returning" in sql.lower() for sql in statements)
     script = "".join(statements) if has_rows or len(statements) > BATCH_STATEMENTS_MAX else [statement(sql) for sql in statements]
+    if isinstance(script, str) and any(verb(sql) in WRITES for sql in statements):
+        control.session.lose_count()
     control.run("", "", lambda: control.session.run_script(script))

@@ -7,10 +7,8 @@ can be sent again without harm: it is refused if it has already run, and then th
 import contextlib
 import copy
 import hashlib
-import json
 import os
 import re
-import secrets
 import sqlite3
 import threading
 import time
@@ -97,6 +95,13 @@ class Outcome(NamedTuple):
     error: Json
 
 
+class Rowid:
+    """The connection's `last_insert_rowid()` until its next insert. It is None if no result has told it."""
+
+    def __init__(self, value: int | None) -> None:
+        self.value = value
+
+
 def exclusive(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[S, P], T]:
     """Runs a method under the session's lock, and leaves the session sound if any exception interrupts it."""
     def guarded(session: S, /, *arguments: P.args, **options: P.kwargs) -> T:
@@ -142,6 +147,8 @@ class Session:
         self.used_at = 0.0
         # The rows that writes have changed, without those of triggers.
         self.changes = 0
+        self.has_uncounted_changes = False
+        self.rowid = Rowid(0)
         # For how many seconds a statement waits for the write lock. With None, the node decides.
         self.lock_timeout: float | None = None
         # The running call, if it can be cancelled. Each of its requests has a key, by which it can be interrupted.
@@ -152,6 +159,10 @@ class Session:
     def lock(self) -> "threading.RLock":
         current = runtime()
         return self.locks.get(current) or self.locks.setdefault(current, threading.RLock())
+
+    def apart(self, level: str | None = None, timeout: float | None = None) -> "Session":
+        """Another session, whose reads are no part of this one's transaction."""
+        return Session(self.cluster, self.headers, level or self.level, self.timeout if timeout is None else timeout)
 
     def disown_after_fork(self) -> None:
         if self.pid != os.getpid():
@@ -209,7 +220,26 @@ class Session:
         self.check(outcome.error)
 
     def count(self, outcome: Outcome) -> None:
-        self.changes += sum(result["affected_row_count"] for result in outcome.results)
+        for result in outcome.results:
+            self.changes += result["affected_row_count"]
+            if result["last_insert_rowid"] is not None:
+                self.rowid = Rowid(int(result["last_insert_rowid"]))
+        if outcome.error:
+            self.rowid = Rowid(None)
+
+    def lose_count(self) -> None:
+        """Comes before writes whose results the node does not send."""
+        self.has_uncounted_changes, self.rowid = True, Rowid(None)
+
+    @exclusive
+    def value_of(self, rowid: Rowid) -> int:
+        if rowid.value is None:
+            if rowid is not self.rowid:
+                raise failure("lastrowid is unknown, because the statement has followed a script or a failed write. Read it before the next insert")
+            outcome = (self.run_inside if self.held else self.run_outside)("SELECT", execute(statement("SELECT last_insert_rowid()")))
+            self.check(outcome.error)
+            rowid.value = int(outcome.results[0]["rows"][0][0])
+        return rowid.value
 
     @exclusive
     def compiles(self, sql: str) -> bool:
@@ -318,7 +348,7 @@ class Session:
                 attempts.give_up(error["message"])
             return outcome
 
-        key = None if verb in HARMLESS else secrets.token_hex(16)
+        key = None if verb in HARMLESS else os.urandom(16).hex()
         if key and verb != "BEGIN" and (verb != "PRAGMA" or STORED_PRAGMA.search(request)):
             refuse_after_loss()
             note_stored()
@@ -350,7 +380,7 @@ class Session:
         if self.lock_timeout is None or not self.call or not TAKES_LOCK.search(begin):
             return self.unless_transient(self.ask(attempts, None, execute(statement(begin))))
         query = statement("SELECT 1")
-        with LockWait(self.call, self.lock_timeout, lambda: Session(self.cluster, self.headers, "linearizable", 0).read("SELECT", query)):
+        with LockWait(self.call, self.lock_timeout, lambda: self.apart("linearizable", 0).read("SELECT", query)):
             return self.unless_transient(self.ask(attempts, None, request_for("BEGIN", [statement(begin), query])))
 
     def unless_transient(self, outcome: Outcome, *, has_parts: bool = False) -> Outcome:
@@ -490,6 +520,9 @@ class Session:
 
     @exclusive
     def perform(self, call: Call, work: Callable[[], T]) -> T:
+        """Within another call, the work is a part of that."""
+        if self.call:
+            return work()
         try:
             self.call = call
             return work()
@@ -532,14 +565,15 @@ class Session:
     def post(self, attempts: Attempts, path: str, held: str | None, members: str, read: Callable[[Iterable[bytes]], T], key: str | None = None) -> T:
         """Without `held`, the request has the free baton."""
         if attempts.call:
-            key = key or secrets.token_hex(16)
+            key = key or os.urandom(16).hex()
         headers = f"{self.headers}Idempotency-Key: {key}\r\nIdempotency-Key-Lifetime: short\r\n" if key else self.headers
         if attempts.call and not self.committing:
             attempts.call.request = (attempts.node, headers)
         renewals = 0
         while True:
             try:
-                body = f'{{"baton":{json.dumps(held or self.free)},"plain_values":true,"text_bytes":true,{members}}}'
+                baton = held or self.free
+                body = f'{{"baton":{encode_basestring(baton) if baton else "null"},"plain_values":true,"text_bytes":true,{members}}}'
                 result = attempts.post(f"{path}?level={self.level}", headers, body.encode(), read)
                 self.holder = attempts.node
                 return result

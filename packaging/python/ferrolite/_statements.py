@@ -75,10 +75,13 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def unquoted(token: str) -> str:
+def folded(name: str) -> str:
     """A name in the form in which SQLite compares it."""
-    name = token[1:-1].replace(token[0] * 2, token[0]) if token[0] in "'\"`" else token[1:-1] if token[0] == "[" else token
     return name.encode().lower().decode()
+
+
+def unquoted(token: str) -> str:
+    return folded(token[1:-1].replace(token[0] * 2, token[0]) if token[0] in "'\"`" else token[1:-1] if token[0] == "[" else token)
 
 
 def may_store(sql: str) -> bool:
@@ -92,7 +95,7 @@ def names(sql: str) -> frozenset[str]:
 
 
 def statement(sql: str, parameters: Parameters = ()) -> str:
-    if isinstance(parameters, Mapping):
+    if type(parameters) not in (tuple, list) and isinstance(parameters, Mapping):
         try:
             # Sorted, because a repeated write must be the same request.
             named = [f'{{"name":"{name}","value":{encode(parameters[name[1:]])}}}' for name in sorted(names(sql))]

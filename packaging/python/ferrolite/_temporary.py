@@ -126,9 +126,9 @@ class Temporaries:
         return self.follow_savepoints(does, sql, work) if is_about_savepoint(does) else work()
 
     def run_apart(self, does: str, sql: str, work: Callable[[], T]) -> T:
-        session, attempts = self.session, 0
+        session, attempts, changes = self.session, 0, self.session.changes
         while True:
-            attempts += 1
+            attempts, session.changes = attempts + 1, changes
             try:
                 session.begin("BEGIN READONLY")
                 try:

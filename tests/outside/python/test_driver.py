@@ -92,9 +92,7 @@ def test_each_step_does_what_it_does_in_sqlite3(connect, isolation_level):
     def outcome(db, method, *arguments):
         try:
             cursor = getattr(db, method)(*arguments)
-            seen = cursor and (repr(cursor.fetchall()), cursor.description, cursor.rowcount)
-            if method == "execute" and "INSERT " in arguments[0].upper():
-                seen += (cursor.lastrowid,)
+            seen = cursor and (repr(cursor.fetchall()), cursor.description, cursor.rowcount, cursor.lastrowid)
         except (sqlite3.Error, OverflowError, UnicodeError) as error:
             seen = type(error), isinstance(error, sqlite3.IntegrityError) and (str(error), error.sqlite_errorname)
         with contextlib.suppress(sqlite3.ProgrammingError):

@@ -59,7 +59,7 @@ def random_call(rng, groups, theirs):
 def outcome(db, method, *arguments):
     try:
         cursor = setattr(db, *arguments) if method == "setattr" else getattr(db, method)(*arguments)
-        return cursor and cursor.fetchall()
+        return cursor and (cursor.fetchall(), cursor.lastrowid)
     except sqlite3.Error as error:
         return type(error), error.sqlite_errorname, str(error) if "transaction" in str(error) else ""
 

@@ -269,9 +269,29 @@ def test_a_callback_is_harmless_until_sql_needs_it(opened):
                 attempt(sql)
     db.execute("INSERT INTO lower(a) VALUES('lower(1) LIKE')")
     assert db.execute("SELECT upper('a'), count(*) FROM u").fetchall() == [("A", 0)]
+    db.commit()
     opened().execute("CREATE VIEW newer AS SELECT lower(b) FROM t")
     with pytest.raises(sqlite3.NotSupportedError, match="lower"):
         db.execute("SELECT * FROM newer")
+    opened().execute("CREATE INDEX newest ON lower(lower(a))")
+    with pytest.raises(sqlite3.NotSupportedError, match="lower"):
+        db.execute("INSERT INTO lower(a) VALUES('lower(1) LIKE')")
+
+
+def test_total_changes_is_right_or_fails(opened):
+    opened().executescript("""
+        CREATE TABLE u(a); CREATE TRIGGER g AFTER INSERT ON u BEGIN INSERT INTO t(a) VALUES(1); END; CREATE VIRTUAL TABLE words USING fts5(a);
+        CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(id REFERENCES p ON DELETE CASCADE)""")
+    for script in ("INSERT INTO u VALUES(1)", "INSERT INTO words VALUES('a')", "DELETE FROM p", "SELECT 1; DELETE FROM c", "INSERT INTO u VALUES(1); DROP TRIGGER g"):
+        db = opened()
+        db.executescript("PRAGMA foreign_keys = ON; INSERT INTO p VALUES(NULL), (NULL)")
+        db.execute("INSERT INTO c SELECT max(id) FROM p")
+        cursor = db.execute("SELECT Total_Changes(), 'total_changes()'")
+        assert (db.total_changes, cursor.description[0][0], cursor.fetchall()) == (3, "Total_Changes()", [(3, "total_changes()")])
+        db.executescript(script)
+        for ask in (lambda db: db.total_changes, lambda db: db.execute("SELECT total_changes()")):
+            with pytest.raises(sqlite3.NotSupportedError, match="total_changes is unknown"):
+                ask(db)
 
 
 def test_floor_is_that_of_python(opened):
@@ -301,6 +321,18 @@ def test_what_needs_a_file_says_so(opened):
             work()
 
 
+def test_django_stops_at_an_extension_and_names_it(run):
+    """As linkding does it."""
+    done = run(sys.executable, "-c", """if True:
+        from django import conf, db
+        conf.settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "app.db"}})
+        print(db.connection.cursor().execute("SELECT count(*) FROM t").fetchone())
+        db.connection.connection.enable_load_extension(True)
+        db.connection.connection.load_extension("./libicu")""")
+    error = "cannot load the extension ./libicu" if hasattr(_sqlite3.Connection, "load_extension") else "no attribute 'enable_load_extension'"
+    assert (done.stdout, error in done.stderr) == ("(1,)\n", True), done.stderr
+
+
 @pytest.mark.parametrize("options", [{}, *([{"autocommit": False}] if sys.version_info >= (3, 12) else [])])
 def test_a_transaction_and_a_guard_outlast_the_leader(opened, cluster, options):
     db, reader = opened(**options), opened("file:app.db?mode=ro", uri=True)
@@ -310,6 +342,7 @@ def test_a_transaction_and_a_guard_outlast_the_leader(opened, cluster, options):
     cluster.leader().kill()
     db.execute("INSERT INTO t VALUES(3, 3)")
     db.commit()
+    assert db.total_changes == 2
     with pytest.raises(sqlite3.OperationalError, match="readonly"):
         reader.execute("DELETE FROM t")
     assert reader.execute("SELECT a FROM t").fetchall() == [(1,), (2,), (3,)]

@@ -15,43 +15,34 @@ from .._copy import objects, query
 from .._errors import failure
 from .._nodes import Cluster
 from .._session import Session
-from .._statements import READS, WRITES, tokens, unquoted, verb
+from .._statements import READS, WRITES, folded, tokens, unquoted, verb
 from .calls import calls
-from .equivalents import Plan, equivalent_of, rewritten
+from .equivalents import Plan, equivalent_of, has_equivalent, rewritten
 
-# For so long, a change that another connection has made to a known table or view may go unnoticed.
+# The schema is read again after this time, because its version differs between nodes.
 SCHEMA_S = 1
-SOURCE = re.compile(r"\b(?:FROM|JOIN)\b\s*([^\s(),;]+)", re.IGNORECASE)
-# What this process has selected from.
-SOURCES: set[str] = set()
-PLANS_MAX, SOURCES_MAX = 512, 10_000
+PLANS_MAX = 512
 COLLATIONS = {"nocase", "rtrim"}
 UNKNOWN = re.compile(r"(?:no such|unknown) (function|collation sequence): (.+?)(?:\(\))?$")
-FUNCTIONS: dict[Cluster, dict[str, bool]] = {}
+FUNCTIONS: dict[Cluster, dict[str, dict[int, bool]]] = {}
 
 
 def unsupported(message: str) -> sqlite3.Error:
     return failure(message, "SQLITE_ERROR", sqlite3.NotSupportedError)
 
 
-def apart(session: Session) -> Session:
-    """Its reads are no part of the program's transaction."""
-    return Session(session.cluster, session.headers, session.level, session.timeout)
-
-
-def functions_of(session: Session) -> dict[str, bool]:
-    """The names of the nodes' functions, and whether each is scalar."""
+def functions_of(session: Session) -> dict[str, dict[int, bool]]:
+    """Whether each function of the nodes is scalar, by its name and number of arguments."""
     if session.cluster not in FUNCTIONS:
-        FUNCTIONS[session.cluster] = {name.lower(): kind == "s" for name, _, kind, *_ in query(apart(session), "PRAGMA function_list")}
+        found: dict[str, dict[int, bool]] = {}
+        for name, _, kind, _, count, _ in query(session.apart(), "PRAGMA function_list"):
+            found.setdefault(name.lower(), {})[max(count, -1)] = kind == "s"
+        FUNCTIONS[session.cluster] = found
     return FUNCTIONS[session.cluster]
 
 
 def why(what: str) -> str:
     return f"the program has registered {what} in Python, but its SQL runs on a Ferrolite cluster, which cannot call Python"
-
-
-def folded(name: str) -> str:
-    return name.encode().lower().decode()
 
 
 class Callbacks:
@@ -66,6 +57,8 @@ class Callbacks:
         # The views and tables whose definitions, triggers or indexes need a callback: what they need, and whether a read does too.
         self.dependents: dict[str, tuple[str, bool]] = {}
         self.valid_until = math.inf
+        # That of the schema. It is set if a node's function could do something else than the program's, and then each statement asks for it.
+        self.version: int | None = None
 
     def add_function(self, name: str, count: int, function: object) -> None:
         self.functions.setdefault(folded(name), {})[count] = function
@@ -89,23 +82,18 @@ class Callbacks:
         """A quick test, which may miss that they are."""
         if not (self.functions or self.collations):
             return True
-        return time.monotonic() < self.valid_until and (plan := self.plans.get(sql)) is not None and plan.is_plain
+        return self.version is None and time.monotonic() < self.valid_until and (plan := self.plans.get(sql)) is not None and plan.is_plain
 
     def may_concern(self, sql: str) -> bool:
-        if time.monotonic() >= self.valid_until:
+        if time.monotonic() >= self.valid_until or (self.version is not None and self.version != self.current_version()):
             self.look_at_schema()
         text = sql.lower() if self.words else ""
         return any(word in text for word in self.words)
 
     def plan(self, sql: str) -> Plan:
         """What to send for the statement. Raises if a node would run a function of its own in place of the program's."""
-        if not (self.functions or self.collations) or verb(sql) in ("COMMIT", "ROLLBACK"):
+        if not (self.functions or self.collations) or verb(sql) in ("BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE"):
             return Plan(sql)
-        if sql not in self.plans and self.valid_until != math.inf and not SOURCES.issuperset(sources := SOURCE.findall(sql)):
-            if len(SOURCES) >= SOURCES_MAX:
-                SOURCES.clear()
-            SOURCES.update(sources)
-            self.valid_until = 0
         is_of_concern = self.may_concern(sql)
         if sql not in self.plans:
             if len(self.plans) >= PLANS_MAX:
@@ -141,18 +129,25 @@ class Callbacks:
                 return f"the collation {name}"
         return None
 
+    def current_version(self) -> int:
+        return int(next(query(self.session.apart(), "PRAGMA schema_version"))[0])
+
     def look_at_schema(self) -> None:
         known = functions_of(self.session)
+        is_replacing = self.collations & COLLATIONS or any(
+            (count == -1 or known[name].keys() & {count, -1}) and not has_equivalent(function)
+            for name in self.functions.keys() & known.keys() for count, function in self.functions[name].items())
+        version = self.current_version() if is_replacing else None
         shadowing = sorted(self.functions.keys() & known.keys() | self.collations & COLLATIONS)
         dependents: dict[str, tuple[str, bool]] = {}
         if shadowing:
-            session = apart(self.session)
+            session = self.session.apart()
             condition = " OR ".join(f"instr(lower(sql), '{name}')" for name in shadowing)
             if any(self.needed_by(sql) for (sql,) in query(session, f"SELECT sql FROM sqlite_master WHERE {condition}")):
                 dependents = self.find_dependents(objects(session, "main"))
         if dependents != self.dependents:
             self.plans.clear()
-        self.dependents = dependents
+        self.dependents, self.version = dependents, version
         # A name may have quotes in it, which SQL doubles.
         self.words = [re.split("[\"'`]", name.lower())[0] for name in {*self.functions, *shadowing, *dependents}]
         self.valid_until = time.monotonic() + SCHEMA_S if shadowing else math.inf

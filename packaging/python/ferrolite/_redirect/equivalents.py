@@ -91,6 +91,10 @@ def origin(function: object) -> tuple[Any, Any]:
     return getattr(function, "__module__", None), getattr(function, "__name__", None)
 
 
+def has_equivalent(function: object) -> bool:
+    return origin(function) in {*SEARCHES, *PURE, *(it[:2] for it in FUNCTIONS)}
+
+
 def equivalent_of(function: object, call: Call, words: list[str]) -> bool:
     if origin(function) in PURE:
         return call.marks == (call.at + 1, call.at + 3) and words[call.at + 2].startswith(":")

@@ -9,6 +9,7 @@ from .._control import Control
 from .._copy import objects, query
 from .._errors import failure
 from .._statements import tokens, unquoted, verb
+from .._temporary import as_temporary
 from .callbacks import Callbacks, functions_of, unsupported
 
 COMPILE_LIMITS = {getattr(sqlite3, f"SQLITE_LIMIT_{name}") for name in (
@@ -94,10 +95,11 @@ class Mirror:
         db = self.db = _sqlite3.Connection(":memory:", isolation_level=None, check_same_thread=False, cached_statements=0)
         self.close: Any = weakref.finalize(self, db.close)
         local = {name for name, *_ in db.execute("PRAGMA function_list")}
-        for name, is_scalar in (dict.fromkeys(callbacks.functions, True) | functions_of(callbacks.session)).items():
-            if name not in local and is_scalar:
+        known = functions_of(callbacks.session)
+        for name in {*callbacks.functions, *known} - local:
+            if name not in known or any(known[name].values()):
                 db.create_function(name, -1, print, deterministic=True)
-            elif name not in local:
+            else:
                 db.create_window_function(name, -1, object)  # type: ignore[arg-type]
         for sql in schema + settings:
             try:
@@ -107,12 +109,6 @@ class Mirror:
                 if "already exists" not in str(error) and "reserved for internal use" not in str(error):
                     raise unsupported(f"the authorizer or limit needs a copy of the schema, but SQLite {sqlite3.sqlite_version} refuses it: {error}") from None
         return db
-
-
-def as_temporary(sql: str) -> str:
-    """The schema does not keep the word TEMP. An index follows its table."""
-    rest = sql.removeprefix("CREATE ")
-    return sql if rest.startswith(("INDEX", "UNIQUE", "VIRTUAL")) else f"CREATE TEMP {rest}"
 
 
 def cannot_ignore(what: str) -> sqlite3.Error:

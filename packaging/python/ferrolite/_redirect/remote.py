@@ -17,6 +17,7 @@ from .._pragmas import IS_ON, parse
 from .._replay import ReplayingSession
 from .._session import NO_ROWS
 from .._statements import (
+    READS,
     WRITES,
     Parameters,
     begins_with_cte,
@@ -26,6 +27,7 @@ from .._statements import (
     verb,
 )
 from .callbacks import Callbacks, unsupported
+from .changes import Changes
 from .equivalents import Plan
 from .mirror import COMPILE_LIMITS, Mirror
 from .progress import Progress
@@ -33,7 +35,6 @@ from .progress import Progress
 T = TypeVar("T")
 
 FAILOVER_S = 30
-COMMON = {"SELECT ", "INSERT ", "UPDATE "}
 # Those of the nodes, by their names without SQLITE_LIMIT_.
 LIMITS = {getattr(sqlite3, f"SQLITE_LIMIT_{name}"): value for name, value in {
     "LENGTH": 16 << 20, "SQL_LENGTH": 33 << 20, "COLUMN": 2000, "EXPR_DEPTH": 1000, "COMPOUND_SELECT": 500, "VDBE_OP": 250_000_000, "FUNCTION_ARG": 127,
@@ -70,8 +71,12 @@ class RemoteCursor(Cursor):
         remote = self.connection
         self.interruptions, self.plain_at = remote._control.interruptions, -1
         try:
-            if type(sql) is str and not remote.is_guarded and remote.callbacks.are_unused_by(sql) and (sql[:7] in COMMON or verb(sql) != "PRAGMA"):
-                return Cursor.execute(self, sql, parameters)
+            if type(sql) is str and not remote.is_guarded and remote.callbacks.are_unused_by(sql) and "total_changes" not in sql.lower():
+                if sql.startswith("SELECT "):
+                    return Cursor.execute(self, sql, parameters)
+                if verb(sql) != "PRAGMA":
+                    remote.changes.note(sql)
+                    return Cursor.execute(self, sql, parameters)
             return self.execute_with_care(sql, parameters)
         except sqlite3.OperationalError as error:
             remote.callbacks.explain(error)
@@ -104,7 +109,8 @@ class RemoteCursor(Cursor):
     def executescript(self, script: str, /) -> Self:
         remote, control = self.connection, self._reset()
         with remote.callbacks.explaining():
-            if "\0" in checked_text(script) or not (remote.is_guarded or remote.callbacks.may_concern(script)):
+            if "\0" in checked_text(script) or not (remote.is_guarded or remote.callbacks.may_concern(script) or "total_changes" in script.lower()):
+                remote.changes.note(script)
                 return super().executescript(script)
             if len(script.encode()) > remote.getlimit(sqlite3.SQLITE_LIMIT_SQL_LENGTH):
                 raise sqlite3.DataError("query string is too large")
@@ -165,9 +171,14 @@ class Remote(Connection):
             **cluster, timeout=max(timeout, FAILOVER_S), lock_timeout=timeout, foreign_keys=False, isolation_level=given.get("isolation_level", ""),
             autocommit=given.get("autocommit", LEGACY_TRANSACTION_CONTROL), detect_types=given.get("detect_types", 0),
         )
-        self.callbacks = Callbacks(self._session)
+        self.callbacks, self.changes = Callbacks(self._session), Changes(self._control)
         if is_read_only:
             self._control.pragmas.owed["query_only"] = "PRAGMA query_only = ON"
+
+    @property
+    def total_changes(self) -> int:
+        self._open_session()
+        return self.changes.total()
 
     def refuse(self, what: str) -> NoReturn:
         raise unsupported(f"{what} needs a local file, but {self.path} is in a Ferrolite cluster")
@@ -178,7 +189,12 @@ class Remote(Connection):
             if self.begins_transaction(does, sql, is_in_script=is_in_script):
                 self.mirror.authorize_transaction("BEGIN")
             self.mirror.compile(sql, self._control, self.callbacks)
-        return self.callbacks.plan(sql)
+        plan = self.callbacks.plan(sql)
+        if "total_changes" in sql.lower():
+            plan = self.changes.filled_in(does, plan)
+        if does not in READS:
+            self.changes.note(sql)
+        return plan
 
     def begins_transaction(self, does: str, sql: str, *, is_in_script: bool) -> bool:
         is_automatic = self._control.is_legacy and self.isolation_level is not None and not (is_in_script or self.in_transaction)
