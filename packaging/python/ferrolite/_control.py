@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from ._attempts import Call
+from ._batches import send_unsent
 from ._errors import TransactionLostError, failure
 from ._pragmas import Pragmas
 from ._process import reraise_interruption
@@ -36,7 +37,7 @@ class Control:
     def __init__(self, session: ReaderSession, *, foreign_keys: bool) -> None:
         self.session = session
         self.pragmas = Pragmas(session, foreign_keys=foreign_keys)
-        self.temporaries = Temporaries(session)
+        self.temporaries = Temporaries(session, self.pragmas)
         self.autocommit = LEGACY_TRANSACTION_CONTROL
         self.isolation_level: str | None = ""
         # The transaction of `autocommit=False` is open. A node learns of it only with its first statement.
@@ -84,6 +85,7 @@ class Control:
 
     def finish(self, how: str) -> None:
         """What `commit()` and `rollback()` do."""
+        send_unsent()
         if self.autocommit is True:
             return
         is_too_late = how == "ROLLBACK" and self.has_stored and not self.in_transaction

@@ -26,8 +26,8 @@ def query(session: Session, sql: str) -> Iterator[list[Any]]:
 
 
 def objects(session: Session, schema: str) -> list[list[Any]]:
-    """The type, name, table and SQL of each. Filling the tables in this order fires no trigger, and leaves AUTOINCREMENT's counters right."""
-    order = f"type <> 'table', name = '{SEQUENCES}', type = 'trigger', rowid"
+    """The type, name, table and SQL of each, in the order in which SQLite loads them. AUTOINCREMENT's counters are filled last."""
+    order = f"name = '{SEQUENCES}', rowid"
     return [*query(session, f"SELECT type, name, tbl_name, sql FROM {schema}.sqlite_master WHERE sql NOT NULL ORDER BY {order}")]
 
 

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Self
 
+from ._batches import in_batches, send_unsent
 from ._control import Control
 from ._row import stand_in
 from ._scripts import BATCH_STATEMENTS_MAX, run_script
@@ -26,9 +27,6 @@ from ._statements import (
 
 if TYPE_CHECKING:
     from ._connection import Connection
-
-# One request of `executemany`.
-BATCH_BYTES = 512 * 1024
 
 
 class Cursor:
@@ -81,21 +79,23 @@ class Cursor:
             control.prepare()
             has_begun = control.begin_for(does, sql, includes_reads=self._includes_reads)
         control.trace(sql)
-        count = 0
+        counts: list[int] = []
         rows: list[list[Any]] = []
-        # Outside of a transaction, the rows of a whole batch could be too large for a retry to get them.
-        count_max = 1 if self._keeps_rows and not session.in_transaction else BATCH_STATEMENTS_MAX
         interruptions = control.interruptions
-        for number, batch in enumerate(batches((statement(sql, it) for it in parameters), count_max)):
+
+        def send(batch: list[str]) -> None:
             if control.interruptions != interruptions:
                 raise control.interrupted(does)
-            work = functools.partial(session.run, does, batch, continues=number > 0)
-            results = control.interruptibly(functools.partial(control.run, does, sql, work, has_begun=has_begun and not number))
-            count += sum(result["affected_row_count"] for result in results)
+            work = functools.partial(session.run, does, batch, continues=bool(counts))
+            results = control.interruptibly(functools.partial(control.run, does, sql, work, has_begun=has_begun and not counts))
+            counts.append(sum(result["affected_row_count"] for result in results))
             if self._keeps_rows:
                 self._describe(results[0]["cols"])
-                rows += (row for result in results for row in result["rows"])
-        self.rowcount = count
+                rows.extend(row for result in results for row in result["rows"])
+
+        # Outside of a transaction, the rows of a whole batch could be too large for a retry to get them.
+        in_batches((statement(sql, it) for it in parameters), 1 if self._keeps_rows and not session.in_transaction else BATCH_STATEMENTS_MAX, send)
+        self.rowcount = sum(counts)
         self._rows = iter(rows)
         return self
 
@@ -161,6 +161,7 @@ class Cursor:
         return self.connection._control
 
     def _reset(self) -> Control:
+        send_unsent()
         self._rows, self.description, self.rowcount = iter(()), None, -1
         return self._open_control()
 
@@ -213,16 +214,3 @@ class Streamed:
             if group is None:
                 raise StopIteration
         return self.ready.popleft()
-
-
-def batches(statements: Iterable[str], count_max: int) -> Iterator[list[str]]:
-    batch: list[str] = []
-    size = 0
-    for encoded in statements:
-        batch.append(encoded)
-        size += len(encoded)
-        if len(batch) == count_max or size >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch

@@ -41,8 +41,9 @@ def redo(work: Work, session: Session) -> bytes:
 
 
 class Journal:
-    def __init__(self, begin: str) -> None:
-        self.begin = begin
+    def __init__(self, begin: str, free: str | None = None) -> None:
+        # The baton has the connection's counters and settings as they were before the transaction.
+        self.begin, self.free = begin, free
         self.pid = os.getpid()
         self.steps: dict[Hashable, tuple[Work, bytes]] = {}
         self.size = self.replays = 0

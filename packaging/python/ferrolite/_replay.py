@@ -28,7 +28,7 @@ class ReplayingSession(ReaderSession):
             super().begin(sql)
             # Without the lock, a transaction is mostly lost because a result has changed.
             runs_again = (attempt := running()) and attempt.may_repeat
-            self.journal = Journal(sql) if TAKES_LOCK.search(sql) and not runs_again else None
+            self.journal = Journal(sql, self.free) if TAKES_LOCK.search(sql) and not runs_again else None
 
     def run(self, verb: str, statements: list[str], *, continues: bool = False) -> list[Json]:
         return self.step(lambda session: Session.run(session, verb, statements, continues=continues), sum(map(len, statements)))
@@ -86,6 +86,7 @@ class ReplayingSession(ReaderSession):
         lost, failure, changes, rowid, is_replayed = self.lost, self.failure, self.changes, self.rowid, False
         try:
             Session.rollback(self)
+            self.free = journal.free
             Session.begin(self, journal.begin)
             with contextlib.suppress(TransactionLostError):
                 is_replayed = next(journal.changes(self), None) is None

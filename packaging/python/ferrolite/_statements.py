@@ -22,7 +22,10 @@ Converter = Callable[[bytes], Any]
 WRITES = {"INSERT", "UPDATE", "DELETE", "REPLACE"}
 CREATE_TEMP = "CREATE TEMP"
 READS = {"SELECT", "VALUES"}
-TOKEN = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|((?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|[:@$]?\w[\w$]*|[^\s;])""", re.DOTALL)
+# For SQLite, each character beyond ASCII is a letter, except for a byte order mark before a word.
+LETTER = r"[^\0-/:-@\[-^`{-\x7f]"
+WORD = rf"[:@$]?(?!\ufeff){LETTER}+(?:\${LETTER}*)*"
+TOKEN = re.compile(rf"""--[^\n]*|/\*.*?(?:\*/|\Z)|((?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|{WORD}|[^\s;\ufeff])""", re.DOTALL)
 BEGIN = re.compile(r"\s*BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE|CONCURRENT|READONLY))?(\s+TRANSACTION(\s+_\d+)?)?[\s;]*", re.IGNORECASE)
 COMMON_VERB = re.compile("(SELECT|INSERT|UPDATE|DELETE|BEGIN) ")
 END = re.compile(r"(COMMIT|END|ROLLBACK)( TRANSACTION( \S+)?)?")

@@ -11,13 +11,15 @@ from typing import NamedTuple, TypeVar
 
 from ._copy import SEQUENCES, inserts, objects, query
 from ._errors import OutcomeUnknownError, TransactionLostError
+from ._pragmas import Pragmas
 from ._process import reraise_interruption
 from ._readers import ReaderSession, is_apart, only_reads
-from ._session import TAKES_LOCK
+from ._session import TAKES_LOCK, Session
 from ._statements import (
     CREATE_TEMP,
     READS,
     WRITES,
+    folded,
     plain_statement,
     quoted,
     tokens,
@@ -42,8 +44,10 @@ RESTORE_COUNTERS = [
      f"UNION ALL SELECT * FROM n LIMIT (SELECT max(count) FROM temp.{COUNTERS})) SELECT id, id, count FROM n"),
     f"DROP TABLE temp.{COUNTERS}",
 ]
-# With these words, a statement may use permanent tables that it does not name.
-SHARED = {"main", "sqlite_master", "sqlite_schema", "view", "trigger"}
+# A setting of the program may refuse the driver's own statements. By the error, the PRAGMA that helps, and its two values.
+OBSTACLES = {"SQLITE_READONLY": ("query_only", "OFF", "ON"), "SQLITE_CONSTRAINT_FOREIGNKEY": ("defer_foreign_keys", "ON", "OFF")}
+TABLES = "SELECT name FROM main.sqlite_master WHERE type IN ('table', 'view')"
+EXPLAINED = {*READS, *WRITES, CREATE_TEMP, "CREATE", "DROP", "ALTER"}
 IN_DOUBT = "the temporary tables are unknown, because the outcome of their commit is. Open a new connection"
 ADVICE = "Create, use and drop it between BEGIN and COMMIT, or create it without TEMP"
 
@@ -55,22 +59,24 @@ class CannotOutlastError(sqlite3.OperationalError):
 class Object(NamedTuple):
     kind: str
     name: str
-    # They create and fill it.
-    statements: list[str]
+    table: str
+    sql: str
+    # They fill it.
+    inserts: list[str]
 
 
 def is_about_savepoint(does: str) -> bool:
     return does in ("SAVEPOINT", "RELEASE") or does.startswith("ROLLBACK ")
 
 
-def words_of(does: str, sql: str) -> set[str]:
-    """All but queries, writes and CREATE TEMP count as a use of `main`."""
-    return {*map(unquoted, tokens(sql))} if does in READS or does in WRITES or does == CREATE_TEMP else {"main"}
+def outer_triggers(found: list[Object]) -> list[Object]:
+    """Those on permanent tables. A temporary table that is younger than the trigger may have the same name."""
+    return [it for at, it in enumerate(found) if it.kind == "trigger" and all(older.kind == "trigger" or folded(older.name) != folded(it.table) for older in found[:at])]
 
 
 class Temporaries:
-    def __init__(self, session: ReaderSession) -> None:
-        self.session = session
+    def __init__(self, session: ReaderSession, pragmas: Pragmas) -> None:
+        self.session, self.pragmas = session, pragmas
         # As of the last commit, and what a statement may call them.
         self.kept: list[Object] = []
         self.names = re.compile(GENERAL_WORDS)
@@ -83,10 +89,11 @@ class Temporaries:
         self.may_have_changed = False
         # A query has begun the transaction, which `sqlite3` would not have, and there have been only queries since.
         self.is_reader = False
-        # The BEGIN of a transaction that may have used only temporary tables so far, the words of its statements, and the names of other tables.
+        # The BEGIN of a transaction that has used only temporary tables so far, and its queries and writes since the last change of the schema.
         self.private_begin: str | None = None
-        self.words: set[str] = set()
-        self.shared: set[str] = set()
+        self.private: set[str] = set()
+        # Triggers whose table another connection has dropped. They wait for its return.
+        self.orphans: list[Object] = []
 
     @property
     def may_exist(self) -> bool:
@@ -118,7 +125,10 @@ class Temporaries:
                 raise OutcomeUnknownError(IN_DOUBT)
             if not self.session.in_transaction:
                 return self.run_apart(does, sql, work)
-            self.create(does, sql)
+            begin = self.session.pending
+            self.create()
+            self.private.clear()
+            self.private_begin = begin if begin and not TAKES_LOCK.search(begin) and self.is_private(does, sql) else None
         elif self.private_begin:
             self.renew_for(does, sql, self.private_begin)
         if self.depth is not None and not only_reads(does, sql):
@@ -132,6 +142,7 @@ class Temporaries:
             try:
                 session.begin("BEGIN READONLY")
                 try:
+                    self.create()
                     return self.run(does, sql, work)
                 except sqlite3.IntegrityError:
                     raise  # OR FAIL keeps the earlier rows.
@@ -161,34 +172,51 @@ class Temporaries:
                 self.depth = at if does == "RELEASE" else None
         return result
 
-    def create(self, does: str, sql: str) -> None:
-        session = self.session
-        self.is_reader = bool(session.reads and session.reads.first)
-        begin = session.pending
+    def create(self) -> None:
+        reads = self.session.reads
+        self.is_reader = bool(reads and reads.first)
         self.restore(self.kept)
         self.depth = len(self.savepoints)
-        if begin and not TAKES_LOCK.search(begin) and all(it.kind != "trigger" for it in self.kept):
-            self.private_begin, self.words, self.shared = begin, words_of(does, sql), set()
 
     def restore(self, found: list[Object]) -> None:
-        if found:
-            self.send([f"SAVEPOINT {SAVEPOINT}", SAVE_COUNTERS], [sql for it in found for sql in it.statements], [*RESTORE_COUNTERS, f"RELEASE {SAVEPOINT}"])
+        """All tables exist before the first is filled, because of foreign keys. Their triggers come after that."""
+        outer = outer_triggers(found)
+        tables = {folded(name) for (name,) in query(self.session, TABLES)} if outer else set()
+        self.orphans = [it for it in outer if folded(it.table) not in tables]
+        late = [it for it in found if it.kind == "trigger" and it not in outer]
+        first, last = ([plain_statement(as_temporary(it.sql)) for it in part if it.name != SEQUENCES] for part in (
+            [it for it in found if it not in late + self.orphans], late))
+        if first:
+            self.send([*first, *(sql for it in found for sql in it.inserts), *last], f"RELEASE {SAVEPOINT}")
+
+    def is_private(self, does: str, sql: str) -> bool:
+        """Whether the statement's program leaves the permanent database alone. It differs between nodes, so no journal may get it."""
+        if sql in self.private:
+            return True
+        try:
+            program = does in EXPLAINED and Session.read(self.session, "EXPLAIN", plain_statement(f"EXPLAIN {sql}"))
+        except sqlite3.Error as error:
+            reraise_interruption(error)
+            return False
+        if not program or any(opcode == "Transaction" and database == 0 for _, opcode, database, *_ in program["rows"]):
+            return False
+        if does in READS or does in WRITES:
+            self.private.add(sql)
+        else:
+            self.private.clear()
+        return True
 
     def renew_for(self, does: str, sql: str, begin: str) -> None:
         """SQLite takes its snapshot at the first use of a permanent table, but a node at the first statement. So the transaction begins again."""
         session = self.session
-        if not self.shared:
-            listed = [name for (name,) in query(session, "SELECT name FROM main.sqlite_master WHERE type IN ('table', 'view')")]
-            self.shared = SHARED | {unquoted(quoted(name)) for name in listed + [it.name for it in self.kept if it.kind == "view"]}
-        has_snapshot, self.words = self.words & self.shared, words_of(does, sql)
-        if has_snapshot or self.words & self.shared:
-            self.private_begin = None
-        if has_snapshot or self.private_begin:
+        if self.is_private(does, sql):
             return
+        self.private_begin = None
         try:
             found = self.read() if self.may_have_changed else self.kept
         except CannotOutlastError:
             return
+        begin = "BEGIN IMMEDIATE" if session.has_asked_for_lock else begin
         try:
             session.rollback()
             session.begin(begin)
@@ -197,19 +225,33 @@ class Temporaries:
             session.lose("its temporary tables could not be created again")
             raise
 
-    def send(self, before: list[str], encoded: list[str], after: list[str]) -> None:
-        """The first statement sets the savepoint."""
-        try:
-            self.session.run(CREATE_TEMP, [*map(plain_statement, before), *encoded, *map(plain_statement, after)])
-        except sqlite3.Error as error:
-            reraise_interruption(error)
-            self.undo()
-            raise
+    def send(self, encoded: list[str], *after: str) -> None:
+        """Runs the driver's own statements in a savepoint. They change neither the program's counters nor its settings."""
+        aside, back = list[str](), list[str]()
+        while True:
+            try:
+                self.session.run(CREATE_TEMP, [
+                    *map(plain_statement, [f"SAVEPOINT {SAVEPOINT}", *aside, SAVE_COUNTERS]), *encoded, *map(plain_statement, [*RESTORE_COUNTERS, *back, *after])])
+                return
+            except sqlite3.Error as error:
+                reraise_interruption(error)
+                self.undo(*back)
+                name, helping, usual = OBSTACLES.get(getattr(error, "sqlite_errorname", ""), ("", "", ""))
+                if not (name and self.session.held) or f"PRAGMA {name} = {usual}" in back:
+                    raise
+            aside.append(f"PRAGMA {name} = {helping}")
+            back.append(f"PRAGMA {name} = {usual}")
+            # The transaction may end between the two.
+            self.pragmas.note(back[-1])
 
-    def undo(self) -> None:
+    def undo(self, *before: str) -> None:
         if self.session.held and not self.session.committing:
             with contextlib.suppress(sqlite3.Error):
-                self.session.run(CREATE_TEMP, [*map(plain_statement, UNDO)])
+                self.session.run(CREATE_TEMP, [*map(plain_statement, [*before, *UNDO])])
+
+    def definitions(self) -> list[list[str]]:
+        """As `objects` has them."""
+        return objects(self.session, "temp") if self.depth is not None and self.session.held else [[*it[:4]] for it in self.kept]
 
     def commit(self, work: Callable[[], T]) -> T:
         """Runs `work`, which commits. If that fails and the transaction stays open, it still has the objects."""
@@ -219,8 +261,8 @@ class Temporaries:
         if not session.committing:
             try:
                 found = self.read() if self.may_have_changed else self.kept
-                drops = [f"DROP {it.kind} temp.{quoted(it.name)}" for it in reversed(found) if it.kind != "index" and it.name != SEQUENCES]
-                self.send([f"SAVEPOINT {SAVEPOINT}", SAVE_COUNTERS, *drops], [], RESTORE_COUNTERS)
+                dropped = [it for it in reversed(found) if it.kind != "index" and it.name != SEQUENCES]
+                self.send([plain_statement(f"DROP {it.kind} IF EXISTS temp.{quoted(it.name)}") for it in dropped])
             except TransactionLostError:
                 work()
                 raise
@@ -244,10 +286,10 @@ class Temporaries:
 
     def read(self) -> list[Object]:
         found, size = [], 0
-        for kind, name, _, sql in objects(self.session, "temp"):
+        for kind, name, table, sql in objects(self.session, "temp"):
             if name.startswith("sqlite_") and name != SEQUENCES:
                 continue
-            statements = [plain_statement(f"DELETE FROM temp.{name}" if name == SEQUENCES else as_temporary(sql))]
+            statements = [plain_statement(f"DELETE FROM temp.{name}")] if name == SEQUENCES else []
             for insert in inserts(self.session, "temp", name, sql) if kind == "table" else ():
                 statements.append(plain_statement(*insert))
                 size += len(statements[-1])
@@ -255,8 +297,8 @@ class Temporaries:
                     raise CannotOutlastError(f"cannot commit: the temporary table {name} is too large to outlast its transaction. {ADVICE}")
             # SQLite makes that table only for AUTOINCREMENT.
             if name != SEQUENCES or len(statements) > 1:
-                found.append(Object(kind, name, statements))
-        return found
+                found.append(Object(kind, name, table, sql, statements))
+        return [it for it in self.orphans if all(other[:2] != it[:2] for other in found)] + found
 
 
 def as_temporary(sql: str) -> str:

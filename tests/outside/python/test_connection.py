@@ -1,5 +1,6 @@
 """What belongs to a connection: its temporary objects, its PRAGMAs, its factories, and copies of its database."""
 import contextlib
+import re
 import sqlite3
 import threading
 
@@ -76,6 +77,65 @@ def test_temporary_objects_outlast_commits_and_their_node_exactly(connect, other
         fill(ours := connect(isolation_level=None))
         cluster.leader().kill()
         assert look(ours) == look(theirs)
+
+
+SCENES = {
+    "name beyond ASCII": "CREATE TABLE ग्राहक(a); CREATE TEMP TABLE s(a); INSERT INTO s VALUES(1); INSERT INTO ग्राहक SELECT * FROM s; INSERT INTO t VALUES(1); COMMIT; "
+                         "> SELECT * FROM ग्राहक",
+    "new table": "CREATE TEMP TABLE s(a); INSERT INTO s VALUES(1); INSERT INTO s VALUES(2); > CREATE TABLE n(a); INSERT INTO n VALUES(1); INSERT INTO t VALUES(1); "
+                 "COMMIT; > SELECT * FROM n",
+    "only temporary writes": "CREATE TEMP TABLE s(a); INSERT INTO s VALUES(1); INSERT INTO s SELECT * FROM t; SELECT * FROM t; > INSERT INTO t VALUES(1); "
+                             "> CREATE TABLE n(a); COMMIT; SELECT * FROM s",
+    "words that name no table": "CREATE TEMP TABLE s(t); INSERT INTO s(t) VALUES('view'); CREATE INDEX i ON s(t); > INSERT INTO t VALUES(1); SELECT * FROM t, s",
+    "hidden table of a trigger": "CREATE TEMP TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log VALUES(new.a); END; CREATE TEMP TABLE t(a); INSERT INTO main.t VALUES(1); "
+                                 "INSERT INTO t VALUES(2); COMMIT; SELECT * FROM log",
+    "dropped table of a trigger": "CREATE TEMP TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log VALUES(new.a); END; > DROP TABLE t; INSERT INTO log VALUES(1); COMMIT; "
+                                  "> CREATE TABLE t(a); INSERT INTO t VALUES(2); COMMIT; SELECT * FROM log",
+    "query_only": "CREATE TEMP TABLE s(a); INSERT INTO t VALUES(1); INSERT INTO s VALUES(2); PRAGMA query_only = 1; COMMIT; SELECT * FROM s, t; DELETE FROM s; "
+                  "DELETE FROM t; ROLLBACK; PRAGMA query_only; PRAGMA query_only = 0; DELETE FROM s",
+    "foreign keys": "PRAGMA foreign_keys = 1; CREATE TEMP TABLE c(id REFERENCES p); CREATE TEMP TABLE p(id INTEGER PRIMARY KEY, next REFERENCES p); "
+                    "INSERT INTO p WITH r(i) AS (SELECT 1 UNION SELECT i + 1 FROM r LIMIT 1000) SELECT i, nullif(i + 1, 1001) FROM r; INSERT INTO c VALUES(1); COMMIT; "
+                    "SELECT count(*) FROM c, p; INSERT INTO c VALUES(0); INSERT INTO c VALUES(2); COMMIT; DROP TABLE c; DROP TABLE p",
+}
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_temporary_objects_do_what_they_do_on_a_file(connect, tmp_path, scene):
+    """A statement after > is that of another connection."""
+    def outcomes(db, other):
+        other.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t(a); CREATE TABLE log(a)")
+        for sql in re.split("; (?!END)", SCENES[scene]):
+            try:
+                yield sql, (other if sql[0] == ">" else db).execute(sql.removeprefix("> ")).fetchall()
+            except sqlite3.Error as error:
+                yield sql, error.sqlite_errorname
+
+    with contextlib.closing(sqlite3.connect(tmp_path / "db")) as db, contextlib.closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as other:
+        assert [*outcomes(connect(foreign_keys=False), connect(isolation_level=None))] == [*outcomes(db, other)]
+
+
+def test_a_parameter_may_have_any_letters(connect):
+    assert connect().execute("\ufeffSELECT :नाम, :a$b", {"नाम": 1, "a$b": 2}).fetchall() == [(1, 2)]
+
+
+@pytest.mark.parametrize("isolation_level", ["", None])
+def test_executemany_has_run_each_row_before_it_takes_the_next(connect, other, isolation_level):
+    def hiding_errors():
+        yield [1]
+        with contextlib.suppress(sqlite3.IntegrityError):
+            db.execute("SELECT 1")
+        yield [9]
+
+    db, insert = connect(isolation_level=isolation_level), "INSERT INTO orders VALUES(?)"
+    with pytest.raises(sqlite3.ProgrammingError):
+        db.executemany(insert, [[2], [object()], [9]])
+    with pytest.raises(ZeroDivisionError):
+        db.executemany(insert, ([3 // it] for it in (1, 0)))
+    assert db.executemany(insert, ([it] for it in (4, 5, 4, 5) if not db.execute("SELECT 1 FROM orders WHERE id = ?", [it]).fetchone())).rowcount == 2
+    with pytest.raises(sqlite3.OperationalError, match="earlier row"):
+        db.executemany(insert, hiding_errors())
+    db.commit()
+    assert other.execute("SELECT * FROM orders").fetchall() == [(1,), (2,), (3,), (4,), (5,)]
 
 
 def test_a_commit_fails_if_a_temporary_table_cannot_outlast_it(connect, other):

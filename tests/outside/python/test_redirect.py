@@ -278,6 +278,25 @@ def test_a_callback_is_harmless_until_sql_needs_it(opened):
         db.execute("INSERT INTO lower(a) VALUES('lower(1) LIKE')")
 
 
+@pytest.mark.parametrize("begin", ["", "BEGIN;"])
+def test_a_callback_is_not_ignored_in_objects_that_only_its_connection_sees(opened, begin):
+    db = opened()
+    db.executescript(f"{begin} CREATE TEMP VIEW v AS SELECT lower(b) FROM t; CREATE TEMP TABLE n(a COLLATE NOCASE); CREATE VIEW w AS SELECT lower(b) FROM t")
+    db.create_function("lower", 1, str.lower)
+    db.create_collation("nocase", print)
+    for name in "vnw":
+        with pytest.raises(sqlite3.NotSupportedError, match="cannot call Python"):
+            db.execute(f"SELECT * FROM {name}")
+
+
+def test_a_progress_handler_keeps_the_rows_before_an_error(opened):
+    db = opened(isolation_level=None)
+    db.set_progress_handler(int, 1000)
+    with pytest.raises(ZeroDivisionError):
+        db.executemany("INSERT INTO t(a) VALUES(?)", ([1 / it] for it in (1, 2, 0)))
+    assert opened().execute("SELECT count(*) FROM t").fetchone() == (3,)
+
+
 def test_total_changes_is_right_or_fails(opened):
     opened().executescript("""
         CREATE TABLE u(a); CREATE TRIGGER g AFTER INSERT ON u BEGIN INSERT INTO t(a) VALUES(1); END; CREATE VIRTUAL TABLE words USING fts5(a);
@@ -336,13 +355,16 @@ def test_django_stops_at_an_extension_and_names_it(run):
 @pytest.mark.parametrize("options", [{}, *([{"autocommit": False}] if sys.version_info >= (3, 12) else [])])
 def test_a_transaction_and_a_guard_outlast_the_leader(opened, cluster, options):
     db, reader = opened(**options), opened("file:app.db?mode=ro", uri=True)
+    db.execute("CREATE TEMP TABLE s(a)")
+    db.commit()
     db.execute("SELECT * FROM t")
     db.execute("INSERT INTO t VALUES(2, 2)")
+    db.execute("INSERT INTO s VALUES(1)")
     assert is_unchanged(reader)
     cluster.leader().kill()
     db.execute("INSERT INTO t VALUES(3, 3)")
     db.commit()
-    assert db.total_changes == 2
+    assert (db.total_changes, db.execute("SELECT * FROM s").fetchall()) == (3, [(1,)])
     with pytest.raises(sqlite3.OperationalError, match="readonly"):
         reader.execute("DELETE FROM t")
     assert reader.execute("SELECT a FROM t").fetchall() == [(1,), (2,), (3,)]

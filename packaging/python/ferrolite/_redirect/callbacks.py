@@ -11,6 +11,7 @@ import sqlite3
 import time
 from collections.abc import Iterator
 
+from .._control import Control
 from .._copy import objects, query
 from .._errors import failure
 from .._nodes import Cluster
@@ -46,8 +47,8 @@ def why(what: str) -> str:
 
 
 class Callbacks:
-    def __init__(self, session: Session) -> None:
-        self.session = session
+    def __init__(self, control: Control) -> None:
+        self.session, self.temporaries = control.session, control.temporaries
         # By name and number of arguments.
         self.functions: dict[str, dict[int, object]] = {}
         self.collations: set[str] = set()
@@ -141,10 +142,11 @@ class Callbacks:
         shadowing = sorted(self.functions.keys() & known.keys() | self.collations & COLLATIONS)
         dependents: dict[str, tuple[str, bool]] = {}
         if shadowing:
-            session = self.session.apart()
+            session = self.session if self.session.held and self.session.has_written else self.session.apart()
+            temporary = self.temporaries.definitions()
             condition = " OR ".join(f"instr(lower(sql), '{name}')" for name in shadowing)
-            if any(self.needed_by(sql) for (sql,) in query(session, f"SELECT sql FROM sqlite_master WHERE {condition}")):
-                dependents = self.find_dependents(objects(session, "main"))
+            if any(self.needed_by(sql) for *_, sql in [*query(session, f"SELECT sql FROM main.sqlite_master WHERE {condition}"), *temporary]):
+                dependents = self.find_dependents(objects(session, "main") + temporary)
         if dependents != self.dependents:
             self.plans.clear()
         self.dependents, self.version = dependents, version

@@ -1,6 +1,7 @@
 """`total_changes`. Nodes tell only the rows that a statement has changed itself, so it fails if others may have changed too."""
 import re
 
+from .._batches import send_unsent
 from .._control import Control
 from .._copy import objects, query
 from .._statements import TOKEN, WRITES, folded, split, verb
@@ -30,6 +31,7 @@ class Changes:
             self.size += len(sql)
 
     def total(self) -> int:
+        send_unsent()
         session = self.control.session
         if session.has_uncounted_changes or self.may_have_spread():
             raise unsupported(UNKNOWN)

@@ -1,5 +1,6 @@
 """Applies an authorizer and limits. The local SQLite compiles each statement for a copy of the schema, so it sees through views and triggers too."""
 import _sqlite3
+import re
 import sqlite3
 import weakref
 from collections.abc import Callable
@@ -15,6 +16,8 @@ from .callbacks import Callbacks, functions_of, unsupported
 COMPILE_LIMITS = {getattr(sqlite3, f"SQLITE_LIMIT_{name}") for name in (
     "SQL_LENGTH", "COLUMN", "EXPR_DEPTH", "COMPOUND_SELECT", "VDBE_OP", "FUNCTION_ARG", "VARIABLE_NUMBER",
 )}
+# A virtual table has created its own tables, or that of a temporary trigger is gone.
+NOT_NEEDED = re.compile("already exists|reserved for internal use|no such table")
 SETTINGS = ("foreign_keys", "recursive_triggers")
 
 
@@ -77,9 +80,7 @@ class Mirror:
         session = control.session
         control.prepare()
         schema = [sql for _, name, _, sql in objects(session, "main") if not name.startswith("sqlite_")]
-        if control.temporaries.may_exist:
-            temporary = control.temporaries.run("SELECT", "SELECT * FROM temp.sqlite_master", lambda: objects(session, "temp"))
-            schema += [as_temporary(sql) for _, name, _, sql in temporary if not name.startswith("sqlite_")]
+        schema += [as_temporary(sql) for _, name, _, sql in control.temporaries.definitions() if not name.startswith("sqlite_")]
         settings = [f"PRAGMA {name} = {next(query(session, f'PRAGMA {name}'))[0]}" for name in SETTINGS]
         made_of = (schema, settings, [*callbacks.functions], [*callbacks.collations])
         if not self.db or made_of != self.made_of:
@@ -105,8 +106,7 @@ class Mirror:
             try:
                 db.execute(sql)
             except sqlite3.Error as error:
-                # A virtual table has created its own tables.
-                if "already exists" not in str(error) and "reserved for internal use" not in str(error):
+                if not NOT_NEEDED.search(str(error)):
                     raise unsupported(f"the authorizer or limit needs a copy of the schema, but SQLite {sqlite3.sqlite_version} refuses it: {error}") from None
         return db
 

@@ -1,6 +1,5 @@
 """Calls a progress handler while a node runs the statement, and ends that if the handler says so."""
 import contextvars
-import sqlite3
 import threading
 import time
 from collections.abc import Callable
@@ -43,8 +42,9 @@ class Progress:
         control.session.begin("BEGIN IMMEDIATE")
         try:
             return self.watch(control, does, work)
-        except BaseException as error:
-            if not isinstance(error, sqlite3.IntegrityError | sqlite3.ProgrammingError):
+        except BaseException:
+            # After any other error, the earlier rows of `executemany` stay.
+            if not control.session.held:
                 control.session.rollback()
             raise
         finally:

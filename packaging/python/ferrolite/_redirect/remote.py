@@ -54,7 +54,7 @@ class Session(ReplayingSession):
     def begin(self, sql: str) -> None:
         with self.lock:
             super().begin(sql)
-            self.journal = self.journal or Journal(sql)
+            self.journal = self.journal or Journal(sql, self.free)
 
     def begin_reader(self, sql: str, first: str) -> None:
         self.begin(sql)
@@ -171,7 +171,7 @@ class Remote(Connection):
             **cluster, timeout=max(timeout, FAILOVER_S), lock_timeout=timeout, foreign_keys=False, isolation_level=given.get("isolation_level", ""),
             autocommit=given.get("autocommit", LEGACY_TRANSACTION_CONTROL), detect_types=given.get("detect_types", 0),
         )
-        self.callbacks, self.changes = Callbacks(self._session), Changes(self._control)
+        self.callbacks, self.changes = Callbacks(self._control), Changes(self._control)
         if is_read_only:
             self._control.pragmas.owed["query_only"] = "PRAGMA query_only = ON"
 
