@@ -84,6 +84,7 @@ fn a_transaction_that_writes_only_temporary_tables_takes_no_lock_and_cannot_conf
             "CREATE INDEX by_a ON s(a)",
             "WITH n(a) AS (VALUES (7)) INSERT INTO s SELECT a FROM n",
             "ALTER TABLE s RENAME TO r",
+            "SELECT name FROM main.sqlite_schema",
             "UPDATE r SET a = 8",
         ] {
             stream.run(sql);

@@ -433,9 +433,9 @@ impl SessionOverlay {
         self.applier.observers.schema.is_changed()
     }
 
-    /// Whether a page of the permanent database was written, even if that is undone.
-    pub fn has_changed_main(&self) -> bool {
-        self.applier.connection.overwritten_bytes() > 0
+    /// The size of the permanent database's pages that were changed or added.
+    pub fn touched_bytes(&self) -> u64 {
+        self.applier.connection.overwritten_bytes() + self.file.growth_bytes()
     }
 
     /// Whether a temporary table, view or index has this name.

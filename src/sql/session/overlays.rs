@@ -439,7 +439,8 @@ pub struct OpenOverlay {
     pub state: SessionState,
     pub is_autocommit: bool,
     pub has_written: bool,
-    /// See [`SessionOverlay::has_changed_main`].
+    /// A write has touched a page of the permanent database, even if that is undone. A read of
+    /// `sqlite_schema` does not count, although it rewrites a page to hide the internal table.
     pub has_changed_main: bool,
     pub has_changed_schema: bool,
     /// DDL has run, even without effect: a migration may find that its table exists already.
@@ -607,6 +608,7 @@ impl OpenOverlay {
             if pause < SHORT_PAUSE {
                 held.short_pauses += pause;
             }
+            let touched_bytes = held.overlay.touched_bytes();
             let session = &mut held.overlay.session;
             session.scope.statements = self.number.into();
             session.has_written = false;
@@ -632,7 +634,9 @@ impl OpenOverlay {
             }
             let number = u32::try_from(session.scope.statements).expect("their number is limited");
             let after = (session.state, session.is_autocommit(), session.has_written, number);
-            let changes = (held.overlay.has_changed_main(), held.overlay.has_changed_schema());
+            let has_changed_main = self.has_changed_main
+                || session.has_written && held.overlay.touched_bytes() != touched_bytes;
+            let changes = (has_changed_main, held.overlay.has_changed_schema());
             Ok((result, after, changes, held.overlay.row_hash()))
         })?;
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
