@@ -20,6 +20,7 @@ from pyscript import arguments, conclude
 from run import Setup
 
 FAMILY = ["INSERT INTO parents(id, name) VALUES(1, 'ann')", "INSERT INTO children(parent_id) VALUES(1)"]
+REFUSAL = "would delete or change rows of children"
 
 
 def expect_rebuilt(cluster: Setup) -> None:
@@ -28,15 +29,15 @@ def expect_rebuilt(cluster: Setup) -> None:
     expect(cluster.query("""SELECT "table" FROM pragma_foreign_key_list('children')"""), [["parents"]])
 
 
-def rebuilding(script: str, step: str, *, then_drops: bool = False) -> Callable[[Project, Setup], None]:
+def rebuilding(script: str, step: str, *, drop_error: str = "") -> Callable[[Project, Setup], None]:
     def check(project: Project, cluster: Setup) -> None:
         shutil.copy(HERE / script, project.path)
         project.run(script, "create")
         cluster.execute(FAMILY)
         project.run(script, step)
         expect_rebuilt(cluster)
-        if then_drops:
-            expect("would delete or change rows of children" in project.run(script, "drop", fails=True), True)
+        if drop_error:
+            expect(drop_error in project.run(script, "drop", fails=True), True)
             expect_rebuilt(cluster)
 
     return check
@@ -52,10 +53,11 @@ def prisma(project: Project, _: Setup) -> None:
 
 
 CHECKS = {
-    "Knex over HTTP": ("http", rebuilding("with-knex.mjs", "rebuild", then_drops=True)),
-    "Knex over WebSocket": ("ws", rebuilding("with-knex.mjs", "rebuild", then_drops=True)),
+    "Knex over HTTP": ("http", rebuilding("with-knex.mjs", "rebuild", drop_error=REFUSAL)),
+    "Knex over WebSocket": ("ws", rebuilding("with-knex.mjs", "rebuild", drop_error=REFUSAL)),
     "Knex without a transaction": ("http", rebuilding("with-knex.mjs", "rebuild-without-transaction")),
-    "MikroORM's migrator": ("http", rebuilding("with-mikro-orm.mjs", "rebuild", then_drops=True)),
+    # It switches the keys off, and checks them itself before it commits.
+    "MikroORM's migrator": ("http", rebuilding("with-mikro-orm.mjs", "rebuild", drop_error="left 1 rows that violate foreign keys")),
     "MikroORM's schema generator": ("http", rebuilding("with-mikro-orm.mjs", "update")),
     "Django": ("http", rebuilding("with_django.py", "rebuild")),
     "Prisma's client": ("http", prisma),
