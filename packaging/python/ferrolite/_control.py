@@ -169,10 +169,14 @@ class Control:
         self.is_implicit &= has_failed
 
     def begin_for(self, does: str, sql: str, *, includes_reads: bool = False, is_in_script: bool = False) -> bool:
-        """Returns whether a write has begun a transaction that `sqlite3` begins only if the write compiles."""
+        """Returns whether it has begun a transaction that `sqlite3` begins only if the statement compiles."""
         session, level = self.session, self.isolation_level
         if session.in_transaction or (does == "VACUUM" and is_in_script):
             return False
+        if does == "SAVEPOINT" and session.always_defers and not self.is_implicit:
+            session.begin("BEGIN")
+            self.temporaries.began_with_savepoint = True
+            return True
         if not self.is_implicit:
             if not self.is_legacy or level is None or is_in_script:
                 self.has_stored |= does not in RETURNS_ONLY

@@ -86,6 +86,7 @@ def send(control: Control, statements: list[str]) -> None:
         control.begin_for(verb(statements[0]), stored, is_in_script=True)
     for sql in statements:
         control.trace(sql.strip())
+    statements = [*map(control.session.as_meant, statements)]
     # Only a batch tells how many rows it has changed, but it would also return those of queries.
     has_rows = any(only_reads(verb(sql), sql) or "returning" in sql.lower() for sql in statements)
     script = "".join(statements) if has_rows or len(statements) > BATCH_STATEMENTS_MAX else [statement(sql) for sql in statements]

@@ -46,7 +46,7 @@ APPLIED_BEFORE = ("SQLite error: the request was applied before", "SQLite error:
 # Behind a load balancer, the process on the other side of a fork may have spent the next free baton too.
 RENEWALS_MAX = 8
 TAKES_LOCK = re.compile("IMMEDIATE|EXCLUSIVE", re.IGNORECASE)
-IS_DEFERRED = re.compile(r"\s*BEGIN(\s+(DEFERRED|TRANSACTION))*[\s;]*", re.IGNORECASE)
+IS_DEFERRED = re.compile(r"\s*BEGIN(\s+(DEFERRED|READONLY|TRANSACTION))*[\s;]*", re.IGNORECASE)
 SCRIPT = "a script"
 LOST = "the transaction is lost, and nothing of it is stored"
 RESULT_LOST = "outcome unknown: the write has run, but its result was lost with a response. Do not repeat it"
@@ -122,6 +122,9 @@ def exclusive(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[S,
 
 
 class Session:
+    # Whether a plain BEGIN or SAVEPOINT is deferred as in SQLite, whatever the node's or the user's mode.
+    always_defers = False
+
     def __init__(self, cluster: Cluster, headers: str, level: str, timeout: float) -> None:
         self.cluster, self.headers, self.level, self.timeout = cluster, headers, level, timeout
         self.pid = os.getpid()
@@ -182,7 +185,10 @@ class Session:
             if self.in_transaction:
                 raise failure("cannot start a transaction within a transaction")
             self.failure = None
-            self.pending = sql
+            self.pending = self.as_meant(sql)
+
+    def as_meant(self, sql: str) -> str:
+        return "BEGIN READONLY;" if self.always_defers and IS_DEFERRED.fullmatch(sql) else sql
 
     @exclusive
     def begin_now(self) -> None:

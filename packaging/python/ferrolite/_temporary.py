@@ -14,7 +14,7 @@ from ._errors import OutcomeUnknownError, TransactionLostError
 from ._pragmas import Pragmas
 from ._process import reraise_interruption
 from ._readers import ReaderSession, is_apart, only_reads
-from ._session import TAKES_LOCK, Session
+from ._session import NO_ROWS, TAKES_LOCK, Json, Session
 from ._statements import (
     CREATE_TEMP,
     READS,
@@ -46,6 +46,8 @@ RESTORE_COUNTERS = [
 ]
 # A setting of the program may refuse the driver's own statements. By the error, the PRAGMA that helps, and its two values.
 OBSTACLES = {"SQLITE_READONLY": ("query_only", "OFF", "ON"), "SQLITE_CONSTRAINT_FOREIGNKEY": ("defer_foreign_keys", "ON", "OFF")}
+# SQLite makes that table only for AUTOINCREMENT.
+EMPTY_SEQUENCES = ["CREATE TEMP TABLE ferrolite_ids(id INTEGER PRIMARY KEY AUTOINCREMENT)", "DROP TABLE temp.ferrolite_ids", f"DELETE FROM temp.{SEQUENCES}"]
 TABLES = "SELECT name FROM main.sqlite_master WHERE type IN ('table', 'view')"
 EXPLAINED = {*READS, *WRITES, CREATE_TEMP, "CREATE", "DROP", "ALTER"}
 IN_DOUBT = "the temporary tables are unknown, because the outcome of their commit is. Open a new connection"
@@ -162,7 +164,11 @@ class Temporaries:
     def follow_savepoints(self, does: str, sql: str, work: Callable[[], T]) -> T:
         name, is_first = unquoted([*tokens(sql)][-1]), not self.session.in_transaction
         at = max((at for at, it in enumerate(self.savepoints) if it == name), default=None)
-        result = self.commit(work) if does == "RELEASE" and at == 0 and self.began_with_savepoint else work()
+        if does == "RELEASE" and at == 0 and self.began_with_savepoint:
+            # The driver may have sent a BEGIN before the savepoint.
+            result = self.commit(work if self.session.began_with_savepoint else self.commit_as_statement)
+        else:
+            result = work()
         if does == "SAVEPOINT":
             self.savepoints.append(name)
             self.began_with_savepoint |= is_first
@@ -171,6 +177,10 @@ class Temporaries:
             if self.depth is not None and self.depth > at:
                 self.depth = at if does == "RELEASE" else None
         return result
+
+    def commit_as_statement(self) -> Json:
+        self.session.commit()
+        return NO_ROWS
 
     def create(self) -> None:
         reads = self.session.reads
@@ -186,7 +196,7 @@ class Temporaries:
         late = [it for it in found if it.kind == "trigger" and it not in outer]
         first, last = ([plain_statement(as_temporary(it.sql)) for it in part if it.name != SEQUENCES] for part in (
             [it for it in found if it not in late + self.orphans], late))
-        if first:
+        if len(found) > len(self.orphans):
             self.send([*first, *(sql for it in found for sql in it.inserts), *last], f"RELEASE {SAVEPOINT}")
 
     def is_private(self, does: str, sql: str) -> bool:
@@ -289,15 +299,13 @@ class Temporaries:
         for kind, name, table, sql in objects(self.session, "temp"):
             if name.startswith("sqlite_") and name != SEQUENCES:
                 continue
-            statements = [plain_statement(f"DELETE FROM temp.{name}")] if name == SEQUENCES else []
+            statements = [*map(plain_statement, EMPTY_SEQUENCES)] if name == SEQUENCES else []
             for insert in inserts(self.session, "temp", name, sql) if kind == "table" else ():
                 statements.append(plain_statement(*insert))
                 size += len(statements[-1])
                 if size > BYTES_MAX:
                     raise CannotOutlastError(f"cannot commit: the temporary table {name} is too large to outlast its transaction. {ADVICE}")
-            # SQLite makes that table only for AUTOINCREMENT.
-            if name != SEQUENCES or len(statements) > 1:
-                found.append(Object(kind, name, table, sql, statements))
+            found.append(Object(kind, name, table, sql, statements))
         return [it for it in self.orphans if all(other[:2] != it[:2] for other in found)] + found
 
 

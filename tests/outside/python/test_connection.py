@@ -91,6 +91,8 @@ SCENES = {
                                  "INSERT INTO t VALUES(2); COMMIT; SELECT * FROM log",
     "dropped table of a trigger": "CREATE TEMP TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log VALUES(new.a); END; > DROP TABLE t; INSERT INTO log VALUES(1); COMMIT; "
                                   "> CREATE TABLE t(a); INSERT INTO t VALUES(2); COMMIT; SELECT * FROM log",
+    "empty counters": "CREATE TABLE n(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO n VALUES(7); COMMIT; CREATE TEMP TABLE s(id INTEGER PRIMARY KEY AUTOINCREMENT); "
+                      "DROP TABLE s; DELETE FROM sqlite_sequence; COMMIT; SELECT * FROM main.sqlite_sequence",
     "query_only": "CREATE TEMP TABLE s(a); INSERT INTO t VALUES(1); INSERT INTO s VALUES(2); PRAGMA query_only = 1; COMMIT; SELECT * FROM s, t; DELETE FROM s; "
                   "DELETE FROM t; ROLLBACK; PRAGMA query_only; PRAGMA query_only = 0; DELETE FROM s",
     "foreign keys": "PRAGMA foreign_keys = 1; CREATE TEMP TABLE c(id REFERENCES p); CREATE TEMP TABLE p(id INTEGER PRIMARY KEY, next REFERENCES p); "

@@ -7,6 +7,7 @@ import sys
 
 import ferrolite
 import pytest
+from ferrolite._redirect.remote import Session
 
 SEED = int(os.environ.get("FERROLITE_TEST_SEED", "1"))
 STEPS = int(os.environ.get("FERROLITE_TEST_STEPS", "150"))
@@ -66,7 +67,10 @@ def outcome(db, method, *arguments):
 
 @pytest.mark.parametrize("isolation_level", LEVELS)
 @pytest.mark.parametrize("autocommit", MODES)
-def test_random_calls_do_what_they_do_on_a_file(connect, tmp_path, autocommit, isolation_level):
+def test_random_calls_do_what_they_do_on_a_file(connect, tmp_path, monkeypatch, autocommit, isolation_level):
+    # Some run with the transactions of the redirection.
+    if isolation_level in ("DEFERRED", None):
+        monkeypatch.setattr(ferrolite.Connection, "_session_class", Session)
     rng = random.Random(f"{SEED} {autocommit} {isolation_level}")
     # A cached statement would begin a transaction although it no longer compiles.
     options = {"isolation_level": isolation_level, "cached_statements": 0} | ({"autocommit": autocommit} if len(MODES) > 1 else {})

@@ -15,6 +15,7 @@ import ferrolite
 import pytest
 import sqlalchemy
 from ferrolite._redirect.target import NOTE, Target
+from pynode import Node
 from pyscript import ROOT
 
 BEFORE = dict(os.environ)
@@ -96,7 +97,7 @@ def test_what_bypasses_it_fails(run, opened, tmp_path):
     for names in (("app.db", tmp_path / "copy"), (__file__, "app.db")):
         with pytest.raises(OSError, match="Ferrolite cluster"):
             shutil.copy2(*names)
-    assert Path("app.db").read_bytes() == NOTE
+    assert Path("app.db").read_bytes().startswith(NOTE)
     assert "was deleted" in run(sys.executable, "-c", f"import os; os.remove('app.db'); {COUNT}").stderr
 
 
@@ -114,6 +115,33 @@ def test_bad_commands_and_variables_are_named(run):
     for name, value in (("RQLITE_HOST", "ftp://a:secret@x"), ("RQLITE_USER", "app"), ("FERROLITE_CA_CERT", "missing.pem")):
         done = run("true", **{name: value})
         assert (done.returncode, name in done.stderr, "secret" in done.stderr) == (1, True, False)
+
+
+def test_another_cluster_is_not_used_in_silence(run, variables, tmp_path):
+    hosts = variables["FERROLITE_HOSTS"].split(",")
+    assert "neither RQLITE_HOST" in run("true", RQLITE_HOST="", FERROLITE_HOSTS="").stderr
+    assert run("true", RQLITE_HOST=hosts[2], FERROLITE_HOSTS="").returncode == 0
+    assert run(sys.executable, "-c", COUNT, RQLITE_HOST=hosts[0], FERROLITE_HOSTS="").stdout == "1\n"
+    assert "has meant the cluster at" in run("true", RQLITE_HOST=hosts[2], FERROLITE_HOSTS="").stderr
+    assert run(sys.executable, "-c", COUNT).stdout == "1\n"
+    assert run("true", RQLITE_HOST=hosts[2], FERROLITE_HOSTS="").returncode == 0
+
+
+def test_a_deferred_transaction_takes_no_lock_in_the_mode_exclusive(run, server, tmp_path):
+    with Node(server, "serve", str(tmp_path / "data"), ["-transaction-mode=exclusive"]) as node:
+        done = run(sys.executable, "-c", """if True:
+            import sqlite3
+            db, rival = sqlite3.connect("app.db"), sqlite3.connect("app.db", timeout=0)
+            db.execute("CREATE TABLE t(a)")
+            for begin, end in (("BEGIN", "COMMIT"), ("begin deferred transaction", "END"), ("SAVEPOINT a", "RELEASE a")):
+                for send in (db.execute, db.executescript):
+                    send(begin)
+                    db.execute("SELECT * FROM t")
+                    with rival:
+                        rival.execute("INSERT INTO t VALUES(1)")
+                    print(db.execute("SELECT count(*) FROM t").fetchone()[0], db.execute(end).connection.in_transaction)""",
+            RQLITE_HOST=node.url, FERROLITE_HOSTS="", RQLITE_USER="")
+    assert done.stdout == "".join(f"{count} False\n" for count in range(6)), done.stderr
 
 
 def test_addresses_are_read_as_the_shell_reads_them():

@@ -82,7 +82,7 @@ class Connection(RealConnection, metaclass=Replacing):  # type: ignore[misc]
         from .remote import Remote
 
         try:
-            target.check()
+            unknown = target.check()
             cluster = target.options()
         except RedirectError as error:
             raise _sqlite3.OperationalError(str(error)) from None
@@ -94,6 +94,10 @@ class Connection(RealConnection, metaclass=Replacing):  # type: ignore[misc]
             RealCursor(self).executescript("BEGIN; PRAGMA user_version")
             RealConnection.set_authorizer(self, only_describes)
             self._ferrolite = Remote(target.path, given, cluster, is_read_only=mode == "ro")
+            if unknown:
+                # A mistyped address must not be remembered.
+                self._ferrolite.server_version()
+                target.remember(unknown)
         except BaseException:
             RealConnection.close(self)
             raise

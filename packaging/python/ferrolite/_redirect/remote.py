@@ -51,6 +51,8 @@ HARMLESS_CONFIG = {"DEFENSIVE", "ENABLE_LOAD_EXTENSION", "ENABLE_QPSG", "NO_CKPT
 class Session(ReplayingSession):
     """A program for a file expects no failover in any transaction, so each is sent again after one."""
 
+    always_defers = True
+
     def begin(self, sql: str) -> None:
         with self.lock:
             super().begin(sql)

@@ -12,6 +12,8 @@ NODE, HOSTS, USER, CA_CERT = "RQLITE_HOST", "FERROLITE_HOSTS", "RQLITE_USER", "F
 NOTE = b"""This is not a database. The data is in a Ferrolite cluster, so a copy of this file is no backup.
 Start Python programs that open it with: python -m ferrolite run FILE -- COMMAND
 """
+# After it, the addresses of the cluster follow, each in a line.
+NOTE_BYTES_MAX = 64 * 1024
 
 
 class RedirectError(RuntimeError):
@@ -38,8 +40,6 @@ class Target:
     def completed(variables: "Mapping[str, str]") -> dict[str, str]:
         """What a child needs, which may have another directory and no terminal."""
         more = {}
-        if not (variables.get(NODE) or variables.get(HOSTS)):
-            more[NODE] = "//127.0.0.1:4001"
         if ca_file := variables.get(CA_CERT):
             if not os.access(ca_file, os.R_OK):
                 raise RedirectError(f"cannot read {ca_file}, which {CA_CERT} names")
@@ -53,7 +53,7 @@ class Target:
 
     def urls(self) -> list[str]:
         if not (self.node or self.hosts):
-            raise RedirectError(f"{self.path} means a Ferrolite cluster, but this process has inherited neither {NODE} nor {HOSTS}")
+            raise RedirectError(f"{self.path} means a Ferrolite cluster, but neither {NODE} nor {HOSTS} is set. Source app.env, or set {NODE}=http://localhost:4001")
         scheme = "https" if self.ca_file else "http"
         urls = [url_of(it, scheme, HOSTS) for it in self.hosts.split(",") if it.strip()]
         first = url_of(self.node, scheme, NODE) if self.node or not urls else urls[0]
@@ -76,12 +76,12 @@ class Target:
             return False
 
     def content(self) -> bytes | None:
-        """Enough to recognise the note. It is None without a file."""
+        """Enough for a note. It is None without a file."""
         try:
             if not stat.S_ISREG(os.stat(self.path).st_mode):
                 raise RedirectError(f"{self.path} is not a regular file")
             with open(self.path, "rb", buffering=0) as file:
-                return file.read(len(NOTE) + 1)
+                return file.read(NOTE_BYTES_MAX)
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -91,8 +91,8 @@ class Target:
         """Puts the note where there is no file, or an empty one."""
         self.urls()
         content = self.content()
-        if content and content != NOTE:
-            raise self.has_data()
+        if content:
+            self.check()
         for journal in (f"{self.path}-wal", f"{self.path}-journal"):
             if os.path.exists(journal) and os.path.getsize(journal):
                 raise RedirectError(f"{journal} may have data that its database lacks. Put both together, load the database, and move both aside")
@@ -107,13 +107,23 @@ class Target:
                 raise RedirectError(f"cannot create {self.path}, which keeps other programs from using an empty database: {error.strerror}") from None
             self.check()
 
-    def check(self) -> None:
-        """A program that has deleted or replaced the file expects other data than the cluster's."""
+    def check(self) -> set[str]:
+        """A program that has deleted or replaced the file expects other data than the cluster's. Returns the addresses that the note lacks."""
         if not (content := self.content()):
             raise RedirectError(f"{self.path} was deleted or emptied, but the Ferrolite cluster still has its data. Drop the tables instead")
-        if content != NOTE:
-            raise self.has_data()
+        if not content.startswith(NOTE):
+            raise RedirectError(f"{self.path} has data, which the cluster may lack. Load it with: ferrolite shell '.restore {self.path}'. "
+                                "That replaces the cluster's data. Then, or if the cluster is up to date, move the file aside")
+        known = {*content[len(NOTE):].decode(errors="replace").split()}
+        given = {url.partition("//")[2].lower().replace("127.0.0.1:", "localhost:") for url in self.urls()}
+        if known and known.isdisjoint(given):
+            raise RedirectError(f"{self.path} has meant the cluster at {', '.join(sorted(known))}, but the variables name {', '.join(sorted(given))}. "
+                                f"For the same cluster, list both in {HOSTS}. To use another one, delete the file")
+        return given - known
 
-    def has_data(self) -> RedirectError:
-        return RedirectError(f"{self.path} has data, which the cluster may lack. Load it with: ferrolite shell '.restore {self.path}'. "
-                             "That replaces the cluster's data. Then, or if the cluster is up to date, move the file aside")
+    def remember(self, addresses: set[str]) -> None:
+        try:
+            with open(self.path, "ab", buffering=0) as file:
+                file.write("".join(f"{it}\n" for it in sorted(addresses)).encode())
+        except OSError:
+            pass  # The file may be a part of a read-only image.
