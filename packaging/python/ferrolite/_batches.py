@@ -17,6 +17,9 @@ def send_unsent() -> None:
 
 def in_batches(statements: Iterable[str], count_max: int, send: Callable[[list[str]], None]) -> None:
     """If `statements` raises, the earlier ones are still sent."""
+    batch: list[str] = []
+    thread, size, has_failed = threading.get_ident(), 0, False
+
     def flush() -> None:
         nonlocal batch, size, has_failed
         if batch:
@@ -24,8 +27,6 @@ def in_batches(statements: Iterable[str], count_max: int, send: Callable[[list[s
             send(full)
             has_failed = False
 
-    batch: list[str] = []
-    thread, size, has_failed = threading.get_ident(), 0, False
     outer = UNSENT.get(thread)
     try:
         UNSENT[thread] = flush

@@ -50,7 +50,7 @@ class Cursor:
 
     @property
     def lastrowid(self) -> int | None:
-        return self._rowid and (self._rowid.value or self.connection._session.value_of(self._rowid))
+        return (self._rowid.value or self.connection._session.value_of(self._rowid)) if self._rowid else None
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
         control, does = self._reset(), verb(sql)

@@ -98,7 +98,7 @@ def names(sql: str) -> frozenset[str]:
 
 
 def statement(sql: str, parameters: Parameters = ()) -> str:
-    if type(parameters) not in (tuple, list) and isinstance(parameters, Mapping):
+    if not isinstance(parameters, (list, tuple)) and isinstance(parameters, Mapping):
         try:
             # Sorted, because a repeated write must be the same request.
             named = [f'{{"name":"{name}","value":{encode(parameters[name[1:]])}}}' for name in sorted(names(sql))]

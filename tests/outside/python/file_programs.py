@@ -139,6 +139,7 @@ def langgraph():
         asyncio.run(converse(store))
         store.delete(("users", "1"), "key 19")
         print(sorted((it.key, it.value["seen"]) for it in store.search(("users",), filter={"number": {"$gt": 8}}, limit=50)), store.list_namespaces())
+        print(store.list_namespaces(prefix=("users", "*")), store.list_namespaces(suffix=("1",)))
 
 
 def sqlalchemy():

@@ -15,15 +15,30 @@ EXCEPTIONS = {
     "it needs the file in its own directory": "test_core.py::test_integrity_check test_core.py::test_cleanup_dirs",
     "it needs two databases": "test_deque.py::test_init test_deque.py::test_reverse",
 }
+# It takes only the first rows of an endless query, which a node runs to its end.
+ENDLESS = "test_walk_terminates_when_put_makes_the_parent_chain_cycle"
 FILE, connect = os.environ["FERROLITE_REDIRECT"], sqlite3.connect
 sqlite3.connect = lambda name, *more, **options: connect(FILE if fnmatch.fnmatch(name, os.environ["SUITE_FILES"]) else name, *more, **options)
 
 
 def pytest_collection_modifyitems(items):
     for item in items:
+        if item.name == ENDLESS:
+            item.add_marker(pytest.mark.xfail(run=False))
         for reason, names in EXCEPTIONS.items():
             if f"{item.path.name}::{item.nodeid.partition('::')[2]}" in names.split():
                 item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call():
+    """LangGraph's search by vectors loads an extension, which some builds of Python cannot do either."""
+    try:
+        return (yield)
+    except (AttributeError, sqlite3.NotSupportedError) as error:
+        if "enable_load_extension" in str(error) or "cannot load the extension" in str(error):
+            pytest.xfail("it loads an extension")
+        raise
 
 
 @pytest.fixture(autouse=True)

@@ -35,12 +35,12 @@ DJANGO_5, DJANGO_6, SQLALCHEMY = "5.2.20", "6.1.4", "2.1.10"
 # The lower bounds of pyproject.toml.
 OLDEST = ("Django==5.2.0", "SQLAlchemy[asyncio]==2.0.0")
 FOR_TESTS = ("pytest==9.2.0", "PyYAML==6.0.3", "pytest-django==4.14.0", "pytest-xdist==3.9.0", "fastapi==0.170.9", "uvicorn==0.58.0")
-DISKCACHE = "5.6.4"
+DISKCACHE, LANGGRAPH_SQLITE = "5.6.4", "3.2.0"
 PEEWEE_TESTS = "models fields keys transactions regressions manytomany prefetch_tests results schema db_tests model_save expressions migrations reflection shortcuts"
 # The programs of file_programs.py, and their packages.
 REDIRECTED = {
     "libraries": ("huey peewee diskcache datasette langgraph sqlalchemy", (
-        "huey==3.6.1", "peewee==4.5.6", f"diskcache=={DISKCACHE}", "datasette==0.65.7", "langgraph==1.3.6", "langgraph-checkpoint-sqlite==3.2.0",
+        "huey==3.6.1", "peewee==4.5.6", f"diskcache=={DISKCACHE}", "datasette==0.65.7", "langgraph==1.3.6", f"langgraph-checkpoint-sqlite=={LANGGRAPH_SQLITE}",
         f"SQLAlchemy=={SQLALCHEMY}", FOR_TESTS[0])),
     "Synapse": ("synapse", ("matrix-synapse==1.167.1",)),
     "Airflow": ("airflow", ("apache-airflow==3.4.1",)),
@@ -171,8 +171,10 @@ class Checks:
         self.run(python_of(self.environment(f"redirected-{name}", *packages)), "redirected.py", "--server", self.server, *programs.split())
 
     def redirected_suites(self) -> None:
-        """redirected_suite.py lists the exceptions."""
+        """redirected_suite.py lists the exceptions. Datasette's source lacks the fixtures of its tests."""
         work = self.environment("redirected-libraries", *REDIRECTED["libraries"][1])
+        pip(work, "install", "pytest-asyncio==1.5.0", "pytest-mock==3.17.0", "pytest-retry==1.7.0")
+        langgraph = self.source(work, "langgraph_checkpoint_sqlite", LANGGRAPH_SQLITE)
         [huey] = work.glob("venv/lib/*/site-packages/huey")
         diskcache, peewee = self.source(work, "diskcache", DISKCACHE), work / "peewee"
         if not (peewee / "tests").exists():
@@ -182,6 +184,8 @@ class Checks:
             "huey_storage.db": [f"{huey}/tests/test_storage.py::TestSqliteStorage"],
             "*/cache.db": [f"{diskcache}/tests/test_{it}.py" for it in ("core", "deque", "index", "recipes")],
             "peewee_test.db": [f"{peewee}/tests/{it}.py" for it in PEEWEE_TESTS.split()],
+            # That file needs an unreleased package.
+            ":memory:": [f"{langgraph}/tests", f"--ignore={langgraph}/tests/test_conformance_delta.py", "-o", "addopts="],
         }.items():
             with folder_in_memory() as folder, Node(self.server, "serve", f"{folder}/data") as node:
                 self.run(python_of(work), "-m", "ferrolite", "run", "app.db", "--", python_of(work), "-m", "pytest", "-q", "-p", "redirected_suite",

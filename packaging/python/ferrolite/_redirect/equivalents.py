@@ -1,4 +1,4 @@
-"""SQL for the functions that peewee, SQLAlchemy and Datasette register. It has their results, and fails for a value whose result is not certain."""
+"""SQL for the functions that peewee, SQLAlchemy, LangGraph and Datasette register. It has their results, and fails for a value whose result is not certain."""
 import collections
 import itertools
 import re
@@ -52,6 +52,8 @@ FUNCTIONS: dict[tuple[str, str, int], Callable[..., str]] = {
 }
 # These call `re.search`. The value says whether NULL gives false.
 SEARCHES = {("peewee", "_sqlite_regexp"): True, ("sqlalchemy.dialects.sqlite.pysqlite", "regexp"): False}
+# These take the text and then the pattern, and give false for NULL.
+MATCHES = {("langgraph.store.sqlite.base", "_namespace_match")}
 # These depend only on their argument, so for a named parameter they can run before the statement.
 PURE = {("datasette.utils", "escape_fts")}
 
@@ -92,12 +94,14 @@ def origin(function: object) -> tuple[Any, Any]:
 
 
 def has_equivalent(function: object) -> bool:
-    return origin(function) in {*SEARCHES, *PURE, *(it[:2] for it in FUNCTIONS)}
+    return origin(function) in {*SEARCHES, *MATCHES, *PURE, *(it[:2] for it in FUNCTIONS)}
 
 
 def equivalent_of(function: object, call: Call, words: list[str]) -> bool:
     if origin(function) in PURE:
         return call.marks == (call.at + 1, call.at + 3) and words[call.at + 2].startswith(":")
+    if origin(function) in MATCHES:
+        return call.count == 2 and bool(call.marks) and words[call.marks[1] + 1:call.marks[2] + 1] == ["?", ")"]
     if call.marks:
         return (*origin(function), call.count) in FUNCTIONS and call.marks[-1] < len(words)
     pattern, after = [*words[call.at + 1:call.at + 3], ")", ")"][:2]
@@ -126,7 +130,11 @@ def rewritten(sql: str, registered: Callable[[str, int], object]) -> Plan:
             computed.append((new[1:], function, words[call.at + 2][1:]))
         elif call.marks:
             arguments = [f"({''.join(spaces[at] + texts[at] for at in range(mark + 1, end))})" for mark, end in itertools.pairwise(call.marks)]
-            new = f"({FUNCTIONS[*origin(function), call.count](*arguments)})"
+            if origin(function) in MATCHES:
+                patterns.append(numbers[last - 1] - 1)
+                new = f"({' REGEXP '.join(arguments)} IS 1)"
+            else:
+                new = f"({FUNCTIONS[*origin(function), call.count](*arguments)})"
         else:
             if last in numbers:
                 patterns.append(numbers[last] - 1)

@@ -6,7 +6,15 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from sqlalchemy import BindParameter, String, TypeDecorator, exc, pool, type_coerce, util
+from sqlalchemy import (
+    BindParameter,
+    String,
+    TypeDecorator,
+    exc,
+    pool,
+    type_coerce,
+    util,
+)
 from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteExecutionContext
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection
