@@ -11,7 +11,8 @@ EXCEPTIONS = {
     "the server refuses ATTACH": "db_tests.py::TestAttachDatabase::test_attach db_tests.py::TestAttachDatabase::test_attach_detach "
                                  "db_tests.py::TestAttachDatabase::test_sqlite_schema_support",
     "PRAGMAs for speed, such as cache_size, keep the node's value": "db_tests.py::TestDatabase::test_pragmas test_core.py::test_pragmas",
-    "page_count includes the cluster's own pages": "test_core.py::test_size_limit_with_database test_core.py::test_cull_size_limit_0 test_core.py::test_custom_eviction_policy",
+    "page_count includes the cluster's own pages": "test_core.py::test_size_limit_with_database test_core.py::test_cull_size_limit_0 test_core.py::test_custom_eviction_policy "
+                                                   "test_core.py::test_least_recently_stored test_core.py::test_least_recently_used test_core.py::test_least_frequently_used",
     "it needs the file in its own directory": "test_core.py::test_integrity_check test_core.py::test_cleanup_dirs",
     "it needs two databases": "test_deque.py::test_init test_deque.py::test_reverse",
 }
