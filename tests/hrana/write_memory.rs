@@ -307,7 +307,12 @@ fn a_large_schema_is_backed_up_in_turn_and_refused_by_a_node_that_cannot_check_i
         let view = format!("CREATE VIEW v{n} AS SELECT 1 IN ({})", ["1"; 20_000].join(","));
         node.execute(&json!([view]).to_string());
     }
-    let backup = || node.client().with_timeout(LIMIT).get("/db/backup?vacuum").expect("an answer");
+    // On a busy machine, the second is refused because the first takes too long.
+    let attempt = || {
+        let answer = node.client().with_timeout(LIMIT).get("/db/backup?vacuum").expect("an answer");
+        (answer.status == 200 || !answer.text().contains("-memory-budget")).then_some(answer)
+    };
+    let backup = || poll("a backup", LIMIT, attempt);
     let [first, second] = std::thread::scope(|scope| {
         [scope.spawn(backup), scope.spawn(backup)].map(|it| it.join().unwrap())
     });

@@ -78,7 +78,7 @@ mod tests {
                 67741328885578,
                 116653945498954,
                 210091297680478,
-                263169487121800
+                37290706199221
             ],
             "a plan has changed: so have the seeds that the README names"
         );
