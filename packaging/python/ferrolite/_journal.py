@@ -16,6 +16,8 @@ Work = Callable[[Session], Any]
 
 # A transaction with more statements cannot begin again.
 BYTES_MAX = 4 * 1024 * 1024
+# Such a result, like that of most writes, is its own digest.
+SHORT_BYTES = 64
 VISIBLE = ("cols", "rows", "affected_row_count", "last_insert_rowid")
 
 
@@ -27,7 +29,8 @@ def digest(outcome: Any) -> bytes:
         return ascii(outcome).encode()
     visible = [[result[name] for name in VISIBLE] for result in (outcome if isinstance(outcome, list) else [outcome])]
     # Later versions of this format depend on the identity of objects.
-    return hashlib.sha256(marshal.dumps(visible, 2)).digest()
+    data = marshal.dumps(visible, 2)
+    return data if len(data) <= SHORT_BYTES else hashlib.sha256(data).digest()
 
 
 def redo(work: Work, session: Session) -> bytes:

@@ -34,6 +34,8 @@ class ReplayingSession(ReaderSession):
         return self.step(lambda session: Session.run(session, verb, statements, continues=continues), sum(map(len, statements)))
 
     def read(self, verb: str, encoded: str) -> Json | None:
+        if not self.journal:
+            return Session.read(self, verb, encoded)
         return self.step(lambda session: Session.read(session, verb, encoded), len(encoded))
 
     def commit(self) -> None:

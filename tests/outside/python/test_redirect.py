@@ -187,6 +187,9 @@ def test_classes_factories_and_rows_are_those_of_sqlite3(opened, name):
     assert isinstance(plain, sqlite3.Connection) and not isinstance(plain, Connection) and isinstance(cursor, sqlite3.Cursor)
     assert (cursor.connection, sqlite3.Row(cursor, cursor.fetchone())["x"]) == (plain, 1)
     assert opened(factory=Older).one() == (1,)
+    for plain.row_factory in (_sqlite3.Row, type("Own", (sqlite3.Row,), {}), lambda *both: sqlite3.Row(*both)):
+        row = plain.execute("SELECT 1 AS x").fetchone()
+        assert isinstance(row, sqlite3.Row) and row["x"] == 1
 
 
 def test_the_defaults_are_those_of_sqlite3(opened, file):

@@ -59,7 +59,7 @@ def install(target: Target) -> None:
 def patch_sqlite3(module: "ModuleType") -> None:
     from . import classes
 
-    vars(module).update(connect=classes.connect, Connection=classes.Connection, Cursor=classes.Cursor)
+    vars(module).update(connect=classes.connect, Connection=classes.Connection, Cursor=classes.Cursor, Row=classes.Row)
 
 
 def patch_shutil(module: "ModuleType") -> None:

@@ -9,11 +9,12 @@ from .callbacks import names_in, parents, unsupported
 from .equivalents import Plan
 
 NOTED_BYTES_MAX = 1024 * 1024
-CALL = re.compile(rf"(total_changes\s*\(\s*\))|{TOKEN.pattern}", re.IGNORECASE | re.DOTALL)
+# Few programs need these patterns, so they are not compiled at the start.
+CALL = rf"(?is)(total_changes\s*\(\s*\))|{TOKEN.pattern}"
 # The schema does not show that these have changed rows.
-LEAVES_NO_TRACE = re.compile(r"\b((DROP|TEMP|TEMPORARY)\s+TRIGGER|OR\s+FAIL)\b", re.IGNORECASE)
-HAS_OWN_EFFECTS = re.compile(r"^CREATE (TRIGGER|VIRTUAL) |\bCONFLICT\s+FAIL\b", re.IGNORECASE)
-HAS_ACTION = re.compile(r"\bON\s+(DELETE|UPDATE)\s+(CASCADE|SET)\b", re.IGNORECASE)
+LEAVES_NO_TRACE = r"(?i)\b((DROP|TEMP|TEMPORARY)\s+TRIGGER|OR\s+FAIL)\b"
+HAS_OWN_EFFECTS = r"(?i)^CREATE (TRIGGER|VIRTUAL) |\bCONFLICT\s+FAIL\b"
+HAS_ACTION = r"(?i)\bON\s+(DELETE|UPDATE)\s+(CASCADE|SET)\b"
 UNKNOWN = ("total_changes is unknown, because a Ferrolite cluster does not report the rows of triggers, virtual tables, foreign key actions, OR FAIL, "
            "and scripts that are long or have queries. Use rowcount or changes()")
 
@@ -42,13 +43,13 @@ class Changes:
         has_missed = self.size > NOTED_BYTES_MAX
         if not (writes or has_missed):
             return False
-        if any(map(LEAVES_NO_TRACE.search, self.noted)):
+        if any(re.search(LEAVES_NO_TRACE, sql) for sql in self.noted):
             return True
         self.control.prepare()
         session = self.control.session
         schema = objects(session if session.held else session.apart(), "main")
-        spreading = {folded(table) for _, _, table, sql in schema if HAS_OWN_EFFECTS.search(sql)}
-        cascading = {parent for *_, sql in schema if HAS_ACTION.search(sql) for parent in parents(sql)}
+        spreading = {folded(table) for _, _, table, sql in schema if re.search(HAS_OWN_EFFECTS, sql)}
+        cascading = {parent for *_, sql in schema if re.search(HAS_ACTION, sql) for parent in parents(sql)}
         if cascading and not next(query(session, "PRAGMA foreign_keys"))[0]:
             cascading.clear()
         if has_missed:
@@ -57,9 +58,9 @@ class Changes:
 
     def filled_in(self, does: str, plan: Plan) -> Plan:
         """A node's own `total_changes()` begins at 0 in each transaction."""
-        if not (texts := [it[1] for it in CALL.finditer(plan.sql) if it[1]]):
+        if not (texts := [it[1] for it in re.finditer(CALL, plan.sql) if it[1]]):
             return plan
         if does == "CREATE" or does.startswith("CREATE "):
             raise unsupported("a definition cannot call total_changes(), because a Ferrolite cluster counts only the rows of one transaction")
         value = f"(0 + {self.total()})"
-        return plan._replace(sql=CALL.sub(lambda it: value if it[1] else it[0], plan.sql), replaced=((value, texts[0]), *plan.replaced))
+        return plan._replace(sql=re.sub(CALL, lambda it: value if it[1] else it[0], plan.sql), replaced=((value, texts[0]), *plan.replaced))

@@ -1,7 +1,7 @@
-"""What takes the place of `sqlite3.connect`, `Connection` and `Cursor`.
+"""What takes the place of `sqlite3.connect`, `Connection`, `Cursor` and `Row`.
 
 The classes extend the real ones, and forward to the driver if they belong to the redirected file. The real handle is then an empty database in
-memory. It checks arguments and threads, and gives `sqlite3.Row` the names of columns, but refuses all other work.
+memory. It checks arguments and threads, but refuses all work.
 
 A method may get an object of the real class, as in `sqlite3.Connection.commit(db)`, so the driver's object in `_ferrolite` may be missing.
 """
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 RealConnection: Any = _sqlite3.Connection
 RealCursor: Any = _sqlite3.Cursor
+RealRow: Any = _sqlite3.Row
 OPTIONS = ("timeout", "detect_types", "isolation_level", "check_same_thread", "factory", "cached_statements", "uri")
 # It fails if the connection is closed or belongs to another thread, and is fast.
 check = RealConnection.getlimit
@@ -31,10 +32,10 @@ class Replacing(abc.ABCMeta):
     """Connections to other files, and their cursors, are of the real classes, and still count as instances."""
 
     def __instancecheck__(cls, instance: object) -> bool:
-        return isinstance(instance, cls.__base__ or ()) if cls in (Connection, Cursor) else type.__instancecheck__(cls, instance)
+        return isinstance(instance, cls.__base__ or ()) if cls in (Connection, Cursor, Row) else type.__instancecheck__(cls, instance)
 
     def __subclasscheck__(cls, other: type) -> bool:
-        return issubclass(other, cls.__base__ or ()) if cls in (Connection, Cursor) else type.__subclasscheck__(cls, other)
+        return issubclass(other, cls.__base__ or ()) if cls in (Connection, Cursor, Row) else type.__subclasscheck__(cls, other)
 
 
 @functools.cache
@@ -60,10 +61,6 @@ def connect(database: Any, *arguments: Any, **options: Any) -> Any:
         else:
             options["factory"] = factory
     return _sqlite3.connect(database, *arguments, **options)
-
-
-def only_describes(action: int, *_: object) -> int:
-    return _sqlite3.SQLITE_OK if action == _sqlite3.SQLITE_SELECT else _sqlite3.SQLITE_DENY
 
 
 class Connection(RealConnection, metaclass=Replacing):  # type: ignore[misc]
@@ -92,7 +89,7 @@ class Connection(RealConnection, metaclass=Replacing):  # type: ignore[misc]
         try:
             # With an open transaction, the handle cannot be the target of a backup.
             RealCursor(self).executescript("BEGIN; PRAGMA user_version")
-            RealConnection.set_authorizer(self, only_describes)
+            RealConnection.set_authorizer(self, lambda *_: _sqlite3.SQLITE_DENY)
             self._ferrolite = Remote(target.path, given, cluster, is_read_only=mode == "ro")
             if unknown:
                 # A mistyped address must not be remembered.
@@ -156,9 +153,13 @@ def forwarded_attribute(owner: type, name: str) -> property:
     return property(get, put)
 
 
-@functools.lru_cache(maxsize=512)
-def describing(description: tuple[tuple[str, ...], ...]) -> str:
-    return "SELECT " + ", ".join('0 AS "' + name.replace('"', '""') + '"' for name, *_ in description) + " WHERE 0"
+class Row(RealRow, metaclass=Replacing):  # type: ignore[misc]
+    __slots__ = ()
+    __module__ = "sqlite3"
+
+    def __new__(cls, cursor: Any, values: Any, /) -> Any:
+        remote = getattr(cursor, "_ferrolite", None)
+        return RealRow.__new__(cls, remote.stand_in() if remote and remote.description else cursor, values)
 
 
 class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
@@ -174,8 +175,7 @@ class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
         if (remote := getattr(self, "_ferrolite", None)) is None:
             return RealCursor.execute(self, sql, parameters)
         check(self.connection, 0)
-        if description := remote.execute(sql, parameters).description:
-            RealCursor.execute(self, describing(description))
+        remote.execute(sql, parameters)
         return self
 
     def executemany(self, sql: str, parameters: Any, /) -> Any:
@@ -208,7 +208,7 @@ class Cursor(RealCursor, metaclass=Replacing):  # type: ignore[misc]
         connection = remote.connection
         is_plain = remote.plain_at == connection._control.interruptions and connection.text_factory is str
         row = tuple(next(remote._rows)) if is_plain else remote.next_row()
-        return row if (factory := self.row_factory) is None else factory(self, row)
+        return row if (factory := self.row_factory) is None else made(factory, self, [row])[0]
 
     def close(self) -> None:
         if getattr(self, "_ferrolite", None):
@@ -227,7 +227,17 @@ def call(cursor: Cursor, name: str, *arguments: Any) -> None:
 def fetch(cursor: Cursor, count: int | None) -> Any:
     check(cursor.connection, 0)
     rows = cursor._ferrolite._fetch(count)
-    return rows if (factory := cursor.row_factory) is None else [factory(cursor, row) for row in rows]
+    return rows if (factory := cursor.row_factory) is None else made(factory, cursor, rows)
+
+
+def made(factory: Any, cursor: Cursor, rows: list[Any]) -> list[Any]:
+    """The real class, which a program may have imported before the redirection, takes the names of columns only from a real cursor."""
+    if factory is Row:
+        factory = functools.partial(RealRow.__new__, Row)
+    elif not (isinstance(factory, type) and RealRow in factory.__mro__ and Row not in factory.__mro__):
+        return [factory(cursor, row) for row in rows]
+    named = rows and cursor._ferrolite.stand_in()
+    return [factory(named, row) for row in rows]
 
 
 def takes_no_rows(size: int) -> bool:

@@ -15,6 +15,7 @@ from .._errors import failure
 from .._journal import Journal
 from .._pragmas import IS_ON, parse
 from .._replay import ReplayingSession
+from .._row import stand_in
 from .._session import NO_ROWS
 from .._statements import (
     READS,
@@ -126,6 +127,9 @@ class RemoteCursor(Cursor):
                         work = functools.partial(control.execute, does, plan.sql, is_in_script=True)
                         remote.watched(does, sql, functools.partial(control.interruptibly, work), is_in_script=True)
         return self
+
+    def stand_in(self) -> sqlite3.Cursor:
+        return stand_in(self.description)
 
     def next_row(self) -> Any:
         for row in self._fetch(1):
