@@ -10,7 +10,7 @@ from types import FrameType
 HAS_VARARGS = 4
 
 
-def runtime() -> Hashable:
+def runtime() -> tuple[int, Hashable, Hashable]:
     """Locks, threads and sockets are of no use once this value has changed. A hook would miss the forks that uWSGI makes in C."""
     return os.getpid(), socket.socket, threading.get_ident
 

@@ -107,8 +107,11 @@ class ReaderSession(Session):
             self.reads.note(encoded, result)
         return result
 
-    @exclusive
     def run(self, verb: str, statements: list[str], *, continues: bool = False) -> list[Json]:
+        return (self.run_after_reads if self.reads else super().run)(verb, statements, continues=continues)
+
+    @exclusive
+    def run_after_reads(self, verb: str, statements: list[str], *, continues: bool) -> list[Json]:
         reads = self.reads
         try:
             if reads and reads.takes_turns:

@@ -105,8 +105,10 @@ class Rowid:
 def exclusive(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[S, P], T]:
     """Runs a method under the session's lock, and leaves the session sound if any exception interrupts it."""
     def guarded(session: S, /, *arguments: P.args, **options: P.kwargs) -> T:
-        with session.lock:
-            session.disown_after_fork()
+        current = runtime()
+        with session.locks.get(current) or session.lock:
+            if current[0] != session.pid:
+                session.disown_after_fork()
             try:
                 return method(session, *arguments, **options)
             except BaseException as error:
