@@ -513,7 +513,7 @@ impl Reader {
                     let executed = self.execute_on_overlay(sql, form, sink);
                     return executed.or_else(|error| send_error(Failure::Sqlite(error), sink));
                 }
-                Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
+                Err(Failure::Sqlite(_) | Failure::Coded(_)) if memory::is_budget_exceeded() => {
                     if permit.take().is_some() && !has_yielded {
                         return send_error(Failure::Client(TEXT_READ_MEMORY.to_owned()), sink);
                     }
