@@ -60,6 +60,7 @@ packages() {
     command -v btrfs >/dev/null || missing+=(btrfs-progs)
     command -v mkfs.ext4 >/dev/null || missing+=(e2fsprogs)
     command -v dnsmasq >/dev/null || missing+=(dnsmasq-base)
+    command -v strace >/dev/null || missing+=(strace)
     command -v etcd >/dev/null || missing+=(etcd-server)
     command -v prometheus >/dev/null || missing+=(prometheus)
     command -v ip >/dev/null || missing+=(iproute2)

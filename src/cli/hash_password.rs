@@ -34,7 +34,7 @@ fn main(args: &ParsedArgs) -> i32 {
     }
 }
 
-fn read_password() -> Result<String> {
+pub(super) fn read_password() -> Result<String> {
     let password = if isatty(io::stdin()) {
         restore_terminal_on_signal()?;
         let _hidden = HiddenInput::start(io::stdin(), OptionalActions::Flush, |_| {})?;

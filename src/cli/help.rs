@@ -1,7 +1,7 @@
 //! The commands that describe the program: `help`, `flags`, `completions` and `version`.
 
 use super::command::{Command, ParsedArgs, completions, help, manual, switch};
-use super::{COMMANDS, find, serve};
+use super::{COMMANDS, data_file, find, serve};
 use crate::build_info;
 use ferrolite_base::config;
 use ferrolite_base::config::command_line::print;
@@ -92,6 +92,9 @@ fn suggestion(word: &str) -> Option<&'static str> {
 
 /// The error for a first argument that is not a command.
 pub(super) fn unknown(word: &str, arguments: &[String]) -> String {
+    if let Some(advice) = data_file::advice(word) {
+        return format!("unknown command: {word}\n{advice}");
+    }
     let advice = match suggestion(word) {
         Some(name) => format!("Did you mean 'ferrolite {name}'?"),
         None if matches!(word, "start" | "run") => "Did you mean 'ferrolite serve'?".to_owned(),

@@ -9,6 +9,7 @@ mod backups;
 mod bench;
 mod check;
 pub(crate) mod command;
+mod data_file;
 mod hash_password;
 mod help;
 mod import;
@@ -33,6 +34,8 @@ use std::path::Path;
 const COMMANDS: &[Command] = &[
     serve::COMMAND,
     init::COMMAND,
+    init::USER,
+    init::RETIRE,
     check::COMMAND,
     shell::COMMAND,
     status::COMMAND,

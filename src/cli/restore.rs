@@ -1,10 +1,13 @@
 //! `ferrolite restore`: its help, and its flags, of which `backups` and `verify` take a part.
 
 use super::command::{Command, Flag, ParsedArgs, flag};
+use super::init::{backups_of, default_backups};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::{access, clock};
+use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::time;
+use ferrolite_base::text::url::without_secrets;
 use ferrolite_services::backup::continuous::catalog::Moment;
 use ferrolite_services::backup::continuous::{
     RestoreOptions, RestoreTarget, parse_cluster, restore,
@@ -35,8 +38,9 @@ pub(super) const EXTENSIONS_TRUST: Flag = flag(
     "As for ferrolite serve. Continuous backups do not need it.",
 );
 
-pub(super) const SOURCE: &str = "The source is a path, a URL such as s3://bucket/path, or the \
-                                 configuration file of -auto-backup.";
+pub(super) const SOURCE: &str = "The source is a path, a URL such as s3://bucket/path, the \
+                                 configuration file of -auto-backup, or a site of ferrolite init. \
+                                 After . site/admin.env, you can leave it out.";
 
 pub(crate) const COMMAND: Command = Command {
     summary: "restore a backup, with point-in-time recovery",
@@ -76,15 +80,15 @@ pub(crate) const COMMAND: Command = Command {
 
 fn main(args: &ParsedArgs) -> i32 {
     args.run(options(args), |(options, [_, target])| {
-        restore(&options, Path::new(target))?;
-        let dir = super::init::quoted(target);
+        restore(&options, Path::new(&target))?;
+        let dir = super::init::quoted(&target);
         say(format_args!(
             "Next: to replace a lost cluster, start one node with its usual flags, or its folder from init:
     ferrolite serve -config FOLDER {dir}
 To rehearse instead, start a separate node that makes no backups, and delete the directory afterwards:
     ferrolite serve -config= -auto-backup= -http-addr localhost:4011 -raft-addr localhost:4012 {dir}"
         ));
-        advise_on_owner(Path::new(target));
+        advise_on_owner(Path::new(&target));
         Ok(0)
     })
 }
@@ -110,9 +114,7 @@ pub(super) fn moment_us(flag: &str, text: &str) -> Result<i64> {
 }
 
 /// The options, and the `N` operands, of which the first is the source.
-pub(super) fn options<'a, const N: usize>(
-    args: &'a ParsedArgs,
-) -> Result<(RestoreOptions, &'a [String; N])> {
+pub(super) fn options<const N: usize>(args: &ParsedArgs) -> Result<(RestoreOptions, [String; N])> {
     let mut wanted = RestoreTarget::NEWEST;
     wanted.backup = args.value("backup").map(str::to_owned);
     wanted.history = args.value("history").map(str::to_owned);
@@ -137,6 +139,29 @@ pub(super) fn options<'a, const N: usize>(
     ensure!(args.value("identity") != Some(""), "-identity needs a file");
     let identity = args.value("identity").map(Into::into);
     let extensions = args.extensions();
-    let operands: &[String; N] = args.operands()?;
+    let operands: [String; N] = with_source(args)?;
     Ok((RestoreOptions { source: operands[0].clone(), identity, wanted, extensions }, operands))
+}
+
+/// The operands, with the destination of the backups in place of a site or of a missing source.
+fn with_source<const N: usize>(args: &ParsedArgs) -> Result<[String; N]> {
+    let given = &args.line.operands;
+    // Whoever names only a source has forgotten what follows it.
+    let is_source = |word: &String| {
+        let path = Path::new(word);
+        word.contains("://") || path.is_file() || !matches!(backups_of(path), Ok(None))
+    };
+    if given.len() + 1 == N
+        && !given.iter().any(is_source)
+        && let Some(source) = default_backups()?
+    {
+        complain(format_args!("Using the backups at {}", without_secrets(&source)));
+        let mut operands = [source].into_iter().chain(given.iter().cloned());
+        return Ok(std::array::from_fn(|_| operands.next().expect("they were counted")));
+    }
+    let mut operands: [String; N] = args.operands::<N>()?.clone();
+    if let Some(source) = backups_of(Path::new(&operands[0]))? {
+        operands[0] = source;
+    }
+    Ok(operands)
 }

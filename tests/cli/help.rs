@@ -147,7 +147,7 @@ fn bash_completes_commands_flags_and_choices() {
     };
     assert_eq!(offered(""), commands().join(" "));
     for (line, words) in [
-        ("re", "restore recover"),
+        ("re", "retire restore recover"),
         ("serve -http-ad", "-http-addr -http-adv-addr"),
         ("check -fk -js", "-json"),
         ("check -node-i", "-node-id"),

@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Runs a script, and returns its exit status and all output.
-fn shell(dir: &TempDir, script: &str) -> (Option<i32>, String) {
+pub(super) fn shell(dir: &TempDir, script: &str) -> (Option<i32>, String) {
     let script = format!("exec 2>&1; ferrolite() {{ \"$0\" \"$@\"; }}; {script}");
     let words = ["-ec", &script, env!("CARGO_BIN_EXE_ferrolite")];
     let done = Command::new("bash").args(words).current_dir(dir.path()).output().unwrap();
     (done.status.code(), String::from_utf8(done.stdout).unwrap())
 }
 
-fn succeed(dir: &TempDir, script: &str) -> String {
+pub(super) fn succeed(dir: &TempDir, script: &str) -> String {
     let (status, text) = shell(dir, script);
     assert_eq!(status, Some(0), "{script}: {text}");
     text
 }
 
 /// Everything below a folder, with the contents of the files.
-fn tree(folder: &Path) -> BTreeMap<PathBuf, String> {
+pub(super) fn tree(folder: &Path) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();
     for path in fs::read_dir(folder).into_iter().flatten().map(|it| it.unwrap().path()) {
         found.extend(tree(&path));
@@ -89,7 +89,8 @@ fn secrets_are_private_with_any_umask_and_stay_out_of_the_folders() {
         };
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, mode, "{path:?}");
         let has_secret = secrets.lines().any(|it| content.contains(it) || text.contains(it));
-        assert!(!has_secret || path.parent() == Some(&site), "{path:?}");
+        let is_in_folder = ["a", "b"].iter().any(|host| path.starts_with(site.join(host)));
+        assert!(!(has_secret && is_in_folder), "{path:?}");
     }
 }
 
@@ -101,7 +102,7 @@ fn later_runs_change_only_their_own_files_and_keep_edits() {
     let site = dir.path().join("site");
     for (line, expected) in [
         ("site A", &[][..]),
-        ("-backup file:///nas site", &["a/ferrolite.toml"]),
+        ("-backup file:///nas site", &["a/ferrolite.toml", "admin.env"]),
         (
             "site [fd00::2]:5001",
             &[

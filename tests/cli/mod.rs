@@ -9,6 +9,7 @@ mod logs;
 mod next_steps;
 mod settings;
 mod shell;
+mod site;
 mod status;
 mod systemd;
 mod undo;

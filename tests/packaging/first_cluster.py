@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows the steps that `ferrolite init` prints, on machines in network namespaces, and uses the cluster with real clients.
+"""Follows the steps that `ferrolite init`, `user` and `retire` print, on machines in network namespaces, and uses the cluster with real clients.
 
 Needs root, micromamba, minio, prometheus, docker-compose, npm, chromium and certutil. stand_ins.sh replaces scp, sudo, systemctl and docker.
 """
@@ -46,6 +46,18 @@ import os, ssl, sys, urllib.request
 context = ssl.create_default_context(cafile=os.environ["FERROLITE_CA_CERT"])
 assert context.verify_flags & ssl.VERIFY_X509_STRICT
 print(urllib.request.urlopen(sys.argv[1], context=context).read())
+"""
+# Each request is sent once, to each host in turn.
+LOAD = """
+while [ ! -e stop ]; do
+    . ./client.env
+    for url in ${FERROLITE_HOSTS//,/ }; do
+        curl -sS -w ' %{http_code}\\n' --cacert my*/ca.pem -u $RQLITE_USER $url/db/execute -d '["INSERT INTO t VALUES (1)"]' 2>&1 || true
+    done >>requests
+    echo "$RQLITE_USER $FERROLITE_HOSTS" >used
+    sleep 0.02
+done
+rm stop
 """
 
 
@@ -289,6 +301,73 @@ def remedies_of_alarms(desk: Machine, nodes: list[Machine]) -> None:
     print("ok: the node's user can read a file that a remedy adds to the folder", flush=True)
 
 
+def routine_tasks(desk: Machine, nodes: list[Machine]) -> None:
+    """Follows the steps of `ferrolite user` and `ferrolite retire` under load."""
+    for node in nodes:
+        node.lose_disk()
+        node.sh("rm -rf /etc/ferrolite/node")
+    printed = desk.sh(f"rm -rf my*; ferrolite init 'my site' {' '.join(HOSTS[:3])}")
+    desk.sh(step(printed, "Copy"))
+    ways = dict(zip(nodes[:3], WAYS, strict=False))
+    for node, way in ways.items():
+        start(printed, node, way)
+    desk.sees("", APP + "ferrolite shell 'CREATE TABLE IF NOT EXISTS t AS SELECT 0 AS n'")
+    have_sum(desk, nodes[:3], 0)
+    desk.sh("cp my*/app.env client.env")
+    desk.start(LOAD)
+
+    def update_machines(printed: str) -> None:
+        desk.sh(step(printed, "Update"))
+        [example] = re.findall(r"sudo cp (\S+?)/", printed)
+        for node, way in ways.items():
+            if way != "By hand":
+                node.sh(step(printed, "Install").replace(example, node.id))
+
+    def change_users(command: str) -> str:
+        reloads = "grep -c 'users read again' log || true"
+        before = {node: int(node.sh(reloads)) for node in ways}
+        printed = desk.sh(command)
+        update_machines(printed)
+        for node, count in before.items():
+            node.sees("", f"test $({reloads}) -gt {count}")
+        return printed
+
+    def update_clients() -> None:
+        desk.sh("cp my*/app.env new.env; mv new.env client.env")
+        desk.sees("", APP + 'grep -Fx "$RQLITE_USER $FERROLITE_HOSTS" used')
+
+    def status_of(login: str, path: str) -> str:
+        return desk.sh(f". {login}; curl -s -w '%{{http_code}}' -o /dev/null --cacert my*/ca.pem -u $RQLITE_USER $RQLITE_HOST/{path}").strip()
+
+    desk.sh("cp client.env old.env; ferrolite user add 'my site' reports; ferrolite user password 'my site' node")
+    changed = change_users("ferrolite user password 'my site' app")
+    update_clients()
+    change_users(step(changed, "When all clients"))
+    found = [status_of("my*/reports.env", path) for path in ("console/", "db/query?q=SELECT+1", "db/execute -d []")]
+    found.append(status_of("./old.env", "db/query?q=SELECT+1"))
+    expect(found == ["200", "200", "401", "401"], f"the reader and the old password get {found}")
+
+    leader = json.loads(desk.sh(ADMIN + "curl -s --cacert my*/ca.pem -u $RQLITE_USER $RQLITE_HOST/leader"))["id"]
+    retired = desk.sh(f"ferrolite retire 'my site' {leader}")
+    update_clients()
+    desk.sh(step(retired, "Remove"))
+    nodes[HOSTS.index(leader)].kill()
+    del ways[nodes[HOSTS.index(leader)]]
+    update_machines(retired)
+    grown = desk.sh(f"ferrolite init 'my site' {HOSTS[3]}")
+    desk.sh(step(grown, "Copy"))
+    start(grown, nodes[3], "By hand")
+    desk.sees("node ok", f"curl -sf --cacert my*/ca.pem {nodes[3].url}/readyz")
+    update_clients()
+    desk.sh("touch stop")
+    desk.sees("", "test ! -e stop")
+    requests = desk.sh("cat requests").splitlines()
+    failed = [it for it in requests if not it.endswith('"rows_affected":1}]} 200')]
+    expect(not failed, f"{len(failed)} of {len(requests)} requests have failed: {failed[:5]}")
+    have_sum(desk, [*ways, nodes[3]], len(requests))
+    print(f"ok: users, passwords and hosts change, and none of {len(requests)} requests fails", flush=True)
+
+
 def isolate(world: Path, server: str) -> None:
     """Gives this process its own /etc, /var/lib and environment, and installs the programs where every user can run them."""
     expect(LIBC.unshare(CLONE_NEWNS) == 0, "a mount namespace needs root")
@@ -328,6 +407,7 @@ def main() -> None:
             life_of_a_cluster(desk, nodes, options.work)
             once_alone(desk, nodes)
             remedies_of_alarms(desk, nodes)
+            routine_tasks(desk, nodes)
         except Failed:
             print(desk.sh("tail -n 15 ../*/log"))
             raise

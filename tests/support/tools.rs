@@ -16,7 +16,7 @@ const REQUIRE_ALL: &str = "FERROLITE_REQUIRE_ALL";
 static LEFT_OUT: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
 /// The programs, and the Debian packages that have them.
-const PACKAGES: [(&str, &str); 12] = [
+const PACKAGES: [(&str, &str); 13] = [
     ("age", "age"),
     ("age-keygen", "age"),
     ("btrfs", "btrfs-progs"),
@@ -29,6 +29,7 @@ const PACKAGES: [(&str, &str); 12] = [
     ("promtool", "prometheus"),
     ("python3", "python3"),
     ("sqlite3", "sqlite3"),
+    ("strace", "strace"),
 ];
 
 /// Stands among the programs for the right to make network and mount namespaces.

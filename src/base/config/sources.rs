@@ -206,7 +206,7 @@ pub fn unknown(variable: &str, value: &str, words: &[String]) -> Option<String> 
     let meant = meant_variable(variable);
     let is_known = match name {
         // Those of clients, which a shell may have too.
-        "CA_CERT" | "HOSTS" | "TOKEN" => true,
+        "BACKUPS" | "CA_CERT" | "HOSTS" | "TOKEN" => true,
         // `cargo run` passes on what the build script has set.
         "BUILD_TIME" | "COMMIT" | "TOOLCHAIN" => true,
         // The systemd unit puts these on the command line. Nothing else does.

@@ -10,8 +10,11 @@ fn flags(command: &Command) -> impl Iterator<Item = Flag> {
     command.flags.iter().copied().chain(of_node)
 }
 
-/// The words of `a|b` or `<a|b>`.
+/// The words of `a|b` or `<a|b>`. If other operands follow, files are completed instead.
 fn choices(value: &str) -> Option<String> {
+    if value.contains(' ') {
+        return None;
+    }
     value.contains('|').then(|| value.trim_matches(['<', '>']).replace('|', " "))
 }
 

@@ -6,6 +6,7 @@ pub(super) mod completions;
 pub(super) mod help;
 pub(super) mod manual;
 
+use super::data_file;
 use anyhow::{Result, bail};
 use ferrolite_base::config::command_line::{self, FAILED, Line, MISUSED, Syntax, print};
 use ferrolite_base::config::flags::{self, FLAGS};
@@ -93,7 +94,7 @@ impl Command {
     /// Runs the command with the words after its name, and gives the exit status.
     pub fn main(&'static self, words: &[String]) -> i32 {
         let args = self.read(words);
-        match args.is_complete() {
+        let status = match args.is_complete() {
             _ if self.takes_node_flags => (self.run)(&args),
             Ok(true) => (self.run)(&args),
             Ok(false) => print(&help::of(self)),
@@ -103,7 +104,11 @@ impl Command {
                 status
             }
             Err(error) => self.misused(error),
+        };
+        if status != 0 {
+            args.directories().filter_map(|path| data_file::advice(path)).for_each(complain);
         }
+        status
     }
 
     pub fn read<'a>(&'static self, words: &'a [String]) -> ParsedArgs<'a> {
@@ -186,6 +191,14 @@ impl<'a> ParsedArgs<'a> {
             (_, count) if count < N => bail!("missing argument: {name} needs {operands}"),
             _ => bail!("too many arguments: {name} takes {operands}"),
         }
+    }
+
+    /// The operands that the usage line calls a directory or a site.
+    fn directories(&self) -> impl Iterator<Item = &String> {
+        let named = self.command.operands.split('<').skip(1).zip(&self.line.operands);
+        named
+            .filter(|(name, _)| name.contains("directory>") || name.starts_with("site>"))
+            .map(|it| it.1)
     }
 
     /// Collects `-extensions-path` and `-extensions-trust`, which may be repeated.

@@ -3,7 +3,6 @@
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::address::{is_unspecified, split_host_port};
 use ferrolite_base::text::url::without_secrets;
-use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 
 const HTTP_PORT: u16 = 4001;
@@ -59,18 +58,26 @@ impl Host {
         self.name.eq_ignore_ascii_case(&other.name) && self.http_port.abs_diff(other.http_port) < 2
     }
 
-    pub fn settings(&self) -> [(&'static str, Value); 5] {
+    /// Whether only the machine of the site can reach it.
+    pub fn is_local(&self) -> bool {
+        let is_loopback = self.name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        is_loopback
+            || self.name.rsplit('.').next().is_some_and(|it| it.eq_ignore_ascii_case("localhost"))
+    }
+
+    pub fn settings(&self) -> [(&'static str, String); 5] {
         // On the machine itself, a name often stands for a loopback address.
         let listen = |port| match self.name.parse() {
             Ok(ip) => SocketAddr::new(ip, port).to_string(),
+            Err(_) if self.is_local() => format!("localhost:{port}"),
             Err(_) => format!(":{port}"),
         };
         [
-            ("node-id", json!(self.id())),
-            ("http-addr", json!(listen(self.http_port))),
-            ("raft-addr", json!(listen(self.raft_port()))),
-            ("http-adv-addr", json!(self.http_address())),
-            ("raft-adv-addr", json!(format!("{}:{}", self.bracketed(), self.raft_port()))),
+            ("node-id", self.id()),
+            ("http-addr", listen(self.http_port)),
+            ("raft-addr", listen(self.raft_port())),
+            ("http-adv-addr", self.http_address()),
+            ("raft-adv-addr", format!("{}:{}", self.bracketed(), self.raft_port())),
         ]
     }
 }

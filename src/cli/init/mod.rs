@@ -1,22 +1,31 @@
-//! `ferrolite init`: writes the files of a secure cluster, and prints the next `steps`.
+//! `ferrolite init` writes the files of a secure cluster, and `user` and `retire` change them. All
+//! print the next `steps`.
 //!
-//! A `site` is a directory with a certificate authority, the files of the `users`, and a `folder`
-//! for each `host`. `changes` buffers the writes until all input has proved valid.
+//! A `site` is a directory with a certificate authority, the files of the `clients`, and a `folder`
+//! for each `host`. `env_file`, `prometheus` and `users_file` each edit one kind of file. `changes`
+//! writes all edits or none. `backups` finds the site's destination for other commands.
 
+mod backups;
 mod changes;
+mod clients;
+mod env_file;
 mod folder;
 mod host;
+mod prometheus;
+mod retire;
 mod site;
 mod steps;
-mod users;
+mod user;
+mod users_file;
 
+pub(super) use backups::{backups_of, default_backups};
+pub(super) use retire::RETIRE;
 pub(super) use steps::quoted;
+pub(super) use user::USER;
 
 use super::command::{Command, ParsedArgs, flag, switch};
 use anyhow::{Error, Result, bail, ensure};
-use ferrolite_base::config::command_line::print;
 use ferrolite_base::config::validate::BOOTSTRAP_EXPECT_MAX;
-use ferrolite_base::telemetry::logging::complain;
 use ferrolite_services::backup::check::url_with_retention;
 use host::{Host, shared_name};
 use site::Site;
@@ -88,7 +97,9 @@ fn run(options: Options) -> Result<i32> {
         [] if site.folders.is_empty() => bail!("{shown} has no hosts: name them after the site"),
         [] => {}
         [host, ..] if options.renews => bail!("{shown} has no host {}", host.http_address()),
-        _ if site.folders.is_empty() => site.create(&new, &options.names)?,
+        _ if site.folders.is_empty() => {
+            site.create(&new, &options.names, options.backup.as_deref())?
+        }
         _ => site.grow(&new, &options.names)?,
     }
     if options.renews || !options.names.is_empty() {
@@ -104,11 +115,6 @@ fn run(options: Options) -> Result<i32> {
     if backup.is_empty() {
         site.warnings.push("the cluster has no backups: run init again with -backup URL".into());
     }
-    if site.folders.len() == 2 {
-        site.warnings.push("two voters stop when either fails: add a third host".into());
-    }
-    site.write()?;
-    let status = print(&steps::of(&site, backup));
-    site.warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
-    Ok(status)
+    site.warn_of_two_voters(site.folders.len());
+    site.write(|site| steps::of(site, backup))
 }

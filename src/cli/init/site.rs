@@ -1,22 +1,27 @@
 //! A site: the certificate authority, the clients' files, and a folder for each host. These files
 //! are all of its state, so it can be moved and edited.
 
-use super::changes::{Changes, PUBLIC, SECRET};
+use super::changes::{CA, Changes, PUBLIC, SECRET};
+use super::clients;
+use super::env_file::EnvFile;
 use super::folder::Folder;
 use super::host::Host;
-use super::users::{self, PROMETHEUS, TARGETS, URLS};
+use super::prometheus::{self, PROMETHEUS, TARGETS};
+use super::steps::quoted;
+use crate::cli::access::Defaults;
 use crate::cli::key;
 use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::config::command_line::print;
 use ferrolite_base::config::sources::FILE_IN_FOLDER;
 use ferrolite_base::sys::files::if_found;
+use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::file::read_text;
 use ferrolite_base::tls::{Authority, CertificateFiles};
-use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::slice;
 
-const CERTIFICATE: &str = "node.pem";
+pub(super) const CERTIFICATE: &str = "node.pem";
 const KEY: &str = "node.key";
 /// These settings concern a single host, or the first start of a cluster.
 const NOT_INHERITED: [&str; 6] = [
@@ -32,15 +37,35 @@ pub(super) struct Site {
     pub path: PathBuf,
     /// The existing folders come first, in the order of their names.
     pub folders: Vec<Folder>,
+    /// They are read when a command needs them.
+    pub env_files: Vec<EnvFile>,
     pub changes: Changes,
     pub warnings: Vec<String>,
 }
 
 impl Site {
     pub fn read(path: &Path) -> Result<Site> {
-        let folders = entries(path)?.into_iter().filter(|it| it.join(FILE_IN_FOLDER).exists());
-        let folders = folders.map(Folder::read).collect::<Result<_>>()?;
-        Ok(Site { path: path.into(), folders, changes: Changes::default(), warnings: Vec::new() })
+        let changes = Changes::begin(path)?;
+        let folders = folders(path)?;
+        Ok(Site {
+            path: path.into(),
+            folders,
+            env_files: Vec::new(),
+            changes,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// A site with at least one host.
+    pub fn existing(path: &Path) -> Result<Site> {
+        ensure!(!path.as_os_str().is_empty(), "the name of the site is empty");
+        let site = Site::read(&PathBuf::from_iter(path.components()))?;
+        ensure!(
+            !site.folders.is_empty(),
+            "{} is not a site: name the directory that ferrolite init has made",
+            path.display()
+        );
+        Ok(site)
     }
 
     pub fn has(&self, host: &Host) -> bool {
@@ -49,37 +74,32 @@ impl Site {
     }
 
     fn authority_files(&self) -> CertificateFiles {
-        CertificateFiles { certificate: self.path.join("ca.pem"), key: self.path.join("ca.key") }
+        CertificateFiles { certificate: self.path.join(CA), key: self.path.join("ca.key") }
     }
 
     fn authority(&self) -> Result<Authority> {
         Authority::load(&self.authority_files()).context("cannot read the CA of the site")
     }
 
-    pub fn create(&mut self, hosts: &[Host], names: &[String]) -> Result<()> {
+    pub fn create(&mut self, hosts: &[Host], names: &[String], backup: Option<&str>) -> Result<()> {
         let files = self.authority_files();
         ensure!(
             !files.certificate.exists(),
             "{} has a CA, but no readable folder of a host: copy the folders back, or name a new site",
             self.path.display()
         );
-        let absolute = std::path::absolute(&self.path)?;
-        let missing = Vec::from_iter(absolute.ancestors().take_while(|path| !path.exists()));
-        for path in missing.into_iter().rev() {
-            self.changes.folder(path, 0o755);
-        }
         let authority = Authority::generate()?;
         let pem = authority.to_pem()?;
         self.changes.create(files.certificate, PUBLIC, pem.certificate);
         self.changes.create(files.key, SECRET, pem.key);
         let shared = [
-            ("users.json".into(), users::create(&self.path, hosts, &mut self.changes)?.into()),
+            ("users.json".into(), self.create_users(hosts, backup)?.into()),
             ("cluster.key".into(), key::new_file()?.into()),
         ];
         for host in hosts {
             let folder =
                 self.add(host, (&authority, names), include_str!("ferrolite.toml"), &shared)?;
-            folder.set("bootstrap-expect", &json!(hosts.len()));
+            folder.set("bootstrap-expect", hosts.len() as i64);
         }
         self.connect()
     }
@@ -94,15 +114,12 @@ impl Site {
             let folder = self.add(host, (&authority, &names), &model, &shared)?;
             NOT_INHERITED.iter().for_each(|key| folder.remove(key));
         }
-        for path in entries(&self.path)? {
-            let is_env = path.extension().is_some_and(|it| it == "env" || it == "dotenv");
-            if is_env && let Some(text) = read_text(&path).ok().filter(|it| it.contains(URLS)) {
-                let added = format!("{URLS}{},", users::urls(hosts));
-                self.changes.replace(path, text.replace(URLS, &added));
-            }
+        let added = clients::urls(hosts);
+        for file in self.env_files()? {
+            file.edit(Defaults::HOSTS, |old| Some(format!("{added},{old}")))?;
         }
         let job = self.path.join(PROMETHEUS);
-        let targets = users::targets(hosts);
+        let targets = prometheus::targets(hosts);
         match read_text(&job).ok().filter(|text| text.matches(TARGETS).count() == 1) {
             Some(text) if text.contains(&targets) => {}
             Some(text) => {
@@ -162,16 +179,16 @@ impl Site {
         }
         let path = self.path.join(host.id());
         let pem = authority.issue(&[slice::from_ref(&host.name), names].concat())?;
-        self.changes.folder(&path, 0o700);
+        self.changes.folder(&path);
         self.changes.create(path.join(CERTIFICATE), PUBLIC, pem.certificate);
         self.changes.create(path.join(KEY), SECRET, pem.key);
         for (name, content) in shared {
             self.changes.create(path.join(name), SECRET, content.clone());
         }
         let mut folder = Folder { path, host: host.clone(), text: text.to_owned(), stored: None };
-        host.settings().iter().for_each(|(key, value)| folder.set(key, value));
-        folder.set("http-cert", &json!(CERTIFICATE));
-        folder.set("http-key", &json!(KEY));
+        host.settings().iter().for_each(|(key, value)| folder.set(key, value.as_str()));
+        folder.set("http-cert", CERTIFICATE);
+        folder.set("http-key", KEY);
         Ok(self.folders.push_mut(folder))
     }
 
@@ -188,7 +205,7 @@ impl Site {
             join.retain(|address| !["", flags.text("raft-adv-addr")].contains(&address.as_str()));
             join.sort();
             join.dedup();
-            folder.set("join", &json!(join));
+            folder.set_list("join", &join);
             // The first hosts form a cluster if they are all empty and reach no member. After a
             // growth, that must take more than two lost disks, and leave no quorum elsewhere.
             let founders = flags.int("bootstrap-expect");
@@ -207,9 +224,9 @@ impl Site {
                 "{} has other backups: leave out -backup, or change auto-backup in each {FILE_IN_FOLDER}",
                 folder.path.display()
             );
-            folder.set("auto-backup", &json!(url));
+            folder.set("auto-backup", url);
         }
-        Ok(())
+        self.tell_admin_of_backups(url)
     }
 
     /// Renews the certificates that are due, or that lack one of `names`.
@@ -235,7 +252,14 @@ impl Site {
         Ok(())
     }
 
-    pub fn write(&mut self) -> Result<()> {
+    pub fn warn_of_two_voters(&mut self, voters: usize) {
+        if voters == 2 {
+            self.warnings.push("two voters stop when either fails: add a third host".into());
+        }
+    }
+
+    /// Stores all changes, prints the next steps and the warnings, and gives the exit status.
+    pub fn write(&mut self, steps: impl FnOnce(&Site) -> String) -> Result<i32> {
         for Folder { path, text, stored, .. } in &self.folders {
             let file = path.join(FILE_IN_FOLDER);
             match stored {
@@ -245,12 +269,30 @@ impl Site {
                 Some(_) => {}
             }
         }
-        self.changes.write()
+        for file in &self.env_files {
+            if file.is_changed {
+                self.changes.replace(file.path.clone(), file.text.clone());
+            }
+            let path = file.path.display();
+            let warning = |name| format!("{path} computes {name}, so check that by hand");
+            self.warnings.extend(file.computed.iter().map(warning));
+        }
+        let aside = self.changes.write()?;
+        let aside = aside.map(|path| format!("\nThe old files are in {}.\n", quoted(path)));
+        let status = print(&(steps(self) + &aside.unwrap_or_default()));
+        self.warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
+        Ok(status)
     }
 }
 
+/// The folders of a site's hosts, in the order of their names.
+pub(super) fn folders(site: &Path) -> Result<Vec<Folder>> {
+    let paths = entries(site)?.into_iter().filter(|it| it.join(FILE_IN_FOLDER).exists());
+    paths.map(Folder::read).collect()
+}
+
 /// The sorted paths in a folder, which need not exist.
-fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
+pub(super) fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
     let found = if_found(fs::read_dir(folder)).context(folder.display().to_string())?;
     let paths = found.into_iter().flatten().map(|entry| Ok(entry?.path()));
     let mut paths = paths.collect::<Result<Vec<_>>>()?;

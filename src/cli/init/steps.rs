@@ -1,12 +1,12 @@
-//! The next steps that `init` prints. Each indented line is a command for a shell, and
+//! The next steps after a change of a site. Each indented line is a command for a shell, and
 //! `tests/packaging/first_cluster.py` runs them.
 
 use super::folder::Folder;
-use super::site::Site;
-use super::users::PROMETHEUS;
+use super::prometheus::PROMETHEUS;
+use super::site::{CERTIFICATE, Site};
 use ferrolite_base::config::sources::FILE_IN_FOLDER;
 use ferrolite_services::backup::storage::{Kind, Location};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const INSTALLED: &str = "/etc/ferrolite/node";
 const CONF: &str = "/etc/ferrolite/ferrolite.conf";
@@ -23,18 +23,35 @@ pub(in crate::cli) fn quoted(text: impl AsRef<Path>) -> String {
 pub(super) fn of(site: &Site, backup: &str) -> String {
     let new = Vec::from_iter(site.folders.iter().filter(|folder| folder.is_new()));
     let updates = updates(site).map(|steps| steps + &first_backups(site, backup));
-    let Some(first) = new.first() else {
-        return updates.unwrap_or_else(|| "The site is unchanged.\n".to_owned());
-    };
+    if new.is_empty() {
+        let is_changed = site.changes.replaced().next().is_some();
+        let rest =
+            if is_changed { "No machine needs an update.\n" } else { "The site is unchanged.\n" };
+        return updates.unwrap_or_else(|| rest.to_owned());
+    }
     let path = quoted(&site.path);
     let mut text = format!("Keep {path} safe: it holds the passwords and the key of the CA.\n");
     if new.len() < site.folders.len() {
         text +=
             "New hosts only join. If the cluster has never run, make a new site with all hosts.\n";
     }
-    text += "\nCopy each new folder to its machine:\n";
-    text.extend(new.iter().map(|folder| copy(&folder.path, folder)));
-    text += &start(first, backup);
+    let (local, remote): (Vec<&Folder>, Vec<&Folder>) =
+        new.into_iter().partition(|folder| folder.host.is_local());
+    if let Some(first) = remote.first() {
+        text += "\nCopy each new folder to its machine:\n";
+        text.extend(remote.iter().map(|folder| copy(&folder.path, folder)));
+        text += &start(first, backup);
+    }
+    if !local.is_empty() {
+        text += "\nStart the nodes of this machine, which only it can reach:\n";
+        text.extend(local.iter().map(|folder| {
+            let id = folder.host.id();
+            format!(
+                "    ferrolite serve -config {} data-{id} 2> {id}.log &\n",
+                quoted(&folder.path)
+            )
+        }));
+    }
     text.extend(updates.map(|updates| format!("\n{updates}")));
     text += &format!(
         "
@@ -152,6 +169,9 @@ fn first_backups(site: &Site, backup: &str) -> String {
     if site.folders.iter().filter_map(|it| it.stored.as_ref()).all(|text| text.contains(backup)) {
         return String::new();
     }
+    if site.folders.iter().all(|folder| folder.host.is_local()) {
+        return "\nThen restart one node at a time.\n".to_owned();
+    }
     let BackupSteps { advice, unit, container } = BackupSteps::of(backup);
     let options = container.trim_matches([' ', '\\', '\n']);
     format!(
@@ -165,24 +185,29 @@ With systemd:
 }
 
 /// The steps that bring changed files to the machines that have their folder already.
-fn updates(site: &Site) -> Option<String> {
+pub(super) fn updates(site: &Site) -> Option<String> {
     let mut copies = String::new();
     let mut installs = Vec::new();
+    let mut names: Vec<&Path> = Vec::new();
     for folder in &site.folders {
         let changed = site.changes.replaced().filter_map(|it| it.strip_prefix(&folder.path).ok());
+        let changed = Vec::from_iter(changed);
         let id = Path::new(folder.path.file_name()?);
-        let changed = Vec::from_iter(changed.map(|name| quoted(id.join(name))));
-        if !changed.is_empty() {
+        if !changed.is_empty() && !folder.host.is_local() {
             copies += &copy(&folder.path, folder);
-            installs.push(changed.join(" "));
+            installs.push(Vec::from_iter(changed.iter().map(|it| quoted(id.join(it)))).join(" "));
         }
+        names.extend(changed);
     }
-    let files = installs.first()?;
-    let effect = match files.contains(FILE_IN_FOLDER) {
-        true => {
+    let effect = match names.first()? {
+        _ if names.contains(&Path::new(FILE_IN_FOLDER)) => {
             "A node reads its settings when it starts, and needs them to rejoin after a lost disk"
         }
-        false => "A running node reloads its certificate",
+        name if name.ends_with(CERTIFICATE) => "A running node reloads its certificate",
+        _ => "A running node reloads its users",
+    };
+    let Some(files) = installs.first() else {
+        return Some(format!("Nodes that run from the site need no copy. {effect}.\n"));
     };
     Some(format!(
         "Update the existing machines. {effect}:
@@ -191,4 +216,13 @@ Install the update on each that uses systemd or a container, for example:
     sudo cp {files} {INSTALLED}/
 "
     ))
+}
+
+/// The step for the clients whose files have changed.
+pub(super) fn for_clients(files: &[PathBuf]) -> String {
+    if files.is_empty() {
+        return String::new();
+    }
+    let files = Vec::from_iter(files.iter().map(quoted)).join(", ");
+    format!("\nGive the clients their changed files, and restart or reload them: {files}\n")
 }

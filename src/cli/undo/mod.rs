@@ -94,7 +94,7 @@ struct UndoRequest<'a> {
 
 fn parse<'a>(args: &ParsedArgs<'a>) -> Result<UndoRequest<'a>> {
     let (source, [_, text]) = restore::options(args)?;
-    let entries = Entries::parse(text).with_context(|| {
+    let entries = Entries::parse(&text).with_context(|| {
         format!("{text:?} is no log index such as 4711, and no range such as 4711-4720, nor a list of those")
     })?;
     let aside = match (args.has("aside"), args.has("aside-all")) {

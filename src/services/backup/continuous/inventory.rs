@@ -15,6 +15,7 @@ use crate::backup::periodic;
 use crate::backup::periodic::listing::PeriodicBackup;
 use crate::backup::storage::{Error, Location};
 use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::text::time;
 use ferrolite_replica::node::history::epoch;
 use raft::{ClusterId, Index};
 use std::collections::{BTreeMap, BTreeSet};
@@ -349,7 +350,14 @@ impl Inventory {
                 )));
             }
         };
-        cluster.ok_or_else(|| Failed("there are no backups of that time".into()))
+        cluster.ok_or_else(|| self.too_early())
+    }
+
+    fn too_early(&self) -> BackupError {
+        let ranges = self.catalog.clusters.values().flat_map(Backups::ranges);
+        let earliest = ranges.map(|range| range.from.time_us).min().map(time::utc_us);
+        let offer = earliest.map(|time| format!(". The earliest is -to-time {time}"));
+        Failed(format!("there are no backups of that time{}", offer.unwrap_or_default()))
     }
 
     pub fn table(&self) -> String {
