@@ -1,7 +1,7 @@
 //! The commands that describe the program: `help`, `flags`, `completions` and `version`.
 
-use super::command::{Command, ParsedArgs, completions, help, manual, switch};
-use super::{COMMANDS, data_file, find, serve};
+use super::command::{Command, ParsedArgs, completions, data_file, help, manual, switch};
+use super::{COMMANDS, find, serve};
 use crate::build_info;
 use ferrolite_base::config;
 use ferrolite_base::config::command_line::print;

@@ -1,6 +1,6 @@
 //! `ferrolite import`: its help and its flags. `backup::rqlite` does the work.
 
-use super::command::{Command, ParsedArgs, flag};
+use super::command::{Command, ParsedArgs, flag, quoted};
 use super::restore::advise_on_owner;
 use anyhow::{Result, anyhow, bail};
 use ferrolite_base::config::command_line::{Syntax, say};
@@ -41,7 +41,7 @@ fn main(args: &ParsedArgs) -> i32 {
         say(format_args!(
             "Add the node's usual flags, because its ID cannot change later. With a folder from init:
     ferrolite serve -config FOLDER -join= -bootstrap-expect 0 {}",
-            super::init::quoted(&options.target)
+            quoted(&options.target)
         ));
         advise_on_owner(&options.target);
         Ok(0)

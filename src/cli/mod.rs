@@ -9,7 +9,6 @@ mod backups;
 mod bench;
 mod check;
 pub(crate) mod command;
-mod data_file;
 mod hash_password;
 mod help;
 mod import;

@@ -1,13 +1,11 @@
 //! `ferrolite restore`: its help, and its flags, of which `backups` and `verify` take a part.
 
-use super::command::{Command, Flag, ParsedArgs, flag};
+use super::command::{Command, Flag, ParsedArgs, flag, quoted};
 use super::init::{backups_of, default_backups};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::{access, clock};
-use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::time;
-use ferrolite_base::text::url::without_secrets;
 use ferrolite_services::backup::continuous::catalog::Moment;
 use ferrolite_services::backup::continuous::{
     RestoreOptions, RestoreTarget, parse_cluster, restore,
@@ -81,7 +79,7 @@ pub(crate) const COMMAND: Command = Command {
 fn main(args: &ParsedArgs) -> i32 {
     args.run(options(args), |(options, [_, target])| {
         restore(&options, Path::new(&target))?;
-        let dir = super::init::quoted(&target);
+        let dir = quoted(&target);
         say(format_args!(
             "Next: to replace a lost cluster, start one node with its usual flags, or its folder from init:
     ferrolite serve -config FOLDER {dir}
@@ -155,7 +153,6 @@ fn with_source<const N: usize>(args: &ParsedArgs) -> Result<[String; N]> {
         && !given.iter().any(is_source)
         && let Some(source) = default_backups()?
     {
-        complain(format_args!("Using the backups at {}", without_secrets(&source)));
         let mut operands = [source].into_iter().chain(given.iter().cloned());
         return Ok(std::array::from_fn(|_| operands.next().expect("they were counted")));
     }

@@ -61,9 +61,9 @@ fn edits_of_the_operator_stay() {
     let dir = TempDir::new("site-edits");
     succeed(&dir, "ferrolite init site a b c");
     let users = r#"[
-	{"role": "boss", "perms": ["all"]},
-	{"_note": "é ] }", "Password": "old", "USERNAME": "monitor", "perms": [ "status" ]},
-	{"username": "admin", "password": "x", "roles": ["boss"]}
+    {"role": "boss", "perms": ["all"]},
+    {"_note": "é ] }", "Password": "old", "USERNAME": "monitor", "perms": [ "status" ]},
+    {"username": "admin", "password": "x", "roles": ["boss"]}
 ]"#;
     ["a", "b", "c"].iter().for_each(|host| write(&dir, &format!("{host}/users.json"), users));
     let settings = "http-adv-addr = 'b:4001'\r\n# Ours\r\njoin = [\r\n  'z:4002', # far\r\n  'a:4002',\r\n  'c:4002', # near\r\n]\r\nauth = 'users.json'\r\n";
@@ -111,7 +111,7 @@ scrape_configs:
 fn a_chosen_password_survives_the_quotes_of_a_shell() {
     let dir = TempDir::new("site-quotes");
     succeed(&dir, "ferrolite init site a");
-    for (action, password) in [("add", "it's $a \"b\" \\ #é"), ("password -now", "`x`;'")] {
+    for (action, password) in [("add", "it's $a \"b\" #é \\"), ("password -now", "`x`;'")] {
         fs::write(dir.path().join("typed"), password).unwrap();
         succeed(&dir, &format!("ferrolite user {action} -ask site bob <typed"));
         let login = ". site/bob.env; echo \"$RQLITE_USER\"; echo $FERROLITE_TOKEN | base64 -d";

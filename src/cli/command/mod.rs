@@ -3,10 +3,10 @@
 //! `completions` generate their texts from the same description.
 
 pub(super) mod completions;
+pub(super) mod data_file;
 pub(super) mod help;
 pub(super) mod manual;
 
-use super::data_file;
 use anyhow::{Result, bail};
 use ferrolite_base::config::command_line::{self, FAILED, Line, MISUSED, Syntax, print};
 use ferrolite_base::config::flags::{self, FLAGS};
@@ -15,6 +15,7 @@ use ferrolite_base::sys::machine::prepare_process;
 use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::{escape_controls, quote, suggest};
 use std::fmt;
+use std::path::Path;
 
 /// What other servers call the flag for their address, or for a part of it.
 const ADDRESS_WORDS: [&str; 8] =
@@ -219,6 +220,15 @@ impl<'a> ParsedArgs<'a> {
             }
             Err(error) => self.command.misused(error),
         }
+    }
+}
+
+/// Writes a text as one word of a shell.
+pub(super) fn quoted(text: impl AsRef<Path>) -> String {
+    let text = text.as_ref().to_string_lossy();
+    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-:".contains(&byte)) {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
 

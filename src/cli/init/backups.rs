@@ -8,7 +8,9 @@ use super::site::{CERTIFICATE, folders};
 use crate::cli::access::Defaults;
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::sources::FILE_IN_FOLDER;
+use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::url::without_secrets;
+use ferrolite_services::backup::storage::Location;
 use std::fs;
 use std::path::Path;
 
@@ -47,11 +49,16 @@ pub(in crate::cli) fn backups_of(path: &Path) -> Result<Option<String>> {
     }
 }
 
-/// The destination of the site whose `admin.env` the shell has read.
+/// The destination of the site whose `admin.env` the shell has read. It is named on stderr.
 pub(in crate::cli) fn default_backups() -> Result<Option<String>> {
     let named = std::env::var(BACKUPS).ok().filter(|it| !it.is_empty());
     let ca = Defaults::of_process().ca_cert;
-    of_client(ca.as_ref().and_then(|ca| Path::new(ca).parent()), named)
+    let found = of_client(ca.as_ref().and_then(|ca| Path::new(ca).parent()), named)?;
+    Ok(found.inspect(|source| complain(format_args!("Using the backups at {}", shown(source)))))
+}
+
+fn shown(source: &str) -> String {
+    Location::from_text(source).map_or_else(|_| without_secrets(source), |it| it.to_string())
 }
 
 /// Away from its site, a client has only the variable. Both must agree, because the variable may be
@@ -59,14 +66,13 @@ pub(in crate::cli) fn default_backups() -> Result<Option<String>> {
 fn of_client(site: Option<&Path>, named: Option<String>) -> Result<Option<String>> {
     let Some(site) = site else { return Ok(named) };
     let Some(own) = backups_of(site)? else { return Ok(named) };
-    let place = |url: &str| without_secrets(url.split('?').next().unwrap_or(url));
     if let Some(named) = named {
         ensure!(
-            place(&named) == place(&own),
+            named.split('?').next() == own.split('?').next(),
             "{BACKUPS} names {}, but the hosts of {} use {}: name the source, or correct {ADMIN}",
-            place(&named),
+            shown(&named),
             site.display(),
-            place(&own)
+            shown(&own)
         );
     }
     Ok(Some(own))

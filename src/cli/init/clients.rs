@@ -1,12 +1,12 @@
 //! The files with which the users of a site connect, and the users of a new site.
 
 use super::changes::{CA, SECRET};
-use super::env_file::{EnvFile, word};
+use super::env_file::word;
 use super::host::Host;
 use super::prometheus::{PROMETHEUS, new_job};
-use super::site::{Site, entries};
-use super::steps::quoted;
+use super::site::Site;
 use crate::cli::access::Defaults;
+use crate::cli::command::quoted;
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -92,21 +92,12 @@ impl Site {
         Ok((script, lines("")))
     }
 
-    /// The clients' files as this command has edited them so far. `write` stores the changed ones.
-    pub fn env_files(&mut self) -> Result<&mut Vec<EnvFile>> {
-        if self.env_files.is_empty() {
-            let paths = entries(&self.path)?.into_iter().filter(|path| EnvFile::is_one(path));
-            self.env_files = paths.map(EnvFile::read).collect::<Result<_>>()?;
-        }
-        Ok(&mut self.env_files)
-    }
-
     pub fn changed_env_files(&self) -> Vec<PathBuf> {
         self.env_files.iter().filter(|it| it.is_changed).map(|it| it.path.clone()).collect()
     }
 
     pub fn tell_admin_of_backups(&mut self, url: &str) -> Result<()> {
-        for file in self.env_files()?.iter_mut().filter(|it| it.path.ends_with(ADMIN)) {
+        for file in self.env_files.iter_mut().filter(|it| it.path.ends_with(ADMIN)) {
             file.edit(BACKUPS, |_| Some(url.to_owned()))?;
             if !file.text.contains(BACKUPS) {
                 file.text.extend((!file.text.ends_with('\n')).then_some('\n'));

@@ -1,7 +1,7 @@
 //! A client's file of variables: a script (`.env`) or plain assignments (`.dotenv`). Only values
 //! are edited, so that all else stays.
 
-use super::steps::quoted;
+use crate::cli::command::quoted;
 use anyhow::{Context, Result, bail};
 use ferrolite_base::text::file::read_text;
 use std::ops::Range;
@@ -33,7 +33,8 @@ impl EnvFile {
     ) -> Result<()> {
         let is_plain = self.path.extension().is_some_and(|it| it == "dotenv");
         let mut text = String::new();
-        for (number, line) in (1..).zip(self.text.split_inclusive('\n')) {
+        let line_end = if self.text.contains('\n') { '\n' } else { '\r' };
+        for (number, line) in (1..).zip(self.text.split_inclusive(line_end)) {
             let mut line = line.to_owned();
             let place = || format!("{}: line {number}", self.path.display());
             match value_of(&line, name, is_plain).with_context(place)? {
@@ -111,7 +112,8 @@ fn value_of(
                 let escapes = |(_, next): &(usize, char)| match open {
                     None => !is_plain,
                     Some('"') => "\"\\$`".contains(*next),
-                    Some(_) => is_plain && *next == '\'',
+                    // The last quote closes the value, even after a backslash.
+                    Some(_) => is_plain && *next == '\'' && rest[index + 2..].contains('\''),
                 };
                 value.push(chars.next_if(escapes).map_or(c, |(_, next)| next));
             }

@@ -20,7 +20,6 @@ mod users_file;
 
 pub(super) use backups::{backups_of, default_backups};
 pub(super) use retire::RETIRE;
-pub(super) use steps::quoted;
 pub(super) use user::USER;
 
 use super::command::{Command, ParsedArgs, flag, switch};

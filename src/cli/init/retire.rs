@@ -5,9 +5,9 @@ use super::folder::Folder;
 use super::host::Host;
 use super::prometheus::Jobs;
 use super::site::Site;
-use super::steps::{self, quoted};
+use super::steps;
 use crate::cli::access::Defaults;
-use crate::cli::command::Command;
+use crate::cli::command::{Command, quoted};
 use anyhow::{Context, Result};
 use ferrolite_base::config::RawFlags;
 use std::path::Path;
@@ -51,7 +51,7 @@ fn run([path, name]: &[String; 2]) -> Result<i32> {
     }
     let gone_url = url(&gone.host);
     let is_gone = |it: &str| it.trim().trim_end_matches('/').eq_ignore_ascii_case(&gone_url);
-    for file in site.env_files()? {
+    for file in &mut site.env_files {
         file.edit(Defaults::NODE, |node| is_gone(node).then(|| heir.clone()))?;
         file.edit(Defaults::HOSTS, |hosts| {
             Some(Vec::from_iter(hosts.split(',').filter(|it| !is_gone(it))).join(","))

@@ -7,8 +7,8 @@ use super::env_file::EnvFile;
 use super::folder::Folder;
 use super::host::Host;
 use super::prometheus::{self, PROMETHEUS, TARGETS};
-use super::steps::quoted;
 use crate::cli::access::Defaults;
+use crate::cli::command::quoted;
 use crate::cli::key;
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::command_line::print;
@@ -37,8 +37,10 @@ pub(super) struct Site {
     pub path: PathBuf,
     /// The existing folders come first, in the order of their names.
     pub folders: Vec<Folder>,
-    /// They are read when a command needs them.
+    /// The clients' files. `write` stores those that have changed.
     pub env_files: Vec<EnvFile>,
+    /// The errors of those that cannot be read.
+    unreadable: Vec<String>,
     pub changes: Changes,
     pub warnings: Vec<String>,
 }
@@ -47,16 +49,18 @@ impl Site {
     pub fn read(path: &Path) -> Result<Site> {
         let changes = Changes::begin(path)?;
         let folders = folders(path)?;
-        Ok(Site {
-            path: path.into(),
-            folders,
-            env_files: Vec::new(),
-            changes,
-            warnings: Vec::new(),
-        })
+        let (mut env_files, mut unreadable) = (Vec::new(), Vec::new());
+        for path in entries(path)?.into_iter().filter(|path| EnvFile::is_one(path)) {
+            match EnvFile::read(path) {
+                Ok(file) => env_files.push(file),
+                Err(error) => unreadable.push(format!("{error:#}")),
+            }
+        }
+        let warnings = Vec::new();
+        Ok(Site { path: path.into(), folders, env_files, unreadable, changes, warnings })
     }
 
-    /// A site with at least one host.
+    /// A site with at least one host, and with no file of a client that would miss a change.
     pub fn existing(path: &Path) -> Result<Site> {
         ensure!(!path.as_os_str().is_empty(), "the name of the site is empty");
         let site = Site::read(&PathBuf::from_iter(path.components()))?;
@@ -65,6 +69,7 @@ impl Site {
             "{} is not a site: name the directory that ferrolite init has made",
             path.display()
         );
+        ensure!(site.unreadable.is_empty(), site.unreadable.join("\n"));
         Ok(site)
     }
 
@@ -115,7 +120,8 @@ impl Site {
             NOT_INHERITED.iter().for_each(|key| folder.remove(key));
         }
         let added = clients::urls(hosts);
-        for file in self.env_files()? {
+        self.warnings.append(&mut self.unreadable);
+        for file in &mut self.env_files {
             file.edit(Defaults::HOSTS, |old| Some(format!("{added},{old}")))?;
         }
         let job = self.path.join(PROMETHEUS);

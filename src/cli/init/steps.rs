@@ -4,21 +4,13 @@
 use super::folder::Folder;
 use super::prometheus::PROMETHEUS;
 use super::site::{CERTIFICATE, Site};
+use crate::cli::command::quoted;
 use ferrolite_base::config::sources::FILE_IN_FOLDER;
 use ferrolite_services::backup::storage::{Kind, Location};
 use std::path::{Path, PathBuf};
 
 const INSTALLED: &str = "/etc/ferrolite/node";
 const CONF: &str = "/etc/ferrolite/ferrolite.conf";
-
-/// Writes a text as one word of a shell.
-pub(in crate::cli) fn quoted(text: impl AsRef<Path>) -> String {
-    let text = text.as_ref().to_string_lossy();
-    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-:".contains(&byte)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
 
 pub(super) fn of(site: &Site, backup: &str) -> String {
     let new = Vec::from_iter(site.folders.iter().filter(|folder| folder.is_new()));

@@ -9,10 +9,10 @@ use super::clients::{TOKEN, entry, new_password};
 use super::env_file::EnvFile;
 use super::prometheus::Jobs;
 use super::site::Site;
-use super::steps::{self, quoted};
+use super::steps;
 use super::users_file::{UsersFile, list, member};
 use crate::cli::access::Defaults;
-use crate::cli::command::{Command, ParsedArgs, flag, switch};
+use crate::cli::command::{Command, ParsedArgs, flag, quoted, switch};
 use crate::cli::hash_password::read_password;
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
@@ -199,7 +199,7 @@ impl Users {
             file.remove(name)?;
         }
         let mut users: Vec<PathBuf> = Vec::new();
-        for file in self.site.env_files()? {
+        for file in &mut self.site.env_files {
             let login = file.get(Defaults::USER)?;
             users.extend(
                 login.filter(|it| password_in(it, name).is_some()).map(|_| file.path.clone()),
@@ -262,7 +262,7 @@ impl Users {
     fn set_logins(&mut self, name: &str, new_name: &str, password: &str) -> Result<Vec<PathBuf>> {
         let login = format!("{new_name}:{password}");
         let is_valid = |old: &str| self.files.iter().any(|file| file.accepts(name, old));
-        for file in self.site.env_files()? {
+        for file in &mut self.site.env_files {
             // Another file may be for another cluster, which has a user of the same name.
             let is_own = is_named_after(&file.path, name);
             let is_ours =

@@ -1,6 +1,6 @@
 //! Advice for a file of data that was given in place of a directory.
 
-use super::init::quoted;
+use super::quoted;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::path::Path;
 const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
 
 /// How to load the file at `path`. `None`: there is no file.
-pub(super) fn advice(path: &str) -> Option<String> {
+pub(crate) fn advice(path: &str) -> Option<String> {
     if !Path::new(path).is_file() {
         return None;
     }
