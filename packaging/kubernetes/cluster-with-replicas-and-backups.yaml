@@ -109,6 +109,10 @@ spec:
   # No pod is ready before a quorum runs.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  updateStrategy:
+    rollingUpdate:
+      partition: 0
+    type: RollingUpdate
   selector:
     matchLabels:
       app.kubernetes.io/name: ferrolite
@@ -233,6 +237,10 @@ spec:
   # No pod is ready before a quorum runs.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  updateStrategy:
+    rollingUpdate:
+      partition: 0
+    type: RollingUpdate
   selector:
     matchLabels:
       app.kubernetes.io/name: ferrolite

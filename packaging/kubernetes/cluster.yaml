@@ -74,6 +74,10 @@ spec:
   # No pod is ready before a quorum runs.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  updateStrategy:
+    rollingUpdate:
+      partition: 0
+    type: RollingUpdate
   selector:
     matchLabels:
       app.kubernetes.io/name: ferrolite

@@ -171,11 +171,39 @@ class Values(Case):
         self.assertEqual(spec["template"]["metadata"]["annotations"]["build"], "20261226")
         self.assertEqual(spec["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"], "10737418240")
 
+    def test_users_are_passed_on_with_ready_for_everybody(self) -> None:
+        def passed(users: str) -> Any:
+            return json.loads(base64.b64decode(self.objects(f"auth: {{joinAs: a, users: {users}}}")["Secret"]["data"]["users.json"]))
+
+        everybody = {"username": "*", "perms": ["ready"]}
+        users = [
+            {"role": "sensor", "tables": {"readings": ["insert"]}, "_version": 1.5},
+            {"Username": "a", "password": "<&>", "roles": ["sensor"], "transaction_mode": "exclusive", "comment": {"by": None}},
+            {"username": "b", "perms": ["of-a-later-release"], "of_a_later_release": 5},
+        ]
+        self.assertEqual(passed(json.dumps(users)), [*users, everybody])
+        self.assertEqual(passed("[{username: '*', roles: [guest]}]"), [everybody | {"roles": ["guest"]}])
+        self.assertEqual(passed("[{USERNAME: '*', Perms: [status]}]"), [{"USERNAME": "*", "Perms": ["status", "ready"]}])
+        self.assertEqual(
+            passed("[{role: 20261226}, {username: a, roles: [20261226], expires: 2099-06-30}]"),
+            [{"role": "20261226"}, {"username": "a", "roles": ["20261226"], "expires": "2099-06-30"}, everybody],
+        )
+
+    def test_on_delete_has_no_settings_of_a_rolling_update(self) -> None:
+        for values, kind, settings in [
+            ("{}", "RollingUpdate", {"partition": 0}),
+            ("{rollingUpdate: {partition: 2}}", "RollingUpdate", {"partition": 2}),
+            ("{type: OnDelete, rollingUpdate: {partition: 2}}", "OnDelete", None),
+        ]:
+            strategy = self.objects(f"updateStrategy: {values}")["StatefulSet"]["spec"]["updateStrategy"]
+            self.assertEqual(strategy, {"type": kind, "rollingUpdate": settings})
+
     def test_slips_are_refused(self) -> None:
         for values, text in {
             "replica: 5": "replica",
             "image: {tag: 1.10}": "tag",
-            "auth: {users: [{username: a, permissions: [all]}]}": "permissions",
+            "auth: {users: [{username: a, password: no}]}": "password",
+            "auth: {users: [{username: '*', perms: status}]}": "must be a list",
             "auth: {users: [{username: a, password: 123456789012345678901}]}": "put it in quotes",
             "podAnnotations: {version: 1.10}": "put it in quotes",
             "follow: {urls: [db.example.com]}": "urls",
@@ -248,7 +276,7 @@ class Values(Case):
             self.assertEqual(generated(f"{{{key}, {answer}}}", *flags)["data"], {})
         self.assertIn("password", generated(f"{{{key}, auth: {{generate: true}}}}", *flags)["data"])
         answers[GENERATED] = first
-        for values in ["{}", "trustNetwork: true", "auth: {generate: true}"]:
+        for values in ["{}", "trustNetwork: true", "auth: {generate: true}", *[f"{it}: {{existingSecret: ferrolite-generated}}" for it in ["clusterKey", "auth"]]]:
             self.assertEqual(generated(values, *flags)["data"], first["data"])
         self.assertEqual(generated("auth: {generate: false}", *flags)["data"], {"cluster.key": first["data"]["cluster.key"]})
 

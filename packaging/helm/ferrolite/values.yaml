@@ -23,7 +23,7 @@ follow:
   existingSecret: ""
 
 # Encrypts the traffic between nodes. Without either value, the first install generates a key in the Secret NAME-generated.
-# Tools that only run `helm template`, such as Argo CD, would get a new key and password each time: give them Secrets of your own.
+# Tools that only run `helm template`, such as Argo CD, would get a new key and password each time: set both existingSecret.
 clusterKey:
   # The output of `ferrolite key`: --set-file clusterKey.value=cluster.key
   value: ""
@@ -34,7 +34,8 @@ clusterKey:
 auth:
   # true adds that user to an installed release, and false removes it.
   generate: null
-  # As in the file of -auth. The chart lets everybody ask /readyz, for the probes.
+  # The users and roles of the file of -auth. The chart only adds that everybody may ask /readyz, for the probes.
+  # The nodes check them: after a mistake, a running node keeps its old users and raises the alarm reload, and no pod starts.
   users: []
   # Or a Secret with the entry users.json, in which the user "*" has the permission "ready".
   existingSecret: ""
@@ -62,6 +63,7 @@ restore:
   # Or a Secret with the entry restore.json.
   existingSecret: ""
 
+# Kubernetes refuses to change these in an installed release.
 persistence:
   size: 10Gi
   # Empty: the default class.

@@ -40,8 +40,16 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
     {{- range $key, $value := $map }}{{ $_ := set $map $key (include "ferrolite.text" $value) }}{{ end -}}
   {{- end -}}
   {{- include "ferrolite.textIn" (list . "serviceAccountName" "clusterDomain") -}}
-  {{- range list .auth.users .env .tolerations .imagePullSecrets .extraVolumes .extraVolumeMounts -}}
-    {{- range . }}{{ include "ferrolite.textIn" (list . "username" "password" "name" "key" "value" "subPath") }}{{ end -}}
+  {{- range list .env .tolerations .imagePullSecrets .extraVolumes .extraVolumeMounts -}}
+    {{- range . }}{{ include "ferrolite.textIn" (list . "name" "key" "value" "subPath") }}{{ end -}}
+  {{- end -}}
+  {{- range .auth.users -}}
+    {{- include "ferrolite.textIn" (list . "username" "password" "role") -}}
+    {{- if kindIs "slice" .roles -}}
+      {{- $roles := list -}}
+      {{- range .roles }}{{ $roles = append $roles (include "ferrolite.text" .) }}{{ end -}}
+      {{- $_ := set . "roles" $roles -}}
+    {{- end -}}
   {{- end -}}
   {{- range .env -}}
     {{- if kindIs "bool" .value }}{{ $_ := set . "value" (toString .value) }}{{ end -}}
@@ -55,6 +63,33 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $probe := mergeOverwrite (deepCopy (first .)) $own -}}
 {{- if or $own.exec $own.tcpSocket $own.grpc }}{{ $_ := unset $probe "httpGet" }}{{ end -}}
 {{- toYaml $probe -}}
+{{- end }}
+
+{{/*
+The update strategies with which to apply the StatefulSet `name`, in turn, as a JSON array. There is almost always one.
+
+Kubernetes adds `rollingUpdate` by itself, and refuses it beside OnDelete. A patch removes it with null. Server-side apply, which Helm 4 uses,
+removes only what it has set before and now leaves out, so the chart always sets it. Where an older chart has not, a first step does,
+and stops no pod.
+*/}}
+{{- define "ferrolite.strategies" -}}
+{{- $own := .Values.updateStrategy | default dict -}}
+{{- $steps := list -}}
+{{- if eq (toString $own.type) "OnDelete" -}}
+  {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .name -}}
+  {{- $applied := dict -}}
+  {{- range dig "metadata" "managedFields" list $installed -}}
+    {{- $fields := dig "fieldsV1" "f:spec" dict . -}}
+    {{- if and (eq .operation "Apply") (hasKey $fields "f:serviceName") }}{{ $applied = $fields }}{{ end -}}
+  {{- end -}}
+  {{- if and $applied (dig "spec" "updateStrategy" "rollingUpdate" "" $installed) (not (dig "f:updateStrategy" "f:rollingUpdate" "" $applied)) -}}
+    {{- $steps = list (dict "type" "RollingUpdate" "rollingUpdate" (dict "partition" 999999)) -}}
+  {{- end -}}
+  {{- $steps = append $steps (ternary (dict "type" "OnDelete" "rollingUpdate" nil) (dict "type" "OnDelete") (empty $applied)) -}}
+{{- else -}}
+  {{- $steps = list (dict "type" "RollingUpdate" "rollingUpdate" (merge (dict) ($own.rollingUpdate | default dict) (dict "partition" 0))) -}}
+{{- end -}}
+{{- toJson $steps -}}
 {{- end }}
 
 {{/*
@@ -84,10 +119,27 @@ So when it first stops a ready voter, only those with a lower number can still b
     {{- end -}}
     {{- /* If the quorum is lost already, the upgrade may be the repair. */ -}}
     {{- if and $stillDown (lt (mul 2 (len $down)) $running) (ge (mul 2 (add1 (len $stillDown))) $voters) -}}
-      {{- fail (printf "this upgrade would stop another voter while %s is not ready, which loses the quorum. Repair that first, or set updateStrategy.type=OnDelete and delete one pod at a time, or set allowDegradedUpgrade=true" (join " and " $stillDown)) -}}
+      {{- fail (printf "this upgrade would stop another voter while %s is not ready, which loses the quorum. Repair that first. Or set updateStrategy.type=OnDelete, delete the pods that are not ready, and then one more each time that all are ready. Or set allowDegradedUpgrade=true, and accept the outage" (join " and " $stillDown)) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
+{{- end }}
+
+{{/* The file of -auth for a list of entries. The only change is that everybody may ask /readyz. Its keys can be in any case. */}}
+{{- define "ferrolite.users" -}}
+{{- $entries := deepCopy . -}}
+{{- $hasEverybody := false -}}
+{{- range $entry := $entries -}}
+  {{- $spelt := dict "username" "username" "perms" "perms" -}}
+  {{- range keys $entry }}{{ $_ := set $spelt (lower .) . }}{{ end -}}
+  {{- if eq (get $entry $spelt.username | toString) "*" -}}
+    {{- $hasEverybody = true -}}
+    {{- $perms := get $entry $spelt.perms | default list -}}
+    {{- if not (kindIs "slice" $perms) }}{{ fail "in auth.users, the perms of the user * must be a list, such as [status]" }}{{ end -}}
+    {{- $_ := set $entry $spelt.perms (append $perms "ready" | uniq) -}}
+  {{- end -}}
+{{- end -}}
+{{- ternary $entries (append $entries (dict "username" "*" "perms" (list "ready"))) $hasEverybody | toJson -}}
 {{- end }}
 
 {{/* The files of the chart's own Secret, as a JSON object. */}}
@@ -97,14 +149,7 @@ So when it first stops a ready voter, only those with a lower number can still b
 {{- with .Values.follow.credentials }}{{ $_ := set $files "follow.secret" . }}{{ end -}}
 {{- with .Values.backup.config }}{{ $_ := set $files "backup.json" (toJson .) }}{{ end -}}
 {{- with .Values.restore.config }}{{ $_ := set $files "restore.json" (toJson .) }}{{ end -}}
-{{- with .Values.auth.users -}}
-  {{- $users := list -}}
-  {{- $public := list "ready" -}}
-  {{- range . -}}
-    {{- if eq .username "*" }}{{ $public = concat $public (default list .perms) | uniq }}{{ else }}{{ $users = append $users . }}{{ end -}}
-  {{- end -}}
-  {{- $_ := set $files "users.json" (append $users (dict "username" "*" "perms" $public) | toJson) -}}
-{{- end -}}
+{{- with .Values.auth.users }}{{ $_ := set $files "users.json" (include "ferrolite.users" .) }}{{ end -}}
 {{- toJson $files -}}
 {{- end }}
 
@@ -131,10 +176,10 @@ a new key would split its cluster, and new users would lock its clients out. Onl
   {{- if kindIs "invalid" $generates -}}
     {{- $generates = and (not $hasUsers) (or (hasKey $kept "password") (not (or $isOpen $isInstalled))) -}}
     {{- if not (or $generates $hasUsers $isOpen) -}}
-      {{- fail "this release has no users, and its nodes no longer start that way. Set auth.generate=true for a user admin with a new password, which your clients must then send, or set auth.users. Or set trustNetwork=true, so that whoever reaches the pods can still read and change all data" -}}
+      {{- fail "this release has no users, and its nodes no longer start that way. Set auth.generate=true for a user admin with a new password, which your clients must then send, or set auth.users and auth.joinAs. Or set trustNetwork=true, so that whoever reaches the pods can still read and change all data" -}}
     {{- end -}}
   {{- else if and $generates $hasUsers -}}
-    {{- fail "auth.generate cannot be used with users of your own: set only one" -}}
+    {{- fail "auth.generate cannot be used with users of your own: set only one. To change to your own, set auth.generate=false" -}}
   {{- end -}}
   {{- if $generates -}}
     {{- range $file := list "password" "node-password" -}}
@@ -142,7 +187,13 @@ a new key would split its cluster, and new users would lock its clients out. Onl
     {{- end -}}
     {{- $admin := dict "username" "admin" "password" $files.password "perms" (list "all") -}}
     {{- $node := dict "username" "node" "password" (get $files "node-password") "perms" (list "join" "join-read-only" "remove") -}}
-    {{- $_ := set $files "users.json" (list $admin $node (dict "username" "*" "perms" (list "ready")) | toJson) -}}
+    {{- $_ := set $files "users.json" (include "ferrolite.users" (list $admin $node)) -}}
+  {{- end -}}
+  {{- /* An existingSecret may name this very Secret, which must then lose nothing. */ -}}
+  {{- range $section, $entries := dict "clusterKey" (pick $kept "cluster.key") "auth" (omit $kept "cluster.key") -}}
+    {{- if eq (toString (get $.Values $section).existingSecret) (print $name "-generated") -}}
+      {{- range $file, $text := $entries }}{{ $_ := set $files $file (b64dec $text) }}{{ end -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- toJson $files -}}
@@ -159,7 +210,7 @@ a new key would split its cluster, and new users would lock its clients out. Onl
 {{- range $file, $section := $sections -}}
   {{- $existing := (get $.Values $section).existingSecret -}}
   {{- if and $existing (hasKey $own $file) -}}
-    {{- fail (printf "%s has both content and an existingSecret: set only one" $section) -}}
+    {{- fail (printf "%s has both content and an existingSecret: set only one. --reuse-values keeps the old one, so remove it from the output of `helm get values`, and pass that with -f instead" $section) -}}
   {{- else if or $existing (hasKey $own $file) -}}
     {{- $_ := set $secrets $file (default (include "ferrolite.name" $) $existing) -}}
   {{- end -}}

@@ -5,6 +5,7 @@
 {{- $reads := eq $role "reader" }}
 {{- $name := print (include "ferrolite.name" $) (ternary "-read" "" $reads) }}
 {{- $pod := include "ferrolite.pod" (dict "Values" $.Values "Release" $.Release "role" $role "name" $name) }}
+{{- range $strategy := include "ferrolite.strategies" (dict "Values" $.Values "Release" $.Release "name" $name) | fromJsonArray }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -18,10 +19,8 @@ spec:
   # No pod is ready before a quorum runs.
   podManagementPolicy: Parallel
   minReadySeconds: 5
-  {{- with $.Values.updateStrategy }}
   updateStrategy:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+    {{- toYaml $strategy | nindent 4 }}
   selector:
     matchLabels:
       {{- include "ferrolite.labels" $ | nindent 6 }}
@@ -59,4 +58,5 @@ spec:
           requests:
             storage: {{ $.Values.persistence.size | quote }}
   {{- end }}
+{{- end }}
 {{- end }}
