@@ -14,6 +14,8 @@ from pynode import NO_ANSWER, login
 from pyscript import ROOT, Failed, expect, output, wait
 
 CHART = "packaging/helm/ferrolite"
+OLD_CHART = f"old/{CHART}"
+RELEASE_0_7_0 = "bae9ac86"
 LIMIT_S = 900
 # The pods share a few cores, and no image may be pulled.
 SMALL = "--set resources.requests.cpu=10m,image.pullPolicy=Never --set 'extraArgs={-busy-poll=0}'"
@@ -27,6 +29,12 @@ def manual(heading, language="sh"):
     return re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
 
 
+def users(password, *more):
+    """The users that a cluster needs, for a file or for the chart."""
+    node = {"username": "node", "password": "k0P", "perms": ["join", "join-read-only", "remove"]}
+    return json.dumps([{"username": "admin", "password": password, "perms": ["all"]}, node, *more])
+
+
 def until(what, probe):
     return wait(what, probe, LIMIT_S, pause_s=2, despite=(Failed, *NO_ANSWER))
 
@@ -37,6 +45,20 @@ def call(address, path, body=None, method=None):
         connection.request(method or ("POST" if body else "GET"), path, body and json.dumps(body), {"Content-Type": "application/json"} | client.headers)
         answer = connection.getresponse()
         return answer.status, answer.read().decode()
+
+
+@contextlib.contextmanager
+def logged_in(headers):
+    before, client.headers = client.headers, headers
+    try:
+        yield
+    finally:
+        client.headers = before
+
+
+def is_open(address):
+    with logged_in({}):
+        return call(address, "/db/query?q=SELECT+1")[0] != 401
 
 
 def sql(address, statement, path="/db/execute"):
@@ -84,13 +106,43 @@ class Release:
         self.create_table()
         return notes
 
-    def log_in(self):
-        password = self.sh(manual("Kubernetes")[1])
+    def unpack_old(self):
+        """Puts the packaging of 0.7.0 into old/, and makes the key that it needs."""
+        self.sh(f"mkdir old; git -C '{ROOT}' archive {RELEASE_0_7_0} packaging | tar -x -C old")
+        self.sh("ferrolite key > cluster.key; kubectl create secret generic ferrolite-key --from-file=cluster.key")
+
+    def install_old(self, flags=""):
+        """0.7.0 without users. It ignores the variable, with which the current program can stand in for it."""
+        self.unpack_old()
+        self.sh("kubectl create configmap old --from-literal=FERROLITE_TRUST_NETWORK=true")
+        self.install(f"--set image.tag=old,clusterKey.existingSecret=ferrolite-key,envFrom[0].configMapRef.name=old {flags}", OLD_CHART)
+
+    def log_in(self, password=None):
+        password = password or self.sh(manual("Kubernetes")[1])
         client.headers = login("admin", password)
         self.env["RQLITE_USER"] = f"admin:{password}"
 
     def upgrade(self, flags):
         return self.sh(f"helm upgrade ferrolite {CHART} --reuse-values {flags}")
+
+    def refuses(self, flags, advice):
+        try:
+            said = self.upgrade(flags)
+        except Failed as refusal:
+            said = str(refusal)
+        expect("UPGRADE FAILED" in said and advice in said, said)
+
+    @contextlib.contextmanager
+    def down(self, pod):
+        """The finalizer keeps the pod terminating, however slow Helm is."""
+        self.sh(f"""kubectl patch pod {pod} -p '{{"metadata": {{"finalizers": ["example.com/hold"]}}}}'; kubectl delete pod {pod} --wait=false""")
+        try:
+            yield
+        finally:
+            self.sh(f"""kubectl patch pod {pod} -p '{{"metadata": {{"finalizers": null}}}}'""")
+
+    def all_are_ready(self, count):
+        until("all pods are ready", lambda: sum(map(is_ready, self.pods().values())) == count)
 
     def pods(self):
         return {pod["metadata"]["name"]: pod for pod in self.get("pods")["items"]}

@@ -11,40 +11,30 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 import pyscript
-from pyscript import ROOT, Failed, expect
-from release import CHART, Release, call, client, is_ready, local_rows, manual, until
+import remedies
+from pyscript import ROOT, expect
+from release import Release, call, is_open, is_ready, local_rows, manual, until, users
 
-RELEASE_0_7_0 = "bae9ac86"
 BACKUPS = "Back up and restore in Kubernetes"
 NODE = "10.200.0.1"
 S3_USER, S3_SECRET = "ferrolite", "not-a-secret"
 
 
 def upgrade(release):
-    """From the chart of 0.7.0 without users, then to generated users, and then to five voters and back."""
-    release.sh(f"mkdir old; git -C '{ROOT}' archive {RELEASE_0_7_0} packaging/helm | tar -x -C old")
-    release.sh("ferrolite key > cluster.key; kubectl create secret generic ferrolite-key --from-file=cluster.key")
-    # Both images have the current program, which must act as that of 0.7.0 at first.
-    as_old = """--set-json 'envFrom=[{"configMapRef": {"name": "old"}}]'"""
-    release.sh("kubectl create configmap old --from-literal=FERROLITE_TRUST_NETWORK=true")
-    release.install(f"--set readReplicas=1,clusterKey.existingSecret=ferrolite-key {as_old}", chart=f"old/{CHART}")
-    try:
-        said = release.upgrade("--set image.tag=2")
-    except Failed as refusal:
-        said = str(refusal)
-    expect("this release has no users" in said, said)
+    """From 0.7.0 without users, then to generated users, and then to five voters, back, and up again."""
+    release.install_old("--set readReplicas=1")
+    release.refuses("--reset-values", "set clusterKey as before, or pass --reuse-values")
+    release.refuses("--set image.tag=2", "this release has no users")
     with release.writing():
         release.upgrade("--set image.tag=2,trustNetwork=true --set-json 'envFrom=[]'")
         release.settle()
-    release.say("the chart of 0.7.0 is upgraded")
+    release.say("0.7.0 is upgraded")
 
     release.upgrade("--set trustNetwork=false,auth.generate=true")
     release.log_in()
     release.settle()
     release.has_all_writes()
-    admin, client.headers = client.headers, {}
-    expect(call(release.service(), "/db/query?q=SELECT+1")[0] == 401, "a stranger can read")
-    client.headers = admin
+    expect(not is_open(release.service()), "a stranger can read")
     release.say("it has users")
 
     before = release.processes(3)
@@ -57,8 +47,11 @@ def upgrade(release):
     release.upgrade("--set replicas=3")
     release.settle()
     release.has_voters(3)
-    release.write_some()
-    release.has_all_writes()
+    release.sh("kubectl delete pvc data-ferrolite-3 data-ferrolite-4")
+    with release.writing():
+        release.upgrade("--set replicas=4")
+        release.settle()
+        release.has_voters(4)
     expect(release.processes(3) == before, "a change of `replicas` has restarted a voter")
 
 
@@ -72,18 +65,18 @@ def guard(release):
         release.settle()
         release.say("the corrected tag is rolled out")
 
-        # The finalizer keeps the pod terminating, however slow Helm is.
-        release.sh("""kubectl patch pod ferrolite-0 -p '{"metadata": {"finalizers": ["example.com/hold"]}}'""")
-        release.sh("kubectl delete pod ferrolite-0 --wait=false")
-        try:
-            said = release.upgrade("--set image.tag=1")
-        except Failed as refusal:
-            said = str(refusal)
-        expect("ferrolite-0 is not ready, which loses the quorum" in said, said)
-        # This one restarts no pod.
-        release.upgrade("--set service.annotations.team=shop")
-        release.sh("""kubectl patch pod ferrolite-0 -p '{"metadata": {"finalizers": null}}'""")
+        with release.down("ferrolite-0"):
+            release.refuses("--set image.tag=1", "ferrolite-0 is not ready, which loses the quorum")
+            # This one restarts no pod.
+            release.upgrade("--set service.annotations.team=shop")
         release.settle()
+
+    with release.down("ferrolite-0"):
+        release.upgrade("--set image.tag=1,allowDegradedUpgrade=true")
+        until("the second voter stops", lambda: "ferrolite:1" in json.dumps(release.pods().get("ferrolite-2")))
+    release.settle()
+    release.write_some()
+    release.has_all_writes()
 
 
 def quorum(release):
@@ -101,7 +94,12 @@ def quorum(release):
     expect(call(reads, "/readyz")[0] == 503, "the read replica still has a leader")
     release.say("the read Service answers without a quorum")
 
-    said = release.sh("".join(manual("Recover a quorum in Kubernetes")))
+    recover(release)
+
+
+def recover(release, instead_of_helm=None):
+    *steps, helm = "".join(manual("Recover a quorum in Kubernetes")).splitlines()
+    said = release.sh("\n".join([*steps, instead_of_helm or helm]))
     expect("log ends" in said and "node ferrolite-1 begins a new cluster" in said, said)
     release.settle()
     release.has_voters(3)
@@ -131,6 +129,9 @@ def restore(release):
         back_up_and_lose_all(release)
         expect(until("a read", lambda: local_rows(release.service())) == release.written, "the restore lacks rows")
         until("the old read replica leaves its Service", lambda: not is_ready(release.pods()["ferrolite-read-0"]))
+        reader = release.pods()["ferrolite-read-0"]["status"]["podIP"]
+        status, dump = call(reader, "/db/backup?noleader&fmt=sql")
+        expect(status == 200 and dump.count("INSERT INTO") == len(release.written), f"the old read replica cannot be saved: {status} {dump}")
         release.sh(manual(BACKUPS)[0])
         release.settle()
         release.has_all_writes()
@@ -155,7 +156,47 @@ def late_restore(release):
     release.has_all_writes()
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (upgrade, late_restore, quorum, guard, restore)}
+def plain(release):
+    """Without Helm: from the manifest of 0.7.0 to that with users and backups, which then restores, recovers and grows."""
+    def apply(manifest, tag):
+        variables = "".join(f"            - {{name: FERROLITE_{it}}}\n" for it in ["BUSY_POLL, value: '0'", *["TRUST_NETWORK, value: 'true'"] * (tag == "old")])
+        manifest = manifest.replace("ferrolite:latest", f"localhost/ferrolite:{tag}").replace("cpu: 100m", "cpu: 10m").replace(" env:\n", f" env:\n{variables}")
+        (release.dir / "manifest.yaml").write_text(manifest)
+        release.sh("kubectl apply -f manifest.yaml")
+        release.settle()
+
+    release.unpack_old()
+    apply((release.dir / "old/packaging/kubernetes/cluster.yaml").read_text(), "old")
+    release.create_table()
+    (release.dir / "users.json").write_text(users("gW3", {"username": "*", "perms": ["ready"]}))
+    place = {"endpoint": f"http://{NODE}:9000", "access_key_id": S3_USER, "secret_access_key": S3_SECRET, "force_path_style": True}
+    place |= {"region": "eu-central-1", "bucket": "my-backups", "path": release.name}
+    (release.dir / "backup.json").write_text(json.dumps({"version": 1, "type": "s3", "continuous": True, "continue_if_missing": True, "sub": place}))
+    release.sh(f"{manual('Kubernetes')[-1].splitlines()[-1]}; kubectl create secret generic ferrolite-backup --from-file=backup.json")
+    release.log_in("gW3")
+    backs_up = "            - -auto-backup=/etc/ferrolite/backup.json\n"
+    manifest = (ROOT / "packaging/kubernetes/cluster-with-replicas-and-backups.yaml").read_text()
+    manifest = manifest.replace(backs_up, backs_up + backs_up.replace("auto-backup", "auto-restore"))
+    with release.writing():
+        apply(manifest, "1")
+    expect(not is_open(release.service()), "a stranger can read")
+    release.say("0.7.0 is upgraded")
+
+    back_up_and_lose_all(release)
+    release.sh(manual(BACKUPS)[0])
+    release.settle()
+    release.has_all_writes()
+    release.say("restored")
+
+    release.lose_volumes(0, 2)
+    recover(release, "kubectl apply -f manifest.yaml")
+    with release.writing():
+        apply(manifest.replace("replicas: 3", "replicas: 4").replace('replicas: "3"', 'replicas: "4"'), "1")
+        release.has_voters(4)
+
+
+# The longest come first.
+SCENARIOS = {it.__name__: it for it in (upgrade, plain, *remedies.SCENARIOS, guard, late_restore, quorum, restore)}
 
 
 def play(name, work, server):
@@ -176,6 +217,7 @@ def play(name, work, server):
 def main():
     parser = pyscript.arguments(__doc__)
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)}; default: all")
+    parser.add_argument("--jobs", type=int, default=3, help="how many run at once")
     args = parser.parse_args()
     expect(set(args.scenarios) <= set(SCENARIOS), f"the scenarios are {', '.join(SCENARIOS)}")
     # Anywhere else, kubectl could reach a cluster that matters.
@@ -185,7 +227,7 @@ def main():
         (work / "s3/my-backups").mkdir(parents=True)
         minio = ["minio", "server", "--address", f"{NODE}:9000", str(work / "s3")]
         env = os.environ | {"MINIO_ROOT_USER": S3_USER, "MINIO_ROOT_PASSWORD": S3_SECRET, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-        with pyscript.serving(minio, work / "minio.log", NODE, 9000, env=env), ThreadPool(2) as pool:
+        with pyscript.serving(minio, work / "minio.log", NODE, 9000, env=env), ThreadPool(args.jobs) as pool:
             passed = pool.map(lambda name: play(name, work, args.server), args.scenarios or list(SCENARIOS), chunksize=1)
     pyscript.conclude(passed)
 

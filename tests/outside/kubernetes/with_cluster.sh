@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # with_cluster.sh TOOLS RUNTIME PROGRAM COMMAND... runs a command in the network of a new Kubernetes with one node. Needs root.
 # TOOLS has Kubernetes, Helm, etcd and CoreDNS in bin/. RUNTIME has Debian's containerd, runc and CNI plugins, unpacked.
-# PROGRAM becomes the images localhost/ferrolite:1 and :2.
+# PROGRAM becomes the images localhost/ferrolite:1 and :2. The image :old has $OLD_PROGRAM, by default the same.
 #
 # The node has its own namespaces and no route out. Its root is an unprivileged user of the machine, so it can change
 # nothing machine-wide. All its processes and mounts end with its process 1.
@@ -40,18 +40,21 @@ pack() {
 
 # The image has the Dockerfile's entrypoint and user. Its other files come from this machine.
 make_images() {
-    local image=$work/ferrolite programs=(/usr/bin/{bash,dirname,grep,hostname,printenv,sed,sleep,tr})
+    local config='{"Entrypoint":["docker-entrypoint.sh"],"Cmd":["run"],"User":"1000:1000","WorkingDir":"/rqlite/file","Env":["PATH=/usr/bin"]}'
+    local old=${OLD_PROGRAM:-$program} image=$work/ferrolite programs=(/usr/bin/{bash,dirname,grep,hostname,printenv,sed,sleep,tr})
     mkdir -p "$work/pause" "$image"/{usr/bin,etc}
     echo 'int pause(void); int main(void) { for (;;) pause(); }' | cc -static -xc -o "$work/pause/pause" -
     pack "$work/pause" '"localhost/pause:1"' '{"Entrypoint":["/pause"],"User":"65535:65535"}'
     install "${programs[@]}" "$here"/../../../packaging/container/*.sh "$image/usr/bin"
     install --strip "$program" "$image/usr/bin/ferrolite"
-    ldd "${programs[@]}" "$program" | grep -o '/[^ :]* ' | sort -u | xargs cp --dereference --parents -t "$image"
+    ldd "${programs[@]}" "$program" "$old" | grep -o '/[^ :]* ' | sort -u | xargs cp --dereference --parents -t "$image"
     ln -s usr/bin "$image/bin"
     echo 'hosts: files dns' >"$image/etc/nsswitch.conf"
     install -d -o 1000 -g 0 -m 770 "$image/rqlite/file"
-    pack "$image" '"localhost/ferrolite:1","localhost/ferrolite:2"' \
-        '{"Entrypoint":["docker-entrypoint.sh"],"Cmd":["run"],"User":"1000:1000","WorkingDir":"/rqlite/file","Env":["PATH=/usr/bin"]}'
+    pack "$image" '"localhost/ferrolite:1","localhost/ferrolite:2"' "$config"
+    mv "$image" "$work/old"
+    install --strip "$old" "$work/old/usr/bin/ferrolite"
+    pack "$work/old" '"localhost/ferrolite:old"' "$config"
 }
 
 make_settings() (
@@ -131,7 +134,7 @@ END
     done
 }
 
-mkdir -p "$root"/{usr,tools,runtime,proc,sys,run,dev,old,tmp,images,var/log,var/lib} "$root"/volumes/v{1..50}
+mkdir -p "$root"/{usr,tools,runtime,proc,sys,run,dev,old,tmp,images,var/log,var/lib} "$root"/volumes/v{1..100}
 ln -s usr/{bin,sbin,lib,lib64} "$root"
 ln -s ../run "$root/var/run"
 make_images
