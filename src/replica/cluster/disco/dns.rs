@@ -2,8 +2,9 @@
 //! ports from SRV records.
 
 use super::lookup_thread::LookupThread;
-use super::resolver::{RESOLV_CONF, Resolver, Service};
+use super::resolver::{RESOLV_CONF, Resolver};
 use super::settings::Settings;
+use super::srv::Service;
 use super::{Discovery, DiscoveryError, list};
 use ferrolite_base::config::DiscoMode;
 use ferrolite_base::config::address::split_host_port;

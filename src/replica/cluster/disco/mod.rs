@@ -3,9 +3,10 @@
 //! with them.
 //!
 //! Reading order: `discovery` (the interface), this file (the choice of a mode), `settings`
-//! (`-disco-config`), `dns` (name servers) with `resolver` (SRV records), `registry` (a key that
-//! names the leader) with `consul` and `etcd`, `lan` (the local network), `lookup_thread` (nobody
-//! waits long for a server outside of the cluster), `warnings` (dubious settings).
+//! (`-disco-config`), `dns` (name servers) with `resolver` and `srv` (SRV records), `registry`
+//! (keys that name the leader and the members) with `consul` and `etcd`, `lan` (the local network),
+//! `lookup_thread` (nobody waits long for a server outside of the cluster), `warnings` (dubious
+//! settings).
 
 mod consul;
 pub(crate) mod discovery;
@@ -16,6 +17,7 @@ mod lookup_thread;
 pub mod registry;
 mod resolver;
 mod settings;
+mod srv;
 pub mod warnings;
 
 pub use discovery::Discovery;

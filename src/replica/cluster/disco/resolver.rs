@@ -2,10 +2,10 @@
 //! domains and time limits are those of `/etc/resolv.conf`, which is read anew each time.
 
 use super::DiscoveryError;
+use super::srv::{Service, invalid, read_response};
 use ferrolite_base::sys::files::if_found;
 use ferrolite_base::sys::random;
-use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, TYPE};
+use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, TYPE};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::{Duration, Instant};
@@ -33,9 +33,6 @@ pub struct Resolver {
     /// Rounds over all servers.
     attempts: usize,
 }
-
-/// A host name with a port.
-pub type Service = (String, u16);
 
 impl Resolver {
     /// # Errors
@@ -146,16 +143,12 @@ impl Resolver {
         query.questions.push(Question::new(owner, kind, class, false));
         let bytes = query.build_bytes_vec().map_err(io::Error::other)?;
         let until = Instant::now() + self.timeout;
-        if let Some(services) = read_response(&over_udp(server, &bytes, until)?, &query)? {
+        if let Some(services) = read_response(&over_udp(server, &bytes, until)?, &bytes)? {
             return Ok(services);
         }
         let response = over_tcp(server, &bytes, until)?;
-        read_response(&response, &query)?.ok_or_else(|| invalid("a truncated answer"))
+        read_response(&response, &bytes)?.ok_or_else(|| invalid("a truncated answer"))
     }
-}
-
-fn invalid(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.into())
 }
 
 fn name_timeout(error: io::Error) -> io::Error {
@@ -214,42 +207,11 @@ fn read_all(stream: &mut TcpStream, mut buffer: &mut [u8], until: Instant) -> io
     Ok(())
 }
 
-/// `None`: the response is truncated, and must be asked for over TCP.
-fn read_response(bytes: &[u8], query: &Packet) -> io::Result<Option<Vec<Service>>> {
-    let packet = Packet::parse(bytes).map_err(|it| invalid(format!("an invalid answer: {it}")))?;
-    let is_ours = packet.id() == query.id()
-        && packet.has_flags(PacketFlag::RESPONSE)
-        && packet.questions.first().is_none_or(|asked| {
-            let asked = asked.qname.to_string();
-            let wanted = query.questions[0].qname.to_string();
-            asked.eq_ignore_ascii_case(&wanted)
-        });
-    if !is_ours {
-        return Err(invalid("a response to a different query"));
-    }
-    if packet.has_flags(PacketFlag::TRUNCATION) {
-        return Ok(None);
-    }
-    match packet.rcode() {
-        RCODE::NoError => {}
-        RCODE::NameError => return Ok(Some(Vec::new())),
-        other => return Err(invalid(format!("it answers {other:?}"))),
-    }
-    let service = |record: &simple_dns::ResourceRecord| match &record.rdata {
-        // The target "." means that the service does not exist there.
-        RData::SRV(srv) if !srv.target.get_labels().is_empty() => {
-            Some((srv.target.to_string(), srv.port))
-        }
-        _ => None,
-    };
-    Ok(Some(packet.answers.iter().filter_map(service).collect()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use simple_dns::ResourceRecord;
-    use simple_dns::rdata::SRV;
+    use simple_dns::rdata::{RData, SRV};
+    use simple_dns::{RCODE, ResourceRecord};
     use std::net::TcpListener;
 
     #[test]
@@ -279,7 +241,8 @@ mod tests {
         reply.questions = query.questions.clone();
         if is_truncated {
             reply.set_flags(PacketFlag::TRUNCATION);
-        } else if name.to_string().starts_with("_x._tcp.found") {
+        }
+        if name.to_string().starts_with("_x._tcp.found") {
             for port in 1..=count {
                 let target = Name::new("h.example").expect("valid");
                 let srv = RData::SRV(SRV { priority: 0, weight: 0, port, target });
@@ -288,7 +251,12 @@ mod tests {
         } else {
             *reply.rcode_mut() = RCODE::NameError;
         }
-        reply.build_bytes_vec().expect("valid")
+        let mut bytes = reply.build_bytes_vec().expect("valid");
+        if is_truncated {
+            // In the middle of a record.
+            bytes.truncate(UDP_BYTES_MAX);
+        }
+        bytes
     }
 
     /// A name server for `queries` packets. Responses over UDP are cut off if there are many
