@@ -111,6 +111,11 @@ impl Admission {
         let this = Arc::clone(self);
         ask_who_responds(cx, &request, deadline).and_then(cx, move |cx, found| {
             let is_of_cluster = found.cluster == Some(cx.node().cluster());
+            // It looks for its members, and one of them once had the address of a node here.
+            if request.has_log && found.cluster.is_some() && !is_of_cluster {
+                let why = format!("node {} has the data of another cluster", request.id);
+                return Step::Done(Err(AdminError::Invalid(why)));
+            }
             if !is_same_incarnation {
                 // At the address of the member, a node without a cluster has replaced it.
                 let is_replaced = !moves && !is_of_cluster;

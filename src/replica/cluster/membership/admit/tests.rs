@@ -197,6 +197,18 @@ fn a_leader_that_has_heard_nobody_yet_takes_no_member_for_silent() {
 }
 
 #[test]
+fn a_member_of_another_cluster_is_refused() {
+    let dir = TempDir::new("admit-foreign");
+    let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1)]);
+    let cluster = Some(raft::ClusterId(!scene.node.cluster().0));
+    let info = NodeInfo { id: "b".to_owned(), cluster, ..NodeInfo::default() };
+    scene.fake_peers.open("127.0.0.1:2", info);
+    let join = JoinRequest { has_log: true, ..request("b", "127.0.0.1:2", 2) };
+    assert_eq!(refusal(&scene.cluster.admit(&join)), "node b has the data of another cluster");
+    assert!(scene.node.changes().is_empty());
+}
+
+#[test]
 fn an_older_clone_of_a_directory_is_refused() {
     let dir = TempDir::new("admit-clones");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
