@@ -1,6 +1,6 @@
 //! `-disco-mode=consul-kv`, with a real Consul that enforces ACLs.
 
-use super::registry::{Service, forms_and_follows_its_leader};
+use super::registry::{Service, comes_back_after_all_have_moved, forms_and_follows_its_leader};
 use super::tool::{Tool, wait_for_alarm};
 use crate::support::group::LIMIT;
 use crate::support::node::free_port;
@@ -58,6 +58,14 @@ fn a_cluster_forms_and_follows_its_leader() {
     let address = format!("127.0.0.1:{}", agent.port);
     let config = json!({"address": address, "datacenter": "dc1", "token": TOKEN});
     forms_and_follows_its_leader(&agent, "consul-kv", &config.to_string());
+}
+
+#[test]
+fn a_cluster_comes_back_after_all_nodes_have_moved() {
+    needs!("consul");
+    let agent = Agent::start();
+    let config = json!({"address": format!("127.0.0.1:{}", agent.port), "token": TOKEN});
+    comes_back_after_all_have_moved(&agent, "consul-kv", &config.to_string());
 }
 
 #[test]

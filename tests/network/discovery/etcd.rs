@@ -1,6 +1,6 @@
 //! `-disco-mode=etcd-kv`, with a real etcd.
 
-use super::registry::{Service, forms_and_follows_its_leader};
+use super::registry::{Service, comes_back_after_all_have_moved, forms_and_follows_its_leader};
 use super::tool::{Tool, wait_for_alarm};
 use crate::support::group::LIMIT;
 use crate::support::pki::Pki;
@@ -88,6 +88,14 @@ fn a_cluster_forms_and_follows_its_leader() {
     let config =
         json!({"endpoints": [format!("127.0.0.1:{dead}"), format!("127.0.0.1:{}", etcd.port)]});
     forms_and_follows_its_leader(&etcd, "etcd-kv", &config.to_string());
+}
+
+#[test]
+fn a_cluster_comes_back_after_all_nodes_have_moved() {
+    needs!("etcd");
+    let etcd = Etcd::start();
+    let config = json!({"endpoints": [format!("127.0.0.1:{}", etcd.port)]});
+    comes_back_after_all_have_moved(&etcd, "etcd-kv", &config.to_string());
 }
 
 #[test]

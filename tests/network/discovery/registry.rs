@@ -1,6 +1,7 @@
 //! What both key-value services must give.
 
 use crate::support::group::{Group, LIMIT, status};
+use crate::support::node::free_port;
 use crate::support::{Launch, TempDir, poll};
 use serde_json::{Value, json};
 
@@ -66,6 +67,49 @@ pub fn forms_and_follows_its_leader(service: &dyn Service, mode: &str, config: &
     group.wait_voters(4);
     group.assert_equal_copies(&["t"]);
     group.node(4).wait_for_log("discovery service returned 127.0.0.1:");
+}
+
+/// All nodes start at new addresses, and a node of another cluster has the old one of the leader.
+pub fn comes_back_after_all_have_moved(service: &dyn Service, mode: &str, config: &str) {
+    let mut group = Group::plan(&format!("{mode}-moved"));
+    let (mode, config) = (format!("-disco-mode={mode}"), format!("-disco-config={config}"));
+    for at in 0..4 {
+        let role = format!("-raft-non-voter={}", at == 3);
+        group.launches.push(group.launch(at, &[&mode, &config, &role, "-join-interval=200ms"]));
+        group.nodes.push(None);
+        group.restart(at);
+    }
+    group.wait_voters(3);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
+    group.assert_equal_copies(&["t"]);
+    let cluster = status(group.node(0), "lineage.cluster");
+    let mut stranger = Launch::new(&group.data(9), &["-node-id=stranger"]);
+    stranger.raft_port = group.launches[group.leader()].raft_port;
+
+    (0..4).for_each(|at| group.kill(at));
+    let stranger = stranger.start();
+    stranger.execute(r#"["CREATE TABLE other(x)"]"#);
+    for at in 0..4 {
+        group.launches[at].raft_port = free_port();
+        group.spawn(at);
+    }
+    group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());
+    let addresses = |node| {
+        let members = status(node, "store.nodes");
+        let addresses = members.as_array().into_iter().flatten().map(|it| it["addr"].to_string());
+        std::collections::BTreeSet::from_iter(addresses)
+    };
+    let expected = (0..4).map(|at| json!(group.raft_address(at)).to_string()).collect();
+    poll("the new addresses", LIMIT, || (addresses(group.node(0)) == expected).then_some(()));
+    poll("the key to name the leader", LIMIT, || {
+        let value: Value = serde_json::from_str(&service.read("rqlite/leader")?).ok()?;
+        (value["addr"] == group.raft_address(group.leader())).then_some(())
+    });
+    group.node(3).execute(r#"["INSERT INTO t VALUES(2)"]"#);
+    group.assert_equal_copies(&["t"]);
+    assert_eq!(group.node(1).number("SELECT sum(x) FROM t"), 3);
+    assert!(cluster.is_string() && status(group.node(2), "lineage.cluster") == cluster);
+    assert_eq!(addresses(&stranger).len(), 1);
 }
 
 #[test]

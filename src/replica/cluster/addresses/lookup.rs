@@ -1,7 +1,7 @@
 //! Where a running node finds other nodes, and whether its discovery service works.
 
 use crate::cluster::disco::DiscoveryError;
-use crate::cluster::runtime::step::{Context, Step, look_up};
+use crate::cluster::runtime::step::{Context, Step, exchange_addresses, look_up};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,6 +15,24 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 pub(in crate::cluster) struct PeerLookup {
     /// Why the last request to the discovery service failed.
     error: Mutex<Option<String>>,
+}
+
+type Found = Result<Vec<String>, DiscoveryError>;
+
+/// A registry names only the last leader, which is no help if all members have moved. The operator
+/// may have permitted only that key, so a failure here hides nothing else.
+fn with_registered(cx: &Context, found: Found) -> Step<Found> {
+    let leader = match found {
+        Ok(leader) if cx.has_registry => leader,
+        found => return Step::Done(found),
+    };
+    exchange_addresses().map(cx, |_, members| {
+        let members = members.unwrap_or_else(|error| {
+            log::warn!(target: "disco", "failed to exchange addresses with the other members: {error}");
+            Vec::new()
+        });
+        Ok([leader, members].concat())
+    })
 }
 
 impl PeerLookup {
@@ -31,7 +49,7 @@ impl PeerLookup {
     /// of `-join` may be as old as the node. The node itself is not, though all nodes may have the
     /// same list.
     pub(in crate::cluster) fn others(self: &Arc<Self>, cx: &Context) -> Step<Vec<String>> {
-        self.look_up(cx).map(cx, |cx, found| {
+        self.look_up(cx).then(cx, with_registered).map(cx, |cx, found| {
             let mut targets = found.unwrap_or_else(|error| {
                 log::warn!(target: "cluster-join", "provider lookup failed {error}");
                 Vec::new()
@@ -44,7 +62,7 @@ impl PeerLookup {
         })
     }
 
-    fn look_up(self: &Arc<Self>, cx: &Context) -> Step<Result<Vec<String>, DiscoveryError>> {
+    fn look_up(self: &Arc<Self>, cx: &Context) -> Step<Found> {
         let this = Arc::clone(self);
         look_up().map(cx, move |cx, found| {
             // The leader watches a registry, because only it writes there.

@@ -1,8 +1,8 @@
-//! A key in Consul, over its HTTP API. What the configuration leaves open comes from the variables
+//! Keys in Consul, over its HTTP API. What the configuration leaves open comes from the variables
 //! that Consul's own programs read (`CONSUL_HTTP_ADDR` and others).
 
 use super::DiscoveryError;
-use super::registry::{Entry, Key, REQUEST_TIME_MAX};
+use super::registry::{Entry, REQUEST_TIME_MAX, Store};
 use super::settings::{Settings, Tls, TlsKeys};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,10 +18,10 @@ const ADDRESS: &str = "127.0.0.1:8500";
 /// Reads must not come from a server that has fallen behind.
 const CONSISTENT: &str = "consistent";
 
-/// A client for the leader's key in Consul.
+/// A client for the cluster's keys in Consul.
 pub struct Consul {
     client: Client,
-    /// The URL of the key, without parameters.
+    /// The URL of each key, without its name.
     url: String,
     /// The datacenter, namespace and partition.
     scope: Vec<(&'static str, String)>,
@@ -103,7 +103,7 @@ impl Consul {
         let client =
             Client::new(ClientSettings { tls: tls.settings.clone(), ..ClientSettings::default() })
                 .map_err(|error| SettingsError::within("create Consul client", error))?;
-        let key = format!("{prefix}/leader");
+        let key = format!("{prefix}/");
         Ok(Consul {
             client,
             url: format!("{scheme}://{address}/v1/kv/{}", encode(key.trim_start_matches('/'), "/")),
@@ -114,8 +114,13 @@ impl Consul {
         })
     }
 
-    fn request(&self, method: &str, parameter: &str) -> Result<Request<'_>, DiscoveryError> {
-        let mut url = format!("{}?{parameter}", self.url);
+    fn request(
+        &self,
+        method: &str,
+        name: &str,
+        parameter: &str,
+    ) -> Result<Request<'_>, DiscoveryError> {
+        let mut url = format!("{}{name}?{parameter}", self.url);
         for (name, value) in &self.scope {
             url.push_str(&format!("&{name}={}", encode(value, "")));
         }
@@ -156,10 +161,10 @@ fn tls_of(
     keys.load()
 }
 
-impl Key for Consul {
-    fn read(&self) -> Result<Option<Entry>, String> {
+impl Store for Consul {
+    fn read(&self, name: &str) -> Result<Option<Entry>, String> {
         let response =
-            self.request("GET", CONSISTENT)?.send().map_err(|error| error.to_string())?;
+            self.request("GET", name, CONSISTENT)?.send().map_err(|error| error.to_string())?;
         if response.status() == 404 {
             return Ok(None);
         }
@@ -176,9 +181,9 @@ impl Key for Consul {
         entry().map(Some).ok_or_else(|| "not a valid Consul response".to_owned())
     }
 
-    fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
+    fn write(&self, name: &str, seen: Option<u64>, value: &str) -> Result<bool, String> {
         // With 0, Consul writes only if there is no such key.
-        let request = self.request("PUT", &format!("cas={}", seen.unwrap_or(0)))?;
+        let request = self.request("PUT", name, &format!("cas={}", seen.unwrap_or(0)))?;
         let response =
             request.body(value.as_bytes()).send().and_then(|response| response.ok()?.text());
         match response.map_err(|error| error.to_string())?.trim() {
@@ -203,10 +208,7 @@ mod tests {
 
     #[test]
     fn the_configuration_wins_over_the_environment_and_that_over_the_defaults() {
-        assert_eq!(
-            consul("{}", &[]).expect("valid").url,
-            "http://127.0.0.1:8500/v1/kv/my%20db/leader"
-        );
+        assert_eq!(consul("{}", &[]).expect("valid").url, "http://127.0.0.1:8500/v1/kv/my%20db/");
         let variables = [
             ("CONSUL_HTTP_ADDR", "https://c:1"),
             ("CONSUL_HTTP_TOKEN", "t"),

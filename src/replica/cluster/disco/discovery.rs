@@ -50,7 +50,7 @@ pub enum DiscoveryError {
     Lookup { name: String, cause: io::Error },
     #[error("lookup {name}: name server {server}: {cause}")]
     NameServer { name: String, server: SocketAddr, cause: io::Error },
-    /// There is no usable response. The traits `Discovery` and `Key` give only such a text.
+    /// There is no usable response. The traits `Discovery` and `Store` give only such a text.
     #[error("{0}")]
     NoResponse(String),
 }

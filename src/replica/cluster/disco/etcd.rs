@@ -1,7 +1,7 @@
-//! A key in etcd, over the JSON gateway of its version 3 API. There may be several servers: the
+//! Keys in etcd, over the JSON gateway of its version 3 API. There may be several servers: the
 //! first that responds counts.
 
-use super::registry::{Entry, Key, REQUEST_TIME_MAX};
+use super::registry::{Entry, REQUEST_TIME_MAX, Store};
 use super::settings::{Settings, TlsKeys};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -35,13 +35,13 @@ enum EtcdError {
     All(Vec<EtcdError>),
 }
 
-/// A client for the leader's key in etcd.
+/// A client for the cluster's keys in etcd.
 pub struct Etcd {
     client: Client,
     /// URLs without a path. The one that has responded last comes first.
     endpoints: Mutex<Vec<String>>,
-    /// In base64, as etcd wants it.
-    key: String,
+    /// What stands before the name of each key.
+    prefix: String,
     user: Option<(String, String)>,
     /// What the server has given for name and password. It becomes invalid after some time.
     token: Mutex<Option<String>>,
@@ -92,10 +92,15 @@ impl Etcd {
             client: Client::new(client)
                 .map_err(|it| SettingsError::within("create etcd client", it))?,
             endpoints: Mutex::new(endpoints),
-            key: STANDARD.encode(format!("/{}/leader", prefix.trim_start_matches('/'))),
+            prefix: format!("/{}/", prefix.trim_start_matches('/')),
             user: username.0.map(|user| (user, password)),
             token: Mutex::default(),
         })
+    }
+
+    /// In base64, as etcd wants it.
+    fn key(&self, name: &str) -> String {
+        STANDARD.encode(format!("{}{name}", self.prefix))
     }
 
     /// Asks one server after the other.
@@ -207,10 +212,10 @@ fn number(value: &Value) -> Option<u64> {
     value.as_str().map_or_else(|| value.as_u64(), |digits| digits.parse().ok())
 }
 
-impl Key for Etcd {
-    fn read(&self) -> Result<Option<Entry>, String> {
+impl Store for Etcd {
+    fn read(&self, name: &str) -> Result<Option<Entry>, String> {
         let response =
-            self.ask("kv/range", &json!({"key": self.key})).map_err(|it| it.to_string())?;
+            self.ask("kv/range", &json!({"key": self.key(name)})).map_err(|it| it.to_string())?;
         let Some(found) = response["kvs"].get(0) else { return Ok(None) };
         let value = STANDARD.decode(found["value"].as_str().unwrap_or_default()).ok();
         let entry = value.zip(number(&found["mod_revision"]));
@@ -218,13 +223,13 @@ impl Key for Etcd {
         Ok(Some(Entry { value, version }))
     }
 
-    fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
+    fn write(&self, name: &str, seen: Option<u64>, value: &str) -> Result<bool, String> {
         // A key that does not exist has version 0.
         let (target, field, number) =
             seen.map_or(("VERSION", "version", 0), |revision| ("MOD", "mod_revision", revision));
-        let mut unchanged = json!({"key": self.key, "result": "EQUAL", "target": target});
+        let mut unchanged = json!({"key": self.key(name), "result": "EQUAL", "target": target});
         unchanged[field] = json!(number.to_string());
-        let put = json!({"request_put": {"key": self.key, "value": STANDARD.encode(value)}});
+        let put = json!({"request_put": {"key": self.key(name), "value": STANDARD.encode(value)}});
         let response = self.ask("kv/txn", &json!({"compare": [unchanged], "success": [put]}));
         Ok(response.map_err(|error| error.to_string())?["succeeded"] == true)
     }
@@ -247,7 +252,10 @@ mod tests {
         assert_eq!(endpoints(text), ["http://a:1", "https://b:2"]);
         let text = r#"{"endpoints":["a:1"],"tls_config":{"insecure_skip_verify":true}}"#;
         assert_eq!(endpoints(text), ["https://a:1"]);
-        assert_eq!(STANDARD.decode(etcd("{}").expect("valid").key).expect("base64"), b"/db/leader");
+        assert_eq!(
+            STANDARD.decode(etcd("{}").expect("valid").key("leader")).expect("base64"),
+            b"/db/leader"
+        );
         for text in [r#"{"endpoints":"a:1"}"#, r#"{"dial-timeout":"5"}"#, r#"{"password":5}"#] {
             assert!(
                 etcd(text).is_err_and(|error| error.starts_with("create etcd config: ")),

@@ -1,5 +1,6 @@
-//! One key of a key-value service, which names the leader of a cluster. The first node that writes
-//! it founds the cluster; the others join the node that it names.
+//! Two keys of a key-value service. One names the leader of a cluster: the first node that writes
+//! it founds the cluster, and the others join the node that it names. In the other, members leave
+//! their addresses, so that they can elect a leader after all of them have moved.
 //!
 //! Every write depends on what was read before. So a node that has slept, or whose request was
 //! delayed, never replaces what somebody else has written meanwhile.
@@ -14,6 +15,7 @@ use ferrolite_base::config::{Config, DiscoConfig, DiscoMode};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::text::json_config::SettingsError;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -28,23 +30,31 @@ pub const REGISTER_INTERVAL: Duration = Duration::from_secs(3);
 /// The leader checks so often whether the key still names it.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A key in a service that can write depending on what is there.
-pub trait Key: Send + Sync + 'static {
+/// The names of the keys, which follow `-disco-key`. The first is rqlite's.
+const LEADER: &str = "leader";
+const MEMBERS: &str = "members";
+/// The key of the members keeps so many of the latest addresses.
+const ADDRESSES_MAX: usize = 500;
+/// Members that start together overwrite what the others have read.
+const WRITE_ATTEMPTS: usize = 5;
+
+/// A service that can write a key depending on what is there.
+pub trait Store: Send + Sync + 'static {
     /// Blocks for at most [`REQUEST_TIME_MAX`], as `write` does.
     ///
     /// # Errors
     /// There is no usable response.
-    fn read(&self) -> Result<Option<Entry>, String>;
+    fn read(&self, name: &str) -> Result<Option<Entry>, String>;
 
     /// Writes the value if the key has not changed since `seen` was read; `None` means that there
     /// was no key. Returns whether it was written.
     ///
     /// # Errors
     /// There is no usable response. The value may have been written or may still be.
-    fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String>;
+    fn write(&self, name: &str, seen: Option<u64>, value: &str) -> Result<bool, String>;
 }
 
-pub(super) fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, SettingsError> {
+pub(super) fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Store>, SettingsError> {
     let is_consul = matches!(disco.mode, DiscoMode::ConsulKv);
     let step = if is_consul { "create Consul config" } else { "create etcd config" };
     let settings = &Settings::read(disco).map_err(|error| SettingsError::within(step, error))?;
@@ -54,14 +64,14 @@ pub(super) fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, SettingsErro
     })
 }
 
-/// A key whose files, such as certificates, could not be read when a member started.
+/// A service whose files, such as certificates, could not be read when a member started.
 struct Deferred {
     disco: DiscoConfig,
-    opened: OnceLock<Arc<dyn Key>>,
+    opened: OnceLock<Arc<dyn Store>>,
 }
 
 impl Deferred {
-    fn key(&self) -> Result<&Arc<dyn Key>, SettingsError> {
+    fn key(&self) -> Result<&Arc<dyn Store>, SettingsError> {
         match self.opened.get() {
             Some(key) => Ok(key),
             None => open_key(&self.disco).map(|key| self.opened.get_or_init(|| key)),
@@ -69,13 +79,13 @@ impl Deferred {
     }
 }
 
-impl Key for Deferred {
-    fn read(&self) -> Result<Option<Entry>, String> {
-        self.key()?.read()
+impl Store for Deferred {
+    fn read(&self, name: &str) -> Result<Option<Entry>, String> {
+        self.key()?.read(name)
     }
 
-    fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
-        self.key()?.write(seen, value)
+    fn write(&self, name: &str, seen: Option<u64>, value: &str) -> Result<bool, String> {
+        self.key()?.write(name, seen, value)
     }
 }
 
@@ -123,10 +133,18 @@ impl Record {
     }
 }
 
-/// Reads and writes the key that names the cluster's leader.
+/// An item of the list in the key of the members. It is only a hint where to call.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Whereabouts {
+    cluster: String,
+    id: String,
+    addr: String,
+}
+
+/// Reads and writes the keys of a cluster.
 pub struct Registry {
     mode: DiscoMode,
-    key: Arc<dyn Key>,
+    key: Arc<dyn Store>,
     me: Record,
     lookup_thread: LookupThread,
     responded_at: Mutex<Option<SystemTime>>,
@@ -152,7 +170,7 @@ impl Registry {
         Registry::with(disco.mode, key, me).map_err(|error| error.to_string())
     }
 
-    fn with(mode: DiscoMode, key: Arc<dyn Key>, me: Record) -> std::io::Result<Registry> {
+    fn with(mode: DiscoMode, key: Arc<dyn Store>, me: Record) -> std::io::Result<Registry> {
         let lookup_thread = LookupThread::start()?;
         Ok(Registry { mode, key, me, lookup_thread, responded_at: Mutex::default() })
     }
@@ -165,7 +183,7 @@ impl Registry {
     fn ask<T: Send + 'static>(
         &self,
         cancel: &Cancel,
-        question: impl FnOnce(&dyn Key) -> Result<T, String> + Send + 'static,
+        question: impl FnOnce(&dyn Store) -> Result<T, String> + Send + 'static,
     ) -> Result<T, DiscoveryError> {
         let key = Arc::clone(&self.key);
         let response = self.lookup_thread.run(cancel, RESPONSE_TIME_MAX, move || question(&*key));
@@ -175,7 +193,7 @@ impl Registry {
     }
 
     fn read(&self, cancel: &Cancel) -> Result<Option<(Record, u64)>, DiscoveryError> {
-        let Some(entry) = self.ask(cancel, |key| key.read())? else { return Ok(None) };
+        let Some(entry) = self.ask(cancel, |key| key.read(LEADER))? else { return Ok(None) };
         let unusable =
             || "the key does not name a node: delete it, or use another -disco-key".into();
         let record = Record::from_bytes(&entry.value)
@@ -217,7 +235,7 @@ impl Registry {
             }
             let record = Record { founder: Some(founder), ..self.me.clone() };
             if self
-                .ask(cancel, move |key| key.write(None, &record.to_text()))
+                .ask(cancel, move |key| key.write(LEADER, None, &record.to_text()))
                 .map_err(|error| format!("failed to initialize as Leader: {error}"))?
             {
                 return Ok(Registration::Founder);
@@ -234,7 +252,7 @@ impl Registry {
     /// # Errors
     /// There is no response from the service.
     pub fn report(&self, cancel: &Cancel, leads: impl FnOnce() -> bool) -> Result<bool, String> {
-        let entry = self.ask(cancel, |key| key.read())?;
+        let entry = self.ask(cancel, |key| key.read(LEADER))?;
         let text = self.me.to_text();
         if !leads() {
             return Ok(false);
@@ -242,7 +260,44 @@ impl Registry {
         if entry.as_ref().is_some_and(|entry| entry.value == text.as_bytes()) {
             return Ok(true);
         }
-        Ok(self.ask(cancel, move |key| key.write(entry.map(|entry| entry.version), &text))?)
+        Ok(self
+            .ask(cancel, move |key| key.write(LEADER, entry.map(|entry| entry.version), &text))?)
+    }
+
+    /// Leaves the address of this member of `cluster`, and returns those that the others with these
+    /// `ids` have left. No new node reads them, so they never decide who founds or joins a cluster.
+    ///
+    /// # Errors
+    /// There is no usable response from the service.
+    pub fn exchange_addresses(
+        &self,
+        cluster: &str,
+        ids: &[String],
+        cancel: &Cancel,
+    ) -> Result<Vec<String>, DiscoveryError> {
+        let (id, addr) = (self.me.id.clone(), self.me.address.clone());
+        let own = Whereabouts { cluster: cluster.to_owned(), id, addr };
+        let mut others = Vec::new();
+        for _ in 0..WRITE_ATTEMPTS {
+            let entry = self.ask(cancel, |key| key.read(MEMBERS))?;
+            let listed = entry.as_ref().map(|it| serde_json::from_slice(&it.value)).transpose();
+            let unusable = |_| format!("the key {MEMBERS} holds no addresses: delete it");
+            let mut listed: Vec<Whereabouts> = listed.map_err(unusable)?.unwrap_or_default();
+            let is_listed = listed.contains(&own);
+            listed.retain(|it| it.cluster != own.cluster || it.id != own.id);
+            let members = listed.iter().filter(|it| it.cluster == cluster && ids.contains(&it.id));
+            others = members.map(|it| it.addr.clone()).collect();
+            if is_listed {
+                break;
+            }
+            listed.insert(0, own.clone());
+            listed.truncate(ADDRESSES_MAX);
+            let (seen, text) = (entry.map(|it| it.version), json!(listed).to_string());
+            if self.ask(cancel, move |key| key.write(MEMBERS, seen, &text))? {
+                break;
+            }
+        }
+        Ok(others)
     }
 }
 
@@ -274,27 +329,28 @@ pub mod testing {
     //! A key-value service in memory, for the tests of other modules too.
 
     use super::*;
+    use std::collections::BTreeMap;
 
-    /// One key. Responses can get lost.
+    /// Responses can get lost.
     #[derive(Default)]
     pub struct Memory {
-        entry: Mutex<Option<Entry>>,
+        entries: Mutex<BTreeMap<String, Entry>>,
         /// The next write happens, and its response is lost.
         pub loses_response: Mutex<bool>,
     }
 
-    impl Key for Memory {
-        fn read(&self) -> Result<Option<Entry>, String> {
-            Ok(self.entry.lock().clone())
+    impl Store for Memory {
+        fn read(&self, name: &str) -> Result<Option<Entry>, String> {
+            Ok(self.entries.lock().get(name).cloned())
         }
 
-        fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
-            let mut entry = self.entry.lock();
-            if entry.as_ref().map(|entry| entry.version) != seen {
+        fn write(&self, name: &str, seen: Option<u64>, value: &str) -> Result<bool, String> {
+            let mut entries = self.entries.lock();
+            if entries.get(name).map(|entry| entry.version) != seen {
                 return Ok(false);
             }
             let version = seen.unwrap_or(10) + 1;
-            *entry = Some(Entry { value: value.as_bytes().to_vec(), version });
+            entries.insert(name.to_owned(), Entry { value: value.as_bytes().to_vec(), version });
             match std::mem::take(&mut *self.loses_response.lock()) {
                 true => Err("timeout".to_owned()),
                 false => Ok(true),
@@ -338,17 +394,35 @@ mod tests {
     }
 
     #[test]
+    fn members_learn_the_latest_addresses_of_their_own_cluster_and_new_nodes_none() {
+        let (key, cancel) = (Arc::new(Memory::default()), Cancel::default());
+        let ids = ["a", "b", "c"].map(str::to_owned);
+        let exchange = |cluster, id, address| {
+            registry(&key, id, address).exchange_addresses(cluster, &ids, &cancel).unwrap()
+        };
+        assert!(exchange("x", "a", "a:2").is_empty());
+        assert!(exchange("y", "b", "stranger:2").is_empty());
+        assert_eq!(exchange("x", "removed", "r:2"), ["a:2"]);
+        assert_eq!(exchange("x", "b", "b:2"), ["a:2"]);
+        assert_eq!(exchange("x", "a", "a:3"), ["b:2"]);
+        let before = key.read(MEMBERS);
+        assert_eq!(exchange("x", "b", "b:2"), ["a:3"]);
+        assert_eq!(key.read(MEMBERS), before, "nothing new is not written");
+        assert_eq!(registry(&key, "d", "d:2").targets(&cancel), Ok(Vec::new()));
+    }
+
+    #[test]
     fn only_a_leader_names_itself_and_never_over_a_later_one() {
         let (key, cancel) = (Arc::new(Memory::default()), Cancel::default());
         let (a, b) = (registry(&key, "a", "a:2"), registry(&key, "b", "b:2"));
         assert_eq!(a.register(1, true, &cancel), Ok(Registration::Founder));
         assert_eq!(a.report(&cancel, || true), Ok(true));
-        let entry = key.read().expect("it answers").expect("it is there");
+        let entry = key.read(LEADER).expect("it answers").expect("it is there");
         let text = r#"{"id":"a","api_addr":"http://a:4001","addr":"a:2"}"#;
         let json = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("valid");
         assert_eq!(json(&entry.value), json(text.as_bytes()));
         assert_eq!(a.report(&cancel, || true), Ok(true));
-        assert_eq!(key.read(), Ok(Some(entry)), "nothing new is not written");
+        assert_eq!(key.read(LEADER), Ok(Some(entry)), "nothing new is not written");
 
         assert_eq!(b.report(&cancel, || false), Ok(false));
         assert_eq!(a.targets(&cancel), Ok(vec!["a:2".to_owned()]));

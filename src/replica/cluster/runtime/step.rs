@@ -53,6 +53,8 @@ pub enum Effect {
     },
     /// Ask the discovery service where other nodes may be.
     LookUp,
+    /// Leaves the address of this member in the registry, and reads those of the others.
+    ExchangeAddresses,
     /// Register with the key-value service.
     Register {
         founder: u64,
@@ -218,6 +220,10 @@ pub(in crate::cluster) fn ask_all(
 
 pub(in crate::cluster) fn look_up() -> Step<Result<Vec<String>, DiscoveryError>> {
     effect!(Effect::LookUp => Targets)
+}
+
+pub(in crate::cluster) fn exchange_addresses() -> Step<Result<Vec<String>, DiscoveryError>> {
+    effect!(Effect::ExchangeAddresses => Targets)
 }
 
 pub(in crate::cluster) fn register(

@@ -123,7 +123,9 @@ impl Tasks {
                 };
                 (Wait::Responses(calls.into_iter().map(ask).collect()), now + timeout)
             }
-            Effect::LookUp => at_once(Outcome::Targets(Ok(self.state.settings.flags.join.clone()))),
+            Effect::LookUp | Effect::ExchangeAddresses => {
+                at_once(Outcome::Targets(Ok(self.state.settings.flags.join.clone())))
+            }
             Effect::Register { .. } => unreachable!("there is no registry"),
             Effect::Resolve { address, .. } => {
                 // Every host exists, if its name is possible.

@@ -114,6 +114,14 @@ impl Cluster {
             Effect::LookUp => {
                 Outcome::Targets(self.discovery.targets(&self.cancel).map_err(Into::into))
             }
+            Effect::ExchangeAddresses => {
+                let registry = self.discovery.registry().expect("only a registry keeps addresses");
+                let node = self.state.node();
+                let members = node.configuration().members;
+                let ids = Vec::from_iter(members.iter().map(|it| it.id.0.to_string()));
+                let cluster = node.cluster().to_string();
+                Outcome::Targets(registry.exchange_addresses(&cluster, &ids, &self.cancel))
+            }
             Effect::Register { founder, is_voter } => {
                 let registry =
                     self.discovery.registry().expect("only a registry is registered with");
