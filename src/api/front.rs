@@ -190,7 +190,17 @@ impl Front {
         }
         let caller = basic::caller(head.headers);
         let origin = Origin::new(head.peer.ip());
-        let verdict = self.authorize(route, head, &caller, origin);
+        let (route, verdict) = match self.authorize(route, head, &caller, origin) {
+            // Without a password, a client may be waiting for the challenge before it sends one.
+            AccessDecision::Refused
+                if let Some(narrow) = router::to_find_nodes(head)
+                    && access.knows(&caller, origin)
+                    && streams::admission(access, &caller, origin) == AccessDecision::Permitted =>
+            {
+                (narrow, AccessDecision::Permitted)
+            }
+            verdict => (route, verdict),
+        };
         // These responses reveal whether the password is right, even if the route is open to all.
         let shows_user = || {
             route.permissions == [Permission::Changes]

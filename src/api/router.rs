@@ -10,7 +10,8 @@ use crate::handlers::edge;
 use crate::handlers::outbox::{device, member};
 use crate::handlers::{
     activity, admin, backup, backups, boot, changes, console, debug, execute, import, leader,
-    licenses, load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
+    licenses, load, metrics, nodes, openapi, peers, query, readyz, remove, request, sql, status,
+    verify,
 };
 use crate::headers::{JSON, TEXT};
 use crate::reply::ApiReply;
@@ -136,6 +137,12 @@ pub(crate) fn find_for(head: &HeadView<'_>, path: &str) -> Option<&'static Route
     if has_statements { Some(&STATEMENTS) } else { find(path) }
 }
 
+/// The route for a user who may run SQL but lacks `status`, if the request is one with which a
+/// client finds the nodes. With any parameter it is not, so a script never reads a wrong value.
+pub(crate) fn to_find_nodes(head: &HeadView<'_>) -> Option<&'static Route> {
+    FINDING_NODES.iter().find(|route| route.matches(head.path) && head.query.is_empty())
+}
+
 /// Whether the body of a request to this path may be a whole database.
 pub fn takes_database(path: &str) -> bool {
     // This runs for every request, so it avoids a search of the table.
@@ -230,6 +237,13 @@ use Permission::{
 
 static STATEMENTS: Route =
     route("/", Exact, POST, &[], streams::handle).measured(&HRANA).called_by(Hrana).spell_checked();
+
+#[rustfmt::skip]
+static FINDING_NODES: [Route; 2] = [
+    route("/status", Exact, GET, &[], peers::status)
+        .typed(JSON).counted(&vars::http::NUM_STATUS).called_by(Monitors),
+    route("/nodes", Exact, GET, &[], peers::nodes).typed(JSON).called_by(Monitors),
+];
 
 /// The first match is used, so that the order matters.
 #[rustfmt::skip]

@@ -22,6 +22,7 @@ pub mod metrics;
 pub mod nodes;
 pub(crate) mod openapi;
 pub(crate) mod outbox;
+pub mod peers;
 pub mod query;
 pub mod readyz;
 pub mod remove;

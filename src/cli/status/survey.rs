@@ -6,6 +6,9 @@ use ferrolite_transport::client::ClientSettings;
 use serde_json::Value;
 use std::time::Duration;
 
+/// The whole document. Without a parameter, a user who lacks the permission gets a part of it.
+const STATUS: &str = "/status?key=";
+
 /// The responses, as they came.
 pub(super) struct Survey {
     /// `/status` of the node that was named.
@@ -32,7 +35,7 @@ pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Surve
     let (caller, base) = access.caller(url, settings)?;
     let asker = NodeClient { caller, timeout };
 
-    let own = asker.get(&base, "/status")?;
+    let own = asker.get(&base, STATUS)?;
     ensure!(own["build"].is_object(), "{base} does not answer as a node does");
     let fleet = asker.get(&base, "/edges").unwrap_or_default();
     let edges = fleet["edges"].as_array().cloned().unwrap_or_default();
@@ -79,7 +82,7 @@ impl NodeClient {
                 "{api} was not asked, because the password would not be encrypted"
             ));
         }
-        self.get(api, "/status").map_err(|error| format!("{error:#}"))
+        self.get(api, STATUS).map_err(|error| format!("{error:#}"))
     }
 
     fn get(&self, base: &str, path: &str) -> Result<Value> {

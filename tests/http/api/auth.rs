@@ -153,7 +153,7 @@ fn only_a_request_with_a_password_can_decline_the_challenge() {
     for (sent, is_challenged) in
         [(&headers[..], false), (&headers[..1], true), (&headers[1..], true)]
     {
-        let answer = node.call_with("GET", "/status", sent, b"");
+        let answer = node.call_with("GET", "/metrics", sent, b"");
         assert_eq!(
             (answer.status, answer.header("Www-Authenticate").is_some()),
             (if is_challenged { 401 } else { 403 }, is_challenged)
@@ -169,6 +169,35 @@ fn the_console_learns_a_name_and_its_permissions_only_with_the_right_password() 
         let answer = node.call_with("GET", "/console/", &[("Authorization", &login)], b"");
         assert_eq!(answer.header("X-Ferrolite-User"), Some(name));
         assert_eq!(answer.header("X-Ferrolite-Permissions"), Some(held));
+    }
+}
+
+/// gorqlite sends these two requests when it connects.
+#[test]
+fn a_user_who_may_run_sql_finds_the_nodes_and_learns_no_more() {
+    let node = node(
+        r#"{"*": ["ready"], "q": ["query"], "e": ["execute"], "b": ["backup"], "s": ["status"]}"#,
+    );
+    let get = |user: &str, path: &str| call_as(&node, user, "GET", path, "");
+    let id = get("s", "/status").reply.json()["store"]["leader"]["node_id"].clone();
+    let name = id.as_str().expect("the whole document");
+    let url = get("s", "/nodes").reply.json()[name]["api_addr"].clone();
+    assert!(!name.is_empty() && url.is_string());
+    for user in ["q", "e"] {
+        let note = "the rest needs the permission status";
+        let status = json!({"note": note, "store": {"leader": {"node_id": id}}});
+        assert_eq!(get(user, "/status").reply.json(), status);
+        let nodes = json!({name: {"api_addr": url, "leader": true, "reachable": true}});
+        assert_eq!(get(user, "/nodes").reply.json(), nodes);
+        for path in ["/status?key=os", "/status?key=", "/status/x", "/nodes?ver=2", "/edges"] {
+            assert_eq!(get(user, path).status, 401, "{path}");
+        }
+    }
+    let open = super::auth::node(r#"{"*": ["ready", "query"]}"#);
+    for path in ["/status", "/nodes"] {
+        assert_eq!(get("b", path).status, 401);
+        assert_eq!(open.call("GET", path, "").status, 401);
+        assert_eq!(call_as(&open, "made-up", "GET", path, "").status, 401);
     }
 }
 

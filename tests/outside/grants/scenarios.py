@@ -267,15 +267,18 @@ def grants_open_no_other_route(cluster: Realm) -> None:
     role = [{"role": "operator", "perms": ["ui", "backup"]}, {"username": "bob", "password": "secret", "roles": ["operator"]}]
     cluster.set_users(user("ann", "*:read,insert,update,delete", perms=[]) + role)
     closed = ["GET /db/backup", "GET /db/backup?fmt=sql&tables=open", "POST /db/load", "POST /boot", "GET /db/activity",
-              "DELETE /db/activity/1", "GET /status", "GET /nodes", "GET /metrics", "GET /debug/vars", "GET /console/", "POST /snapshot",
-              "POST /reap", "POST /verify", "GET /db/changes", "GET /db/changes?q=SELECT+1", "DELETE /remove", "POST /leader"]
+              "DELETE /db/activity/1", "GET /status?key=os", "GET /nodes?ver=2", "GET /metrics", "GET /debug/vars", "GET /console/",
+              "POST /snapshot", "POST /reap", "POST /verify", "GET /db/changes", "GET /db/changes?q=SELECT+1", "DELETE /remove", "POST /leader"]
     for node in NODES:
         ann, bob = cluster.caller("ann", node), cluster.caller("bob", node)
         for line in closed:
             expect(ann.call(*line.split())[0], 401, line)
+        # With these two, a client finds the nodes.
+        expect(list(json.loads(ann.call("GET", "/status")[1])["store"]), ["leader"], "/status")
+        expect([sorted(it) for it in json.loads(ann.call("GET", "/nodes")[1]).values()], [["api_addr", "leader", "reachable"]] * 2, "/nodes")
         for path in ("/export/1", "/sync/1/1/2"):
             expect(ann.call("GET", path)[0] >= 400, True, f"{path} is refused")
-        for path, status in (("/console/", 200), ("/db/backup?fmt=sql", 200), ("/db/query?q=SELECT+1", 401)):
+        for path, status in (("/console/", 200), ("/db/backup?fmt=sql", 200), ("/db/query?q=SELECT+1", 401), ("/status", 401), ("/nodes", 401)):
             expect(bob.call("GET", path)[0], status, f"{path} with the permissions of a role")
 
 
