@@ -51,6 +51,7 @@
 //! | `upgrade` | `node::upgrade` |
 //! | `clock` | `coordinator::status::clock_skew` |
 //! | `links` | `coordinator::status::follower_links` |
+//! | `users` | `coordinator::status::users` |
 //! | `suspect` | `node::repair::suspect` |
 //! | `import` | `backup::rqlite::first_start` |
 //! | `backup`, `backup-read` | `backup::periodic::service` |

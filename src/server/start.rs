@@ -69,7 +69,7 @@ pub(super) fn start(
     source.adopt(config.adopted.clone());
     let parts = api::Parts {
         listeners,
-        access,
+        access: Arc::clone(&access),
         https,
         discovery,
         following,
@@ -91,6 +91,7 @@ pub(super) fn start(
         cluster: &cluster,
         net: &net,
         coordinator: &coordinator,
+        access: &access,
         restore: plans.restore.as_ref(),
         restore_error: plans.restore_error.clone(),
         is_archived: plans.archive.is_some(),

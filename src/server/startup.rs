@@ -3,6 +3,7 @@
 
 use crate::build_info::COMMIT;
 use anyhow::{Context, Error, Result, bail};
+use ferrolite_base::auth::AccessControl;
 use ferrolite_base::config::Config;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::cluster::open::{Files, Opener, StartError, is_unused, settle};
@@ -11,7 +12,7 @@ use ferrolite_replica::cluster::{Cluster, Watched, identity};
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::coordinator::status::leadership::LeadershipReport;
 use ferrolite_replica::coordinator::status::upgrade::UpgradeReport;
-use ferrolite_replica::coordinator::status::{clock_skew, follower_links};
+use ferrolite_replica::coordinator::status::{clock_skew, follower_links, users};
 use ferrolite_replica::coordinator::write::idempotency::IdempotencyReport;
 use ferrolite_replica::node::history::change_list;
 use ferrolite_replica::node::history::epoch::Epoch;
@@ -43,6 +44,7 @@ pub(crate) struct Startup<'a> {
     pub cluster: &'a Arc<Cluster>,
     pub net: &'a Net,
     pub coordinator: &'a Coordinator,
+    pub access: &'a Arc<AccessControl>,
     /// The backup with which a new cluster begins.
     pub restore: Option<&'a Restore>,
     /// Why the file of `-auto-restore` cannot be used. A node with data does not need it.
@@ -149,6 +151,8 @@ impl Startup<'_> {
         clock_skew::watch(self.coordinator, node.handle(), self.net.handle(), last_write_us)
             .context(FAILED)?;
         follower_links::watch(node.handle(), self.net.handle(), self.config.node_id.clone())
+            .context(FAILED)?;
+        users::watch(self.coordinator, node.handle(), self.net.handle(), Arc::clone(self.access))
             .context(FAILED)?;
         if let Some(changes) = changes {
             node.handle().require_changes(changes);

@@ -99,15 +99,23 @@ fn it_logs_in_and_says_why_it_has_no_answer() {
     let users = json!([
         {"username": "*", "perms": ["ready"]},
         {"username": "ann", "password": "secret", "perms": ["status"]},
+        {"username": "app", "password": "secret", "perms": ["query"], "transaction_mode": "exclusive"},
     ]);
     std::fs::write(&file, users.to_string()).expect("writable");
-    let node = Node::start(&dir.path().join("n1"), &[&format!("-auth={}", file.display())]);
-    for (flags, advice) in [(&[][..], "-user"), (&["-user", "ann:x"], "the password is wrong")] {
+    let auth = format!("-auth={}", file.display());
+    let node = Node::start(&dir.path().join("n1"), &[&auth, "-fk", "-transaction-mode=concurrent"]);
+    for (flags, advice) in [
+        (&[][..], "-user"),
+        (&["-user", "ann:x"], "the password is wrong"),
+        (&["-user", "app:secret"], "permission"),
+    ] {
         let (code, _, error) = status(node.port(), flags);
         assert!(code == 1 && error.contains(advice), "{error}");
     }
     let (_, out, error) = status(node.port(), &["-user", "ann:secret"]);
     assert!(out.contains("leader"), "{out}{error}");
+    let settings = "Transactions:  concurrent, exclusive for 1 user\nForeign keys:  on\n";
+    assert!(out.contains(settings), "{out}");
     let report = wait_for(free_port(), "a report", |_| true);
     assert!(report["ok"] == false && report["error"].is_string(), "{report}");
 }

@@ -8,6 +8,7 @@ use super::{interfaces, store_status};
 use crate::front::{Api, ApiCall};
 use crate::params::Flag;
 use crate::reply::{self, ApiReply};
+use ferrolite_base::auth::Callers;
 use ferrolite_base::config::build_info;
 use ferrolite_base::sys::machine::process;
 use ferrolite_base::sys::{admission, budget, descriptors};
@@ -70,6 +71,7 @@ fn document(api: &Api) -> Value {
         "os": os(),
         "reload": reload(api),
         "runtime": runtime(api),
+        "transaction_mode": transaction_mode(api),
     });
     let members = document.as_object_mut().expect("the document is an object");
     if let Some(time) = api.coordinator.last_backup() {
@@ -186,6 +188,15 @@ fn runtime(api: &Api) -> Value {
         "num_cpu": cpus,
         "num_goroutine": threads,
         "version": api.program.toolchain,
+    })
+}
+
+/// The mode of a user without one of their own, and how many users have each.
+fn transaction_mode(api: &Api) -> Value {
+    let default = api.access.transaction_mode(&Callers::default());
+    json!({
+        "default": default.unwrap_or(api.config.transaction_mode).name(),
+        "users": api.access.users_by_transaction_mode(),
     })
 }
 

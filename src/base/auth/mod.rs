@@ -9,6 +9,7 @@
 //! - `file`, `password`, `roles`: read the file; `users` holds the result
 //! - `authenticator`: checks passwords, with `cache` (recent results), `attempts` (the rate limit),
 //!   `hash_queue` (turns for slow hashes) and `recheck` (fast checks after a reload)
+//! - `digest`: compares the users of two nodes
 //! - `names`: audit lines, and decisions by a name alone
 //!
 //! Requests are admitted in two places: `api::front` checks a client's request, and
@@ -19,6 +20,7 @@ mod attempts;
 mod authenticator;
 mod cache;
 mod caller;
+mod digest;
 mod file;
 mod hash_queue;
 mod names;
@@ -33,6 +35,7 @@ mod users;
 
 pub use attempts::Origin;
 pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials, OwnUser};
+pub use digest::{UsersDifference, UsersDigest};
 pub use file::{CredentialFile, FileError};
 pub use operation::Operation;
 pub use permission::Permission;

@@ -114,6 +114,11 @@ impl PasswordHash {
         Ok(PasswordHash { cost, salt, hash })
     }
 
+    /// It depends on the password, the salt and the cost.
+    pub(super) fn output(&self) -> &[u8] {
+        &self.hash
+    }
+
     /// Whether `password` has this hash. It takes as long for every password.
     pub fn fits(&self, password: &str) -> bool {
         let mut found = vec![0; self.hash.len()];

@@ -4,7 +4,7 @@
 
 use super::Credentials;
 use super::cache::AuthResult;
-use super::users::{Secret, User, Users};
+use super::users::{Proven, Secret, User, Users};
 
 impl Users {
     pub(super) fn inherit(&mut self, before: &Users) {
@@ -25,7 +25,9 @@ impl Users {
     /// Notes that the slow hash has accepted this password.
     pub(super) fn prove(&self, caller: &Credentials, key: &[u8; blake3::KEY_LEN]) {
         if let Some(user) = self.named.get(caller.username()) {
-            user.proven.get_or_init(|| blake3::keyed_hash(key, caller.password().as_bytes()));
+            let password = caller.password().as_bytes();
+            let (keyed, plain) = (blake3::keyed_hash(key, password), blake3::hash(password));
+            user.proven.get_or_init(|| Proven { keyed, plain });
         }
     }
 
@@ -49,7 +51,7 @@ impl Users {
     ) -> Option<AuthResult> {
         let given = blake3::keyed_hash(key, caller.password().as_bytes());
         let user = self.named.get(caller.username())?;
-        let is_right = *user.proven.get()? == given;
+        let is_right = user.proven.get()?.keyed == given;
         Some(if is_right { AuthResult::Valid(user.permissions) } else { AuthResult::Invalid })
     }
 }

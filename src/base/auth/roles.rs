@@ -26,17 +26,24 @@ pub(super) struct Role {
 pub(super) struct LazyGrants {
     role: Role,
     merged: OnceLock<Arc<Grants>>,
+    digest: OnceLock<u64>,
 }
 
 impl LazyGrants {
     pub fn get(&self) -> Arc<Grants> {
-        let merge = || {
-            let mut tables = TableRights::default();
-            self.role.tables.iter().for_each(|more| tables.add(more));
-            let [reads, writes] = self.role.may_query_and_execute();
-            Arc::new(Grants::new(tables, reads, writes))
-        };
-        Arc::clone(self.merged.get_or_init(merge))
+        Arc::clone(self.merged.get_or_init(|| Arc::new(self.merge())))
+    }
+
+    /// It does not keep the grants, which most users of a fleet never need on this node.
+    pub fn digest(&self) -> u64 {
+        *self.digest.get_or_init(|| self.merge().digest().get())
+    }
+
+    fn merge(&self) -> Grants {
+        let mut tables = TableRights::default();
+        self.role.tables.iter().for_each(|more| tables.add(more));
+        let [reads, writes] = self.role.may_query_and_execute();
+        Grants::new(tables, reads, writes)
     }
 }
 
@@ -51,7 +58,8 @@ impl Combinations {
             return None;
         }
         let key = (role.tables.iter().map(Arc::as_ptr).collect(), role.may_query_and_execute());
-        let new = || Arc::new(LazyGrants { role, merged: OnceLock::new() });
+        let new =
+            || Arc::new(LazyGrants { role, merged: OnceLock::new(), digest: OnceLock::new() });
         Some(Arc::clone(self.0.entry(key).or_insert_with(new)))
     }
 }

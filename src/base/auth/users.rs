@@ -20,14 +20,23 @@ use std::time::Instant;
 pub(super) struct User {
     /// `None` if nobody can log in as this user.
     pub password: Option<Secret>,
-    /// A fast hash of the password, once the slow one has accepted it.
-    pub proven: OnceLock<blake3::Hash>,
+    /// Set once the slow hash has accepted a password.
+    pub proven: OnceLock<Proven>,
     pub permissions: Permissions,
     /// The user's grants together with everybody's. `None` if the user is not restricted.
     pub grants: Option<Arc<LazyGrants>>,
     /// When the user expires, in microseconds since the Unix epoch.
     pub expires_us: Option<i64>,
     pub transaction_mode: Option<TransactionMode>,
+}
+
+/// Fast hashes of a password.
+#[derive(Clone)]
+pub(super) struct Proven {
+    /// With the key of this process.
+    pub keyed: blake3::Hash,
+    /// As in [`Secret::Plain`], and so equal on all nodes.
+    pub plain: blake3::Hash,
 }
 
 /// A password as it is kept in memory.

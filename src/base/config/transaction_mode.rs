@@ -13,12 +13,15 @@ impl TransactionMode {
     /// For error messages.
     pub(crate) const NAMES: &str = "standard, concurrent or exclusive";
 
-    pub(crate) fn from_name(name: &str) -> Option<TransactionMode> {
-        match name {
-            "standard" => Some(TransactionMode::Standard),
-            "concurrent" => Some(TransactionMode::Concurrent),
-            "exclusive" => Some(TransactionMode::Exclusive),
-            _ => None,
+    pub fn name(self) -> &'static str {
+        match self {
+            TransactionMode::Standard => "standard",
+            TransactionMode::Concurrent => "concurrent",
+            TransactionMode::Exclusive => "exclusive",
         }
+    }
+
+    pub(crate) fn from_name(name: &str) -> Option<TransactionMode> {
+        [Self::Standard, Self::Concurrent, Self::Exclusive].into_iter().find(|it| it.name() == name)
     }
 }

@@ -21,6 +21,9 @@ pub(super) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     handover: Option<String>,
     feature_level: Option<u64>,
+    foreign_keys: Option<bool>,
+    /// That of the node that was named. Release 0.7.0 does not tell it.
+    transaction_mode: Option<Value>,
     members: Vec<MemberState>,
     /// The part `edge` of `/status`, if the node is an edge replica.
     edge: Option<Value>,
@@ -48,6 +51,7 @@ struct MemberState {
     reachable: bool,
     /// Entries that it lacks of those that the leader has committed.
     lag_entries: Option<u64>,
+    transaction_mode: Option<Value>,
 }
 
 #[derive(Serialize)]
@@ -108,6 +112,15 @@ fn backups_of(status: &Value) -> Vec<Backup> {
     kinds.into_iter().filter_map(of_kind).collect()
 }
 
+/// Such as "standard, exclusive for 1 user".
+fn describe_mode(mode: &Value) -> String {
+    let counts = mode["users"].as_object().into_iter().flatten();
+    let others = counts.filter(|(name, _)| mode["default"] != **name).map(|(name, count)| {
+        format!(", {name} for {count} {}", if *count == 1 { "user" } else { "users" })
+    });
+    text(&mode["default"]).into_iter().chain(others).collect()
+}
+
 impl Member {
     fn known_status(&self) -> Option<&Value> {
         self.status.as_ref()?.as_ref().ok()
@@ -131,6 +144,10 @@ impl Member {
             version: version.map(|it| it.rsplit("+ferrolite.").next().unwrap_or(&it).to_owned()),
             reachable: entry["reachable"] == true,
             lag_entries: committed.zip(index).map(|(all, own)| all.saturating_sub(own)),
+            transaction_mode: self
+                .known_status()
+                .and_then(|it| it.get("transaction_mode"))
+                .cloned(),
         }
     }
 }
@@ -183,6 +200,8 @@ impl Report {
             leader: leader.and_then(|leader| text(&leader.entry["id"])),
             handover: leader.and_then(|it| text(&it.known_status()?["leadership"]["reason"])),
             feature_level: own["upgrade"]["level"].as_u64(),
+            foreign_keys: own["store"]["db_conf"]["fk_constraints"].as_bool(),
+            transaction_mode: own.get("transaction_mode").cloned(),
             members: states,
             edge,
             outbox: own.get("outbox").cloned(),
@@ -195,18 +214,29 @@ impl Report {
     }
 
     fn write_members(&self, out: &mut String) -> fmt::Result {
-        let row = |MemberState { id, role, url, version, reachable, lag_entries }: &MemberState| {
-            let lag = match lag_entries {
-                _ if !reachable => "unreachable".to_owned(),
-                Some(entries) => entries.to_string(),
-                None => "-".to_owned(),
+        let row =
+            |MemberState { id, role, url, version, reachable, lag_entries, .. }: &MemberState| {
+                let lag = match lag_entries {
+                    _ if !reachable => "unreachable".to_owned(),
+                    Some(entries) => entries.to_string(),
+                    None => "-".to_owned(),
+                };
+                let [url, version] = [url, version].map(|it| it.as_deref().unwrap_or("-"));
+                [id, *role, url, version, &lag].map(|it| escape_controls(it, &[]).into_owned())
             };
-            let [url, version] = [url, version].map(|it| it.as_deref().unwrap_or("-"));
-            [id, *role, url, version, &lag].map(|it| escape_controls(it, &[]).into_owned())
-        };
         let rows: Vec<_> = self.members.iter().map(row).collect();
         let lines = columns::aligned(["id", "role", "url", "version", "lag"], &rows);
         writeln!(out, "{}\n", lines.join("\n"))
+    }
+
+    /// Each member has its own, so those that differ are named.
+    fn transaction_modes(&self) -> Vec<String> {
+        let own = self.transaction_mode.as_ref().map(describe_mode);
+        let other = |member: &MemberState| {
+            let mode = describe_mode(member.transaction_mode.as_ref()?);
+            (own.as_ref() != Some(&mode)).then(|| format!("on {}: {mode}", member.id))
+        };
+        own.iter().cloned().chain(self.members.iter().filter_map(other)).collect()
     }
 
     pub fn write(&self, out: &mut String) -> fmt::Result {
@@ -228,6 +258,10 @@ impl Report {
             line("Leader", self.leader.as_deref().unwrap_or("none"))?;
             self.handover.iter().try_for_each(|reason| line("Handover", reason))?;
             self.feature_level.iter().try_for_each(|it| line("Feature level", &it.to_string()))?;
+            self.transaction_modes().iter().try_for_each(|mode| line("Transactions", mode))?;
+            if let Some(are_on) = self.foreign_keys {
+                line("Foreign keys", if are_on { "on" } else { "off" })?;
+            }
             match self.backups.as_deref() {
                 None => line("Last backup", "unknown")?,
                 Some([]) => line("Last backup", "no automatic backups are configured")?,
@@ -312,6 +346,15 @@ mod tests {
             assert_eq!(text.matches("b: the certificate of -").count(), count, "{text}");
             assert_eq!(found["ok"], true);
         }
+    }
+
+    #[test]
+    fn a_member_with_another_transaction_mode_is_named() {
+        let users = json!({"concurrent": 2, "exclusive": 1, "standard": 5});
+        let status = json!({"transaction_mode": {"default": "standard", "users": users}});
+        let (found, text) = report(member("b", true, Some(Ok(status))));
+        let line = "Transactions:  on b: standard, concurrent for 2 users, exclusive for 1 user\n";
+        assert!(found["ok"] == true && text.contains(line), "{text}");
     }
 
     #[test]

@@ -125,6 +125,7 @@ pub struct Coordinator {
     pub services: status::services::Services,
     pub demands: backup::backup_now::Demands,
     alarm_registry: AlarmRegistry,
+    users_reports: Arc<status::users::Reports>,
     watches_leader: Once,
     /// This node is no read replica, and has had no leader for longer than an election takes.
     is_cut_off: AtomicBool,
@@ -155,6 +156,7 @@ impl Coordinator {
             services: Default::default(),
             demands: Default::default(),
             alarm_registry: AlarmRegistry::default(),
+            users_reports: Arc::default(),
             watches_leader: Once::new(),
             is_cut_off: AtomicBool::new(false),
             lag: read::readiness::Lag::default(),

@@ -11,3 +11,4 @@ mod space_queue;
 mod space_reclaim;
 mod space_small_writes;
 mod space_writes;
+mod users;

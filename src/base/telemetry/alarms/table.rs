@@ -199,6 +199,10 @@ alarms! {
         "A changed users file, certificate or key was rejected. The old one stays in force, with \
          its passwords, and the next start would fail."
         => "Correct the file. The node reads it again within seconds.";
+    UsersDiffer("users_differ", "users", None)
+        "For a minute, a member has had other users, rights or passwords than the leader, whose \
+         log names them. Two hashes of one password count until its user has logged in on both nodes."
+        => "Give all nodes the same file of `-auth`.";
     CertificateExpired("certificate_expired", "tls", None)
         "The certificate of the API or of this node, an intermediate or a CA has expired, so new \
          connections with clients or peers fail."

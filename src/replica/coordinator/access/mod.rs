@@ -62,6 +62,7 @@ pub(super) fn needs(
         | PeerRequest::SpaceForLoad { .. }
         | PeerRequest::HasApplied { .. }
         | PeerRequest::Archived { .. }
+        | PeerRequest::Users(_)
         | PeerRequest::Readiness => Needs::Nothing,
         // Nodes of other clusters may ask these too.
         PeerRequest::History(_)

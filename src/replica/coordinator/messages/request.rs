@@ -3,6 +3,7 @@
 use crate::coordinator::activity::CancelTarget;
 use crate::coordinator::stop::Freeze;
 use crate::node::space::free_space::SpaceReport;
+use ferrolite_base::auth::UsersDigest;
 use ferrolite_transport::net::call::{Call, CallWithCredentials};
 use raft::Index;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ const FREEZE_WRITES: &str = "freeze-writes";
 const FREEZE_OFF: &str = "freeze-off";
 const LINKS: &str = "{}";
 const SPACE_PREFIX: &str = "room ";
+const USERS_PREFIX: &str = "users ";
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum PeerRequest {
@@ -35,6 +37,8 @@ pub(crate) enum PeerRequest {
     HasApplied { node: String, index: u64 },
     /// Asks the leader how far its log is archived, and whether it should `hurry` with the rest.
     Archived { hurry: bool },
+    /// Tells the leader which users a member has.
+    Users(UsersDigest),
     /// Asks which history the node has.
     History(HistoryQuestion),
     /// Asks which voters the node cannot reach or has not heard.
@@ -100,6 +104,7 @@ impl PeerRequest {
             Self::Archived { hurry } => space(json!({"hurry": hurry})),
             Self::SpaceForLoad { bytes } => space(json!({"load": bytes})),
             Self::HasApplied { node, index } => space(json!({"applied": index, "node": node})),
+            Self::Users(digest) => Call::Activity(format!("{USERS_PREFIX}{}", json!(digest))),
             Self::History(question) => Call::History(json!(question).to_string()),
             Self::Links => Call::History(LINKS.to_owned()),
             Self::Probe(members) => Call::History(json!({"probe": members}).to_string()),
@@ -116,6 +121,9 @@ impl PeerRequest {
             Call::Activity(text) if text == FLEET => Self::Fleet(None),
             Call::Activity(ref text) if let Some(order) = text.strip_prefix(RETRY_PREFIX) => {
                 Self::Fleet(Some(order.to_owned()))
+            }
+            Call::Activity(ref text) if let Some(digest) = text.strip_prefix(USERS_PREFIX) => {
+                Self::Users(serde_json::from_str(digest).ok()?)
             }
             Call::Activity(text) if text == STOP => Self::Stop(None),
             Call::Activity(text) if text == FREEZE_QUEUE => Self::Stop(Some(Freeze::Queue)),

@@ -52,6 +52,11 @@ fn requests_keep_their_bytes() {
         (activity(write, false), ACTIVITY, r#"["cancel write","w"]"#),
         (PeerRequest::Fleet(None), ACTIVITY, r#"["edges",""]"#),
         (PeerRequest::Fleet(Some("1f van".into())), ACTIVITY, "retry-edges 1f van"),
+        (
+            PeerRequest::Users(serde_json::from_str(r#"{"7": [1, 2, null]}"#).unwrap()),
+            ACTIVITY,
+            r#"users {"7":[1,2,null]}"#,
+        ),
         (PeerRequest::Stop(None), ACTIVITY, "stop"),
         (PeerRequest::Stop(Some(Freeze::Queue)), ACTIVITY, "freeze-queue"),
         (PeerRequest::Stop(Some(Freeze::Writes)), ACTIVITY, "freeze-writes"),

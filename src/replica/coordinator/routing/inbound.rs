@@ -131,6 +131,10 @@ impl Service for Inbound {
             PeerRequest::Space(report) => {
                 reply.send(self.as_member(|node| free_space::on_report(node, from, report)))
             }
+            PeerRequest::Users(digest) => {
+                let reports = &coordinator.users_reports;
+                reply.send(self.as_member(|node| reports.receive(node, from, digest)))
+            }
             PeerRequest::Archived { hurry } => {
                 reply.send(self.as_member(|node| archived::on_question(node, hurry)))
             }

@@ -3,7 +3,7 @@
 //!
 //! `services` holds each [`Service`] that adds a part to `/status`, such as `leadership`, `links`
 //! and `upgrade`. `alarms` collects the alarms, `clock_skew` and `follower_links` watch clocks and
-//! connections, and `fleet` lists the edge replicas.
+//! connections, `users` compares the members' users, and `fleet` lists the edge replicas.
 
 pub(super) mod alarms;
 pub mod clock_skew;
@@ -13,6 +13,7 @@ pub mod leadership;
 pub(super) mod links;
 pub(super) mod services;
 pub mod upgrade;
+pub mod users;
 
 use super::routing::leaderless;
 use super::space::write_limits;
