@@ -179,7 +179,7 @@ class Values(Case):
         users = [
             {"role": "sensor", "tables": {"readings": ["insert"]}, "_version": 1.5},
             {"Username": "a", "password": "<&>", "roles": ["sensor"], "transaction_mode": "exclusive", "comment": {"by": None}},
-            {"username": "b", "perms": ["of-a-later-release"], "of_a_later_release": 5},
+            {"username": "b", "perms": ["of-a-later-release"], "Note": 5},
         ]
         self.assertEqual(passed(json.dumps(users)), [*users, everybody])
         self.assertEqual(passed("[{username: '*', roles: [guest]}]"), [everybody | {"roles": ["guest"]}])
@@ -202,6 +202,7 @@ class Values(Case):
         for values, text in {
             "replica: 5": "replica",
             "image: {tag: 1.10}": "tag",
+            "auth: {users: [{username: a, permissions: [all]}]}": "permissions",
             "auth: {users: [{username: a, password: no}]}": "password",
             "auth: {users: [{username: '*', perms: status}]}": "must be a list",
             "auth: {users: [{username: a, password: 123456789012345678901}]}": "put it in quotes",

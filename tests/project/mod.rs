@@ -1,5 +1,6 @@
 //! The project itself: house rules, dependencies, and the examples of the manual.
 
+mod chart;
 mod dependencies;
 mod docs;
 mod reference;

@@ -35,7 +35,7 @@ auth:
   # true adds that user to an installed release, and false removes it.
   generate: null
   # The users and roles of the file of -auth. The chart only adds that everybody may ask /readyz, for the probes.
-  # The nodes check them: after a mistake, a running node keeps its old users and raises the alarm reload, and no pod starts.
+  # Helm checks the keys. After a wrong value, a running node keeps its old users and raises the alarm reload, and no pod starts.
   users: []
   # Or a Secret with the entry users.json, in which the user "*" has the permission "ready".
   existingSecret: ""
