@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::{access, clock};
 use ferrolite_base::text::time;
+use ferrolite_base::text::url::without_secrets;
 use ferrolite_services::backup::continuous::catalog::Moment;
 use ferrolite_services::backup::continuous::{
     RestoreOptions, RestoreTarget, parse_cluster, restore,
@@ -144,17 +145,22 @@ pub(super) fn options<const N: usize>(args: &ParsedArgs) -> Result<(RestoreOptio
 /// The operands, with the destination of the backups in place of a site or of a missing source.
 fn with_source<const N: usize>(args: &ParsedArgs) -> Result<[String; N]> {
     let given = &args.line.operands;
-    // Whoever names only a source has forgotten what follows it.
+    // Whoever names only a source has forgotten what follows it. A target must be empty.
     let is_source = |word: &String| {
         let path = Path::new(word);
-        word.contains("://") || path.is_file() || !matches!(backups_of(path), Ok(None))
+        let mut entries = path.read_dir().into_iter().flatten().flatten();
+        word.contains("://") || path.is_file() || entries.any(|it| it.file_name() != "lost+found")
     };
-    if given.len() + 1 == N
-        && !given.iter().any(is_source)
-        && let Some(source) = default_backups()?
-    {
-        let mut operands = [source].into_iter().chain(given.iter().cloned());
-        return Ok(std::array::from_fn(|_| operands.next().expect("they were counted")));
+    if given.len() + 1 == N {
+        if let Some(word) = given.iter().find(|it| is_source(it)) {
+            let Command { name, operands, .. } = args.command;
+            let word = without_secrets(word);
+            bail!("missing argument: {name} needs {operands}, and {word} can only be the source");
+        }
+        if let Some(source) = default_backups()? {
+            let mut operands = [source].into_iter().chain(given.iter().cloned());
+            return Ok(std::array::from_fn(|_| operands.next().expect("they were counted")));
+        }
     }
     let mut operands: [String; N] = args.operands::<N>()?.clone();
     if let Some(source) = backups_of(Path::new(&operands[0]))? {

@@ -20,7 +20,7 @@ fn a_refused_command_changes_nothing() {
         &dir,
         "ferrolite init one a; ferrolite init site a b; ferrolite user password site app
         ferrolite user add -perms all -expires 2099-01-01 site guest; touch site/taken.env
-        for it in json yaml env; do cp -a site $it; done
+        for it in json yaml env spare; do cp -a site $it; done; cp -a site/a spare/a.bak
         echo , >> json/b/users.json; echo 'a: [' >> yaml/prometheus.yml
         echo 'RQLITE_HOST=\"' >> env/monitor.env",
     );
@@ -43,6 +43,10 @@ fn a_refused_command_changes_nothing() {
         ("user remove site admin", "the last admin"),
         ("user remove site bob", "no user bob"),
         ("user password site app", "app.v2 already replaces app"),
+        ("user password -now site app", "end the old password: ferrolite user remove site app"),
+        ("user add site api.v2", "Use api-v2"),
+        ("retire spare a", "spare/a and spare/a.bak have the same node-id"),
+        ("init spare c", "move the spare one out"),
         ("user password -perms all site admin", "cannot be used with"),
         ("user password yaml monitor", "invalid YAML"),
         ("retire site c", "no host c, only a, b"),
@@ -104,7 +108,7 @@ scrape_configs:
     );
     assert_eq!(read(&dir, "staging.env"), "RQLITE_USER=monitor:other\n");
     succeed(&dir, "test -L site/c/users.json; test $(stat -c %a site/b/* | sort -u) = 640");
-    succeed(&dir, "test ! -e site/a; ls site/set-aside/*/{a/node.key,bob.env,prometheus.yml}");
+    succeed(&dir, "ls site/a/retired site/set-aside/*/{bob.env,prometheus.yml}");
 }
 
 #[test]
@@ -161,9 +165,9 @@ fn backups_are_found_by_the_site_or_by_the_variables_of_its_admin() {
         ferrolite shell 'INSERT INTO t VALUES (7)' 'DELETE FROM t'; ferrolite backup-now
         ferrolite undo $(ferrolite log -match 'delete from t' | awk '/DELETE/ {{print $1}}') | grep INSERT
         ferrolite verify; ferrolite restore newest
-        FERROLITE_BACKUPS= ferrolite backups; FERROLITE_CA_CERT= ferrolite backups
-        FERROLITE_BACKUPS=file:///other ferrolite backups 2>&1 | grep 'but the hosts of'
-        ferrolite restore file://$PWD/nas 2>&1 | grep 'missing argument'"#
+        for source in file://$PWD/nas nas site; do
+            ferrolite restore $source 2>&1 | grep 'missing argument'
+        done"#
     );
     succeed(&dir, &script);
 }
@@ -179,20 +183,133 @@ fn a_file_in_place_of_a_directory_gets_the_way_to_load_it() {
         free_port_pair(),
         free_port_pair()
     );
-    for line in [
-        "@",
-        &serve,
-        "check @",
-        "recover @",
-        "import @ new",
-        "restore b.db @",
-        "init @ a",
-        "user list @",
-        "retire @ a",
-    ] {
+    for line in ["@", &serve, "check @", "recover @", "import @ new"] {
         for (file, way) in [("app.db", "'.restore app.db'"), ("a.csv", "'.import a.csv TABLE'")] {
             let (status, text) = shell(&dir, &format!("ferrolite {}", line.replace('@', file)));
             assert!(status != Some(0) && text.contains(way), "{line}: {text}");
         }
     }
+    succeed(&dir, "ferrolite init site a");
+    for (line, error) in [
+        ("check site/a/ferrolite.toml", "-config site/a DIRECTORY"),
+        ("import site/a/users.json new", "Not a directory"),
+        ("retire site/admin.env a", "a site is a directory"),
+        ("init app.db a", "a site is a directory"),
+        ("restore b.db app.db", "app.db"),
+    ] {
+        let (status, text) = shell(&dir, &format!("ferrolite {line}"));
+        assert!(status != Some(0) && text.contains(error), "{line}: {text}");
+        assert!(!text.contains("ferrolite shell"), "{line}: {text}");
+    }
+}
+
+/// Runs a script that must succeed, and print all the parts.
+fn prints(dir: &TempDir, script: &str, parts: &[&str]) -> String {
+    let text = succeed(dir, script);
+    assert!(parts.iter().all(|part| text.contains(part)), "{script}: {text}");
+    text
+}
+
+#[test]
+fn a_host_that_keeps_its_old_users_is_named() {
+    let dir = TempDir::new("site-left-out");
+    succeed(&dir, "ferrolite init site a b c d:5001; mv site/d_5001 .; cp -a site/a before");
+    let warning = "d_5001 has no folder in site, so it keeps its old users";
+    prints(&dir, "ferrolite user remove site monitor", &[warning]);
+    prints(&dir, "ferrolite retire site d_5001", &[".remove d_5001"]);
+    succeed(&dir, "! grep -r --exclude-dir set-aside d:500 site");
+
+    // A node may still run from the folder.
+    succeed(&dir, "rm -r before; cp -a site/a before");
+    prints(&dir, "ferrolite retire site a", &["kill it", "    rm -r site/a\n"]);
+    prints(&dir, "ferrolite user password -now site app", &["site/a is retired, so it keeps"]);
+    prints(&dir, "! ferrolite init site a", &["delete the folder first"]);
+    succeed(&dir, "ferrolite init site e; diff -r -x retired before site/a; rm -r site/a");
+    succeed(&dir, "! grep -r --exclude-dir set-aside a:400 site");
+    assert!(!succeed(&dir, "ferrolite user add site bob").contains("warning"));
+}
+
+#[test]
+fn each_step_of_a_change_of_password_names_what_remains() {
+    let dir = TempDir::new("site-change");
+    succeed(&dir, "ferrolite init site a");
+    prints(&dir, "ferrolite user password site app", &["change the name to app.v2"]);
+    prints(&dir, "ferrolite user password -now site app.v2", &["app keeps its own password"]);
+    let parts = ["set aside: site/app.dotenv, site/app.env", "app remains", "Copy its files back"];
+    prints(&dir, "ferrolite user remove site app.v2", &parts);
+    prints(&dir, "ferrolite user password site app", &["site/app.env, site/app.dotenv"]);
+    prints(&dir, "ferrolite user remove site app", &["app.v2 remains"]);
+}
+
+#[test]
+fn independent_users_are_no_change_of_password() {
+    let dir = TempDir::new("site-versions");
+    succeed(&dir, "ferrolite init site a");
+    let users = [("api.v1", "query"), ("api.v2", "query"), ("api.v3", "all")].map(|(name, it)| {
+        format!(r#"{{"username": "{name}", "password": "x", "perms": ["{it}"]}}"#)
+    });
+    write(&dir, "a/users.json", &format!("[{}]", users.join(",")));
+    prints(&dir, "ferrolite user password site api.v1", &["new name api.v1.v2"]);
+    prints(&dir, "ferrolite user password site api.v2", &["new name api.v4"]);
+}
+
+#[test]
+fn another_admin_takes_the_place_of_the_first() {
+    let dir = TempDir::new("site-admin");
+    succeed(&dir, "ferrolite init -backup file:///nas site a b; ferrolite user add site ann");
+    succeed(&dir, "ferrolite user add -perms all site bob; ferrolite user remove site admin");
+    for line in ["retire site a", "init site c"] {
+        prints(&dir, &format!("ferrolite {line}"), &["    . site/bob.env\n"]);
+    }
+    let has_backups = |name| read(&dir, name).contains("file:///nas");
+    assert_eq!(["ann.env", "bob.env"].map(has_backups), [false, true]);
+}
+
+#[test]
+fn the_default_file_of_compose_follows_and_has_no_needless_quotes() {
+    let dir = TempDir::new("site-dotenv");
+    succeed(&dir, "ferrolite init site a; cp site/app.dotenv site/.env");
+    for (password, word) in [("a!b", "app:a!b"), ("a b", "'app:a b'"), ("ab", "app:ab")] {
+        succeed(&dir, &format!("echo '{password}' | ferrolite user password -ask -now site app"));
+        assert!(read(&dir, ".env").contains(&format!("RQLITE_USER={word}\n")), "{password}");
+        assert_eq!(read(&dir, ".env"), read(&dir, "app.dotenv"));
+    }
+    prints(&dir, "ferrolite user remove site app", &["site/.env logs in as app"]);
+}
+
+#[test]
+fn the_backups_of_another_cluster_are_never_the_default() {
+    let dir = TempDir::new("site-other");
+    succeed(
+        &dir,
+        "mkdir nas-a nas-b far-a far-c; ferrolite init c a
+        for it in a b; do ferrolite init -backup file://$PWD/nas-$it $it $it; done
+        sed -i /BACKUPS/d b/admin.env; cp c/admin.env b/other.env; cp -a b edited
+        echo FERROLITE_BACKUPS=file:///other >> edited/admin.env
+        for it in a c; do mv $it/admin.env $it/ca.pem far-$it; rm -r $it; done",
+    );
+    for (line, expected) in [
+        ("ferrolite backups", "nas-a"),
+        (". b/admin.env; ferrolite backups", "nas-b"),
+        (". far-c/admin.env; ferrolite backups", "missing argument"),
+        ("RQLITE_HOST=https://b:4001 ferrolite backups", "missing argument"),
+        ("FERROLITE_CA_CERT=b/ca.pem ferrolite backups", "missing argument"),
+        ("ferrolite backups b/other.env", "names no backups"),
+        ("ferrolite backups edited/admin.env", "but the hosts of"),
+    ] {
+        let (_, text) = shell(&dir, &format!("set -a; . far-a/admin.env; {line}"));
+        assert!(text.contains(expected), "{line}: {text}");
+        assert_eq!(text.contains("nas-a"), expected == "nas-a", "{line}: {text}");
+    }
+}
+
+#[test]
+fn a_group_that_cannot_be_kept_passes_no_rights_to_another() {
+    needs!("strace");
+    let dir = TempDir::new("site-group");
+    succeed(&dir, "ferrolite init site a b; chmod 640 site/a/users.json");
+    let script = r#"strace -o trace -e inject=fchown:error=EPERM "$0" user add site bob"#;
+    let text = prints(&dir, script, &["site/a/users.json loses its group"]);
+    assert!(!text.contains("b/users.json loses") && read(&dir, "b/users.json").contains("bob"));
+    assert_eq!(succeed(&dir, "stat -c %a site/*/users.json"), "600\n600\n");
 }

@@ -107,7 +107,10 @@ impl Command {
             Err(error) => self.misused(error),
         };
         if status != 0 {
-            args.directories().filter_map(|path| data_file::advice(path)).for_each(complain);
+            args.data_directory()
+                .and_then(|path| data_file::advice(path))
+                .into_iter()
+                .for_each(complain);
         }
         status
     }
@@ -194,12 +197,14 @@ impl<'a> ParsedArgs<'a> {
         }
     }
 
-    /// The operands that the usage line calls a directory or a site.
-    fn directories(&self) -> impl Iterator<Item = &String> {
-        let named = self.command.operands.split('<').skip(1).zip(&self.line.operands);
-        named
-            .filter(|(name, _)| name.contains("directory>") || name.starts_with("site>"))
-            .map(|it| it.1)
+    /// The operand in which the command expects a database. A file that stands for a site or for a
+    /// target is not meant to be loaded.
+    fn data_directory(&self) -> Option<&String> {
+        let names = ["<data directory>", "<rqlite directory>"];
+        self.line
+            .operands
+            .first()
+            .filter(|_| names.iter().any(|it| self.command.operands.starts_with(it)))
     }
 
     /// Collects `-extensions-path` and `-extensions-trust`, which may be repeated.

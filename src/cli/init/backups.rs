@@ -1,10 +1,10 @@
 //! Finds the destination of a site's backups, for the commands that read them.
 
 use super::changes::CA;
-use super::clients::{ADMIN, BACKUPS};
+use super::clients::BACKUPS;
 use super::env_file::EnvFile;
 use super::folder::Folder;
-use super::site::{CERTIFICATE, folders};
+use super::site::{CERTIFICATE, entries, folders};
 use crate::cli::access::Defaults;
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::sources::FILE_IN_FOLDER;
@@ -18,9 +18,7 @@ use std::path::Path;
 /// is none of these.
 pub(in crate::cli) fn backups_of(path: &Path) -> Result<Option<String>> {
     if EnvFile::is_one(path) {
-        let site = std::path::absolute(path)?.with_file_name("");
-        let named = EnvFile::read(path.into())?.get(BACKUPS)?;
-        let found = of_client(Some(&site), named)?;
+        let found = of_client(&EnvFile::read(path.into())?)?;
         return found.map(Some).context(format!("{} names no backups", path.display()));
     }
     let folders = match [FILE_IN_FOLDER, CERTIFICATE].iter().all(|it| path.join(it).is_file()) {
@@ -49,30 +47,60 @@ pub(in crate::cli) fn backups_of(path: &Path) -> Result<Option<String>> {
     }
 }
 
-/// The destination of the site whose `admin.env` the shell has read. It is named on stderr.
+/// The destination for the client's file that the shell has read. It is named on stderr.
+///
+/// Variables may be left from another site. So the file must be beside the CA, with the same login
+/// and the same node.
 pub(in crate::cli) fn default_backups() -> Result<Option<String>> {
-    let named = std::env::var(BACKUPS).ok().filter(|it| !it.is_empty());
-    let ca = Defaults::of_process().ca_cert;
-    let found = of_client(ca.as_ref().and_then(|ca| Path::new(ca).parent()), named)?;
-    Ok(found.inspect(|source| complain(format_args!("Using the backups at {}", shown(source)))))
+    let Defaults { node: Some(node), user: Some(user), ca_cert: Some(ca), .. } =
+        Defaults::of_process()
+    else {
+        return Ok(None);
+    };
+    let paths = entries(&std::path::absolute(ca)?.with_file_name("")).unwrap_or_default();
+    let files = paths.into_iter().filter(|it| EnvFile::is_one(it)).flat_map(EnvFile::read);
+    let is_read = |file: &EnvFile| {
+        file.get(Defaults::USER).is_ok_and(|it| it.as_ref() == Some(&user))
+            && file.urls().is_ok_and(|it| it.contains(&node))
+    };
+    for file in files.filter(is_read) {
+        if let Some(source) = of_client(&file)? {
+            complain(format_args!("Using the backups at {}", shown(&source)));
+            return Ok(Some(source));
+        }
+    }
+    complain(format_args!(
+        "No file beside {} names backups for the {} and {} of this shell.",
+        Defaults::CA_CERT,
+        Defaults::NODE,
+        Defaults::USER
+    ));
+    Ok(None)
 }
 
 fn shown(source: &str) -> String {
     Location::from_text(source).map_or_else(|_| without_secrets(source), |it| it.to_string())
 }
 
-/// Away from its site, a client has only the variable. Both must agree, because the variable may be
-/// left from another site, or from before an edit.
-fn of_client(site: Option<&Path>, named: Option<String>) -> Result<Option<String>> {
-    let Some(site) = site else { return Ok(named) };
-    let Some(own) = backups_of(site)? else { return Ok(named) };
+/// Away from its site, a client's file has only its own line. In its site, both must agree.
+fn of_client(file: &EnvFile) -> Result<Option<String>> {
+    let named = file.get(BACKUPS)?;
+    let site = std::path::absolute(&file.path)?.with_file_name("");
+    let urls = file.urls()?;
+    let is_named = |folder: &Folder| urls.iter().any(|url| folder.host.has_url(url));
+    // The file may lie in the site of another cluster.
+    if !site.join(CA).is_file() || !folders(&site)?.iter().any(is_named) {
+        return Ok(named);
+    }
+    let Some(own) = backups_of(&site)? else { return Ok(named) };
     if let Some(named) = named {
         ensure!(
             named.split('?').next() == own.split('?').next(),
-            "{BACKUPS} names {}, but the hosts of {} use {}: name the source, or correct {ADMIN}",
+            "{BACKUPS} names {}, but the hosts of {} use {}: name the source, or correct {}",
             shown(&named),
             site.display(),
-            shown(&own)
+            shown(&own),
+            file.path.display()
         );
     }
     Ok(Some(own))

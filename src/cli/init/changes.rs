@@ -23,7 +23,7 @@ pub(super) const PUBLIC: u32 = 0o644;
 pub(super) const PRIVATE_FOLDER: u32 = 0o700;
 pub(super) const CA: &str = "ca.pem";
 const JOURNAL: &str = ".unfinished";
-const SET_ASIDE: &str = "set-aside";
+pub(super) const SET_ASIDE: &str = "set-aside";
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 enum Kind {
@@ -191,6 +191,10 @@ impl Changes {
                 let draft = draft_of(path);
                 // The draft comes first: a copy without a draft means that the file is replaced.
                 make_file(&draft, old.mode(), Some(&old), content)?;
+                if draft.metadata()?.mode() != old.mode() {
+                    let path = path.display();
+                    complain(format_args!("warning: {path} loses its group, which is not yours"));
+                }
                 draft.parent().map_or(Ok(()), sync)?;
                 self.make_parents(kept)?;
                 make_file(kept, old.mode(), Some(&old), &fs::read(path)?)
@@ -290,9 +294,17 @@ fn make_folder(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
-fn make_file(path: &Path, mode: u32, owner: Option<&Metadata>, content: &[u8]) -> io::Result<()> {
+fn make_file(path: &Path, mut mode: u32, old: Option<&Metadata>, content: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(SECRET).open(path)?;
-    fchown(&file, owner.map(Metadata::uid), owner.map(Metadata::gid))?;
+    if let Some(old) = old
+        && let Err(error) = fchown(&file, Some(old.uid()), Some(old.gid()))
+    {
+        if file.metadata()?.uid() != old.uid() {
+            return Err(io::Error::other(format!("it belongs to another user: {error}")));
+        }
+        // Only its members can give a file to a group. The new group gets what everybody has.
+        mode = mode & !0o070 | (mode & 0o007) << 3;
+    }
     file.set_permissions(Permissions::from_mode(mode))?;
     file.write_all(content)?;
     file.sync_all()

@@ -1,12 +1,14 @@
-//! A client's file of variables: a script (`.env`) or plain assignments (`.dotenv`). Only values
-//! are edited, so that all else stays.
+//! A client's variables: a script (`NAME.env`) or plain assignments (`NAME.dotenv`, `.env`).
+//! Only values are edited, so that all else stays.
 
+use crate::cli::access::Defaults;
 use crate::cli::command::quoted;
 use anyhow::{Context, Result, bail};
 use ferrolite_base::text::file::read_text;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+#[derive(Clone)]
 pub(super) struct EnvFile {
     pub path: PathBuf,
     pub text: String,
@@ -17,7 +19,11 @@ pub(super) struct EnvFile {
 
 impl EnvFile {
     pub fn is_one(path: &Path) -> bool {
-        path.is_file() && path.extension().is_some_and(|it| it == "env" || it == "dotenv")
+        path.is_file() && (is_plain(path) || path.extension().is_some_and(|it| it == "env"))
+    }
+
+    pub fn is_script(&self) -> bool {
+        !is_plain(&self.path)
     }
 
     pub fn read(path: PathBuf) -> Result<EnvFile> {
@@ -31,7 +37,7 @@ impl EnvFile {
         name: &'static str,
         mut change: impl FnMut(&str) -> Option<String>,
     ) -> Result<()> {
-        let is_plain = self.path.extension().is_some_and(|it| it == "dotenv");
+        let is_plain = is_plain(&self.path);
         let mut text = String::new();
         let line_end = if self.text.contains('\n') { '\n' } else { '\r' };
         for (number, line) in (1..).zip(self.text.split_inclusive(line_end)) {
@@ -41,7 +47,8 @@ impl EnvFile {
                 Some((range, Some(old))) => {
                     if let Some(new) = change(&old).filter(|new| *new != old) {
                         let word = match line[range.clone()].chars().next() {
-                            Some(mark @ ('"' | '\'')) if is_bare(&new) => {
+                            // Quotes that the old value did not need are the operator's style.
+                            Some(mark @ ('"' | '\'')) if is_bare(&new) && is_bare(&old) => {
                                 format!("{mark}{new}{mark}")
                             }
                             _ => word(&new, is_plain),
@@ -59,15 +66,26 @@ impl EnvFile {
         Ok(())
     }
 
-    /// The last value of a variable.
-    pub fn get(&mut self, name: &'static str) -> Result<Option<String>> {
+    /// The last value of a variable, unless that is empty or computed.
+    pub fn get(&self, name: &'static str) -> Result<Option<String>> {
         let mut found = None;
-        self.edit(name, |value| {
+        self.clone().edit(name, |value| {
             found = Some(value.to_owned());
             None
         })?;
-        Ok(found)
+        Ok(found.filter(|it| !it.is_empty()))
     }
+
+    /// The URLs of the nodes that it names.
+    pub fn urls(&self) -> Result<Vec<String>> {
+        let values = [self.get(Defaults::NODE)?, self.get(Defaults::HOSTS)?];
+        let urls = values.iter().flatten().flat_map(|it| it.split(','));
+        Ok(urls.map(|it| it.trim().to_owned()).collect())
+    }
+}
+
+fn is_plain(path: &Path) -> bool {
+    path.ends_with(".env") || path.extension().is_some_and(|it| it == "dotenv")
 }
 
 fn is_bare(value: &str) -> bool {
@@ -78,6 +96,7 @@ fn is_bare(value: &str) -> bool {
 pub(super) fn word(value: &str, is_plain: bool) -> String {
     match is_plain {
         _ if is_bare(value) => value.to_owned(),
+        true if is_bare(&value.replace(['!', '%', '*', '?', '^'], "")) => value.to_owned(),
         true => format!("'{}'", value.replace('\'', r"\'")),
         false => quoted(value),
     }

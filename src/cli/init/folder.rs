@@ -9,6 +9,9 @@ use ferrolite_base::text::file::read_text;
 use std::path::{Path, PathBuf};
 use toml_edit::{Array, DocumentMut, Item, RawString, Value};
 
+/// A folder with this file is no longer part of its site. It stays while its node may read it.
+pub(super) const RETIRED: &str = "retired";
+
 pub(super) struct Folder {
     pub path: PathBuf,
     pub host: Host,
@@ -32,6 +35,14 @@ impl Folder {
 
     pub fn flags(&self) -> Result<RawFlags> {
         flags_of(&self.path, &self.text)
+    }
+
+    /// The node's ID, and the address by which others join it.
+    pub fn id_and_address(&self) -> Result<(String, String)> {
+        let flags = self.flags()?;
+        let text = |flag: &str| Some(flags.text(flag).to_owned()).filter(|it| !it.is_empty());
+        let address = text("raft-adv-addr").unwrap_or_else(|| self.host.raft_address());
+        Ok((text("node-id").unwrap_or_else(|| address.clone()), address))
     }
 
     pub fn set(&mut self, key: &str, value: impl Into<Value>) {

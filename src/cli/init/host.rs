@@ -54,6 +54,22 @@ impl Host {
         format!("{}:{}", self.bracketed(), self.http_port)
     }
 
+    pub fn raft_address(&self) -> String {
+        format!("{}:{}", self.bracketed(), self.raft_port())
+    }
+
+    pub fn url(&self) -> String {
+        format!("https://{}", self.http_address())
+    }
+
+    pub fn has_url(&self, url: &str) -> bool {
+        url.trim().trim_end_matches('/').eq_ignore_ascii_case(&self.url())
+    }
+
+    pub fn is(&self, other: &Host) -> bool {
+        self.has_url(&other.url())
+    }
+
     pub fn shares_a_port_with(&self, other: &Host) -> bool {
         self.name.eq_ignore_ascii_case(&other.name) && self.http_port.abs_diff(other.http_port) < 2
     }
@@ -77,7 +93,7 @@ impl Host {
             ("http-addr", listen(self.http_port)),
             ("raft-addr", listen(self.raft_port())),
             ("http-adv-addr", self.http_address()),
-            ("raft-adv-addr", format!("{}:{}", self.bracketed(), self.raft_port())),
+            ("raft-adv-addr", self.raft_address()),
         ]
     }
 }

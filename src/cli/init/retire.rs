@@ -1,7 +1,7 @@
 //! `ferrolite retire`: takes a host out of a site, and prints how to take it out of the cluster.
 
-use super::clients::{ADMIN, url};
-use super::folder::Folder;
+use super::changes::PUBLIC;
+use super::folder::{Folder, RETIRED};
 use super::host::Host;
 use super::prometheus::Jobs;
 use super::site::Site;
@@ -10,7 +10,7 @@ use crate::cli::access::Defaults;
 use crate::cli::command::{Command, quoted};
 use anyhow::{Context, Result};
 use ferrolite_base::config::RawFlags;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(in crate::cli) const RETIRE: Command = Command {
     summary: "take a host out of a site",
@@ -18,29 +18,26 @@ pub(in crate::cli) const RETIRE: Command = Command {
     about: "Takes a host out of the settings of the other hosts, the clients' files and the job of \
             Prometheus, and prints how to remove it from the cluster. It contacts no machine.",
     examples: &[("Retire db1", "site db1")],
-    notes: &["The host is its ID or its address. Its folder moves to <site>/set-aside."],
+    notes: &[
+        "The host is its ID or its address. Its folder, if the site still has it, is only marked \
+              as retired, because a node may run from it.",
+    ],
     ..Command::new("retire", |args| args.run(args.operands(), run))
 };
 
 fn run([path, name]: &[String; 2]) -> Result<i32> {
     let mut site = Site::existing(Path::new(path))?;
-    let mut flags: Vec<RawFlags> = site.folders.iter().map(Folder::flags).collect::<Result<_>>()?;
-    let ids = Vec::from_iter(flags.iter().map(|it| it.text("node-id")));
-    let address = Host::parse(name).map(|host| host.http_address()).unwrap_or_default();
-    let at = ids.iter().position(|id| id == name).or_else(|| {
-        site.folders.iter().position(|it| it.host.http_address().eq_ignore_ascii_case(&address))
-    });
-    let at = at.with_context(|| format!("{path} has no host {name}, only {}", ids.join(", ")))?;
-    let (gone, own) = (site.folders.remove(at), flags.remove(at));
+    let gone = take_host(&mut site, name)?;
+    let flags: Vec<RawFlags> = site.folders.iter().map(Folder::flags).collect::<Result<_>>()?;
     let heir = flags.iter().position(|it| !it.bool("raft-non-voter"));
     let heir = heir.with_context(|| format!("{name} is the last voter: first add another host"))?;
-    let heir = url(&site.folders[heir].host);
+    let heir = site.folders[heir].host.url();
 
     let voters = flags.iter().filter(|it| !it.bool("raft-non-voter")).count() as i64;
     let founders = flags.iter().filter(|it| it.int("bootstrap-expect") > 0).count() as i64;
     for (folder, flags) in site.folders.iter_mut().zip(&flags) {
         let mut join = flags.list("join").to_vec();
-        join.retain(|address| !address.eq_ignore_ascii_case(own.text("raft-adv-addr")));
+        join.retain(|address| !address.eq_ignore_ascii_case(&gone.address));
         if join != flags.list("join") {
             folder.set_list("join", &join);
         }
@@ -49,8 +46,7 @@ fn run([path, name]: &[String; 2]) -> Result<i32> {
             folder.set("bootstrap-expect", voters);
         }
     }
-    let gone_url = url(&gone.host);
-    let is_gone = |it: &str| it.trim().trim_end_matches('/').eq_ignore_ascii_case(&gone_url);
+    let is_gone = |url: &str| gone.host.has_url(url);
     for file in &mut site.env_files {
         file.edit(Defaults::NODE, |node| is_gone(node).then(|| heir.clone()))?;
         file.edit(Defaults::HOSTS, |hosts| {
@@ -64,27 +60,65 @@ fn run([path, name]: &[String; 2]) -> Result<i32> {
         clients.push(jobs.path.clone());
         site.changes.replace(jobs.path, jobs.text);
     }
-    site.changes.remove(gone.path.clone());
+    let mut removal = String::new();
+    if let Some(folder) = &gone.folder {
+        let note = "This host is retired. Stop its node, and delete this folder.\n";
+        site.changes.create(folder.join(RETIRED), PUBLIC, note);
+        removal = format!("\nLast, delete its folder in the site:\n    rm -r {}\n", quoted(folder));
+    }
     site.warn_of_two_voters(voters as usize);
 
-    let id = Some(own.text("node-id")).filter(|it| !it.is_empty());
-    let id = id.unwrap_or(own.text("raft-adv-addr"));
+    let id = &gone.id;
     site.write(|site| {
         format!(
             "The site no longer has {id}. To keep all requests working, go on in this order.
 {}
 Remove the host from the cluster:
-    . {}
+    {}
     ferrolite shell {}
 
-Stop its node for good, or it joins again at its next start. With systemd, that is
-sudo systemctl disable --now ferrolite, and with a container docker rm -f.
+Stop its node for good, or it joins again at its next start. If you have started it by hand, kill it.
+With systemd, run sudo systemctl disable --now ferrolite, and with a container docker rm -f.
 Then wipe its folder and its data, which hold the keys and the database.
-{}",
+{removal}{}",
             steps::for_clients(&clients),
-            quoted(site.path.join(ADMIN)),
+            site.admin_step(),
             quoted(format!(".remove {id}")),
             steps::updates(site).map(|steps| format!("\n{steps}")).unwrap_or_default(),
         )
     })
+}
+
+struct Gone {
+    host: Host,
+    id: String,
+    /// The address by which others join it.
+    address: String,
+    folder: Option<PathBuf>,
+}
+
+/// Finds a host by its ID or its address, and drops its folder from the site's list.
+fn take_host(site: &mut Site, name: &str) -> Result<Gone> {
+    let mut all = Vec::new();
+    for folder in &site.folders {
+        let (id, address) = folder.id_and_address()?;
+        all.push(Gone {
+            host: folder.host.clone(),
+            id,
+            address,
+            folder: Some(folder.path.clone()),
+        });
+    }
+    for host in site.absent_hosts()? {
+        all.push(Gone { id: host.id(), address: host.raft_address(), host, folder: None });
+    }
+    let by_address =
+        || all.iter().position(|it| Host::parse(name).is_ok_and(|host| host.is(&it.host)));
+    let at = all.iter().position(|it| it.id == name).or_else(by_address).with_context(|| {
+        let ids = Vec::from_iter(all.iter().map(|it| it.id.as_str())).join(", ");
+        format!("{} has no host {name}, only {ids}", site.path.display())
+    })?;
+    let gone = all.swap_remove(at);
+    site.folders.retain(|it| Some(&it.path) != gone.folder.as_ref());
+    Ok(gone)
 }

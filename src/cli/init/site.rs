@@ -2,9 +2,9 @@
 //! are all of its state, so it can be moved and edited.
 
 use super::changes::{CA, Changes, PUBLIC, SECRET};
-use super::clients;
+use super::clients::{self, ADMIN};
 use super::env_file::EnvFile;
-use super::folder::Folder;
+use super::folder::{Folder, RETIRED};
 use super::host::Host;
 use super::prometheus::{self, PROMETHEUS, TARGETS};
 use crate::cli::access::Defaults;
@@ -47,8 +47,20 @@ pub(super) struct Site {
 
 impl Site {
     pub fn read(path: &Path) -> Result<Site> {
+        ensure!(!path.is_file(), "{} is a file, but a site is a directory", path.display());
         let changes = Changes::begin(path)?;
         let folders = folders(path)?;
+        for (at, one) in folders.iter().enumerate() {
+            for other in &folders[..at] {
+                ensure!(
+                    !one.host.is(&other.host)
+                        && one.id_and_address()?.0 != other.id_and_address()?.0,
+                    "{} and {} have the same node-id or address: move the spare one out of the site",
+                    other.path.display(),
+                    one.path.display()
+                );
+            }
+        }
         let (mut env_files, mut unreadable) = (Vec::new(), Vec::new());
         for path in entries(path)?.into_iter().filter(|path| EnvFile::is_one(path)) {
             match EnvFile::read(path) {
@@ -74,8 +86,34 @@ impl Site {
     }
 
     pub fn has(&self, host: &Host) -> bool {
-        let address = host.http_address();
-        self.folders.iter().any(|it| it.host.http_address().eq_ignore_ascii_case(&address))
+        self.folders.iter().any(|it| it.host.is(host))
+    }
+
+    /// The hosts that the others still name, although their folders are not in the site.
+    pub fn absent_hosts(&self) -> Result<Vec<Host>> {
+        let known: Vec<_> =
+            self.folders.iter().map(Folder::id_and_address).collect::<Result<_>>()?;
+        let mut named: Vec<Host> = Vec::new();
+        for folder in &self.folders {
+            let flags = folder.flags()?;
+            let join = flags.list("join").iter();
+            let unknown = join.filter(|it| !known.iter().any(|own| own.1.eq_ignore_ascii_case(it)));
+            let unknown = unknown.filter_map(|address| Host::parse(address).ok());
+            named.extend(unknown.map(|it| Host { http_port: it.http_port - 1, ..it }));
+            // With discovery, only the clients have a list.
+            if !flags.text("disco-mode").is_empty()
+                && let Some(admin) = self.env_files.iter().find(|it| it.path.ends_with(ADMIN))
+            {
+                let urls = admin.urls()?;
+                named.extend(
+                    urls.iter().filter_map(|it| Host::parse(it.strip_prefix("https://")?).ok()),
+                );
+            }
+        }
+        named.retain(|host| !self.has(host));
+        named.sort_by_key(Host::url);
+        named.dedup_by(|one, other| one.is(other));
+        Ok(named)
     }
 
     fn authority_files(&self) -> CertificateFiles {
@@ -184,6 +222,11 @@ impl Site {
             );
         }
         let path = self.path.join(host.id());
+        ensure!(
+            !path.join(RETIRED).exists(),
+            "{} is retired: stop its node, and delete the folder first",
+            path.display()
+        );
         let pem = authority.issue(&[slice::from_ref(&host.name), names].concat())?;
         self.changes.folder(&path);
         self.changes.create(path.join(CERTIFICATE), PUBLIC, pem.certificate);
@@ -294,7 +337,7 @@ impl Site {
 /// The folders of a site's hosts, in the order of their names.
 pub(super) fn folders(site: &Path) -> Result<Vec<Folder>> {
     let paths = entries(site)?.into_iter().filter(|it| it.join(FILE_IN_FOLDER).exists());
-    paths.map(Folder::read).collect()
+    paths.filter(|it| !it.join(RETIRED).exists()).map(Folder::read).collect()
 }
 
 /// The sorted paths in a folder, which need not exist.

@@ -21,7 +21,7 @@ pub(super) fn of(site: &Site, backup: &str) -> String {
             if is_changed { "No machine needs an update.\n" } else { "The site is unchanged.\n" };
         return updates.unwrap_or_else(|| rest.to_owned());
     }
-    let path = quoted(&site.path);
+    let (path, admin) = (quoted(&site.path), site.admin_step());
     let mut text = format!("Keep {path} safe: it holds the passwords and the key of the CA.\n");
     if new.len() < site.folders.len() {
         text +=
@@ -48,7 +48,7 @@ pub(super) fn of(site: &Site, backup: &str) -> String {
     text += &format!(
         "
 Check the cluster from here. Applications use app.env, or app.dotenv with Compose and dotenv:
-    . {path}/admin.env
+    {admin}
     ferrolite status
 
 Monitor it, or copy the job to your Prometheus:
@@ -215,6 +215,12 @@ pub(super) fn for_clients(files: &[PathBuf]) -> String {
     if files.is_empty() {
         return String::new();
     }
-    let files = Vec::from_iter(files.iter().map(quoted)).join(", ");
-    format!("\nGive the clients their changed files, and restart or reload them: {files}\n")
+    format!(
+        "\nGive the clients their changed files, and restart or reload them: {}\n",
+        listed(files)
+    )
+}
+
+pub(super) fn listed(files: &[PathBuf]) -> String {
+    Vec::from_iter(files.iter().map(quoted)).join(", ")
 }

@@ -64,6 +64,16 @@ impl UsersFile {
         self.position(name).map(|at| &self.entries[at])
     }
 
+    /// Whether two users differ only in name and password.
+    pub fn are_alike(&self, one: &str, other: &str) -> bool {
+        let rights = |name: &str| {
+            let mut members = self.user(name)?.as_object()?.clone();
+            members.retain(|key, _| !["username", "password"].contains(&&*key.to_lowercase()));
+            Some(members)
+        };
+        rights(one).is_some_and(|it| Some(it) == rights(other))
+    }
+
     pub fn accepts(&self, name: &str, password: &str) -> bool {
         let stored = self.user(name).and_then(|user| member(user, "password").as_str());
         match stored.and_then(|text| Password::parse(text.to_owned()).ok()) {

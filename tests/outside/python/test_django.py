@@ -214,7 +214,7 @@ def manage(tmp_path, urls, server):
 DATABASES["default"] |= {{"NAME": {",".join(name)!r}, "USER": "", "OPTIONS": {{}}, "TEST": {{"NAME": {test_name!r}}}}}
 INSTALLED_APPS, SECRET_KEY = ["django.contrib.auth", "django.contrib.contenttypes"], "key"
 """)
-        variables |= {"DJANGO_SETTINGS_MODULE": "project", "DB_PASSWORD": "", "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+        variables |= {"DJANGO_SETTINGS_MODULE": "project", "RQLITE_USER": ":", "PATH": f"{tmp_path}:{os.environ['PATH']}"}
         done = subprocess.run([sys.executable, "-m", module, *arguments], cwd=tmp_path, env=os.environ | variables, capture_output=True,
                               stdin=subprocess.DEVNULL, text=True, check=False)
         assert bool(done.returncode) == fails, done.stdout + done.stderr

@@ -1,25 +1,22 @@
-//! `ferrolite user`: lists, adds and removes the users of a site, and changes their passwords.
-//!
-//! A node knows one password for each name, and clients cannot all change theirs at one instant. So
-//! a new password belongs to a *successor*: a copy of the user with a name such as `app.v2`. The
-//! *stem* is the name without that ending.
+//! `ferrolite user`: lists, adds and removes the users of a site, and changes a `password`.
 
-use super::changes::SECRET;
-use super::clients::{TOKEN, entry, new_password};
+mod password;
+
+use super::changes::SET_ASIDE;
+use super::clients::entry;
 use super::env_file::EnvFile;
+use super::folder::RETIRED;
 use super::prometheus::Jobs;
-use super::site::Site;
+use super::site::{Site, entries};
 use super::steps;
 use super::users_file::{UsersFile, list, member};
 use crate::cli::access::Defaults;
 use crate::cli::command::{Command, ParsedArgs, flag, quoted, switch};
-use crate::cli::hash_password::read_password;
-use anyhow::{Context, Result, bail, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use anyhow::{Result, bail, ensure};
 use ferrolite_base::auth::CredentialFile;
 use ferrolite_base::auth::password::hash;
 use ferrolite_base::text::{escape_controls, suggest};
+use password::{password, stem, version};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -157,6 +154,12 @@ impl Users {
         if let Some(other) = self.names().iter().find(|it| *it == name || stem(it) == name) {
             bail!("there is already a user {other}: ferrolite user password changes its password");
         }
+        ensure!(
+            stem(name) == name,
+            "invalid name {name:?}: such endings are for changed passwords. Use {}-v{}",
+            stem(name),
+            version(name)
+        );
         let rights = rights(args)?;
         let password = password(args)?;
         let entry = entry(name, &hash(&password)?, &rights);
@@ -170,12 +173,9 @@ impl Users {
                 bail!("{mistake}");
             }
         }
-        let hosts = Vec::from_iter(self.site.folders.iter().map(|it| it.host.clone()));
-        let (script, plain) = self.site.client_texts(&hosts, &format!("{name}:{password}"))?;
-        let [env, dotenv] = ["env", "dotenv"].map(|it| self.site.path.join(format!("{name}.{it}")));
-        let (shown, plain_shown) = (quoted(&env), quoted(&dotenv));
-        self.site.changes.create(env, SECRET, script);
-        self.site.changes.create(dotenv, SECRET, plain);
+        let is_admin = self.files[0].is_admin(name);
+        let paths = self.site.create_client(name, &format!("{name}:{password}"), is_admin)?;
+        let [shown, plain_shown] = paths.map(quoted);
         let after = format!(
             "\nThen the user can log in. The password is in RQLITE_USER of {shown} and {plain_shown}.\n"
         );
@@ -185,6 +185,7 @@ impl Users {
     fn remove(&mut self, _: &ParsedArgs, name: &str) -> Result<i32> {
         self.require(name)?;
         ensure!(!self.is_of_nodes(name), "{name} cannot be removed: the nodes join as this user");
+        let copies = self.copies(name);
         for file in &mut self.files {
             let is_lasting = |name: &str| {
                 let expires = file.user(name).and_then(|it| member(it, "expires").as_str());
@@ -199,7 +200,7 @@ impl Users {
             file.remove(name)?;
         }
         let mut users: Vec<PathBuf> = Vec::new();
-        for file in &mut self.site.env_files {
+        for file in &self.site.env_files {
             let login = file.get(Defaults::USER)?;
             users.extend(
                 login.filter(|it| password_in(it, name).is_some()).map(|_| file.path.clone()),
@@ -207,98 +208,29 @@ impl Users {
         }
         let jobs = Jobs::read(&self.site.path)?;
         users.extend(jobs.filter(|jobs| jobs.logs_in_as(name)).map(|jobs| jobs.path));
-        for path in users {
-            match EnvFile::is_one(&path) && is_named_after(&path, name) {
-                true => self.site.changes.remove(path),
-                false => self.site.warnings.push(format!("{} logs in as {name}", path.display())),
+        let (removed, others): (Vec<PathBuf>, Vec<PathBuf>) =
+            users.into_iter().partition(|it| EnvFile::is_one(it) && is_named_after(it, name));
+        removed.iter().for_each(|path| self.site.changes.remove(path.clone()));
+        self.site
+            .warnings
+            .extend(others.iter().map(|it| format!("{} logs in as {name}", it.display())));
+        let mut summary = format!("The site no longer has the user {name}.");
+        if !removed.is_empty() {
+            summary += &format!(" Its files are set aside: {}", steps::listed(&removed));
+        }
+        for copy in copies {
+            summary += &format!("\n{copy} remains, with the same rights and its own password.");
+            if version(&copy) < version(name) && !removed.is_empty() {
+                summary += &format!(
+                    " Copy its files back from the folder in {} that the change of its password made.",
+                    quoted(self.site.path.join(SET_ASIDE))
+                );
             }
         }
         if name == "*" {
             self.site.warnings.push("health checks now need a password for /readyz".to_owned());
         }
-        self.write(&format!("The site no longer has the user {name}."), "")
-    }
-
-    fn change_password(&mut self, args: &ParsedArgs, name: &str) -> Result<i32> {
-        ensure!(name != "*", "* stands for everybody, and has no password");
-        let names = self.names();
-        let newest = names.iter().filter(|it| stem(it) == stem(name)).max_by_key(|it| version(it));
-        // The stem stands for its successor once it has been removed itself.
-        let is_gone = name == stem(name) && !names.iter().any(|it| it == name);
-        let name = newest.filter(|_| is_gone).map_or(name, String::as_str);
-        self.require(name)?;
-        let site = quoted(&self.site.path);
-        let removal = format!("ferrolite user remove {site} {}", quoted(name));
-        let is_of_nodes = self.is_of_nodes(name);
-        let new_name = match newest.filter(|newest| *newest != name) {
-            _ if is_of_nodes || args.has("now") => name.to_owned(),
-            Some(newest) => {
-                bail!("{newest} already replaces {name}. Finish that change first: {removal}")
-            }
-            None => format!("{}.v{}", stem(name), version(name) + 1),
-        };
-        let password = password(args)?;
-        let clients = self.set_logins(name, &new_name, &password)?;
-        // A node sends its password when it joins, so that cannot be a hash.
-        let stored = if is_of_nodes { password.clone() } else { hash(&password)? };
-        self.files.iter_mut().try_for_each(|it| it.set_password(name, &new_name, &stored))?;
-        let clients = steps::for_clients(&clients);
-        let (first, last) = match new_name == name {
-            _ if is_of_nodes => (
-                "Only joining and leaving need it, so add or remove no host until all nodes have it.".to_owned(),
-                String::new(),
-            ),
-            true => ("Clients with the old one fail as soon as a node has the new one.".to_owned(), String::new()),
-            false => (
-                format!("It belongs to the new name {new_name}, and the old one still works as {name}."),
-                format!("\nWhen all clients use {new_name}, end the old password:\n    {removal}\n"),
-            ),
-        };
-        self.write(&format!("The site has a new password for {name}. {first}"), &(clients + &last))
-    }
-
-    /// Changes the clients' files, and returns their paths. A user without one gets one, because a
-    /// generated password stands nowhere else.
-    fn set_logins(&mut self, name: &str, new_name: &str, password: &str) -> Result<Vec<PathBuf>> {
-        let login = format!("{new_name}:{password}");
-        let is_valid = |old: &str| self.files.iter().any(|file| file.accepts(name, old));
-        for file in &mut self.site.env_files {
-            // Another file may be for another cluster, which has a user of the same name.
-            let is_own = is_named_after(&file.path, name);
-            let is_ours =
-                |old: &str| password_in(old, name).is_some_and(|it| is_own || is_valid(it));
-            file.edit(Defaults::USER, |old| is_ours(old).then(|| login.clone()))?;
-            file.edit(TOKEN, |token| {
-                let old = String::from_utf8(STANDARD.decode(token).ok()?).ok()?;
-                is_ours(&old).then(|| STANDARD.encode(&login))
-            })?;
-        }
-        let mut changed = self.site.changed_env_files();
-        if changed.is_empty() && !self.is_of_nodes(name) {
-            let hosts = Vec::from_iter(self.site.folders.iter().map(|it| it.host.clone()));
-            let mut paths = [stem(name), new_name]
-                .into_iter()
-                .map(|it| self.site.path.join(format!("{}.env", it.replace('/', "_"))));
-            let path = paths.find(|path| !path.exists());
-            let path = path.context(format!(
-                "the site's files do not log in as {name}: move {name}.env away"
-            ))?;
-            let (script, _) = self.site.client_texts(&hosts, &login)?;
-            self.site.changes.create(path.clone(), SECRET, script);
-            changed.push(path);
-        }
-        if let Some(mut jobs) = Jobs::read(&self.site.path)? {
-            if jobs.set_login(name, is_valid, (new_name, password))? {
-                changed.push(jobs.path.clone());
-                self.site.changes.replace(jobs.path, jobs.text);
-            } else if jobs.logs_in_as(name) {
-                let path = jobs.path.display();
-                self.site
-                    .warnings
-                    .push(format!("{path} lacks the password of {name}: change it by hand"));
-            }
-        }
-        Ok(changed)
+        self.write(&summary, "")
     }
 
     fn warn_of_differences(&mut self) {
@@ -316,9 +248,29 @@ impl Users {
         }
     }
 
+    fn warn_of_hosts_left_out(&mut self) -> Result<()> {
+        let (site, file) = (quoted(&self.site.path), quoted(&self.files[0].path));
+        for host in self.site.absent_hosts()? {
+            let id = host.id();
+            self.site.warnings.push(format!(
+                "{id} has no folder in {site}, so it keeps its old users and passwords: give it \
+                 {file}, or run ferrolite retire {site} {id}"
+            ));
+        }
+        for folder in entries(&self.site.path)?.iter().filter(|it| it.join(RETIRED).exists()) {
+            self.site.warnings.push(format!(
+                "{} is retired, so it keeps its old users and passwords: stop its node, and delete \
+                 the folder",
+                quoted(folder)
+            ));
+        }
+        Ok(())
+    }
+
     /// Prints `after` behind the steps for the machines.
     fn write(&mut self, summary: &str, after: &str) -> Result<i32> {
         self.warn_of_differences();
+        self.warn_of_hosts_left_out()?;
         for file in &self.files {
             self.site.changes.replace(file.path.clone(), file.text.clone());
         }
@@ -350,10 +302,6 @@ fn rights(args: &ParsedArgs) -> Result<String> {
     Ok(members.join(", "))
 }
 
-fn password(args: &ParsedArgs) -> Result<String> {
-    if args.has("ask") { read_password() } else { Ok(new_password()?) }
-}
-
 /// The password in `NAME:PASSWORD`, if it is this user's.
 fn password_in<'a>(login: &'a str, name: &str) -> Option<&'a str> {
     login.strip_prefix(name)?.strip_prefix(':')
@@ -361,17 +309,4 @@ fn password_in<'a>(login: &'a str, name: &str) -> Option<&'a str> {
 
 fn is_named_after(path: &Path, name: &str) -> bool {
     path.file_stem().is_some_and(|it| it == name || it == stem(name))
-}
-
-fn split(name: &str) -> (&str, u32) {
-    let parts = name.rsplit_once(".v").and_then(|(stem, it)| Some((stem, it.parse::<u16>().ok()?)));
-    parts.map_or((name, 1), |(stem, version)| (stem, version.into()))
-}
-
-fn stem(name: &str) -> &str {
-    split(name).0
-}
-
-fn version(name: &str) -> u32 {
-    split(name).1
 }
