@@ -227,9 +227,11 @@ pub fn set(bytes: Option<u64>, limits_bodies: bool) {
 }
 
 /// The longest log entry under this limit of a write. While a member of a cluster applies one, it
-/// may be receiving two more. The longest statement always fits.
+/// may be receiving two more. The longest statement always fits, and three of the longest rows do
+/// from the standard budget on.
 pub fn entry_bytes_max(limit: usize, is_alone: bool) -> usize {
-    if is_alone { limit } else { (limit / 3).max(WRITE_BYTES_MIN) }
+    let least = (limit / WRITE_UNITS * 6).clamp(WRITE_BYTES_MIN, 48 * MIB);
+    if is_alone { limit } else { least.max(limit / 3) }
 }
 
 /// What is left of the limit of a write beside its log entry, which each replica holds twice.
@@ -376,6 +378,13 @@ mod tests {
             assert!(list.iter().zip(before).all(|(now, was)| now.1 + 64 >= was.1), "{shares:?}");
             before = list;
         }
+    }
+
+    #[test]
+    fn a_cluster_of_machines_with_256_mib_takes_a_request_of_50_megabytes() {
+        let longest =
+            |mib: u64| entry_bytes_max(Shares::for_memory(mib << 20).write_bytes_max(), false);
+        assert_eq!([128, 256].map(longest), [36 * MIB, 48 * MIB]);
     }
 
     #[test]
