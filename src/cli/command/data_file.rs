@@ -43,7 +43,7 @@ Or let it replace the database of a running node or cluster:
             let folder =
                 Path::new(path).parent().filter(|_| Path::new(path).ends_with(FILE_IN_FOLDER));
             let config =
-                folder.map_or(path.as_ref(), |it| if it == "" { ".".as_ref() } else { it });
+                folder.map_or(path.as_ref(), |it| if it.is_empty() { ".".as_ref() } else { it });
             format!(
                 "{path} holds settings. Give serve or check: -config {} DIRECTORY",
                 quoted(config)
