@@ -9,7 +9,8 @@ use super::limits::{
 use super::shared::NetState;
 use super::stream::Stream;
 use super::transfer;
-use ferrolite_base::sys::machine::memory;
+use ferrolite_base::sys::long_writes::LONG_BYTES;
+use ferrolite_base::sys::machine::{headroom, memory};
 use parking_lot::Mutex;
 use raft::{ClusterId, Entry, Envelope, LogId, Message};
 use std::io;
@@ -105,6 +106,9 @@ impl BulkReceiver {
                 let resume = (FrameKind::SnapshotResume, here, &[][..]);
                 transfer::send(stream, cluster, resume, WRITE_STALL_MAX)?;
             }
+            if key.length > LONG_BYTES {
+                wait_for_room(2 * key.length as u64 - here);
+            }
             return Ok(Vec::new());
         }
         let chunk = unpack(frame, BATCH_BYTES_MAX)?;
@@ -116,6 +120,13 @@ impl BulkReceiver {
         only_entry(&mut head)?.payload = memory::into_shared(payload);
         Ok(vec![head])
     }
+}
+
+/// A long entry is held twice while it is decoded. It cannot be refused, but the applier may soon
+/// free the one before it.
+fn wait_for_room(bytes: u64) {
+    let deadline = Instant::now() + WRITE_STALL_MAX / 2;
+    while !headroom::wait_for(bytes) && Instant::now() < deadline {}
 }
 
 fn decode_opening(mut bytes: &[u8]) -> io::Result<(Key, Envelope)> {
