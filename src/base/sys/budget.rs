@@ -120,9 +120,10 @@ impl Shares {
         self.common_bytes + self.large_bytes
     }
 
-    /// The most lasting memory for the SQLite connections of open transactions.
+    /// The most lasting memory for the SQLite connections of open transactions. A follower must
+    /// have room for the longest entry beside them.
     pub fn overlay_bytes(&self) -> usize {
-        (self.total_bytes / 2).min(self.pool_bytes() / 4 * 3)
+        self.pool_bytes() / 8 * 5
     }
 
     /// The most lasting memory for the read connections.
