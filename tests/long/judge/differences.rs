@@ -687,7 +687,7 @@ impl<'a> Request<'a> {
             if answer.is_failure() {
                 let quotes = self.client.is_ninth && !is_end(sql);
                 self.undo(from, if quotes { NOT_STORED } else { "rolled back" });
-                self.failed = Some(first).filter(|_| !is_end(sql));
+                self.failed = (!is_end(sql)).then_some(first);
             } else if self.client.route == Route::Load && sql == "ROLLBACK" && !has_effect(later) {
                 return Answer::failed("the dump ends with ROLLBACK"); // (10)
             }
