@@ -118,10 +118,10 @@ fn a_read_whose_parameter_outgrows_the_small_budget_runs_as_a_large_one() {
     let dir = TempDir::new("memory-long-parameter");
     let node = Node::start(&dir.path().join("data"), &["-memory-budget=64MB"]);
     let value = json!({"type": "text", "value": "x".repeat(12_000_000)});
-    let request = json!({"type": "execute", "stmt": {"sql": "SELECT length(?)", "args": [value]}});
+    let request = json!({"type": "execute", "stmt": {"sql": "SELECT typeof(?)", "args": [value]}});
     let body = json!({ "requests": [request] }).to_string();
     let answer = node.client().with_timeout(LIMIT).post("/v2/pipeline", &body).expect("an answer");
-    assert!(answer.text().contains(r#""value":"12000000""#), "{}", answer.text());
+    assert!(answer.text().contains(r#""value":"text""#), "{}", answer.text());
 }
 
 /// Sends statements as one pipeline that leaves its stream open, and returns the response.

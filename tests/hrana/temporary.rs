@@ -72,7 +72,7 @@ fn temporary_rows_and_triggers_must_be_dropped_from_level_9_on() {
 
 #[test]
 fn a_transaction_that_writes_only_temporary_tables_takes_no_lock_and_cannot_conflict() {
-    let server = Server::start(&["-write-lock-wait=1h", "-write-lock-idle=300s"]);
+    let server = Server::start(&["-write-lock-wait=300s", "-write-lock-idle=300s"]);
     let (mut stream, mut writer) = (Stream::of(&server.node), Stream::of(&server.node));
     for begin in ["BEGIN", "BEGIN CONCURRENT"] {
         writer.run("BEGIN IMMEDIATE");

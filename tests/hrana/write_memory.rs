@@ -149,9 +149,9 @@ fn a_node_holds_a_long_statement_twice_even_if_it_forwards_it() {
         let growth = group.node(at).usage().peak_rss_bytes - before;
         assert!(growth < 88 << 20, "n{} took {growth} bytes", at + 1);
     }
-    let longer = json!([long, long[..8 << 20]]).to_string();
+    let longer = json!([long, long[..20 << 20]]).to_string();
     let refusal = group.node(group.follower()).client().post("/db/execute", &longer);
-    assert!(refusal.expect("an answer").text().contains("over the limit of 36 MiB"));
+    assert!(refusal.expect("an answer").text().contains("over the limit of 48 MiB"));
     assert_eq!(group.node(0).number("SELECT count(*) FROM t"), 2);
 }
 

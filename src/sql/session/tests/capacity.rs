@@ -53,13 +53,16 @@ fn transactions_fit_into_their_share_and_one_user_leaves_a_quarter() {
     assert!((10..50).contains(&open.len()) && !spill.overlays.is_full(), "{}", open.len());
 
     let (db, _) = machine(80 * MIB, 0);
-    let (of_user, others) = (fill(&db, "a"), fill(&db, ""));
+    let of_user = fill(&db, "a");
+    // The limit follows the average size of an overlay, which changes below.
+    let text = format!("{} open transactions on this node (-memory-budget)", of_user.len());
+    assert!(refusal(&db, "a").ends_with(&text), "{}", refusal(&db, "a"));
+    let others = fill(&db, "");
     let (own, all) = (of_user.len(), of_user.len() + others.len());
     assert!(all > 100 && own == all - all / 4, "{own} of {all}");
     assert!(refusal(&db, "b").ends_with(&format!("of {all} open transactions (-memory-budget)")));
     drop(others);
-    let text = format!("{own} open transactions on this node (-memory-budget)");
-    assert!(refusal(&db, "a").ends_with(&text));
+    assert!(refusal(&db, "a").contains("its user has the limit of"));
     assert!(db.try_begin("b").is_ok());
 }
 
