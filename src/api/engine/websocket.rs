@@ -122,8 +122,10 @@ pub(super) struct OpenWebSocket {
     reader: MessageReader,
     /// The memory charged for a message that has arrived in part.
     charge: Charge,
-    /// While that message waits for memory: when it gives up.
-    memory_wait_ends_ms: Option<u64>,
+    /// While that message waits for memory: when this wait began.
+    memory_wait_since_ms: Option<u64>,
+    /// Its earlier waits count too, because in a crowd it gets its memory piece by piece.
+    memory_waited_ms: u64,
     /// What the socket has not taken yet.
     output: Option<Output>,
     /// Bytes in both directions.
@@ -155,7 +157,7 @@ impl OpenWebSocket {
     }
 
     fn receive(&mut self, worker: &mut Worker, replies: &mut Vec<u8>) -> Result<bool, Closing> {
-        if self.memory_wait_ends_ms.is_some() && !self.charge_message(&worker.shared)? {
+        if self.memory_wait_since_ms.is_some() && !self.charge_message(&worker.shared)? {
             return Ok(false);
         }
         loop {
@@ -187,7 +189,10 @@ impl OpenWebSocket {
                 return Ok(false);
             }
             match next {
-                Incoming::Text(text) => self.subprotocol.receive(text.as_str(), &self.handle)?,
+                Incoming::Text(text) => {
+                    self.memory_waited_ms = 0;
+                    self.subprotocol.receive(text.as_str(), &self.handle)?;
+                }
                 Incoming::More => return Ok(true),
                 Incoming::End => {
                     self.is_over = true;
@@ -200,14 +205,16 @@ impl OpenWebSocket {
     /// Counts the part of a message that has arrived. `false`: read no more until memory is free.
     fn charge_message(&mut self, shared: &EngineShared) -> Result<bool, Closing> {
         if self.charge.set(self.reader.held_bytes()) {
-            self.memory_wait_ends_ms = None;
+            if let Some(since) = self.memory_wait_since_ms.take() {
+                self.memory_waited_ms += shared.now_ms().saturating_sub(since);
+            }
             return Ok(true);
         }
         // The delay is not the client's fault.
         self.window = None;
         let now = shared.now_ms();
         let wait_ms = shared.config.deadlines.window_ms.min(REFUSAL_TIME.as_millis() as u64);
-        if now < *self.memory_wait_ends_ms.get_or_insert(now + wait_ms) {
+        if now + self.memory_waited_ms < *self.memory_wait_since_ms.get_or_insert(now) + wait_ms {
             return Ok(false);
         }
         Err(Closing::new(Closing::LATER, NO_MEMORY))
@@ -274,7 +281,7 @@ impl OpenWebSocket {
         if self.silent_since.1 != self.moved {
             self.silent_since = (now, self.moved);
         }
-        if self.memory_wait_ends_ms.is_some() && self.output.is_none() {
+        if self.memory_wait_since_ms.is_some() && self.output.is_none() {
             return now + MEMORY_POLL_MS;
         }
         let is_awaited = self.output.is_some()
@@ -309,7 +316,8 @@ impl Conn {
             handle: WebSocketHandle { shared: Arc::clone(&worker.shared), token: self.token },
             reader: MessageReader::new(),
             charge: Charge::none(&worker.shared.memory),
-            memory_wait_ends_ms: None,
+            memory_wait_since_ms: None,
+            memory_waited_ms: 0,
             output: None,
             moved: 0,
             window: None,
