@@ -172,14 +172,9 @@ impl Drop for Admitted {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{EngineConfig, Handler, HttpRequest, Responder};
+    use super::super::EngineConfig;
+    use super::super::tests::Nothing;
     use super::*;
-
-    struct Nothing;
-
-    impl Handler for Nothing {
-        fn handle(&self, _: HttpRequest, _: Responder) {}
-    }
 
     #[test]
     fn a_request_is_refused_after_four_seconds_only_if_its_queue_stands_still() {

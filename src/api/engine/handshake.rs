@@ -247,14 +247,9 @@ impl HandshakeQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{EngineConfig, Handler, HttpRequest, Responder};
+    use super::super::EngineConfig;
+    use super::super::tests::Nothing;
     use super::*;
-
-    struct Nothing;
-
-    impl Handler for Nothing {
-        fn handle(&self, _: HttpRequest, _: Responder) {}
-    }
 
     fn called(shared: &EngineShared) -> Option<ConnToken> {
         shared.take_job().map(|job| match job {

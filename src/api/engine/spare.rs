@@ -117,20 +117,15 @@ impl Conn {
 
 #[cfg(test)]
 mod tests {
+    use super::super::EngineConfig;
     use super::super::slots::READABLE;
     use super::super::socket::Socket;
-    use super::super::{EngineConfig, Handler, HttpRequest, Responder};
+    use super::super::tests::Nothing;
     use super::*;
     use ferrolite_base::sys::byte_budget::Charge;
     use std::io::Write;
     use std::net::{TcpListener, TcpStream};
     use std::sync::Arc;
-
-    struct Nothing;
-
-    impl Handler for Nothing {
-        fn handle(&self, _: HttpRequest, _: Responder) {}
-    }
 
     #[test]
     fn a_job_that_comes_back_to_the_spare_worker_is_deferred_again() {

@@ -6,10 +6,18 @@ mod no_memory;
 use super::config::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::fuzz::{Decoded, decode_pieces, fuzz_head, fuzz_stream};
 use super::head::{self, Framing, Head, HeadScan};
+use super::{Handler, HttpRequest, Responder};
 use crate::rng::Rng;
 
 /// Most bytes of a body in these tests.
 const BODY_MAX: u64 = 1 << 20;
+
+/// The handler for those tests of the engine's parts that serve no request.
+pub(super) struct Nothing;
+
+impl Handler for Nothing {
+    fn handle(&self, _: HttpRequest, _: Responder) {}
+}
 
 fn decode(text: &str) -> Decoded {
     fuzz_stream(text.as_bytes())
