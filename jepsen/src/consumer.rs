@@ -1,4 +1,4 @@
-//! Consumers of the change stream, written as `docs/changes-and-search.md` advises: a webhook receiver, which
+//! Consumers of the change stream, written as `docs/changes.md` advises: a webhook receiver, which
 //! has threads of its own, and a follower of `/db/changes`. Each replays one table.
 
 use crate::operator::file_flag;

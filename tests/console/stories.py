@@ -911,7 +911,7 @@ ORDER BY average DESC;"""), 1200, "light"),
 
 
 def take_pictures(browser, server, work, folder):
-    """The pictures of docs/tools.md: a cluster of three nodes with the readings of some weather stations."""
+    """The pictures of docs/console.md: a cluster of three nodes with the readings of some weather stations."""
     nodes = [Node(server, "serve", os.path.join(work, name), ["-fk"], name=name) for name in ("attic", "cellar", "garden")]
     Cluster(electing(nodes)).start()
     client = nodes[0].client()

@@ -105,8 +105,8 @@ def a_table_of_vectors_is_backed_up_and_loaded(server: str, library: str, folder
 def the_examples_print_what_the_manual_says(server: str, _library: str, folder: str) -> None:
     """They download the extension themselves. As in tests/project/docs.rs, `...` stands for anything within a line."""
     node = Node(server, "serve", f"{folder}/data")
-    text = "".join(BLOCK.findall((ROOT / "docs/changes-and-search.md").read_text()))
-    expect(text, "docs/changes-and-search.md has no examples for this script")
+    text = "".join(BLOCK.findall((ROOT / "docs/sql.md").read_text()))
+    expect(text, "docs/sql.md has no examples for this script")
     text = text.replace("localhost:4003", f"localhost:{node.port}").replace("localhost:4004", node.raft)
     Path(folder, "ferrolite").symlink_to(server)
     variables = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
