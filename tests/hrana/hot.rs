@@ -41,7 +41,7 @@ fn clients_of_all_nodes_rewrite_one_row_without_losing_an_update_or_starving() {
     };
     thread::scope(|scope| {
         for node in (0..6).map(|client| group.node(client % 3)) {
-            // The retry loop of docs/drivers.md has so many attempts.
+            // tests/outside/drivers/examples/retry.py has so many attempts.
             scope.spawn(move || assert!((0..15).all(|_| (0..40).any(|_| rewrite(node)))));
         }
     });

@@ -19,6 +19,12 @@ def examples_of(*pages: str) -> dict[str, str]:
     return {name: code for page in pages for name, code in EXAMPLE.findall((ROOT / page).read_text())}
 
 
+def examples_of_drivers() -> dict[str, str]:
+    """The code of each file in docs/drivers.md, and in the folder of examples that it links to."""
+    files = (ROOT / "tests/outside/drivers/examples").iterdir()
+    return examples_of("docs/drivers.md") | {path.name: path.read_text() for path in files if path.suffix in (".py", ".mjs")}
+
+
 def open_accounts(node: Node, count: int) -> None:
     node.execute(["DROP TABLE IF EXISTS accounts", ACCOUNTS, *(f"INSERT INTO accounts VALUES({account}, 0)" for account in range(count))])
 

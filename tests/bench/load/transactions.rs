@@ -1,4 +1,4 @@
-//! Workloads of interactive transactions, and the retry loop of docs/drivers.md.
+//! Workloads of interactive transactions, and the loop of tests/outside/drivers/examples/retry.py.
 
 use crate::client::{Client, Conflict, Value};
 use crate::{Fallible, Random, application, tpcc, values};

@@ -1,4 +1,4 @@
-"""drizzle-kit and Alembic, configured as in docs/drivers.md. Each needs an empty database, and rebuilds a table that others refer to."""
+"""drizzle-kit and Alembic, configured as in docs/drivers.md and examples/. Each needs an empty database, and rebuilds a table that others refer to."""
 from project import expect
 
 KIT = "node_modules/.bin/drizzle-kit"

@@ -5,7 +5,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from pyexamples import examples_of
+from pyexamples import examples_of, examples_of_drivers
 from pyscript import Failed
 
 HERE = Path(__file__).resolve().parent
@@ -23,7 +23,7 @@ class Project:
             shutil.copy(script, self.path)
         scheme, address = url.split("://")
         alchemy = f"libsql://{address}" + ("?secure=true" if scheme == "https" else "")
-        for name, code in examples_of("README.md", "docs/drivers.md").items():
+        for name, code in (examples_of("README.md") | examples_of_drivers()).items():
             self.write(name, code.replace("http://localhost:4001", url).replace("libsql://localhost:4001", alchemy))
 
     def __enter__(self):

@@ -13,7 +13,7 @@ import pyexamples
 from flaky import FlakyProxy
 from machines import Backend
 from pycluster import Cluster
-from pyexamples import Depositor, examples_of, open_accounts
+from pyexamples import Depositor, examples_of_drivers, open_accounts
 from setups import Entrance
 
 HERE = Path(__file__).resolve().parent
@@ -37,7 +37,7 @@ class Client(NamedTuple):
 
     def start(self, work: Path, folder: Path, may_fail: bool) -> Depositor:
         url = self.entrance.url.replace("http", self.transport, 1)
-        for name, code in (examples_of("docs/drivers.md") | ({} if self.retries else WITHOUT_RETRY)).items():
+        for name, code in (examples_of_drivers() | ({} if self.retries else WITHOUT_RETRY)).items():
             (folder / name).write_text(re.sub(r"http://localhost:(4001|8080)", url, code if self.retries else code.replace(*WITHOUT_TRANSACT)))
         script = "deposits" + Path(self.example).suffix
         for path in (HERE.parent / "drivers" / script, HERE.parent / "drivers" / WEBSOCKET, HERE / "failover_libsql.py", *HERE.glob("*.mjs")):

@@ -1,4 +1,4 @@
-"""A transaction that records a key, so that the helper of docs/drivers.md may repeat it after a lost response."""
+"""A transaction that records a key, so that ../drivers/examples/retry.py may repeat it after a lost response."""
 import os
 import uuid
 

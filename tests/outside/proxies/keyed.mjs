@@ -1,4 +1,4 @@
-// Drivers without `failover` survive a lost response as docs/drivers.md says: their transaction records a key, and they repeat it.
+// Drivers without `failover` survive a lost response as ../drivers/examples says: their transaction records a key, and they repeat it.
 import { setTimeout as sleep } from "node:timers/promises";
 import { transact } from "ferrolite";
 

@@ -3,7 +3,7 @@
 
     run.py --server target/release/ferrolite [--work DIR] [--only TEXT]
 
-The tools connect as docs/drivers.md says. Their packages come from npm and PyPI into --work (default target/rebuilds).
+The tools connect as docs/drivers.md and ../drivers/examples say. Their packages come from npm and PyPI into --work (default target/rebuilds).
 --only selects the checks whose printed name contains the text. Exit status 0 if all passed.
 """
 import shutil
