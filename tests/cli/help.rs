@@ -1,6 +1,6 @@
 //! What the table of commands yields: help, "did you mean", the man page and completions.
 
-use ferrolite_base::config::flags::FLAGS;
+use ferrolite_base::config::flags::{FLAGS, Flag};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -51,7 +51,11 @@ fn the_help_of_serve_opens_with_examples_and_the_common_flags() {
     let (examples, common) = opening.split_once("\nCommon flags:\n").expect("a heading");
     assert!(examples.contains("\n  ferrolite serve data\n"), "{examples}");
     assert!(common.contains("\n  -join ") && common.matches("\n  -").count() < 15, "{common}");
-    assert_eq!(help.matches("\n  -").count(), FLAGS.len());
+    let (active, ignored): (Vec<&Flag>, _) = FLAGS.iter().partition(|flag| flag.has_effect());
+    assert_eq!(help.matches("\n  -").count(), active.len());
+    let (_, end) = help.split_once("but have no effect:").expect("the last paragraph");
+    let names = ignored.iter().map(|flag| format!("-{}", flag.name));
+    assert_eq!(Vec::from_iter(end.split_whitespace()), Vec::from_iter(names));
     assert!(help.contains(" 64MiB.") && help.contains(" 24h."), "{help}");
 }
 

@@ -25,6 +25,8 @@ const API_SUBJECTS: &[(&str, &str)] = &[
     (FOR_PROGRAMS, "/v1 /v2 /v3 /version /info /export /sync /db/edge/"),
 ];
 const FOR_PROGRAMS: &str = "Endpoints for drivers and replicas";
+/// The introduction of `api.md` describes this body.
+const USUAL_BODY: &str = "A JSON array of statements, or SQL as `text/plain`.";
 /// The sections of `metrics.md`, each with the beginnings of its names.
 const METRIC_SUBJECTS: &[(&str, &str)] = &[
     ("Health", "ready alarm certificate"),
@@ -131,13 +133,22 @@ fn operation_section(api: &Value, path: &str, operation: &Value) -> String {
         out += &format!(" Needs {permissions}.");
     }
     let mut details = String::new();
-    if let Some(body) = operation["requestBody"]["description"].as_str() {
+    let body = operation["requestBody"]["description"].as_str();
+    if let Some(body) = body.filter(|body| *body != USUAL_BODY) {
         details += &format!("- Body: {body}\n");
     }
-    for parameter in items(&operation["parameters"]) {
-        if parameter["in"] == "query" || parameter["in"] == "header" {
-            details += &parameter_item(parameter);
-        }
+    let own =
+        items(&operation["parameters"]).filter(|it| it["in"] == "query" || it["in"] == "header");
+    // Parameters with the same `x-see` share one item, which only names them.
+    for group in
+        Vec::from_iter(own).chunk_by(|a, b| a["x-see"].is_string() && a["x-see"] == b["x-see"])
+    {
+        details += &match group[0]["x-see"].as_str() {
+            Some(place) => {
+                format!("- {}: See {place}.\n", quoted(group.iter().map(|it| text(&it["name"]))))
+            }
+            None => parameter_item(group[0]),
+        };
     }
     for (status, response) in members(&operation["responses"]) {
         if status.starts_with(['4', '5']) && response["description"].is_string() {
@@ -210,24 +221,26 @@ fn the_security_page_lists_every_endpoint_under_its_permission() {
 fn the_flags_page_is_current() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ferrolite"));
     let output = command.args(["help", "-markdown"]).output().expect("it runs");
-    check("docs/flags.md", &String::from_utf8_lossy(&output.stdout).replace("### ", "## "));
+    let all = String::from_utf8_lossy(&output.stdout).replace("### ", "## ");
+    // The rest repeats `ferrolite help COMMAND`.
+    let (page, _) = all.split_once("\n## ferrolite ").expect("the other commands follow");
+    check("docs/flags.md", page);
 }
 
 #[test]
 fn the_alarms_page_is_current() {
-    let mut page = "| name (prefix) | meaning | remedy |\n|---|---|---|\n".to_owned();
-    let mut names = BTreeSet::new();
+    let mut items = BTreeMap::new();
     for alarms::Row { name, part, lasts, meaning, remedy } in alarms::TABLE {
-        assert!(names.insert(name), "two alarms are named {name}");
         let end = lasts.map(|time| match time.as_secs() / 60 {
-            0 => format!(" Ends after {} s.", time.as_secs()),
-            minutes @ 1..60 => format!(" Ends after {minutes} min."),
-            minutes => format!(" Ends after {} h.", minutes / 60),
+            0 => format!(", {} s", time.as_secs()),
+            minutes @ 1..60 => format!(", {minutes} min"),
+            minutes => format!(", {} h", minutes / 60),
         });
         let end = end.unwrap_or_default();
-        page += &format!("| `{name}` (`{part}:`) | {meaning}{end} | {remedy} |\n");
+        let item = format!("- **`{name}`** (`{part}:`{end}): {meaning} {remedy}\n");
+        assert!(items.insert(name, item).is_none(), "two alarms are named {name}");
     }
-    check("docs/alarms.md", &page);
+    check("docs/alarms.md", &String::from_iter(items.into_values()));
 }
 
 #[derive(Default)]

@@ -42,7 +42,9 @@ pub enum Group {
     NodeTls,
     Cluster,
     Discovery,
+    Replicas,
     Sqlite,
+    Transactions,
     Raft,
     Queue,
     Services,
@@ -50,13 +52,15 @@ pub enum Group {
 
 impl Group {
     /// All groups, in the order of the reference.
-    pub const ALL: [Group; 9] = [
+    pub const ALL: [Group; 11] = [
         Group::General,
         Group::Http,
         Group::NodeTls,
         Group::Cluster,
         Group::Discovery,
+        Group::Replicas,
         Group::Sqlite,
+        Group::Transactions,
         Group::Raft,
         Group::Queue,
         Group::Services,
@@ -70,10 +74,12 @@ impl Group {
             Group::NodeTls => "TLS between nodes",
             Group::Cluster => "Addresses and joining",
             Group::Discovery => "Discovery",
+            Group::Replicas => "Read replicas and edge replicas",
             Group::Sqlite => "SQLite",
+            Group::Transactions => "Transactions",
             Group::Raft => "Raft and its log",
             Group::Queue => "Queued writes",
-            Group::Services => "Backup, change data capture, metrics",
+            Group::Services => "Backups, changes and monitoring",
         }
     }
 }
@@ -118,6 +124,11 @@ pub(crate) const FILE: &str = "FILE";
 const ADDRESS: &str = "HOST:PORT";
 
 impl Flag {
+    /// False for a flag that is accepted only because rqlite has it.
+    pub fn has_effect(&self) -> bool {
+        !matches!(self.status, Status::NoEffect(_))
+    }
+
     const fn takes(self, value: &'static str) -> Flag {
         Flag { value, ..self }
     }
@@ -149,229 +160,206 @@ const fn ours(name: &'static str, kind: FlagKind, group: Group, help: &'static s
 }
 
 use FlagKind::{Bool, Duration, Int, List, Text, Uint};
-use Group::{Cluster, Discovery, General, Http, NodeTls, Queue, Raft, Services, Sqlite};
+use Group::{
+    Cluster, Discovery, General, Http, NodeTls, Queue, Raft, Replicas, Services, Sqlite,
+    Transactions,
+};
 use Status::Active;
 
 /// The table. It is sorted by name, because [`find`] searches it by bisection.
 #[rustfmt::skip]
 pub const FLAGS: &[Flag] = &[
-    ours("adopt-edges", List, Cluster,
-        "Tell the edge replicas of the clusters with these IDs to replace their data with this cluster's. Give it to every member. \
-        Use -adopt-edges=own if you have put old copies of the data directories back, so that the edge replicas are ahead.")
-        .takes("ID,..."),
+    ours("adopt-edges", List, Replicas,
+        "Make the edge replicas of the clusters with these IDs replace their data with this cluster's. Give it to every member. After \
+        putting back old copies of the data directories, use -adopt-edges=own.").takes("ID,..."),
     row("auth", Text(""), Http, Active,
-        "Path of the JSON file that names users, passwords or their hashes (see ferrolite hash-password), and permissions. \
-        It is reloaded when it changes. An API that other machines can reach needs it.").takes(FILE).common(),
-    row("auto-backup", Text(""), Services, Active,
-        "Path of the JSON file that configures periodic or continuous backups (point-in-time recovery): destination, interval, retention. \
-        A URL such as file:///var/backups/app or s3://bucket/path?keep=30d gives continuous backups without a file.")
+        "JSON file of users, passwords and permissions, which is reloaded when it changes. An API that other machines can reach needs it.")
         .takes(FILE).common(),
+    row("auto-backup", Text(""), Services, Active,
+        "JSON file that configures periodic or continuous backups. A URL such as s3://bucket/path?keep=30d gives continuous backups \
+        without a file.").takes(FILE).common(),
     row("auto-optimize-int", Duration(24 * HOUR), Sqlite, Active,
         "Time between automatic runs of PRAGMA optimize; 0 turns them off."),
     row("auto-restore", Text(""), Services, Active,
-        "Path of the JSON file that names the backup with which a new cluster begins, or a URL as for -auto-backup. \
-        Nodes that have data ignore it.").takes(FILE),
+        "JSON file or URL that names the backup with which a new cluster begins. Nodes that have data ignore it.").takes(FILE),
     row("auto-vacuum-int", Duration(0), Sqlite, Active,
         "Time between automatic runs of VACUUM; 0 turns them off."),
-    row("bootstrap-expect", Int(0), Cluster, Active,
-        "Number of voters that must have announced themselves before the cluster is bootstrapped.").common(),
+    row("bootstrap-expect", Int(0), Cluster, Active, "Number of voters that must find each other before they form a new cluster.").common(),
     row("bootstrap-expect-timeout", Duration(120 * SECOND), Cluster, Active,
-        "How long the bootstrap may take before the process gives up."),
+        "How long a node tries to form a new cluster before it exits."),
     ours("busy-poll", Duration(MS / 2), General,
-        "As long as requests arrive at most this far apart, threads poll instead of sleeping. This trades CPU time for latency; 0 \
-        turns it off."),
+        "While requests arrive at most this far apart, threads poll instead of sleeping, which lowers latency; 0 turns it off."),
     row("cdc-as", Text(""), Services, Status::NoEffect("change data capture needs no user"),
         "User of the -auth file as whom change data capture calls other nodes.").takes("USER"),
     row("cdc-config", Text(""), Services, Active,
-        "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all voters. To end the delivery, \
-        set it to off: if you only remove the flag, the undelivered changes pile up.").takes("URL_OR_FILE"),
-    ours("changes-age", Duration(0), Sqlite,
-        "Retention of the change stream (see -changes-size) by age; 0 means no limit."),
-    ours("changes-size", Text(""), Sqlite,
-        "Turn on the change stream of GET /db/changes, with this retention by size on each node, for example 256MB. \
-        All nodes follow the leader's flag. 0 drops the stream; empty leaves it as it is.").takes(SIZE),
+        "Change data capture: a webhook URL, stdout, or a JSON file. Give it to all voters. To end the delivery, set it to off, because \
+        undelivered changes pile up if you only remove the flag.").takes("URL_OR_FILE"),
+    ours("changes-age", Duration(0), Services, "How long the change stream keeps a change; 0 means no limit. Needs -changes-size."),
+    ours("changes-size", Text(""), Services,
+        "Turn on the change stream, and keep this much of it on each node. The leader's value applies. 0 drops the stream, and removing \
+        the flag changes nothing.").takes(SIZE),
     row("cluster-connect-timeout", Duration(30 * SECOND), Cluster, Active,
         "Timeout of a connection attempt to another node."),
     ours("cluster-key", Text(""), NodeTls,
-        "Path of the pre-shared key, made with ferrolite key, that encrypts and authenticates traffic between nodes. Every node needs it.")
-        .takes(FILE).common(),
+        "Pre-shared key from ferrolite key, which encrypts and authenticates the traffic between nodes. Every node needs it.").takes(FILE).common(),
     row("compress-snap-transport", Bool(false), Cluster, Active,
-        "Compress snapshots on their way to other nodes. Must be the same on every node."),
+        "Compress the snapshots that are sent to other nodes. Must be the same on every node."),
     ours("config", Text(""), General,
-        "Path of a TOML file with the names of these flags as keys, or of a folder with such a ferrolite.toml. The command \
-        line and FERROLITE_* variables override it.").takes("FOLDER_OR_FILE").common(),
+        "TOML file with these flags as keys, or a folder that holds such a ferrolite.toml.").takes("FOLDER_OR_FILE").common(),
     row("cpu-profile", Text(""), General, GO_PROFILE, "Path of a CPU profile to write.").takes(FILE),
-    ours("db-max-result-size", Uint(16 * MIB), Sqlite,
-        "Largest response in bytes. A larger one becomes an error. Large ones are built within -memory-budget.").takes(SIZE),
+    ours("db-max-result-size", Uint(16 * MIB), Sqlite, "Largest response. A larger one becomes an error.").takes(SIZE),
     row("db-max-ro-conns", Int(256), Sqlite, Active,
         "Largest number of read-only database connections; 0 means no limit."),
-    ours("db-read-timeout", Duration(5 * MINUTE), Sqlite,
-        "Statement timeout of reads, also when the client sets none; 0 means no limit."),
+    ours("db-read-timeout", Duration(5 * MINUTE), Sqlite, "Longest time for a statement that reads; 0 means no limit."),
     ours("db-write-timeout", Duration(0), Sqlite,
-        "Longest time for which a write or transaction may run SQL while it holds up other writes; 0 means no limit. Loads are exempt."),
+        "Longest time for which a write or transaction may run SQL while other writes wait; 0 means no limit. Loads are exempt."),
     row("disco-config", Text(""), Discovery, Active,
-        "Configuration of the discovery service: JSON text, or the path of a file that holds it.").takes("JSON_OR_FILE"),
-    row("disco-key", Text("rqlite"), Discovery, Active,
-        "Key prefix under which the cluster is found in a key-value discovery service.").takes("PREFIX"),
+        "Configuration of the discovery service, as JSON text or a file.").takes("JSON_OR_FILE"),
+    row("disco-key", Text("rqlite"), Discovery, Active, "Key prefix of the cluster in Consul or etcd.").takes("PREFIX"),
     row("disco-mode", Text(""), Discovery, Active,
-        "How nodes find each other: consul-kv, etcd-kv, dns, dns-srv, or lan (the local network, with -cluster-key). Empty: only with -join.")
+        "How nodes find each other without -join: consul-kv, etcd-kv, dns, dns-srv, or lan (the local network).")
         .takes("consul-kv|etcd-kv|dns|dns-srv|lan"),
     ours("disk-min-free", Uint(64 * MIB), General,
-        "Free bytes on the disk of the data directory below which the cluster takes only reads and deletes; 0 means no limit.").takes(SIZE),
+        "With less free disk space, the cluster takes only reads and deletes; 0 means no limit.").takes(SIZE),
     row("extensions-path", List, Sqlite, Active,
-        "Comma-separated SQLite extensions to load: files, directories, zip or tar.gz archives. Give the same to all nodes.").takes("FILE,..."),
+        "Comma-separated SQLite extensions: files, directories, zip or tar.gz archives. Give the same to all nodes.").takes("FILE,..."),
     ours("extensions-trust", List, Sqlite,
-        "Comma-separated functions, or whole extension files, that writes may use although not marked deterministic. Give the same to all nodes.")
-        .takes("NAME,..."),
+        "Comma-separated functions or extension files that writes may use although they are not marked deterministic. Give the same to \
+        all nodes.").takes("NAME,..."),
     ours("feature-level-max", Uint(0), Cluster,
-        "Keep the cluster's feature level from rising above this, so that nodes can return to the previous release; 0 means no limit."),
+        "Highest feature level for the cluster, so that nodes can return to the previous release; 0 means no limit."),
     row("fk", Bool(false), Sqlite, Active,
-        "Enforce foreign keys on every connection, or with -fk=false do not. Until one is given, a new cluster refuses the writes that depend on it. \
-        A setting of the cluster: it changes when all nodes run with the new value, and stays without the flag."),
-    ours("follow", List, Cluster,
-        "Run as an edge replica of the nodes at these URLs, such as https://db1.example.com,https://db2.example.com. It only dials out, \
-        and serves reads.").takes("URL,..."),
-    ours("follow-ca-cert", Text(""), Cluster,
-        "Path of the PEM CA bundle that verifies the nodes of -follow. Empty: the system's.").takes(FILE),
-    ours("follow-cert", Text(""), Cluster,
-        "Path of the PEM client certificate that an edge replica presents. Needs -follow-key.").takes(FILE),
-    ours("follow-credentials", Text(""), Cluster,
-        "Path of a file with one line, USER:PASSWORD, of a user with the permission replicate. Empty: the variable \
-        FERROLITE_FOLLOW_CREDENTIALS, if it is set.").takes(FILE),
-    ours("follow-key", Text(""), Cluster, "Path of the PEM private key of -follow-cert.").takes(FILE),
+        "Enforce foreign keys, or turn them off with -fk=false. Until you choose, a new cluster refuses writes that depend on the choice. \
+        The cluster keeps its setting until all nodes run with another value."),
+    ours("follow", List, Replicas, "Run as an edge replica of the nodes at these comma-separated URLs.").takes("URL,..."),
+    ours("follow-ca-cert", Text(""), Replicas, "PEM CA bundle that verifies the nodes of -follow, instead of the system's.").takes(FILE),
+    ours("follow-cert", Text(""), Replicas, "PEM client certificate of an edge replica. Needs -follow-key.").takes(FILE),
+    ours("follow-credentials", Text(""), Replicas,
+        "File with the line USER:PASSWORD of a user who has the permission replicate. The variable FERROLITE_FOLLOW_CREDENTIALS holds \
+        that line instead of a path.").takes(FILE),
+    ours("follow-key", Text(""), Replicas, "PEM private key of -follow-cert.").takes(FILE),
     row("http-addr", Text("localhost:4001"), Http, Active, "Address on which the HTTP API listens, as host:port.").takes(ADDRESS).common(),
     row("http-adv-addr", Text(""), Http, Active,
-        "HTTP address advertised to clients and other nodes, as host:port. Empty: the same as -http-addr.").takes(ADDRESS).common(),
-    row("http-allow-origin", Text(""), Http, Active,
-        "CORS: value of the Access-Control-Allow-Origin header. Empty: no such header.").takes("ORIGIN"),
-    row("http-ca-cert", Text(""), Http, HTTPS,
-        "Path of the PEM CA bundle that must have signed the certificate of every HTTPS client (mTLS).").takes(FILE),
+        "HTTP address that clients and other nodes are told, if it differs from -http-addr.").takes(ADDRESS).common(),
+    row("http-allow-origin", Text(""), Http, Active, "Value of the CORS header Access-Control-Allow-Origin.").takes("ORIGIN"),
+    row("http-ca-cert", Text(""), Http, HTTPS, "PEM CA bundle that must have signed every client's certificate (mTLS).").takes(FILE),
     row("http-cert", Text(""), Http, HTTPS,
-        "Path of the PEM certificate for HTTPS. Intermediate certificates may follow it. Needs -http-key.").takes(FILE).common(),
-    row("http-key", Text(""), Http, HTTPS, "Path of the PEM private key for HTTPS. Needs -http-cert.").takes(FILE).common(),
-    ours("http-max-body-size", Uint(256 * MIB), Http, "Largest request body in bytes. A larger one is answered 413. \
-        Unless this flag is given, statements are also limited to a third of -memory-budget.").takes(SIZE),
+        "PEM certificate for HTTPS, followed by any intermediates. Needs -http-key.").takes(FILE).common(),
+    row("http-key", Text(""), Http, HTTPS, "PEM private key of -http-cert.").takes(FILE).common(),
+    ours("http-max-body-size", Uint(256 * MIB), Http,
+        "Largest request body. Unless this flag is given, statements are also limited to a third of -memory-budget.").takes(SIZE),
     ours("http-max-conns", Int(8192), Http, "Largest number of open client connections."),
     row("http-pprof", Bool(false), Http, GO_PROFILE, "Serve profiles at /debug/pprof."),
-    ours("http-shutdown-delay", Duration(0), Http,
-        "How long a stopping node keeps serving while /readyz fails. Open transactions then get -http-shutdown-timeout, or 3 s if this is 0."),
+    ours("http-shutdown-delay", Duration(0), Http, "How long a stopping node keeps serving while /readyz fails."),
     ours("http-shutdown-timeout", Duration(10 * SECOND), Http,
-        "How long a graceful stop waits for requests in progress, and with -http-shutdown-delay for transactions."),
-    row("http-verify-client", Bool(false), Http, HTTPS, "Require a valid certificate from HTTPS clients (mTLS). Needs -http-ca-cert, which implies it."),
+        "How long a stopping node waits for running requests. It waits as long for open transactions if -http-shutdown-delay is set, and \
+        otherwise 3 s."),
+    row("http-verify-client", Bool(false), Http, HTTPS, "Require a certificate from HTTPS clients. Needs -http-ca-cert, which implies it."),
     row("http-verify-common-name", Text(""), Http, HTTPS,
-        "Common name that an HTTPS client's certificate must carry. Needs -http-ca-cert.").takes("NAME"),
+        "Common name that a client's certificate must have. Needs -http-ca-cert.").takes("NAME"),
     ours("http-workers", Int(64), Http, "Largest number of threads that handle requests."),
     ours("idempotency-keys-max", Uint(0), Sqlite,
-        "Largest number of idempotency keys that the cluster keeps; beyond it, a write with a new key is refused. 0 means no limit. \
-        It changes when all nodes run with the new value."),
+        "With this many idempotency keys, the cluster refuses writes with a new one; 0 means no limit. Give the same to all nodes."),
     row("join", List, Cluster, Active,
-        "Comma-separated Raft addresses (host:port) of nodes through which to join a cluster.").takes("HOST:PORT,...").common(),
+        "Comma-separated Raft addresses of nodes through which to join a cluster.").takes("HOST:PORT,...").common(),
     row("join-as", Text(""), Cluster, Active,
         "User of the -auth file as whom this node joins and leaves its cluster.").takes("USER"),
     row("join-attempts", Int(5), Cluster, Active, "How many times the whole -join list is tried."),
     row("join-interval", Duration(3 * SECOND), Cluster, Active, "Pause between two rounds of join attempts."),
     ours("log-format", Text("text"), General,
-        "Format of the log on stderr: text, or json for one object a line. The variable RUST_LOG filters it.").takes("text|json"),
+        "Format of the log on stderr: text or json. The variable RUST_LOG filters it.").takes("text|json"),
     row("mem-profile", Text(""), General, GO_PROFILE, "Path of a memory profile to write.").takes(FILE),
     ours("memory-budget", Text(""), General,
-        "Memory for caches, transactions, requests, reads and responses, for example 2GB. Beyond it, work spills to disk or waits. \
-        Empty: half of the memory of the cgroup or machine, or three quarters up to 1 GiB if that is more.").takes(SIZE),
-    ours("metered-link", Bool(false), Cluster,
-        "For a read replica or an edge replica that pays for every byte: while nothing is written, it gets about one heartbeat a minute."),
+        "Memory for caches, transactions, requests and responses. Beyond it, work spills to disk or waits. The default is half of the \
+        machine's or cgroup's memory, or three quarters up to 1 GiB if that is more.").takes(SIZE),
+    ours("metered-link", Bool(false), Replicas,
+        "Save traffic on a read replica or an edge replica: while nothing is written, it gets about one heartbeat a minute."),
     row("node-ca-cert", Text(""), NodeTls, Active,
-        "Path of the PEM CA bundle that verifies other nodes, also those that call this one. Empty: the system's verify the called nodes.").takes(FILE),
+        "PEM CA bundle that verifies other nodes in both directions. Without it, the system's CAs verify only the nodes that this one \
+        calls.").takes(FILE),
     row("node-cert", Text(""), NodeTls, Active,
-        "Path of the PEM certificate that this node presents to other nodes. Turns on TLS between nodes. Needs -node-key.").takes(FILE),
+        "PEM certificate of this node, which turns on TLS between nodes. Needs -node-key.").takes(FILE),
     row("node-id", Text(""), General, Active,
-        "Name of this node, unique in the cluster and never to change. Empty: the advertised Raft address.").takes("ID").common(),
-    row("node-key", Text(""), NodeTls, Active, "Path of the PEM private key of -node-cert.").takes(FILE),
+        "Unique name of this node, which must never change. The default is its advertised Raft address.").takes("ID").common(),
+    row("node-key", Text(""), NodeTls, Active, "PEM private key of -node-cert.").takes(FILE),
     row("node-no-verify", Bool(false), NodeTls, Active, "Accept any certificate from the nodes that this one calls."),
     row("node-verify-client", Bool(false), NodeTls, Active,
-        "Require a valid certificate from nodes that call this one (mTLS). Needs -node-ca-cert, which implies it."),
+        "Require a certificate from calling nodes. Needs -node-ca-cert, which implies it."),
     row("node-verify-common-name", Text(""), NodeTls, Active,
-        "Common name that a calling node's certificate must carry. Needs -node-ca-cert.").takes("NAME"),
+        "Common name that a calling node's certificate must have. Needs -node-ca-cert.").takes("NAME"),
     row("node-verify-server-name", Text(""), NodeTls, Active,
         "Host name expected in the certificate of every node that this one calls.").takes("NAME"),
-    row("otlp-ca-cert", Text(""), Services, Active, "Path of the PEM CA bundle that verifies the collector.").takes(FILE),
-    row("otlp-cert", Text(""), Services, Active, "Path of this node's PEM certificate for the collector.").takes(FILE),
+    row("otlp-ca-cert", Text(""), Services, Active, "PEM CA bundle that verifies the OpenTelemetry collector.").takes(FILE),
+    row("otlp-cert", Text(""), Services, Active, "PEM client certificate for the collector.").takes(FILE),
     row("otlp-endpoint", Text(""), Services, Active,
-        "OpenTelemetry collector that takes OTLP over HTTP, as host:port; the port is usually 4318. Empty: no metrics are pushed.").takes(ADDRESS),
+        "Push metrics to this OpenTelemetry collector, as OTLP over HTTP. Its port is usually 4318.").takes(ADDRESS),
     row("otlp-insecure", Bool(false), Services, Active, "Talk to the collector without TLS."),
     row("otlp-interval", Duration(30 * SECOND), Services, Active,
-        "Time between two reports to the collector. The flag is also called -otlp-metrics-interval."),
-    row("otlp-key", Text(""), Services, Active, "Path of this node's PEM private key for the collector.").takes(FILE),
+        "Time between reports to the collector. Also called -otlp-metrics-interval."),
+    row("otlp-key", Text(""), Services, Active, "PEM private key of -otlp-cert.").takes(FILE),
     row("otlp-no-verify", Bool(false), Services, Active, "Accept any certificate from the collector."),
-    ours("outbox", Uint(0), Cluster,
-        "Bytes that an edge replica may use for writes that wait for the cluster, such as 256MiB; 0 means that it accepts none.").takes(SIZE),
-    ours("outbox-to", List, Cluster, "Members that take the writes of -outbox, if -follow names other edge replicas.").takes("URL,..."),
+    ours("outbox", Uint(0), Replicas,
+        "Space on an edge replica for writes that wait for the cluster. Without it, the replica accepts no writes.").takes(SIZE),
+    ours("outbox-to", List, Replicas, "Members that take the writes of -outbox, if -follow names other edge replicas.").takes("URL,..."),
     row("raft-addr", Text("localhost:4002"), Cluster, Active,
-        "Address on which this node listens for other nodes, as host:port.").takes(ADDRESS).common(),
+        "Address on which this node listens for other nodes.").takes(ADDRESS).common(),
     row("raft-adv-addr", Text(""), Cluster, Active,
-        "Raft address advertised to other nodes, as host:port. Empty: the same as -raft-addr.").takes(ADDRESS).common(),
+        "Raft address that other nodes are told, if it differs from -raft-addr.").takes(ADDRESS).common(),
     row("raft-apply-timeout", Duration(10 * SECOND), Raft, Active,
         "How long a write may wait to be proposed to Raft."),
     row("raft-cluster-remove-shutdown", Bool(false), Raft, Active,
-        "Remove this node from the cluster on a graceful stop. It joins again if it is started with -join or -disco-mode. The last \
-        voter stays a member."),
-    row("raft-commit-timeout", Duration(50 * MS), Raft, Active,
-        "How soon an idle leader tells followers of a new commit index; 0 means the default."),
+        "Leave the cluster at a graceful stop, unless this is the last voter. A start with -join or -disco-mode joins again."),
+    row("raft-commit-timeout", Duration(50 * MS), Raft, Active, "How soon an idle leader tells followers of a new commit index."),
     row("raft-election-timeout", Duration(SECOND), Raft, Active,
-        "How long a candidate waits before it tries again; 0 means the default. At least -raft-heartbeat-timeout."),
-    row("raft-heartbeat-timeout", Duration(SECOND), Raft, Active,
-        "How long a follower waits for its leader before an election; 0 means the default."),
+        "How long a candidate waits before it tries again. At least -raft-heartbeat-timeout."),
+    row("raft-heartbeat-timeout", Duration(SECOND), Raft, Active, "How long a follower waits for its leader before an election."),
     row("raft-leader-lease-timeout", Duration(0), Raft, Active,
         "How long a leader without a quorum stays leader; 0 means 500ms. At most -raft-heartbeat-timeout."),
     ours("raft-leader-priority", Uint(super::Config::LEADER_PRIORITY_DEFAULT as u64), Raft,
         "From 0 to 100. A leader hands over to the healthy voter with the highest priority above its own."),
-    row("raft-log-level", Text("WARN"), Raft, Active,
-        "Lowest level of the log lines about Raft: TRACE, DEBUG, INFO, WARN, ERROR or OFF.").takes("TRACE|DEBUG|INFO|WARN|ERROR|OFF"),
-    row("raft-non-voter", Bool(false), Cluster, Active, "Join as a read replica that has no vote."),
+    row("raft-log-level", Text("WARN"), Raft, Active, "Lowest level of the log lines about Raft.").takes("TRACE|DEBUG|INFO|WARN|ERROR|OFF"),
+    row("raft-non-voter", Bool(false), Replicas, Active, "Join as a read replica that has no vote."),
     row("raft-reap-node-timeout", Duration(0), Raft, Active,
         "Remove voters that were unreachable for this long; 0 means never."),
     row("raft-reap-read-only-node-timeout", Duration(0), Raft, Active,
         "Remove read replicas that were unreachable for this long; 0 means never."),
     row("raft-remove-shutdown", Bool(false), Raft, Active, "Stop Raft on this node when it sees itself removed."),
     row("raft-shutdown-stepdown", Bool(true), Raft, Active, "Transfer leadership before a graceful stop."),
-    row("raft-snap", Uint(8192), Raft, Active,
-        "Number of log entries after which the log is compacted; 0 means the default."),
+    row("raft-snap", Uint(8192), Raft, Active, "Number of log entries after which the log is compacted."),
     row("raft-snap-int", Duration(10 * SECOND), Raft, Active,
         "How often the node checks whether to compact the log; 0 means every 120s, and only by the number of entries."),
     row("raft-snap-wal-size", Uint(4 * MIB), Raft, Active,
-        "Bytes of log entries after which the log is compacted; 0 turns this trigger off.").takes(SIZE),
-    ours("raft-wal-segment-size", Uint(4 * MIB), Raft, "Size of a segment of the Raft log in bytes.").takes(SIZE),
+        "Size of the log entries after which the log is compacted; 0 turns this trigger off.").takes(SIZE),
+    ours("raft-wal-segment-size", Uint(4 * MIB), Raft, "Size of one file of the Raft log.").takes(SIZE),
     ours("rejoin", Bool(false), Cluster,
-        "Set this node's data aside and join afresh, if the data is corrupt or the cluster was recovered or restored without \
-        this node. It finds the cluster through -join or -disco-mode."),
+        "Set this node's data aside and join afresh, if the data is corrupt, or the cluster was recovered or restored without this node. \
+        Needs -join or -disco-mode."),
     ours("skip-entry", Uint(0), Raft,
-        "Index of a log entry that crashes every node that applies it. The entry then fails instead. Give this flag to every node of the cluster.")
-        .takes("INDEX"),
+        "Make the log entry with this index fail, because it crashes the nodes. Give it to every node.").takes("INDEX"),
     ours("slow-ms", Uint(0), Sqlite,
-        "Log statements that run at least this many milliseconds, with their query plan but without literals or parameter values; 0 turns this off.")
-        .takes(MILLISECONDS),
+        "Log statements that take this many milliseconds, with their query plan but without their values; 0 turns this off.").takes(MILLISECONDS),
     ours("strict-requests", Bool(true), Http,
-        "Make each request atomic, and refuse unknown URL parameters. With false, as in rqlite, the statements of a request are independent, \
-        a string such as x'48' is a BLOB, and associative drops a column whose name repeats. The flag of the node that receives a request applies."),
+        "Make each request to this node atomic, and refuse unknown URL parameters. With false, requests are lenient as in rqlite: their \
+        statements are independent."),
     ours("time-zone", Text(""), Sqlite,
-        "Time zone of SQLite's modifiers localtime and utc: a name such as Europe/Berlin, a zone file or a POSIX string. It changes when all nodes \
-        run with the new value. Empty: the cluster keeps its zone, and a new one takes that of its first leader.").takes("ZONE"),
+        "Time zone of SQLite's modifiers localtime and utc: a name such as Europe/Berlin, a zone file or a POSIX string. A new cluster \
+        takes its first leader's zone, and keeps it until all nodes run with another value.").takes("ZONE"),
     row("trace-profile", Text(""), General, GO_PROFILE, "Path of an execution trace to write.").takes(FILE),
-    ours("transaction-idle", Duration(60 * SECOND), Sqlite,
-        "How long an open transaction may wait for its client's next request. After that, it is rolled back."),
-    ours("transaction-mode", Text("standard"), Sqlite,
-        "How transactions begin. standard: as in SQLite. concurrent: BEGIN and BEGIN IMMEDIATE run as BEGIN CONCURRENT, without the write lock. \
-        exclusive: BEGIN runs as BEGIN IMMEDIATE. A user's transaction_mode in the -auth file overrides it.").takes("standard|concurrent|exclusive"),
+    ours("transaction-idle", Duration(60 * SECOND), Transactions,
+        "An open transaction is rolled back after its client has been silent for this long."),
+    ours("transaction-mode", Text("standard"), Transactions,
+        "With standard, transactions begin as in SQLite. With concurrent, BEGIN and BEGIN IMMEDIATE take no write lock. With exclusive, \
+        BEGIN takes it at once. A user's transaction_mode overrides this.").takes("standard|concurrent|exclusive"),
     ours("trust-network", Bool(false), Http,
-        "Start although other machines can reach the API without -auth, or the Raft port without -cluster-key or certificates. \
-        Whoever reaches such a port can read and change all data. On all voters, it also lets a cluster that has had users run without them."),
-    ours("verify-int", Duration(24 * HOUR), Services,
-        "Time between divergence checks, in which the leader compares all replicas; 0 turns them off."),
+        "Start although other machines can reach the API without -auth, or the Raft port without a key or certificates. Whoever reaches \
+        such a port can read and change all data. If all voters have this flag, a cluster that has had users may run without them."),
+    ours("verify-int", Duration(24 * HOUR), Services, "Time between the leader's comparisons of all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
-    ours("write-lock-idle", Duration(5 * SECOND), Sqlite,
-        "How long a transaction keeps the write lock while its client is silent, if somebody waits for it. The value on the node that runs the \
-        transaction applies."),
-    ours("write-lock-wait", Duration(25 * SECOND), Sqlite,
-        "Longest wait of a write for the write lock. After that, the transaction that holds the lock loses it and continues without \
-        it. The leader's value applies."),
+    ours("write-lock-idle", Duration(5 * SECOND), Transactions,
+        "How long a transaction of this node keeps the write lock while its client is silent and another write waits."),
+    ours("write-lock-wait", Duration(25 * SECOND), Transactions,
+        "After a write has waited this long for the write lock, the transaction that holds the lock continues without it. The leader's \
+        value applies."),
     row("write-queue-batch-size", Int(128), Queue, Active, "Number of queued writes in one batch."),
     row("write-queue-capacity", Int(1024), Queue, Active, "Number of queued writes that may wait; further ones block."),
     row("write-queue-retry", Int(0), Queue, Status::NoEffect("a batch is retried for as long as its failure may pass"),
@@ -380,8 +368,7 @@ pub const FLAGS: &[Flag] = &[
         "How long a queued write may wait for others; 0 means until the batch is full."),
     row("write-queue-tx", Bool(false), Queue, Active, "Write each batch of queued writes as one transaction."),
     ours("write-steps-max", Uint(10_000_000_000), Sqlite,
-        "Largest number of steps of SQLite's virtual machine for one write, also when the client sets no db_timeout; 0 means no \
-        limit."),
+        "Largest number of steps of SQLite's virtual machine for one write; 0 means no limit."),
 ];
 
 /// rqlite has renamed `-otlp-interval` to this.

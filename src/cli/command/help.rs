@@ -49,6 +49,21 @@ impl Command {
         }
         sections
     }
+
+    /// The paragraphs after the flags.
+    pub(super) fn closing_notes(&self) -> Vec<String> {
+        let ignored = (self.name == "serve").then(|| without_effect(|name| format!("-{name}")));
+        self.notes.iter().map(|note| (*note).to_owned()).chain(ignored).collect()
+    }
+}
+
+/// One sentence that names the flags which a node ignores.
+pub(super) fn without_effect(spelled: impl Fn(&str) -> String) -> String {
+    let names = FLAGS.iter().filter(|row| !row.has_effect()).map(|row| spelled(row.name));
+    format!(
+        "These flags of rqlite are accepted, but have no effect: {}",
+        Vec::from_iter(names).join(" ")
+    )
 }
 
 pub(super) fn node_flag(row: &flags::Flag) -> Flag {
@@ -66,7 +81,8 @@ fn node_sections() -> Vec<Section> {
     common.sort_by_key(|row| row.group);
     let mut sections = vec![("Common flags", common.into_iter().map(entry).collect())];
     for group in Group::ALL {
-        let rows = FLAGS.iter().filter(|row| !row.is_common && row.group == group);
+        let rows =
+            FLAGS.iter().filter(|row| row.has_effect() && !row.is_common && row.group == group);
         sections.push((group.title(), rows.map(entry).collect()));
     }
     sections
@@ -101,8 +117,8 @@ pub(crate) fn of(command: &Command) -> String {
             out += &wrap(&start, &text, COLUMN, "");
         }
     }
-    for note in command.notes {
-        out += &format!("\n{}", wrap("", note, 0, ""));
+    for note in command.closing_notes() {
+        out += &format!("\n{}", wrap("", &note, 0, ""));
     }
     out
 }

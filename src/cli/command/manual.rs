@@ -1,9 +1,9 @@
-//! The man page, and the generated part of `docs/flags.md`. Pure functions.
+//! The man page, and the Markdown whose beginning is `docs/flags.md`. Pure functions.
 
-use super::help::{ABOUT, OTHER_NAMES, node_flag};
+use super::help::{ABOUT, OTHER_NAMES, node_flag, without_effect};
 use super::{Command, Flag};
 use crate::build_info;
-use ferrolite_base::config::flags::{self, FLAGS, Group, Status};
+use ferrolite_base::config::flags::{self, FLAGS, Group};
 use ferrolite_base::config::help::{default, note};
 use ferrolite_base::text::time;
 use std::collections::BTreeMap;
@@ -40,8 +40,8 @@ pub(crate) fn man_page(commands: &[Command]) -> String {
     for command in commands {
         out += &format!(".SH FERROLITE {}\n", command.name.to_uppercase());
         out += &format!("\\fB{}\\fR\n", roff(&command.synopsis()));
-        for paragraph in [command.about].iter().chain(command.notes) {
-            out += &format!(".PP\n{}\n", roff(paragraph));
+        for paragraph in [command.about.to_owned()].into_iter().chain(command.closing_notes()) {
+            out += &format!(".PP\n{}\n", roff(&paragraph));
         }
         if !command.examples.is_empty() {
             out += ".SS Examples\n";
@@ -62,18 +62,22 @@ fn roff(text: &str) -> String {
     format!("\\&{}", text.replace('µ', "\\(mc").replace('~', "\\(ti"))
 }
 
-/// The flags of a node by subject, the common ones first, and then those of the other commands.
+/// The flags of a node by subject, the common ones first. Then the other commands, and their flags.
 pub(crate) fn markdown(commands: &[Command]) -> String {
     let mut out = "Defaults are in parentheses. † marks a flag that rqlite lacks.\n".to_owned();
     for group in Group::ALL {
         out += &format!("\n### {}\n\n", group.title());
-        let mut rows = Vec::from_iter(FLAGS.iter().filter(|row| row.group == group));
-        rows.sort_by_key(|row| (!row.is_common, row.status != Status::Active));
+        let mut rows =
+            Vec::from_iter(FLAGS.iter().filter(|row| row.group == group && row.has_effect()));
+        rows.sort_by_key(|row| !row.is_common);
         out.extend(rows.into_iter().map(node_flag_item));
     }
-    for command in commands.iter().filter(|command| command.name != "serve") {
-        out += &command_section(command, commands);
-    }
+    out +=
+        &format!("\n### Flags without effect\n\n{}\n", without_effect(|name| format!("`-{name}`")));
+    let others = commands.iter().filter(|command| command.name != "serve");
+    out += "\n### Other commands\n\n`ferrolite help COMMAND` shows the flags of each.\n\n";
+    out.extend(others.clone().map(|it| format!("- `{}`: {}.\n", it.name, it.summary)));
+    out.extend(others.map(|command| command_section(command, commands)));
     out
 }
 
