@@ -130,6 +130,51 @@ fn every_link_leads_somewhere() {
     assert!(broken.is_empty(), "links that lead nowhere:\n{}", broken.join("\n"));
 }
 
+/// The first release of ours, such as `0.6.0`, that a line names outside of code and link targets.
+fn release_in(line: &str) -> Option<&str> {
+    let number = |word: &&str| {
+        let parts = Vec::from_iter(word.split('.').map(|part| part.parse::<u32>().ok()));
+        let own: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().expect("it is a number");
+        matches!(parts[..], [Some(0), Some(minor), Some(0)] if minor <= own)
+    };
+    let words = line.split('`').step_by(2).flat_map(str::split_whitespace);
+    words.map(|word| word.trim_matches(|c: char| !c.is_alphanumeric())).find(number)
+}
+
+/// The manual describes the present. Put the version of another product in backticks if it looks
+/// like one of ours.
+#[test]
+fn only_the_page_on_upgrading_names_releases() {
+    assert_eq!(release_in("as in (0.6.0), but"), Some("0.6.0"));
+    assert_eq!(release_in("SQLite 3.54.1 on 10.0.0.1, tiny_http 0.12.0 and `0.6.0`"), None);
+    let mut found = Vec::new();
+    for (page, text) in pages() {
+        if page.starts_with("docs/") && page != "docs/upgrading.md" {
+            let prose = text.split("```").step_by(2).flat_map(str::lines);
+            found.extend(
+                prose.filter(|it| release_in(it).is_some()).map(|it| format!("{page}: {it}")),
+            );
+        }
+    }
+    assert!(found.is_empty(), "move these to upgrading.md or the changelog:\n{}", found.join("\n"));
+}
+
+#[test]
+fn the_readme_of_the_tests_names_every_folder() {
+    let tests = root().join("tests");
+    let readme = fs::read_to_string(tests.join("README.md")).expect("it is part of the project");
+    for parent in ["", "long/", "outside/"] {
+        for entry in fs::read_dir(tests.join(parent)).unwrap().map(Result::unwrap) {
+            let name = entry.file_name().display().to_string();
+            // Python's tools leave caches behind.
+            if entry.path().is_dir() && !name.starts_with(['.', '_']) {
+                let folder = format!("`{parent}{name}/`");
+                assert!(readme.contains(&folder), "tests/README.md lacks {folder}");
+            }
+        }
+    }
+}
+
 /// The directories below which the modules of the program lie.
 fn crates() -> impl Iterator<Item = PathBuf> {
     let inner = fs::read_dir(root().join("src")).unwrap().map(|entry| entry.unwrap().path());
