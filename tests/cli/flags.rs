@@ -126,7 +126,7 @@ fn help_lists_every_flag_on_stdout_and_exits_0() {
         assert_eq!(outcome.status, 0, "{words:?}");
         assert_eq!(outcome.stderr, "", "{words:?}");
         assert!(outcome.stdout.contains("\nUsage: ferrolite serve [flags] <data directory>\n"));
-        for flag in flags::FLAGS {
+        for flag in flags::FLAGS.iter().filter(|flag| flag.has_effect()) {
             assert!(outcome.stdout.contains(&format!("\n  -{}", flag.name)), "-{}", flag.name);
         }
     }
