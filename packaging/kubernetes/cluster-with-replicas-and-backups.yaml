@@ -1,4 +1,4 @@
-# Generated from the Helm chart by render.sh. See docs/install.md.
+# Generated from the Helm chart by render.sh. See docs/kubernetes.md.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -5,7 +5,7 @@ here=$(dirname "$0")
 out=${1:-$here}
 
 render() {
-    echo "# Generated from the Helm chart by render.sh. See docs/install.md."
+    echo "# Generated from the Helm chart by render.sh. See docs/kubernetes.md."
     helm template ferrolite "$here/../helm/ferrolite" --set clusterKey.existingSecret=ferrolite-key \
         --set auth.existingSecret=ferrolite-users,auth.joinAs=node "$@" |
         sed '/^# Source:/d; /^$/d'

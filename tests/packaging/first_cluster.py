@@ -294,7 +294,7 @@ def remedies_of_alarms(desk: Machine, nodes: list[Machine]) -> None:
     have_sum(desk, nodes, 7)
     print("ok: after two_processes, the clone joins as a new host", flush=True)
 
-    [update] = re.findall(r"ssh -t db1 '(.*)'", (ROOT / "docs/install.md").read_text())
+    [update] = re.findall(r"ssh -t db1 '(.*)'", (ROOT / "docs/cluster.md").read_text())
     first.sh(step(printed, "With systemd").splitlines()[0])
     first.sh(f"echo secret >db1/cdc.json; chmod 600 db1/cdc.json; {update}")
     first.sh("setpriv --reuid=ferrolite --regid=ferrolite --clear-groups cat /etc/ferrolite/node/cdc.json")

@@ -36,7 +36,7 @@ class Authority:
 
 
 def balancer(world: World, members: Sequence[Server], authority: Authority, host: str = "127.0.0.1") -> str:
-    """Starts nginx as docs/cluster.md configures it, with TLS and client certificates. Returns its URL."""
+    """Starts nginx as docs/proxies.md configures it, with TLS and client certificates. Returns its URL."""
     need("nginx")
     config, port = plain_nginx([member.port for member in members]), free_port()
     config = config.replace("listen 8080;", f"listen {host}:{port} ssl; listen 8080; ssl_certificate {authority.server[0]}; "

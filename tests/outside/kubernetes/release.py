@@ -24,8 +24,8 @@ client = threading.local()
 
 
 def manual(heading, language="sh"):
-    """The code blocks below a heading of docs/install.md."""
-    section = re.search(rf"^#+ {heading}\n(.*?)^##", (ROOT / "docs/install.md").read_text(), re.MULTILINE | re.DOTALL)[1]
+    """The code blocks below a heading of docs/kubernetes.md."""
+    section = re.search(rf"^#+ {heading}\n(.*?)(?:^##|\Z)", (ROOT / "docs/kubernetes.md").read_text(), re.MULTILINE | re.DOTALL)[1]
     return re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
 
 

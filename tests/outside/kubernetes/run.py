@@ -172,7 +172,7 @@ def plain(release):
     place = {"endpoint": f"http://{NODE}:9000", "access_key_id": S3_USER, "secret_access_key": S3_SECRET, "force_path_style": True}
     place |= {"region": "eu-central-1", "bucket": "my-backups", "path": release.name}
     (release.dir / "backup.json").write_text(json.dumps({"version": 1, "type": "s3", "continuous": True, "continue_if_missing": True, "sub": place}))
-    release.sh(f"{manual('Kubernetes')[-1].splitlines()[-1]}; kubectl create secret generic ferrolite-backup --from-file=backup.json")
+    release.sh(f"{manual('Without Helm')[0].splitlines()[-1]}; kubectl create secret generic ferrolite-backup --from-file=backup.json")
     release.log_in("gW3")
     backs_up = "            - -auto-backup=/etc/ferrolite/backup.json\n"
     manifest = (ROOT / "packaging/kubernetes/cluster-with-replicas-and-backups.yaml").read_text()

@@ -1,4 +1,4 @@
-"""The cluster of docs/cluster.md: three machines in network namespaces, which run the folders from `ferrolite init`."""
+"""The cluster of docs/proxies.md: three machines in network namespaces, which run the folders from `ferrolite init`."""
 import contextlib
 import functools
 import http.client
@@ -57,7 +57,7 @@ class Machine(Node):
 
 class Backend(Cluster):
     def __init__(self, server: str, folder: Path, flags: list[str]) -> None:
-        (init,) = re.findall(r"`ferrolite (init -name [^`]*)`", (ROOT / "docs/cluster.md").read_text())
+        (init,) = re.findall(r"`ferrolite (init -name [^`]*)`", (ROOT / "docs/proxies.md").read_text())
         output(server, *init.split(), cwd=folder)
         self.server, self.folder, self.ca = server, folder, str(folder / "site/ca.pem")
         self.app, self.admin = self.variables("app"), self.variables("admin")

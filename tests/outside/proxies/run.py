@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the proxies of docs/cluster.md and the examples of docs/drivers.md with real drivers and nodes.
+"""Runs the proxies of docs/proxies.md and the examples of docs/drivers.md with real drivers and nodes.
 
     run.py --server target/release/ferrolite [--work DIR] [--only TEXT]
 

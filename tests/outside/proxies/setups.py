@@ -1,4 +1,4 @@
-"""What docs/cluster.md puts in front of a cluster. The recipes run as printed, except for the path of the CA's certificate."""
+"""What docs/proxies.md puts in front of a cluster. The recipes run as printed, except for the path of the CA's certificate."""
 import contextlib
 import re
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from machines import Backend
 from pynode import free_port
 from pyscript import ROOT, serving
 
-PAGE = (ROOT / "docs/cluster.md").read_text()
+PAGE = (ROOT / "docs/proxies.md").read_text()
 CA = "/etc/ferrolite/ca.pem"
 NAME_SERVER = "127.0.0.53"
 
