@@ -12,7 +12,7 @@ replicas: 3
 # Nodes without a vote and without a persistent volume, behind the service NAME-read.
 readReplicas: 0
 
-# Makes this release a set of `replicas` edge replicas of another cluster, without voters: see docs/replicas.md.
+# Makes this release a set of `replicas` edge replicas of another cluster, without voters: see docs/edge.md.
 # It then needs no clusterKey and no auth.joinAs.
 follow:
   # Such as [https://db.example.com]. Decide before the first start: a volume of a voter cannot be reused.
