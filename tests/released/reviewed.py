@@ -60,7 +60,7 @@ def check_announced(quote: str, changelog: str) -> None:
     """Fails unless the newest section of the changelog has `quote` as whole lines or sentences."""
     newest = "".join(re.split(r"^## .*", changelog, flags=re.MULTILINE)[1:2])
     words = r"\s+".join(map(re.escape, quote.removeprefix("- ").split()))
-    if not re.search(rf"(^[-\s]*|[.:*] ){words}($|(?<=[.*]) )", newest, re.MULTILINE):
+    if not re.search(rf"(^[-\s]*|[.:*|] ){words}($|(?<=[.*]) )", newest, re.MULTILINE):
         raise Failed(f"a break must quote a whole line or sentence of the newest section of CHANGELOG.md:\n{quote}")
 
 

@@ -9,7 +9,7 @@ from reviewed import parse
 
 ADDED = "Added: a field.\n  0123abcd example\n"
 CORRECTED = "Corrected: a sum.\n  0123abcd example\n"
-CHANGELOG = "# Changes\n\n## 2.0\n\n- A batch is\n  atomic. Send `x` for the old way.\n\n## 1.0\n\n- Keys expire.\n"
+CHANGELOG = "# Changes\n\n## 2.0\n\n- A batch is\n  atomic. Send `x` for the old way.\n\n| A load fails. | all | Repeat it |\n\n## 1.0\n\n- Keys expire.\n"
 
 
 def objection(listed: str, old: str, new: str) -> str:
@@ -36,7 +36,7 @@ class Entries(unittest.TestCase):
                 self.assertIn("new refusal", objection(listed, "stdout: 5", f"stdout: 5\n{refusal}"))
 
     def test_a_break_quotes_the_newest_section_of_the_changelog(self) -> None:
-        for quote in ["A batch is atomic.", "- A batch is atomic. Send `x` for the old way.", "Send `x` for the old way."]:
+        for quote in ["A batch is atomic.", "- A batch is atomic. Send `x` for the old way.", "Send `x` for the old way.", "A load fails."]:
             self.assertEqual(objection(f"Broken: {quote}\n  0123abcd example", "stdout: 5", "status: 1"), "")
         for quote in ["A batch is fast.", "A batch", "is atomic.", "Keys expire.", "-"]:
             self.assertRaisesRegex(Failed, "CHANGELOG.md", parse, f"Broken: {quote}\n  0123abcd example", CHANGELOG)
