@@ -6,6 +6,18 @@ use crate::support::group::{FEW_JOINS, Group, LIMIT, execute_until_done, local_r
 use crate::support::pki::{EC, Pair, Pki};
 use crate::support::{Launch, TempDir, needs, poll};
 use serde_json::json;
+use std::os::unix::fs::MetadataExt;
+use std::process::Command;
+
+#[test]
+fn a_file_that_gets_a_new_key_becomes_private() {
+    let dir = TempDir::new("private-key");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "umask 022; $0 key > cluster.key", env!("CARGO_BIN_EXE_ferrolite")]);
+    assert!(shell.current_dir(dir.path()).status().expect("it runs").success());
+    let file = dir.path().join("cluster.key").metadata().expect("it is there");
+    assert!(file.len() > 0 && file.mode() & 0o777 == 0o600, "{file:?}");
+}
 
 #[test]
 fn one_key_file_is_enough_for_a_cluster() {
