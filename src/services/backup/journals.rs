@@ -27,12 +27,12 @@ const SUFFIXES: [&str; 4] = ["", WAL, JOURNAL, SHM];
 const JOURNAL_MAGIC: [u8; 8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7];
 /// A copy is repeated if the source has changed meanwhile.
 const ATTEMPTS_MAX: u32 = 3;
+const ADVICE_COPY: &str =
+    "To go on without the rest, use a copy that sqlite3 -readonly has made with .backup";
 
 /// A database in one file, which is removed when this is dropped.
 pub struct Merged {
     pub path: PathBuf,
-    /// Why commits may be missing.
-    pub warning: Option<String>,
     _dir: WorkDir,
 }
 
@@ -112,40 +112,40 @@ impl Merged {
             copy()
                 .context(format_args!("the {kind} file cannot be copied to {}", dir.display()))?;
         }
-        Ok(Merged { path, warning: None, _dir: work })
+        Ok(Merged { path, _dir: work })
     }
 
-    fn merge(mut self) -> Result<Merged, BackupError> {
+    fn merge(self) -> Result<Merged, BackupError> {
         // SQLite must not find these two, because it passes over damage in silence.
         let wal = unlinked(&with_suffix(&self.path, WAL))?;
         let index = unlinked(&with_suffix(&self.path, SHM))?;
         if beside(&self.path).is_some() {
             roll_back(&self.path).context("its -journal file cannot be used")?;
         }
-        self.warning = self.apply(&wal, &index).context("its -wal file cannot be used")?;
+        self.apply(&wal, &index).context("its -wal file cannot be used")?;
         Ok(self)
     }
 
     /// A node overwrites the end of its WAL (`sql::apply::checkpoints::wal_squashing`), and what it
     /// leaves there looks like damage. Only the index can tell the two apart.
-    fn apply(&self, wal: &File, index: &File) -> Result<Option<String>, BackupError> {
+    fn apply(&self, wal: &File, index: &File) -> Result<(), BackupError> {
         let found = WalFile::read(wal).advise(". Move it away to continue without its commits")?;
-        let Some(found) = found else { return Ok(None) };
+        let Some(found) = found else { return Ok(()) };
         let readable = found.committed;
         let indexed = found.committed_by(index);
         if let Some(indexed) = indexed.filter(|indexed| *indexed > readable) {
             return Err(Failed(format!(
-                "only {readable} of its {indexed} committed frames can be read. Move the -shm file \
-                 away to continue with those"
+                "only {readable} of its {indexed} committed frames can be read. {ADVICE_COPY}"
             )));
         }
-        found.apply(wal, &File::options().read(true).write(true).open(&self.path)?)?;
-        Ok(match found.end {
-            End::Broken(frame) if indexed != Some(readable) => Some(format!(
-                "Warning: the -wal file is not valid from frame {frame} on, and SQLite ignores that part too. Check that the last writes are there."
-            )),
-            _ => None,
-        })
+        if let End::Broken(frame) = found.end
+            && indexed != Some(readable)
+        {
+            return Err(Failed(format!(
+                "it is not valid from frame {frame} on, so the last writes may be lost. {ADVICE_COPY}"
+            )));
+        }
+        Ok(found.apply(wal, &File::options().read(true).write(true).open(&self.path)?)?)
     }
 
     pub fn into_file(self) -> io::Result<File> {
@@ -216,7 +216,7 @@ mod tests {
                 merge_object(&*storage, "db", dir, &Keys::default()),
             ] {
                 let merged = merged.unwrap().unwrap();
-                assert_eq!((sum(&merged.path), &merged.warning), (Some(3), &None), "{mode}");
+                assert_eq!(sum(&merged.path), Some(3), "{mode}");
             }
             assert!(files() == before, "{mode}");
             std::fs::remove_file(beside(&path).unwrap()).unwrap();
@@ -230,11 +230,10 @@ mod tests {
         let (scratch, path) = killed("WAL");
         let wal = File::options().write(true).open(with_suffix(&path, WAL)).unwrap();
         wal.write_all_at(b"damage", 3 * 4120 + 1000).unwrap();
-        let error = merge_file(&path, scratch.dir(), &Keys::default()).err().unwrap().to_string();
-        assert!(error.contains("only 3 of its"), "{error}");
+        let error =
+            || merge_file(&path, scratch.dir(), &Keys::default()).err().unwrap().to_string();
+        assert!(error().contains("only 3 of its"), "{}", error());
         std::fs::remove_file(with_suffix(&path, SHM)).unwrap();
-        let merged = merge_file(&path, scratch.dir(), &Keys::default()).unwrap().unwrap();
-        assert_eq!(sum(&merged.path), Some(1));
-        assert!(merged.warning.unwrap().contains("from frame 4 on"));
+        assert!(error().contains("from frame 4 on"), "{}", error());
     }
 }

@@ -141,11 +141,6 @@ fn open_load(name: &str) -> Result<(File, Vec<u8>)> {
         && let Some(merged) =
             journals::merge_file(Path::new(name), &std::env::temp_dir(), &Default::default())?
     {
-        ensure!(
-            merged.warning.is_none(),
-            "a part of its -wal file is not valid, so the last writes may be lost. To go on \
-             without them, load a copy that sqlite3 has made with .backup"
-        );
         file = merged.into_file()?;
     }
     Ok((file, start))

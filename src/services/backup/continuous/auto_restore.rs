@@ -103,11 +103,10 @@ fn fetch(
         Choice::Periodic(periodic, backup) => {
             log::info!(target: "downloader", "restoring the backup {}", backup.entry.name);
             work_dir::clear(dir).context(dir.display())?;
-            let warn = &|line: &str| log::warn!(target: "downloader", "{line}");
             if purpose == Purpose::Adoption {
-                unpack(periodic, backup, dir, warn)?;
+                unpack(periodic, backup, dir)?;
                 open(&adopted_file(dir))?
-            } else if let Some(merged) = periodic.merged(backup, dir, warn)? {
+            } else if let Some(merged) = periodic.merged(backup, dir)? {
                 merged
             } else {
                 download(&*periodic.storage, keys, &backup.entry.name, dir)?

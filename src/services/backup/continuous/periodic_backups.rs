@@ -65,9 +65,8 @@ impl PeriodicBackups {
         &self,
         backup: &PeriodicBackup,
         dir: &Path,
-        warn: &dyn Fn(&str),
     ) -> Result<Option<Fetched>, BackupError> {
-        let Some(merged) = self.merge(backup, dir, warn)? else { return Ok(None) };
+        let Some(merged) = self.merge(backup, dir)? else { return Ok(None) };
         let file = merged.into_file()?;
         Ok(Some(Fetched { bytes: file.metadata()?.len(), file }))
     }
@@ -77,7 +76,6 @@ impl PeriodicBackups {
         &self,
         backup: &PeriodicBackup,
         dir: &Path,
-        warn: &dyn Fn(&str),
     ) -> Result<Option<Merged>, BackupError> {
         let name = &backup.entry.name;
         let merged = match &self.path {
@@ -87,11 +85,7 @@ impl PeriodicBackups {
             None if self.listing.unlisted.is_some() => Ok(None),
             None => journals::merge_object(&*self.storage, name, dir, &self.keys),
         };
-        let Some(merged) = merged.context(name)? else { return Ok(None) };
-        if let Some(warning) = &merged.warning {
-            warn(warning);
-        }
-        Ok(Some(merged))
+        merged.context(name)
     }
 
     /// If the location names one backup with its time: the timelines of all beside it.
@@ -154,7 +148,7 @@ impl PeriodicBackups {
             let dir = std::env::temp_dir();
             let limit = TRANSFER_TIME_MAX;
             let fetch = || periodic::fetch(&*self.storage, &self.keys, &entry.name, &dir, limit);
-            let tested = match self.merged(backup, &dir, &|_| {})? {
+            let tested = match self.merged(backup, &dir)? {
                 Some(merged) => Restored::Load(merged).test(None),
                 None => Restored::Load(into_database(fetch()?, work)?).test(content.as_ref()),
             };

@@ -44,7 +44,7 @@ pub fn of_choice(
         Choice::Periodic(periodic, backup) => {
             let name = &backup.entry.name;
             report(&format!("Restoring the backup {name} ({})", friendly(backup.entry.bytes)));
-            unpack(periodic, backup, dir, report)?;
+            unpack(periodic, backup, dir)?;
             let database = adopt(dir, report)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
         }

@@ -22,11 +22,10 @@ pub fn unpack(
     periodic: &PeriodicBackups,
     backup: &PeriodicBackup,
     dir: &Path,
-    warn: &dyn Fn(&str),
 ) -> Result<(), BackupError> {
     let name = &backup.entry.name;
     let path = adopted_file(dir);
-    if let Some(merged) = periodic.merge(backup, dir, warn)? {
+    if let Some(merged) = periodic.merge(backup, dir)? {
         return std::fs::rename(&merged.path, &path).context(path.display());
     }
     let download = || {
