@@ -9,8 +9,6 @@ use ferrolite_base::text::file::read_text;
 use ferrolite_base::text::json_config::{Object, Time, get};
 use ferrolite_base::text::lint::repeated;
 use serde_json::Value;
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -55,33 +53,19 @@ pub fn of_destination(file: &Path) -> Vec<String> {
 }
 
 fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String> {
-    let empty = RefCell::new(BTreeSet::new());
-    let kept = |name: &str| {
-        value_of(name).filter(|it| !it.is_empty()).or_else(|| {
-            empty.borrow_mut().insert(name.to_owned());
-            Some(format!("${name}"))
-        })
-    };
     let sub = |text: String| parse_keys(&text).ok()?.get("sub")?.as_object().cloned();
-    let Some((written, actual)) = sub(expand(text, kept)).zip(sub(expand(text, &value_of))) else {
+    let written = sub(expand(text, |name| Some(format!("${name}"))));
+    let Some((written, actual)) = written.zip(sub(expand(text, value_of))) else {
         return Vec::new();
     };
     let warning = |(key, value): (&String, &Value)| {
         let variable = value.as_str().filter(|it| !it.is_empty())?;
-        let actual = actual.get(key).filter(|it| *it != value)?;
-        if actual != "" {
-            // Not the whole value: it may hold a secret.
-            let empty = empty.borrow();
-            let name = empty.iter().rfind(|name| variable.contains(&format!("${name}")))?;
-            return Some(format!(
-                "the variable {name} in {key:?} is empty, so another service may use the same destination. To make that an error, write ${{{name}:?}}"
-            ));
-        }
+        actual.get(key).filter(|it| *it == "")?;
         let result = match key.as_str() {
             "access_key_id" | "secret_access_key" | "credentials_path" => {
                 ": these credentials are not used, and another identity may sign"
             }
-            "endpoint" | "path" | "name" => ": this is another destination",
+            "endpoint" => ": this is another destination",
             _ => "",
         };
         Some(format!("{key:?} is left out, because {variable} is not set or empty{result}"))

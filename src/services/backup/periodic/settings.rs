@@ -3,8 +3,8 @@
 
 use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
+use crate::backup::storage::variables;
 use crate::backup::storage::{Location, MountGuard};
-use ferrolite_base::text::expand::expand_strictly;
 use ferrolite_base::text::file::read_text;
 use ferrolite_base::text::json_config::{Case, Object, SettingsError, Time};
 use ferrolite_base::text::json_config::{from_object, from_value, parse_object};
@@ -92,7 +92,7 @@ pub(crate) fn read_file<T>(
     }
     let failed = |verb| format!("failed to {verb} {flag} file: {}", path.display());
     let text = read_text(path).map_err(|error| SettingsError::within(failed("read"), error))?;
-    let parsed = expand_strictly(&text).and_then(|text| parse(&text));
+    let parsed = variables::expand(&text).and_then(|text| parse(&text));
     parsed.map_err(|error| SettingsError::within(failed("parse"), error))
 }
 

@@ -4,10 +4,9 @@
 use super::directory::Directory;
 use super::gcs::{Gcs, GcsSettings};
 use super::s3::{self, S3, S3Settings};
-use super::{Error, ErrorKind, Storage};
+use super::{Error, ErrorKind, Storage, variables};
 use crate::backup::files::holds_only;
 use ferrolite_base::sys::cancel::Cancel;
-use ferrolite_base::text::expand::expand_strictly;
 use ferrolite_base::text::file::read_text;
 use ferrolite_base::text::json_config::{
     Case, Object, SettingsError, Text, from_value, get, parse_object,
@@ -97,7 +96,7 @@ impl Location {
     pub fn from_text(text: &str) -> Result<Location, String> {
         let from_file = || {
             let content = read_text(text).map_err(|error| SettingsError::within(text, error))?;
-            let keys = expand_strictly(&content).and_then(|content| parse_object(&content));
+            let keys = variables::expand(&content).and_then(|content| parse_object(&content));
             let location = keys.and_then(|keys| Location::from_keys(&keys));
             location.map_err(|error| SettingsError::within(text, error))
         };

@@ -33,6 +33,7 @@ mod paging;
 mod s3;
 #[cfg(test)]
 mod tests;
+pub(crate) mod variables;
 mod web;
 
 pub(crate) use deferred::Deferred;
