@@ -80,6 +80,12 @@ impl Consul {
             None => ("http", address.as_str()),
         };
         let scheme = keys.scheme.0.as_deref().unwrap_or(scheme);
+        if scheme != "https" && keys.tls_config.as_ref().is_some_and(TlsKeys::has_certificates) {
+            return Err(bad(SettingsError::invalid(
+                "\"tls_config\" has certificates, but the token would travel in plain text: add \
+                 \"scheme\":\"https\", or remove \"tls_config\"",
+            )));
+        }
         let user = match keys.basic_auth {
             Some(user) => Some((user.username, user.password)),
             None => variable("CONSUL_HTTP_AUTH").map(|user| match user.split_once(':') {
@@ -252,7 +258,9 @@ mod tests {
         let scheme = "create Consul config: address should not contain HTTP or HTTPS";
         assert_eq!(error(r#"{"address":"HTTP://c:1"}"#), scheme);
         assert_eq!(error(r#"{"token":7}"#), r#"create Consul config: "token" must be a text"#);
-        assert!(error(r#"{"tls_config":{"ca_file":"/no/such"}}"#).contains("/no/such: "));
+        let tls = |more| error(&format!(r#"{{"tls_config":{{"ca_file":"/no/such"}}{more}}}"#));
+        assert!(tls(r#","scheme":"https""#).contains("/no/such: "));
+        assert!(tls("").contains("would travel in plain text"));
         assert!(consul("{}", &[("CONSUL_HTTP_ADDR", "unix:///run/c")]).is_err());
     }
 }

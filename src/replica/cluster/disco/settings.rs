@@ -56,6 +56,11 @@ pub(super) struct TlsKeys {
 }
 
 impl TlsKeys {
+    pub fn has_certificates(&self) -> bool {
+        let keys = [&self.ca_file, &self.ca_path, &self.ca_pem, &self.cert_file, &self.cert_pem];
+        keys.iter().any(|key| key.0.is_some())
+    }
+
     pub fn load(self) -> Result<Tls, SettingsError> {
         let mut authorities = Vec::new();
         if let Some(file) = self.ca_file.0 {

@@ -147,6 +147,12 @@ fn endpoint(url: String, tls: Option<Value>) -> Result<Endpoint, SettingsError> 
         server_name: keys.server_name.0,
         accepts_any: keys.insecure_skip_verify,
     };
+    if url.starts_with("http://") && (tls.authorities_pem.is_some() || tls.certificate.is_some()) {
+        return invalid(
+            "\"tls\" has certificates, but the rows would travel in plain text: begin \"endpoint\" \
+             with https://, or remove \"tls\"",
+        );
+    }
     Ok(Endpoint::Http { url, tls })
 }
 
@@ -204,6 +210,7 @@ mod tests {
     fn a_wrong_value_is_refused() {
         for (keys, text) in [
             ("", "\"endpoint\" must be stdout or a URL"),
+            (r#""endpoint": "http://x", "tls": {"ca_cert_file": "/dev/null"}"#, "in plain text"),
             (r#""endpoint": "ftp://x""#, "cdc: unsupported scheme \"ftp\""),
             (r#""endpoint": "stdout", "table_filter": "(""#, "invalid table_filter"),
             (r#""endpoint": "stdout", "max_batch_size": 0"#, "invalid max_batch_size"),
