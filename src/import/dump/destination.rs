@@ -277,9 +277,7 @@ impl Matcher<'_> {
             }
         };
         if table.is_positional {
-            let text =
-                format!("the values go into the columns of {name} by position. {}", self.naming());
-            self.note(table.line, text);
+            self.note_positions(table, name);
         } else if table.defined_columns.is_some() {
             self.note(table.line, format!("{name} exists, so it keeps its definition"));
         }
@@ -362,6 +360,18 @@ impl Matcher<'_> {
             );
         }
         targets
+    }
+
+    /// A dump has the order of another database's table, which an ORM need not have kept.
+    fn note_positions(&mut self, table: &Table, name: &str) {
+        let naming = self.naming();
+        if self.options.header == Some(0) || table.columns.len() == 1 {
+            let text = format!("the values go into the columns of {name} by position. {naming}");
+            return self.note(table.line, text);
+        }
+        let text = format!("{name} may have its columns in another order than the dump. {naming}");
+        let question = Message::at(table.line, text).question();
+        self.notes.push(question.hint("header", 0, "fills the columns by position"));
     }
 
     fn naming(&self) -> &'static str {

@@ -100,7 +100,7 @@ fn a_dump_of_mysql_arrives_with_or_without_its_definitions() {
     let inserts: String =
         dump.split_inclusive('\n').filter(|it| it.starts_with("INSERT")).collect();
     place.write("inserts.sql", &inserts);
-    for file in ["mysql-dump.sql", "inserts.sql"] {
+    for file in ["mysql-dump.sql", "--header 0 inserts.sql"] {
         place.print(&[&format!(".import {file}")], "");
         let customers =
             json!([["Zoë O'Brien", "line one\nline two"], ["Bob", "C:\\temp \"x\""], ["Cy", null]]);
@@ -245,6 +245,23 @@ fn rows_go_into_the_tables_of_a_migration_in_any_order() {
         "{}",
         outcome.errors
     );
+}
+
+#[test]
+fn a_dump_without_names_does_not_fill_a_table_by_position_unasked() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE p(email, name)", "CREATE TABLE one(name)"], "");
+    let dump = |rows: &str| format!("/*!40101 SET NAMES utf8 */;\nINSERT INTO {rows};\n");
+    let swapped = dump("`p` VALUES ('Ann','a@x')");
+    let (status, text) = place.send("/db/import", swapped.as_bytes());
+    assert!(status == 400 && text.contains("p may have its columns in another order"), "{text}");
+    assert_eq!(place.node.number("SELECT count(*) FROM p"), 0);
+
+    place.import_dump("header=0", swapped.as_bytes());
+    place.import_dump("", dump("`p` (`name`, `email`) VALUES ('Bo','b@x')").as_bytes());
+    place.import_dump("", b"INSERT INTO `p` VALUES ('c@x','Cy');");
+    assert_eq!(place.list("SELECT email FROM p"), "Ann\nb@x\nc@x\n");
+    assert_eq!(place.import_dump("", dump("`one` VALUES ('Ann')").as_bytes())["rows"], 1);
 }
 
 #[test]

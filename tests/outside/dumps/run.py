@@ -78,7 +78,7 @@ class Judge:
         values = ",\n".join("(" + ", ".join(sql for sql, _ in row) + ")" for row in self.rows)
         return schema.format(columns=columns) + f"INSERT INTO cells({', '.join(self.names)}) VALUES {values};" + CHILDREN
 
-    def check(self, label: str, dump: bytes, is_migrated: bool = False) -> None:
+    def check(self, label: str, dump: bytes, is_migrated: bool = False, by_position: bool = False) -> None:
         client, file = self.node.client(), Path(self.node.data + ".dump")
         status, text = client.call("POST", "/db/load", dump)
         assert status == 400 and b"/db/import" in text, (label, text[:300])
@@ -87,7 +87,10 @@ class Judge:
                 columns = ", ".join(f'"{column.name}" {column.of_migration}' for column in self.columns)
                 client.execute([sql.format(columns=columns) for sql in MIGRATION])
             if way == "endpoint":
-                status, text = client.call("POST", "/db/import", dump)
+                if by_position:
+                    status, text = client.call("POST", "/db/import", dump)
+                    assert status == 400 and b"in another order" in text, (label, text[:2000])
+                status, text = client.call("POST", "/db/import" + "?header=0" * by_position, dump)
                 assert status == 200, (label, text[:2000])
                 notes = [note["text"] for note in json.loads(text)["notes"]]
                 wrong = [note for note in notes if "loses" in note or "parent" in note or "checked" in note]
@@ -95,7 +98,7 @@ class Judge:
                 assert is_migrated or all(any(it in note for note in notes) for it in ("view", "trigger")), notes
             else:
                 file.write_bytes(dump)
-                output(self.program, "shell", self.node.url, f".import {file}")
+                output(self.program, "shell", self.node.url, f".import {'--header 0 ' * by_position}{file}")
             file.write_bytes(client.call("GET", "/db/backup")[1])
             self.compare(f"{label}, {way}", file, is_migrated)
             if not is_migrated:
@@ -137,7 +140,7 @@ def check_postgres(judge: Judge, programs: str, folder: str) -> None:
         judge.check("pg_dump with escaped bytea", dump(settings="-c bytea_output=escape"))
         judge.check("pg_dumpall", output(server.program("pg_dumpall"), *server.address, PGTZ="Asia/Kolkata"))
         for flags in ("", "--data-only", "--data-only --inserts --disable-triggers"):
-            judge.check(f"pg_dump {flags} into tables that exist", dump(*flags.split()), is_migrated=True)
+            judge.check(f"pg_dump {flags} into tables that exist", dump(*flags.split()), is_migrated=True, by_position="--inserts" in flags)
         for flag in ("-Fc", "-Ft"):
             for path in ("/db/import", "/db/load"):
                 status, text = judge.node.client().call("POST", path, dump(flag))
@@ -182,7 +185,8 @@ def check_mysql(judge: Judge, programs: Path, folder: str) -> None:
             judge.check(f"mysqldump {flags}", dump(flags))
         judge.check("mysqldump, gzipped", gzip.compress(dump("--single-transaction")))
         for flags in ("", "--no-create-info", "--no-create-info --compact --skip-triggers", "--no-create-info --complete-insert --hex-blob"):
-            judge.check(f"mysqldump {flags} into tables that exist", dump(flags), is_migrated=True)
+            by_position = "--no-create-info" in flags and "--complete-insert" not in flags
+            judge.check(f"mysqldump {flags} into tables that exist", dump(flags), is_migrated=True, by_position=by_position)
 
 
 def main() -> None:
