@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Self, TypeVar, overload
 
 from . import _nodes
+from ._changes import Changes
 from ._control import LEGACY_TRANSACTION_CONTROL, Control, ForWrites
 from ._copy import local_copy
 from ._cursor import Cursor
@@ -48,7 +49,7 @@ class Connection:
     """
 
     # An attribute of `sqlite3` that is missing here must not be set without effect.
-    __slots__ = ("__weakref__", "_control", "_detect_types", "_is_closed", "_session", "row_factory", "text_factory")
+    __slots__ = ("__weakref__", "_changes", "_control", "_detect_types", "_is_closed", "_session", "row_factory", "text_factory")
 
     _session_class = ReaderSession
 
@@ -94,6 +95,7 @@ class Connection:
         self._session = self._session_class(cluster, headers, level, timeout)
         self._session.lock_timeout = lock_timeout
         self._control = Control(self._session, foreign_keys=foreign_keys)
+        self._changes = Changes(self._control)
         self._detect_types, self._is_closed = detect_types, False
         self._control.isolation_level = checked_level(isolation_level)
         self._control.set_autocommit(checked_mode(autocommit))
@@ -127,8 +129,8 @@ class Connection:
 
     @property
     def total_changes(self) -> int:
-        """Nodes do not report the rows of triggers, nor those of a script that has queries or is long."""
-        return self._session.changes
+        self._open_session()
+        return self._changes.total()
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """The callback gets each statement before it is sent, without its parameters."""

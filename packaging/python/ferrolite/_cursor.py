@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Self
 
 from ._batches import in_batches, send_unsent
+from ._changes import NOTED
 from ._control import Control
 from ._row import stand_in
 from ._scripts import BATCH_STATEMENTS_MAX, run_script
@@ -56,6 +57,8 @@ class Cursor:
         control, does = self._reset(), verb(sql)
         if "\0" in sql:
             raise sqlite3.ProgrammingError("the query contains a null character")
+        if does in NOTED:
+            self.connection._changes.note(sql)
         result, rowid = control.interruptibly(
             lambda: (control.execute(does, sql, parameters, streams=self.stream, includes_reads=self._includes_reads), control.session.rowid))
         if does:
@@ -75,6 +78,7 @@ class Cursor:
         session = control.session
         if does not in WRITES:
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
+        self.connection._changes.note(sql)
         with session.lock:
             control.prepare()
             has_begun = control.begin_for(does, sql, includes_reads=self._includes_reads)
@@ -112,6 +116,7 @@ class Cursor:
         control = self._reset()
         if "\0" in script:
             raise ValueError("embedded null character")
+        self.connection._changes.note(script)
         control.interruptibly(lambda: run_script(control, script))
         return self
 

@@ -46,3 +46,7 @@ def failure(message: str, name: str = "SQLITE_ERROR", kind: type[sqlite3.Error] 
     made.sqlite_errorname = name
     made.sqlite_errorcode = getattr(sqlite3, name, sqlite3.SQLITE_ERROR)
     return made
+
+
+def unsupported(message: str) -> sqlite3.Error:
+    return failure(message, "SQLITE_ERROR", sqlite3.NotSupportedError)

@@ -87,6 +87,15 @@ def unquoted(token: str) -> str:
     return folded(token[1:-1].replace(token[0] * 2, token[0]) if token[0] in "'\"`" else token[1:-1] if token[0] == "[" else token)
 
 
+@functools.lru_cache(maxsize=256)
+def names_in(sql: str) -> frozenset[str]:
+    return frozenset(map(unquoted, tokens(sql)))
+
+
+def parents(sql: str) -> list[str]:
+    return [unquoted(name) for word, name in itertools.pairwise(tokens(sql)) if word.upper() == "REFERENCES"]
+
+
 def may_store(sql: str) -> bool:
     does = verb(sql)
     return bool(STORED_PRAGMA.search(sql)) if does == "PRAGMA" else does not in {*READS, ""}

@@ -248,6 +248,16 @@ def test_total_changes_counts_scripts_and_the_rows_before_an_error(connect, othe
     assert db.total_changes == 6
 
 
+def test_total_changes_fails_rather_than_omit_the_rows_of_a_trigger(connect, other):
+    db = connect()
+    db.executescript("CREATE TABLE audit(id); CREATE TRIGGER g AFTER DELETE ON orders BEGIN INSERT INTO audit VALUES(old.id); END")
+    db.execute("INSERT INTO audit VALUES(7)")
+    assert db.total_changes == 1
+    db.execute("DELETE FROM orders")
+    with pytest.raises(ferrolite.NotSupportedError, match="total_changes is unknown"):
+        _ = db.total_changes
+
+
 @pytest.mark.parametrize(("isolation_level", "sql"), [(None, ENDLESS), (None, f"INSERT INTO orders {ENDLESS}"), ("", f"INSERT INTO orders {ENDLESS}")])
 def test_interrupt_ends_a_statement(connect, other, cluster, isolation_level, sql):
     def interrupt():

@@ -3,8 +3,6 @@
 A node refuses a name that it does not know. If it has a function of the same name, the statement must be stopped here.
 """
 import contextlib
-import functools
-import itertools
 import math
 import re
 import sqlite3
@@ -13,10 +11,10 @@ from collections.abc import Iterator
 
 from .._control import Control
 from .._copy import objects, query
-from .._errors import failure
+from .._errors import unsupported
 from .._nodes import Cluster
 from .._session import Session
-from .._statements import READS, WRITES, folded, tokens, unquoted, verb
+from .._statements import READS, WRITES, folded, names_in, parents, tokens, unquoted, verb
 from .calls import calls
 from .equivalents import Plan, equivalent_of, has_equivalent, rewritten
 
@@ -26,10 +24,6 @@ PLANS_MAX = 512
 COLLATIONS = {"nocase", "rtrim"}
 UNKNOWN = re.compile(r"(?:no such|unknown) (function|collation sequence): (.+?)(?:\(\))?$")
 FUNCTIONS: dict[Cluster, dict[str, dict[int, bool]]] = {}
-
-
-def unsupported(message: str) -> sqlite3.Error:
-    return failure(message, "SQLITE_ERROR", sqlite3.NotSupportedError)
 
 
 def functions_of(session: Session) -> dict[str, dict[int, bool]]:
@@ -185,12 +179,3 @@ class Callbacks:
         except sqlite3.OperationalError as error:
             self.explain(error)
             raise
-
-
-@functools.lru_cache(maxsize=256)
-def names_in(sql: str) -> frozenset[str]:
-    return frozenset(map(unquoted, tokens(sql)))
-
-
-def parents(sql: str) -> list[str]:
-    return [unquoted(name) for word, name in itertools.pairwise(tokens(sql)) if word.upper() == "REFERENCES"]

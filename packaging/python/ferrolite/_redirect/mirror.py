@@ -8,10 +8,10 @@ from typing import Any
 
 from .._control import Control
 from .._copy import objects, query
-from .._errors import failure
+from .._errors import failure, unsupported
 from .._statements import tokens, unquoted, verb
 from .._temporary import as_temporary
-from .callbacks import Callbacks, functions_of, unsupported
+from .callbacks import Callbacks, functions_of
 
 COMPILE_LIMITS = {getattr(sqlite3, f"SQLITE_LIMIT_{name}") for name in (
     "SQL_LENGTH", "COLUMN", "EXPR_DEPTH", "COMPOUND_SELECT", "VDBE_OP", "FUNCTION_ARG", "VARIABLE_NUMBER",

@@ -3,6 +3,7 @@ import contextlib
 import functools
 import importlib
 import os
+import re
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NoReturn, Self, TypeVar
@@ -11,14 +12,14 @@ from .._connection import Connection
 from .._control import LEGACY_TRANSACTION_CONTROL
 from .._copy import query
 from .._cursor import Cursor, Streamed
-from .._errors import failure
+from .._errors import failure, unsupported
 from .._journal import Journal
 from .._pragmas import IS_ON, parse
 from .._replay import ReplayingSession
 from .._row import stand_in
 from .._session import NO_ROWS
 from .._statements import (
-    READS,
+    TOKEN,
     WRITES,
     Parameters,
     begins_with_cte,
@@ -27,14 +28,14 @@ from .._statements import (
     unquoted,
     verb,
 )
-from .callbacks import Callbacks, unsupported
-from .changes import Changes
+from .callbacks import Callbacks
 from .equivalents import Plan
 from .mirror import COMPILE_LIMITS, Mirror
 from .progress import Progress
 
 T = TypeVar("T")
 
+TOTAL_CHANGES = rf"(?is)(total_changes\s*\(\s*\))|{TOKEN.pattern}"
 FAILOVER_S = 30
 # Those of the nodes, by their names without SQLITE_LIMIT_.
 LIMITS = {getattr(sqlite3, f"SQLITE_LIMIT_{name}"): value for name, value in {
@@ -74,12 +75,8 @@ class RemoteCursor(Cursor):
         remote = self.connection
         self.interruptions, self.plain_at = remote._control.interruptions, -1
         try:
-            if type(sql) is str and not remote.is_guarded and remote.callbacks.are_unused_by(sql) and "total_changes" not in sql.lower():
-                if sql.startswith("SELECT "):
-                    return Cursor.execute(self, sql, parameters)
-                if verb(sql) != "PRAGMA":
-                    remote.changes.note(sql)
-                    return Cursor.execute(self, sql, parameters)
+            if type(sql) is str and remote.needs_no_care(sql) and (sql.startswith("SELECT ") or verb(sql) != "PRAGMA"):
+                return Cursor.execute(self, sql, parameters)
             return self.execute_with_care(sql, parameters)
         except sqlite3.OperationalError as error:
             remote.callbacks.explain(error)
@@ -113,7 +110,6 @@ class RemoteCursor(Cursor):
         remote, control = self.connection, self._reset()
         with remote.callbacks.explaining():
             if "\0" in checked_text(script) or not (remote.is_guarded or remote.callbacks.may_concern(script) or "total_changes" in script.lower()):
-                remote.changes.note(script)
                 return super().executescript(script)
             if len(script.encode()) > remote.getlimit(sqlite3.SQLITE_LIMIT_SQL_LENGTH):
                 raise sqlite3.DataError("query string is too large")
@@ -124,6 +120,7 @@ class RemoteCursor(Cursor):
                 if does := verb(sql):
                     plan = remote.admit(does, sql, is_in_script=True)
                     if remote.answer(does, sql) is None:
+                        remote._changes.note(sql)
                         work = functools.partial(control.execute, does, plan.sql, is_in_script=True)
                         remote.watched(does, sql, functools.partial(control.interruptibly, work), is_in_script=True)
         return self
@@ -177,14 +174,12 @@ class Remote(Connection):
             **cluster, timeout=max(timeout, FAILOVER_S), lock_timeout=timeout, foreign_keys=False, isolation_level=given.get("isolation_level", ""),
             autocommit=given.get("autocommit", LEGACY_TRANSACTION_CONTROL), detect_types=given.get("detect_types", 0),
         )
-        self.callbacks, self.changes = Callbacks(self._control), Changes(self._control)
+        self.callbacks = Callbacks(self._control)
         if is_read_only:
             self._control.pragmas.owed["query_only"] = "PRAGMA query_only = ON"
 
-    @property
-    def total_changes(self) -> int:
-        self._open_session()
-        return self.changes.total()
+    def needs_no_care(self, sql: str) -> bool:
+        return not self.is_guarded and self.callbacks.are_unused_by(sql) and "total_changes" not in sql.lower()
 
     def refuse(self, what: str) -> NoReturn:
         raise unsupported(f"{what} needs a local file, but {self.path} is in a Ferrolite cluster")
@@ -196,11 +191,16 @@ class Remote(Connection):
                 self.mirror.authorize_transaction("BEGIN")
             self.mirror.compile(sql, self._control, self.callbacks)
         plan = self.callbacks.plan(sql)
-        if "total_changes" in sql.lower():
-            plan = self.changes.filled_in(does, plan)
-        if does not in READS:
-            self.changes.note(sql)
-        return plan
+        return self.with_total_changes(does, plan) if "total_changes" in sql.lower() else plan
+
+    def with_total_changes(self, does: str, plan: Plan) -> Plan:
+        """A node's own `total_changes()` begins at 0 in each transaction."""
+        if not (texts := [it[1] for it in re.finditer(TOTAL_CHANGES, plan.sql) if it[1]]):
+            return plan
+        if does == "CREATE" or does.startswith("CREATE "):
+            raise unsupported("a definition cannot call total_changes(), because a Ferrolite cluster counts only the rows of one transaction")
+        value = f"(0 + {self._changes.total()})"
+        return plan._replace(sql=re.sub(TOTAL_CHANGES, lambda it: value if it[1] else it[0], plan.sql), replaced=((value, texts[0]), *plan.replaced))
 
     def begins_transaction(self, does: str, sql: str, *, is_in_script: bool) -> bool:
         is_automatic = self._control.is_legacy and self.isolation_level is not None and not (is_in_script or self.in_transaction)

@@ -1,17 +1,16 @@
 """`total_changes`. Nodes tell only the rows that a statement has changed itself, so it fails if others may have changed too."""
 import re
 
-from .._batches import send_unsent
-from .._control import Control
-from .._copy import objects, query
-from .._statements import TOKEN, WRITES, folded, split, verb
-from .callbacks import names_in, parents, unsupported
-from .equivalents import Plan
+from ._batches import send_unsent
+from ._control import Control
+from ._copy import objects, query
+from ._errors import unsupported
+from ._statements import CREATE_TEMP, WRITES, folded, names_in, parents, split, verb
 
 NOTED_BYTES_MAX = 1024 * 1024
-# Few programs need these patterns, so they are not compiled at the start.
-CALL = rf"(?is)(total_changes\s*\(\s*\))|{TOKEN.pattern}"
-# The schema does not show that these have changed rows.
+# The verbs of the statements that `may_have_spread` looks at.
+NOTED = {*WRITES, "DROP", CREATE_TEMP}
+# Few programs need these patterns, so they are not compiled at the start. The schema does not show that the first has changed rows.
 LEAVES_NO_TRACE = r"(?i)\b((DROP|TEMP|TEMPORARY)\s+TRIGGER|OR\s+FAIL)\b"
 HAS_OWN_EFFECTS = r"(?i)^CREATE (TRIGGER|VIRTUAL) |\bCONFLICT\s+FAIL\b"
 HAS_ACTION = r"(?i)\bON\s+(DELETE|UPDATE)\s+(CASCADE|SET)\b"
@@ -55,12 +54,3 @@ class Changes:
         if has_missed:
             return bool(spreading or cascading)
         return any(names_in(sql) & (spreading if does == "INSERT" and not names_in(sql) & {"replace", "update"} else spreading | cascading) for does, sql in writes)
-
-    def filled_in(self, does: str, plan: Plan) -> Plan:
-        """A node's own `total_changes()` begins at 0 in each transaction."""
-        if not (texts := [it[1] for it in re.finditer(CALL, plan.sql) if it[1]]):
-            return plan
-        if does == "CREATE" or does.startswith("CREATE "):
-            raise unsupported("a definition cannot call total_changes(), because a Ferrolite cluster counts only the rows of one transaction")
-        value = f"(0 + {self.total()})"
-        return plan._replace(sql=re.sub(CALL, lambda it: value if it[1] else it[0], plan.sql), replaced=((value, texts[0]), *plan.replaced))
