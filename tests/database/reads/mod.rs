@@ -1,6 +1,7 @@
 //! Reads through the pool of read-only connections. The response encoder formats the results.
 
 mod catalogue;
+mod outside;
 mod pool;
 mod refusals;
 mod schema;
