@@ -4,6 +4,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -129,7 +130,6 @@ fn create_durably(dir: &Path) -> io::Result<()> {
 }
 
 fn free_bytes(dir: &File) -> io::Result<u64> {
-    use std::os::fd::AsRawFd;
     // SAFETY: `statvfs` is plain data, for which all zeros is a valid value; the descriptor is open
     // while `dir` is borrowed, and the kernel writes only into the structure that it is given.
     let stat = unsafe {
@@ -176,5 +176,15 @@ impl DiskFile for FsFile {
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         self.0.set_len(len_bytes)
+    }
+
+    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
+        let len = len_bytes.try_into().map_err(io::Error::other)?;
+        // SAFETY: a plain system call on a descriptor that is open while `self` is borrowed.
+        match unsafe { libc::posix_fallocate(self.0.as_raw_fd(), 0, len) } {
+            0 => Ok(()),
+            // This also names a full disk as its writes do.
+            _ => self.preallocate(len_bytes),
+        }
     }
 }

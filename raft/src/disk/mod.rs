@@ -67,6 +67,11 @@ pub trait DiskFile: Send {
         }
         self.set_len(len_bytes)
     }
+
+    /// As `preallocate`, but the zeros need not be written, so later syncs may cost more.
+    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
+        self.preallocate(len_bytes)
+    }
 }
 
 /// The size of one write in `preallocate`. The buffer is on the stack.

@@ -15,6 +15,9 @@ const SPARE_SUFFIX: &str = ".spare";
 /// A new file that is being filled with zeros. It is useless after a crash.
 const NEW_FILE: &str = "new.tmp";
 
+/// With records of this size, filling a segment with zeros costs more than its few syncs save.
+const BULK_RECORD_BYTES: u64 = 128 * 1024;
+
 pub(super) fn segment_name(seq: u64) -> String {
     format!("{seq:016x}{SEGMENT_SUFFIX}")
 }
@@ -120,11 +123,14 @@ impl Pool {
         Ok(())
     }
 
+    fn create_empty(&mut self) -> Result<Box<dyn DiskFile>, WalError> {
+        self.dir_dirty = true;
+        self.disk.create(NEW_FILE).map_err(|error| WalError::io("create", NEW_FILE, error))
+    }
+
     /// Creates a file of the usual size. It is filled with zeros, which are durable.
     fn create_filled(&mut self) -> Result<Box<dyn DiskFile>, WalError> {
-        let file =
-            self.disk.create(NEW_FILE).map_err(|error| WalError::io("create", NEW_FILE, error))?;
-        self.dir_dirty = true;
+        let file = self.create_empty()?;
         file.preallocate(self.segment_bytes)
             .map_err(|error| WalError::io("pwrite", NEW_FILE, error))?;
         file.sync_data().map_err(|error| WalError::io("fdatasync", NEW_FILE, error))?;
@@ -156,10 +162,7 @@ impl Pool {
         let (file, name, len_bytes) = if need_bytes > self.segment_bytes {
             // This file is for one large record and is never reused. Filling it with zeros would
             // write everything twice.
-            let file = self
-                .disk
-                .create(NEW_FILE)
-                .map_err(|error| WalError::io("create", NEW_FILE, error))?;
+            let file = self.create_empty()?;
             file.set_len(need_bytes).map_err(|error| WalError::io("ftruncate", NEW_FILE, error))?;
             (file, NEW_FILE.to_string(), need_bytes)
         } else if let Some(name) = self.spares.pop() {
@@ -169,6 +172,11 @@ impl Pool {
             self.sync_dir()?;
             let (file, _) = self.open_file(&name)?;
             (file, name, self.segment_bytes)
+        } else if records_bytes >= BULK_RECORD_BYTES {
+            let file = self.create_empty()?;
+            file.allocate(self.segment_bytes)
+                .map_err(|error| WalError::io("fallocate", NEW_FILE, error))?;
+            (file, NEW_FILE.to_string(), self.segment_bytes)
         } else {
             (self.create_filled()?, NEW_FILE.to_string(), self.segment_bytes)
         };
