@@ -73,7 +73,7 @@ fn command(u: &mut Unstructured) -> Result<Command> {
     let issued_after = Index(u.arbitrary()?);
     let request = match u.int_in_range(0..=3)? {
         0 => None,
-        1 => Some(RequestId::from_server(u.arbitrary()?, issued_after, &action)),
+        1 => Some(RequestId::from_server(u.arbitrary()?, issued_after)),
         2 => {
             let (stream, number, after, time_us) = u.arbitrary()?;
             let id = OutboxId { stream, number, after, time_us };

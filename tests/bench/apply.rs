@@ -58,8 +58,7 @@ fn measure(writer: &mut Writer, next: &mut u64, with_ids: bool) {
                     let mut command = command("INSERT INTO t(name, n) VALUES(?, ?)", values);
                     if with_ids {
                         let key = u128::from(*next + n as u64).to_le_bytes();
-                        command.request =
-                            Some(RequestId::from_server(key, Index(*next), &command.action));
+                        command.request = Some(RequestId::from_server(key, Index(*next)));
                     }
                     command.encode()
                 })

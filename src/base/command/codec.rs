@@ -622,7 +622,7 @@ mod tests {
         .flat_map(|action| {
             let ids = [
                 None,
-                Some(RequestId::from_server([7; 16], Index(9), &action)),
+                Some(RequestId::from_server([7; 16], Index(9))),
                 Some(RequestId::from_client(b"k", Index(0), &action).unwrap()),
             ];
             ids.map(|request| Command {

@@ -109,7 +109,11 @@ impl RequestId {
         match key.len() {
             0 => Err(KeyError::Empty),
             bytes if bytes > CLIENT_KEY_BYTES_MAX => Err(KeyError::TooLong { bytes }),
-            _ => Ok(RequestId::new([&[KIND_CLIENT], key].concat(), issued_after, action)),
+            _ => Ok(RequestId::new(
+                [&[KIND_CLIENT], key].concat(),
+                issued_after,
+                fingerprint(action),
+            )),
         }
     }
 
@@ -119,22 +123,22 @@ impl RequestId {
         RequestId { issued_after, is_short_lived: lifetime != Lifetime::Long, ..self }
     }
 
-    /// The id of a request that this node forwards. `random` comes from the operating system.
-    pub fn from_server(random: [u8; 16], issued_after: Index, action: &Action) -> RequestId {
-        RequestId::new([&[KIND_SERVER][..], &random].concat(), issued_after, action)
+    /// The id of a request that this node forwards. `random` comes from the operating system, so no
+    /// other request has this key, and the action need not be hashed.
+    pub fn from_server(random: [u8; 16], issued_after: Index) -> RequestId {
+        RequestId::new([&[KIND_SERVER][..], &random].concat(), issued_after, 0)
     }
 
     /// The id of a write from the outbox of an edge replica. It never expires.
     pub fn from_outbox(id: &OutboxId, action: &Action) -> RequestId {
         let mut key = vec![KIND_OUTBOX];
         id.encode(&mut key);
-        RequestId::new(key, Index(0), action)
+        RequestId::new(key, Index(0), fingerprint(action))
     }
 
-    fn new(key: Vec<u8>, issued_after: Index, action: &Action) -> RequestId {
+    fn new(key: Vec<u8>, issued_after: Index, fingerprint: u64) -> RequestId {
         let key = key.into();
         let sender = Sender::default();
-        let fingerprint = fingerprint(action);
         RequestId { key, issued_after, fingerprint, sender, is_short_lived: false }
     }
 
@@ -277,7 +281,7 @@ mod tests {
     fn a_client_key_is_never_equal_to_a_node_key() {
         let action = action("SELECT 1", 0);
         let random = [5; 16];
-        let node = RequestId::from_server(random, Index(1), &action);
+        let node = RequestId::from_server(random, Index(1));
         let client = RequestId::from_client(&random, Index(1), &action).unwrap();
         assert_ne!(node.key(), client.key());
         assert!(client.is_from_client() && !node.is_from_client());
@@ -297,7 +301,8 @@ mod tests {
 
     #[test]
     fn the_fingerprint_ignores_limits_and_load_numbers_and_never_changes() {
-        let of = |action: &Action| RequestId::from_server([0; 16], Index(0), action).fingerprint;
+        let of =
+            |action: &Action| RequestId::from_client(b"k", Index(0), action).unwrap().fingerprint;
         assert_eq!(of(&action("SELECT 1", 0)), of(&action("SELECT 1", 99)));
         assert_ne!(of(&action("SELECT 1", 0)), of(&action("SELECT 2", 0)));
         let Action::Execute(request) = action("SELECT 1", 0) else { unreachable!() };

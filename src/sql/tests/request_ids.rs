@@ -24,7 +24,7 @@ fn keyed(key: &str, action: Action) -> Command {
 
 /// An action with a key that a node has chosen at log index `issued_after`.
 fn forwarded(key: u8, issued_after: u64, action: Action) -> Command {
-    let request = Some(RequestId::from_server([key; 16], Index(issued_after), &action));
+    let request = Some(RequestId::from_server([key; 16], Index(issued_after)));
     Command { unix_time_us: TIME_US, seed: 1, action, request }
 }
 

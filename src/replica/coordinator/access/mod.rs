@@ -254,7 +254,7 @@ mod tests {
     }
 
     fn write(action: Action, has_id: bool) -> Call {
-        let request = has_id.then(|| RequestId::from_server([1; 16], Index(0), &action));
+        let request = has_id.then(|| RequestId::from_server([1; 16], Index(0)));
         Call::Write(WriteCall {
             payload: Command { unix_time_us: 0, seed: 0, request, action }.encode(),
         })

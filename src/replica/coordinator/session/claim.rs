@@ -437,7 +437,7 @@ impl Shared {
         let action = Action::Reserve(Reservation { wanted });
         let key = u128::from(self.id).to_le_bytes();
         let applied = coordinator.replica.applied_index();
-        let id = RequestId::from_server(key, applied, &action);
+        let id = RequestId::from_server(key, applied);
         // The reservation ends the lock, unless it is refused.
         let done = Box::new(move |_| claim.end());
         Submission::new(coordinator, action, id, self.callers.clone(), CALL_TIMEOUT, done)

@@ -208,7 +208,7 @@ impl Coordinator {
                 .map(|id| id.kept_for(lifetime))
                 .map_err(Error::invalid_key),
             // The id is new, so no entry up to the applied one can carry it.
-            None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
+            None => random_id().map(|id| RequestId::from_server(id, node.applied())),
         };
         let id = id.and_then(|id| {
             let sender = self.permissions.own_sender(&action, &callers, key.is_some())?;

@@ -164,8 +164,7 @@ impl Submission {
             Step::Propose { .. } | Step::Forward { .. } => unreachable!("only an attempt sends"),
             Step::RetryAt(at) => drop(self.coordinator.timer().clone().at(at, || self.retry())),
             Step::DrawId { after } => {
-                let random = self.restore().and_then(|()| random_id());
-                let step = self.write.renew_id(clock::now(), random, after);
+                let step = self.write.renew_id(clock::now(), random_id(), after);
                 if let Some(activity) = &self.activity {
                     activity.sent_as(self.write.request());
                 }

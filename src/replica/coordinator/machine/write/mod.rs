@@ -106,7 +106,7 @@ impl Write {
         self.retry_or_fail(now, Error::EnqueueTimeout)
     }
 
-    /// Frees the statements. [`Write::restore`] must precede the next attempt or new id.
+    /// Frees the statements. [`Write::restore`] must precede the next attempt.
     pub fn drop_statements(&mut self) {
         match &mut self.action {
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
@@ -245,7 +245,7 @@ impl Write {
         match random {
             Ok(random) => {
                 let sender = std::mem::take(&mut self.request.sender);
-                self.request = RequestId::from_server(random, after, &self.action).sent_by(sender);
+                self.request = RequestId::from_server(random, after).sent_by(sender);
             }
             Err(error) => return self.fail(error),
         }

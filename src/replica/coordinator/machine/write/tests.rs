@@ -15,7 +15,7 @@ fn write_for(now: Instant, key: Option<&[u8]>, lifetime: Lifetime) -> Write {
     let action = Action::Execute(Request::default());
     let id = match key {
         Some(key) => RequestId::from_client(key, Index(0), &action).unwrap().kept_for(lifetime),
-        None => RequestId::from_server([1; 16], Index(5), &action),
+        None => RequestId::from_server([1; 16], Index(5)),
     };
     Write::new(now, (action, id), 30 * SECOND, ElectionWait::new(10 * SECOND), Index(5))
 }

@@ -165,7 +165,7 @@ fn the_keys_of_level_3_survive_the_rise_and_the_ids_of_nodes_stay_as_they_are() 
     assert_eq!(node.integer(&new_rows), 0, "the previous release must open this");
     assert_eq!(node.integer("SELECT value = x'0300' FROM sqlite_ferrolite WHERE id = 10"), 1);
     apply(&mut node, [budget(1000)]);
-    let id = RequestId::from_server([1; 16], Index(1), &insert());
+    let id = RequestId::from_server([1; 16], Index(1));
     let forwarded = Command { request: Some(id), ..plain(TIME_US, insert()) };
     apply(&mut node, [forwarded.clone()]);
     assert!(matches!(repeat(&mut node, forwarded), Repeat::Of(_)));
