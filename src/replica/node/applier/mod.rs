@@ -68,6 +68,8 @@ pub(crate) enum Effect {
     Respond(Box<dyn FnOnce() + Send>),
     /// Hashes this snapshot for the divergence check.
     Hash(HashSource, Pin),
+    /// Drops applied entries. Their clients need not wait while many values are freed.
+    Free(Vec<(LogId, Item)>),
     /// Reports how long the task has taken.
     Took(Work),
 }
@@ -233,6 +235,7 @@ impl ApplyMachine {
             let pinned = self.state.begin_hash(&self.writer);
             self.effects.extend(pinned.map(|(source, pin)| Effect::Hash(source, pin)));
         }
+        self.effects.push(Effect::Free(items));
     }
 
     /// Executes entries in SQLite, and returns the outcomes of those that were completed.

@@ -161,6 +161,7 @@ impl ApplierThread {
                 }
                 Effect::Respond(respond) => respond(),
                 Effect::Hash(source, pin) => (self.hash)(source, pin, Arc::clone(&self.state)),
+                Effect::Free(items) => drop(items),
                 Effect::Took(work) => report_time(&work, ended - began),
             }
         }
