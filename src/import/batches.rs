@@ -11,6 +11,7 @@ use crate::first_pass::{NAMED_LINES_MAX, Progress};
 use crate::literal::is_blob;
 use crate::message::{Message, counted};
 use crate::target::{Database, Sql, Target};
+use crate::values::Values;
 use crossbeam_channel::{Sender, bounded};
 use ferrolite_base::command::Value;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
@@ -140,7 +141,7 @@ impl Outcome {
 
 struct Batch {
     insert: Arc<Insert>,
-    values: Vec<Value>,
+    values: Values,
     lines: Vec<u64>,
     bytes: usize,
     /// The positions of texts that travel as BLOBs: the API may decode or refuse `x'00'`.
@@ -149,7 +150,7 @@ struct Batch {
 
 impl Batch {
     fn new(insert: &Arc<Insert>) -> Batch {
-        let values = Vec::with_capacity(insert.rows_max() * insert.width);
+        let values = Values::with_capacity(insert.rows_max() * insert.width);
         Batch { insert: insert.clone(), values, lines: Vec::new(), bytes: 0, casts: Vec::new() }
     }
 
@@ -208,7 +209,7 @@ fn encode_with<T: Target>(batches: &[Batch], rows_each: usize) -> T::Request {
         batches.iter().all(|it| Arc::ptr_eq(&it.insert, &batches[0].insert)),
         "joined batches are of one table"
     );
-    let pragma = || Sql { text: "PRAGMA foreign_keys = OFF".to_owned(), values: &[] };
+    let pragma = || Sql::from("PRAGMA foreign_keys = OFF".to_owned());
     let pragma = batches[0].insert.ignores_foreign_keys.then(pragma);
     let statements = batches.iter().flat_map(|batch| batch.statements(rows_each));
     T::encode(pragma.into_iter().chain(statements).collect())
@@ -240,7 +241,7 @@ impl<T: Target> Batcher<T> {
         values.for_each(|value| batch.push(value));
         batch.lines.push(line);
         debug_assert!(
-            batch.values.len() == batch.lines.len() * insert.width || batch.values.is_empty(),
+            batch.values.len() == batch.lines.len() * insert.width || batch.values.len() == 0,
             "no value moves into another row"
         );
         if batch.bytes > 2 * BATCH_BYTES {
@@ -455,7 +456,8 @@ mod tests {
         type Request = Vec<Vec<Value>>;
 
         fn encode(statements: Vec<Sql>) -> Self::Request {
-            statements.iter().map(|sql| sql.values.to_vec()).collect()
+            let values = |sql: Sql| sql.values.into_iter().map(|it| it.to_owned()).collect();
+            statements.into_iter().map(values).collect()
         }
 
         fn write(&mut self, request: Self::Request, is_transaction: bool) -> WriteResult {

@@ -18,7 +18,7 @@
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
 //! | `first_pass`, `edges`, `totals`, `column_stats` | the first pass: which records are rows, and what each column holds |
 //! | `affinity`, `held`, `infer`, `column`, `row_size`, `plan` | choose column types and make the plan |
-//! | `load`, `batches`, `target` | the second pass |
+//! | `load`, `batches`, `values`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
 //!
 //! # Invariants
@@ -63,6 +63,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod totals;
+mod values;
 
 pub use batches::Outcome;
 pub use dump::{Dump, DumpPlan, refusal as dump_refusal, script_refusal};

@@ -61,7 +61,9 @@ pub fn is_number(text: &str) -> bool {
 }
 
 pub fn parse(text: &str, mark: DecimalMark) -> Option<Number> {
-    if text.len() > BYTES_MAX {
+    // Most texts end here. Of the words, only `inf` is a number.
+    let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic() && !matches!(c, 'i' | 'I'));
+    if is_word || text.len() > BYTES_MAX {
         return None;
     }
     if !text.is_ascii() {

@@ -41,7 +41,11 @@ impl<'a> Cell<'a> {
     }
 
     /// The name in a cell, without the invisible characters that nobody could type in a query.
+    #[inline]
     pub fn name(self) -> &'a str {
+        if self.kind != Kind::Timestamp && has_plain_ends(self.text) {
+            return self.text;
+        }
         let is_invisible = |c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}');
         // Decoding removes only the first byte order mark. Where files were joined, another one
         // stands before each repeated header, and before its quotes.
@@ -51,6 +55,13 @@ impl<'a> Cell<'a> {
             _ => text.trim_matches(is_invisible),
         }
     }
+}
+
+/// Whether there is certainly nothing to trim. Each row is asked several times, and this is quick.
+#[inline]
+fn has_plain_ends(text: &str) -> bool {
+    let ends = [text.as_bytes().first(), text.as_bytes().last()];
+    ends.iter().all(|end| end.is_some_and(u8::is_ascii_graphic))
 }
 
 /// Readers fill the same one again and again, so that a record costs no allocation.
@@ -168,14 +179,8 @@ impl Record {
 
     /// The first text.
     pub fn label(&self) -> &str {
-        // It is asked several times for each row, and this is the usual case.
         match self.get(0).text {
-            text if [text.bytes().next(), text.bytes().next_back()]
-                .iter()
-                .all(|end| end.is_some_and(|it| it.is_ascii_graphic())) =>
-            {
-                text
-            }
+            text if has_plain_ends(text) => text,
             _ => self.filled().next().map_or("", |(_, text)| text),
         }
     }

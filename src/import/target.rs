@@ -1,7 +1,7 @@
 //! The database that an import writes to: a node's own cluster, or the server of the shell.
 
 use crate::message::Message;
-use ferrolite_base::command::Value;
+use ferrolite_base::command::ValueRef;
 use ferrolite_base::command::outcome::is_foreign_key_failure;
 use std::time::Duration;
 
@@ -11,7 +11,13 @@ pub const LONG_WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// A statement with its parameters.
 pub struct Sql<'a> {
     pub text: String,
-    pub values: &'a [Value],
+    pub values: Vec<ValueRef<'a>>,
+}
+
+impl From<String> for Sql<'_> {
+    fn from(text: String) -> Self {
+        Sql { text, values: Vec::new() }
+    }
 }
 
 /// A request has failed as a whole.
@@ -72,7 +78,7 @@ pub fn run_all<T: Target>(target: &mut T, statements: Vec<String>) -> Result<(),
     if statements.is_empty() {
         return Ok(());
     }
-    let statements = statements.into_iter().map(|text| Sql { text, values: &[] });
+    let statements = statements.into_iter().map(Sql::from);
     succeeded(target.write(T::encode(statements.collect()), true))
 }
 

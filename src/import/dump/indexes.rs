@@ -54,7 +54,7 @@ pub fn divide(plan: &DumpPlan, database: &mut impl Database) -> (Vec<String>, Ve
 /// Runs each build in its own request, and after an error reports the SQL of those that are left.
 pub fn build<D: Database>(builds: &[String], database: &mut D, outcome: &mut Outcome) {
     for (at, sql) in builds.iter().enumerate() {
-        let request = D::encode(vec![Sql { text: sql.clone(), values: &[] }]);
+        let request = D::encode(vec![Sql::from(sql.clone())]);
         if let Err(error) = succeeded(database.write_long(request)) {
             outcome.error.get_or_insert(Message::new(format!("building an index: {}", error.text)));
             return outcome.notes.extend(builds[at..].iter().map(|sql| missing(sql)));

@@ -4,7 +4,6 @@
 use super::text::{Text, line_ends};
 use crate::memory;
 use crate::message::{Message, shown};
-use crate::number::span;
 use crate::record::{Kind, RECORD_BYTES_MAX, too_large};
 use serde::de::IgnoredAny;
 
@@ -43,7 +42,20 @@ impl<'a> Tokens<'a> {
     }
 
     /// The first byte of the next token.
+    #[inline]
     pub fn peek(&mut self) -> Result<Option<u8>, Message> {
+        let is_token = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'/' | b'`');
+        match *self.text.rest().as_bytes() {
+            [first, _, ..] if is_token(first) => Ok(Some(first)),
+            [b' ', first, _, ..] if is_token(first) => {
+                self.text.advance(1);
+                Ok(Some(first))
+            }
+            _ => self.peek_behind_space(),
+        }
+    }
+
+    fn peek_behind_space(&mut self) -> Result<Option<u8>, Message> {
         loop {
             match self.text.rest().as_bytes() {
                 [] | [_] if !self.text.is_complete => drop(self.text.extend()?),
@@ -67,6 +79,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Takes a punctuation mark if it comes next.
+    #[inline]
     pub fn take(&mut self, byte: u8) -> Result<bool, Message> {
         let is_next = self.peek()? == Some(byte);
         self.text.advance(usize::from(is_next));
@@ -131,11 +144,11 @@ impl<'a> Tokens<'a> {
             let bytes = rest.as_bytes();
             let mut at = 1;
             loop {
-                match bytes.get(at)? {
-                    b'"' | b'\n' => return Some(at),
-                    b'\\' => at += 2,
-                    _ => at += 1,
+                at += memchr::memchr3(b'"', b'\n', b'\\', bytes.get(at..)?)?;
+                if bytes[at] != b'\\' {
+                    return Some(at);
                 }
+                at += 2;
             }
         })?;
         let end = end.filter(|end| self.text.rest().as_bytes()[*end] == b'"');
@@ -159,8 +172,8 @@ impl<'a> Tokens<'a> {
 
     fn word(&mut self, out: &mut String) -> Result<(), Message> {
         let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
-        self.seek(|rest| rest.bytes().position(|byte| !is_part(byte)))?;
-        let (word, _) = span(self.text.rest(), is_part);
+        let end = self.seek(|rest| rest.bytes().position(|byte| !is_part(byte)))?;
+        let word = &self.text.rest()[..end.unwrap_or(self.text.rest().len())];
         let is_python = matches!(word, "NaN" | "Infinity" | "-Infinity");
         if !is_python && serde_json::from_str::<IgnoredAny>(word).is_err() {
             return Err(self.expected("a value"));

@@ -25,10 +25,11 @@ impl Target for Memory {
 
     fn encode(statements: Vec<Sql>) -> Self::Request {
         let encode = |sql: Sql| {
-            let values = sql.text.split('?').zip(sql.values).map(|(before, value)| match value {
-                Value::Blob(text) if before.ends_with("CAST(") => Value::Text(text.clone()),
-                value => value.clone(),
-            });
+            let values =
+                sql.text.split('?').zip(sql.values).map(|(before, value)| match value.to_owned() {
+                    Value::Blob(text) if before.ends_with("CAST(") => Value::Text(text),
+                    value => value,
+                });
             (sql.text.matches("),(").count() as u64 + 1, values.collect())
         };
         statements.into_iter().map(encode).collect()

@@ -62,7 +62,10 @@ impl Target for Sqlite {
     type Request = Vec<(String, Vec<Value>)>;
 
     fn encode(statements: Vec<Sql>) -> Self::Request {
-        statements.into_iter().map(|sql| (sql.text, sql.values.to_vec())).collect()
+        statements
+            .into_iter()
+            .map(|sql| (sql.text, sql.values.into_iter().map(|it| it.to_owned()).collect()))
+            .collect()
     }
 
     fn write(&mut self, request: Self::Request, _: bool) -> WriteResult {

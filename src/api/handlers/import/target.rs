@@ -1,6 +1,6 @@
 //! Writes the batches of an import through the coordinator, and waits for each.
 
-use ferrolite_base::command::{Parameter, Request, Statement, StatementResult, Value};
+use ferrolite_base::command::{Parameter, Request, Statement, StatementResult, Value, ValueRef};
 use ferrolite_base::sys::admission::{LARGE_BODIES, Permit};
 use ferrolite_base::sys::{budget, oneshot};
 use ferrolite_import::{
@@ -31,9 +31,9 @@ impl Cluster {
 
     /// The columns of a table; none if it does not exist.
     pub fn columns(&self, permit: &ReadPermit, table: &str) -> Result<Vec<TableColumn>, Error> {
-        let values = &[Value::Text(table.into())];
+        let values = vec![ValueRef::Text(table.as_bytes())];
         let rows = self.read(permit, Sql { text: TableColumn::QUERY.to_owned(), values })?;
-        let query = |sql: &str| self.read(permit, Sql { text: sql.to_owned(), values: &[] }).ok();
+        let query = |sql: &str| self.read(permit, sql.to_owned().into()).ok();
         Ok(TableColumn::sampled(table, rows, query))
     }
 
@@ -101,8 +101,7 @@ impl Database for Cluster {
         let (done, permit_rx) = oneshot::channel();
         self.coordinator.permit_read(&self.options, done);
         let permit = permit_rx.recv().unwrap_or_else(|_| Err(Error::stopping()));
-        let sql = Sql { text: sql.to_owned(), values: &[] };
-        let rows = permit.and_then(|permit| self.read(&permit, sql));
+        let rows = permit.and_then(|permit| self.read(&permit, sql.to_owned().into()));
         rows.map_err(|error| Message::new(self.failed(&error).text))
     }
 
@@ -117,10 +116,10 @@ impl Target for Cluster {
     type Request = Request;
 
     fn encode(statements: Vec<Sql>) -> Request {
-        let parameter = |value: &Value| Parameter { name: None, value: value.clone() };
+        let parameter = |value: ValueRef| Parameter { name: None, value: value.to_owned() };
         let statement = |sql: Sql| Statement {
             sql: sql.text,
-            parameters: sql.values.iter().map(parameter).collect(),
+            parameters: sql.values.into_iter().map(parameter).collect(),
         };
         Request {
             statements: statements.into_iter().map(statement).collect(),

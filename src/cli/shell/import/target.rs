@@ -4,7 +4,7 @@ use crate::cli::shell::nodes::{Call, Refused, Unauthorized};
 use crate::cli::shell::results::{self, Done, Failure, Results, SqlError};
 use crate::cli::shell::session::{Session, json};
 use crate::cli::shell::transaction::accepted;
-use ferrolite_base::command::Value;
+use ferrolite_base::command::ValueRef;
 use ferrolite_import::{
     Database, LONG_WRITE_TIMEOUT, Message, Sql, Target, WriteError, WriteResult,
 };
@@ -34,19 +34,21 @@ impl Target for Destination<'_> {
 
     fn encode(statements: Vec<Sql>) -> String {
         let mut body = vec![b'['];
-        for (at, sql) in statements.iter().enumerate() {
+        for (at, sql) in statements.into_iter().enumerate() {
             body.extend_from_slice(if at == 0 { b"[" } else { b",[" });
             append_text(&mut body, sql.text.as_bytes());
             for value in sql.values {
                 body.push(b',');
                 match value {
-                    Value::Null => body.extend_from_slice(b"null"),
-                    Value::Integer(integer) => append(&mut body, integer),
-                    Value::Real(real) if real.is_finite() => append(&mut body, real),
+                    ValueRef::Null => body.extend_from_slice(b"null"),
+                    ValueRef::Integer(integer) => append(&mut body, &integer),
+                    ValueRef::Real(real) if real.is_finite() => append(&mut body, &real),
                     // JSON has no infinity. A column of numbers makes it of this text.
-                    Value::Real(real) => append(&mut body, &format!("{}e999", 9.0 * real.signum())),
-                    Value::Text(text) => append_text(&mut body, text),
-                    Value::Blob(bytes) => append(&mut body, bytes),
+                    ValueRef::Real(real) => {
+                        append(&mut body, &format!("{}e999", 9.0 * real.signum()))
+                    }
+                    ValueRef::Text(text) => append_text(&mut body, text),
+                    ValueRef::Blob(bytes) => append(&mut body, &bytes),
                 }
             }
             body.push(b']');

@@ -19,7 +19,10 @@ impl Target for Memory {
             Value::Blob(bytes) => format!("x'{}'", hex::encode(bytes)),
             Value::Text(text) => format!("'{}'", String::from_utf8_lossy(text)),
         };
-        statements.iter().map(|sql| sql.values.iter().map(spelled).collect()).collect()
+        statements
+            .iter()
+            .map(|sql| sql.values.iter().map(|it| spelled(&(*it).to_owned())).collect())
+            .collect()
     }
 
     fn write(&mut self, request: Self::Request, _: bool) -> WriteResult {
