@@ -22,7 +22,7 @@ sys.path[:0] = [str(Path(__file__).parent.parent / name) for name in ("support",
 from pynode import Node
 from pypackages import install
 from pyscript import ROOT
-from run import PACKAGES
+from run import PLAYWRIGHT
 
 BROWSER = shutil.which("chromium")
 ROWS = {".csv": 336_776, ".json": 500_000}
@@ -120,7 +120,7 @@ def measure(server: str, way: str, file: Path) -> Run:
 
 def main(server: str, rounds: str = "2") -> None:
     if BROWSER and not importlib.util.find_spec("playwright"):
-        python = install(ROOT / "target/console", PACKAGES)
+        python = install(ROOT / "target/imports", [PLAYWRIGHT["chromium"]])
         os.execv(python, [python, *sys.argv])
     if not BROWSER:
         print("LEFT OUT: the console, which needs chromium")
