@@ -2,6 +2,7 @@
 //!
 //! The applier never waits, but counts the long entry that it has. A write that arrives from
 //! another node, or is read back from disk to be sent again, enters only if it fits beside that.
+//! A forwarded write waits on its sender's disk meanwhile, and a follower delays the next entry.
 
 use super::budget;
 use super::byte_budget::{ByteBudget, Charge};

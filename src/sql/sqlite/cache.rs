@@ -7,6 +7,9 @@
 //! Many texts have literals and never come again, so only the latest few are kept. A text is
 //! *recurring* if it has parameters, or returns after its eviction. Only bytes limit those, as in
 //! the 2Q algorithm.
+//!
+//! Only read connections keep the bound integers on which a plan depends, such as that of
+//! `LIMIT ?`. A kept value that the next request does not bind becomes NULL before it runs.
 
 use super::{Connection, PreparedStatement, SqliteError, connection::nul_in_sql};
 use crate::language::tokens::{self, Leading};

@@ -13,6 +13,9 @@
 //! slack, and a replica that is too small even for that takes a snapshot. A leader hands over, or
 //! *lifts* its limit to the memory of its machine. An open transaction is no replica, so there the
 //! count alone decides.
+//!
+//! Clients may have reserved the memory that the applier needs. So a statement beyond the lowest
+//! limit also passes its limit if the kernel has no room for it (`sys::machine::headroom`).
 
 use crate::apply::item::Item;
 use crate::apply::limits::supervision;
