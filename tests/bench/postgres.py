@@ -4,7 +4,7 @@
     postgres.py --server target/release/ferrolite [--postgres BIN_DIR] [--only ROWS] [--json FILE]
 
 Needs rustc, curl, PostgreSQL 14 or newer, `pip install "psycopg[binary]" Django` for the group python, and root for the rows beyond memory.
-Data goes to $TMPDIR. docs/performance.md has the method, and publish.py writes the figures of several runs there.
+Data goes to $TMPDIR. docs/benchmarks.md has the method, and publish.py writes the figures of several runs into docs/performance.md.
 The TPC-C rows follow the public specification, but are no audited run.
 """
 import argparse
