@@ -16,21 +16,18 @@ fn another_process_reads_the_newest_rows_beside_kept_read_locks() {
     const CHECKPOINT: &str = "PRAGMA wal_checkpoint(TRUNCATE)";
     let database = Database::new("CREATE TABLE t (a)");
     let insert = || database.writer.execute("INSERT INTO t VALUES (1)").unwrap();
-    let begin = || {
-        insert();
-        let reader = Connection::open(&database.path(), Access::ReadWrite, None).unwrap();
-        reader.execute("BEGIN; SELECT count(*) FROM t").unwrap();
-        reader
-    };
+    let count = "SELECT count(*) FROM t";
+    let reader = Connection::open(&database.path(), Access::ReadWrite, None).unwrap();
     for round in 1..=3 {
-        // Each has another snapshot, so together they use all read marks.
-        drop([begin(), begin(), begin(), begin()]);
-        let reader = begin();
         insert();
-        assert_eq!(sqlite3(&database, "SELECT count(*) FROM t"), format!("{}\n", 6 * round));
+        // The transaction uses the lock that the read before it has left.
+        reader.execute(&format!("{count}; BEGIN; {count}")).unwrap();
+        insert();
+        assert_eq!(sqlite3(&database, count), format!("{}\n", 3 * round - 1));
         assert!(sqlite3(&database, CHECKPOINT).starts_with("1|"), "the reader is protected");
-        assert_eq!(reader.query_integer("SELECT count(*) FROM t").unwrap(), Some(6 * round - 1));
-        drop(reader);
-        assert_eq!(database.writer.query_integer(CHECKPOINT).unwrap(), Some(0), "it is not busy");
+        assert_eq!(reader.query_integer(count).unwrap(), Some(3 * round - 2));
+        reader.execute(&format!("COMMIT; {count}")).unwrap();
+        insert();
+        assert!(sqlite3(&database, CHECKPOINT).starts_with("0|"), "a write ends the kept locks");
     }
 }
