@@ -408,3 +408,19 @@ fn other_rules_begin_with_a_new_copy_and_lose_no_moment() {
     }
     assert!(run_well(&["verify", text(&place)]).contains("all are good"));
 }
+
+/// What a node leaves behind the end of its WAL looks like commits behind a damaged frame.
+#[test]
+fn the_database_of_a_killed_node_is_restored_without_its_shm_file() {
+    const ROWS: i64 = 200;
+    let dir = TempDir::new("restore-no-shm");
+    let [old, new] = ["old", "new"].map(|name| dir.path().join(name));
+    let mut node = Node::start(&old, &[]);
+    node.execute(r#"["CREATE TABLE t (a)"]"#);
+    (0..ROWS).for_each(|_| drop(node.execute(r#"["INSERT INTO t VALUES (1)"]"#)));
+    node.kill9();
+    std::fs::remove_file(old.join("db.sqlite-shm")).expect("it is there");
+    let [source, target] = [&old.join("db.sqlite"), &new].map(|it| it.display().to_string());
+    run_well(&["restore", &source, &target]);
+    assert_eq!(Node::start(&new, &[]).number("SELECT count(*) FROM t"), ROWS);
+}

@@ -11,6 +11,7 @@ use super::wal_file::{End, WalFile};
 use super::work_dir::WorkDir;
 use ferrolite_base::sys::files::if_found;
 use ferrolite_sql::load::unpacked_stream;
+use ferrolite_sql::policy::authorizer::RESERVED_TABLE;
 use ferrolite_sql::sqlite::{Access, Connection};
 use ferrolite_sql::transfer::swap::{NEXT_SUFFIX, filled_wal, is_interrupted, with_suffix};
 use std::fs::File;
@@ -27,8 +28,9 @@ const SUFFIXES: [&str; 4] = ["", WAL, JOURNAL, SHM];
 const JOURNAL_MAGIC: [u8; 8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7];
 /// A copy is repeated if the source has changed meanwhile.
 const ATTEMPTS_MAX: u32 = 3;
-const ADVICE_COPY: &str =
-    "To go on without the rest, use a copy that sqlite3 -readonly has made with .backup";
+/// SQLite rebuilds the index of the files that it opens, after which nothing shows the damage.
+const ADVICE_COPY: &str = "To go on without the rest, copy these files, and use what sqlite3 \
+                           makes of the copy with .backup";
 
 /// A database in one file, which is removed when this is dropped.
 pub struct Merged {
@@ -127,7 +129,7 @@ impl Merged {
     }
 
     /// A node overwrites the end of its WAL (`sql::apply::checkpoints::wal_squashing`), and what it
-    /// leaves there looks like damage. Only the index can tell the two apart.
+    /// leaves there looks like damage. So in a node's file, only the index can show damage.
     fn apply(&self, wal: &File, index: &File) -> Result<(), BackupError> {
         let found = WalFile::read(wal).advise(". Move it away to continue without its commits")?;
         let Some(found) = found else { return Ok(()) };
@@ -138,14 +140,23 @@ impl Merged {
                 "only {readable} of its {indexed} committed frames can be read. {ADVICE_COPY}"
             )));
         }
+        found.apply(wal, &File::options().read(true).write(true).open(&self.path)?)?;
         if let End::Broken(frame) = found.end
             && indexed != Some(readable)
+            && !self.is_of_node()
         {
             return Err(Failed(format!(
                 "it is not valid from frame {frame} on, so the last writes may be lost. {ADVICE_COPY}"
             )));
         }
-        Ok(found.apply(wal, &File::options().read(true).write(true).open(&self.path)?)?)
+        Ok(())
+    }
+
+    fn is_of_node(&self) -> bool {
+        let sql = format!("SELECT 1 FROM sqlite_schema WHERE name = '{RESERVED_TABLE}'");
+        Connection::open(&self.path, Access::ReadWrite, None)
+            .and_then(|connection| connection.query_integer(&sql))
+            .is_ok_and(|found| found.is_some())
     }
 
     pub fn into_file(self) -> io::Result<File> {
