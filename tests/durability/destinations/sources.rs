@@ -4,16 +4,17 @@ use crate::support::destinations::{COUNT, Site, back_up, continuous, periodic};
 use serde_json::json;
 
 #[test]
-fn an_empty_variable_in_a_path_is_a_warning_or_on_request_an_error() {
+fn an_empty_variable_in_a_path_is_an_error() {
     for keys in [periodic(), continuous()] {
         let mut site = Site::new(&keys);
         site.environment.push(("TENANT".into(), String::new()));
         let check = ["check", "-auto-backup", "backup.json", "node"];
         site.destination["sub"]["dir"] = json!(site.path("nas/${TENANT}"));
         site.configure(&keys);
-        let warning = "the variable TENANT in \"dir\" is empty";
-        assert!(site.run(&check).expect("only a warning").contains(warning));
-        site.launch("node").start().wait_for_log(warning);
+        let error = "the variable TENANT in \"dir\" is not set or empty";
+        assert!(site.run(&check).expect_err("an error").contains(error));
+        assert!(site.restore(&[]).expect_err("an error").contains(error));
+        site.refuses_to_rebuild("other", error);
 
         site.destination["sub"]["dir"] = json!(site.path("nas/${TENANT:?name the tenant}"));
         site.configure(&keys);
