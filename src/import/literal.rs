@@ -1,7 +1,7 @@
 //! Texts that stand for a BLOB, a truth value or a missing value.
 //!
-//! `x'00ff'` is a BLOB. Quoted in CSV or escaped in JSON it is a text, unless the column is
-//! declared BLOB. Such a column also takes PostgreSQL's `\x00ff`.
+//! `x'00ff'` is a BLOB, and a question beside other values. Quoted in CSV or escaped in JSON it is
+//! a text, unless the column is declared BLOB. Such a column also takes PostgreSQL's `\x00ff`.
 
 pub(crate) use ferrolite_base::text::blob_literal as blob;
 

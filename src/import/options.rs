@@ -193,6 +193,8 @@ pub struct Options {
     pub repeats_numbers: Option<bool>,
     /// The saved results of formulas are taken, even if they seem never to have been computed.
     pub trusts_formulas: bool,
+    /// Whether `x'00'` is a BLOB. `None`: it is in a column that has no other values.
+    pub reads_blobs: Option<bool>,
     pub decimal: ByColumn<DecimalMark>,
     /// `None` keeps dates as they are written.
     pub dates: ByColumn<Option<Style>>,
@@ -240,6 +242,7 @@ impl Options {
             ("empty_rows", _) => self.empty_rows = Some(Named::named(value)?),
             ("totals", _) => self.totals = Some(Named::named(value)?),
             ("repeat_numbers", _) => self.repeats_numbers = Some(Named::named(value)?),
+            ("blobs", _) => self.reads_blobs = Some(Named::named(value)?),
             ("trust_formulas", _) => self.trusts_formulas = Named::named(value)?,
             ("decimal", _) => self.decimal.add(value, decimal_mark)?,
             ("dates", _) => self.dates.add(value, date_style)?,

@@ -136,8 +136,9 @@ impl Dump {
         }
         let recognised = recognise(bytes(&mut content, utf16)?, is_named_table)?;
         let is_guessed = named.is_none() && matches!(recognised, Some((_, Some(_))));
-        // The author of a script has meant the positions of its values.
-        let is_script = !matches!(recognised, Some((Recognised::Dump(_), _)));
+        // The author of a script in plain SQL has meant the positions of its values.
+        let is_script =
+            !matches!(recognised, Some((Recognised::Dump(_) | Recognised::Portable(_), _)));
         let header = options.header.or(is_script.then_some(0));
         let engine = match (recognised.map(|(kind, _)| kind), named) {
             (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),

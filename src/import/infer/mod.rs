@@ -204,7 +204,8 @@ impl<'a> Inference<'a> {
             has_time: seen.has_time || subject.held.time_marks != 0,
             spells_booleans: kind == Some(Type::Text)
                 && !subject.holds_mostly(subject.held.small_integers),
-            reads_blobs: subject.chosen != Some(Type::Text),
+            reads_blobs: subject.chosen != Some(Type::Text)
+                && self.options.reads_blobs != Some(false),
             nulls,
         };
         self.report(subject, &column);
@@ -267,7 +268,13 @@ impl<'a> Inference<'a> {
             self.notes.push(subject.about(&seen.booleans, &text).changing());
         }
         if seen.blobs.any() && column.type_name != "BLOB" && column.reads_blobs {
-            let note = subject.about(&seen.blobs, "is stored as a BLOB").changing();
+            let is_certain = seen.blobs.count == seen.values || self.options.reads_blobs.is_some();
+            let note =
+                match is_certain {
+                    true => subject.about(&seen.blobs, "is stored as a BLOB").changing(),
+                    false => (subject.about(&seen.blobs, "may be a BLOB or a text").question())
+                        .hint("blobs", "yes", "stores its bytes"),
+                };
             self.notes.push(note.type_hint(name, "TEXT", "keeps the text"));
         }
     }

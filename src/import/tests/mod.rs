@@ -153,7 +153,7 @@ fn quotes_line_ends_and_separators_are_understood() {
         ("a\nx\ny, z\nw\n", "", "a('x')('y, z')('w')", ""),
         ("a\0,\0b\0\n\0x\0,\0y\0", "", "", "encoding=utf-16le"),
         ("a\0,\0b\0\n\0x\0,\0\x31\0", "encoding=utf-16le", "a,b('x',1)", "UTF-16LE"),
-        ("a\nx'00ff'\n\"x'00ff'\"\n", "", "a([0, 255])('x'00ff'')", "as a BLOB"),
+        ("a\nx'00ff'\n\"x'00ff'\"\n", "blobs=yes", "a([0, 255])('x'00ff'')", "as a BLOB"),
         ("<!DOCTYPE html>\n", "", "", "a web page"),
     ]);
 }

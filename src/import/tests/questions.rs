@@ -394,6 +394,15 @@ fn a_month_with_its_year_is_not_taken_for_a_number() {
 }
 
 #[test]
+fn the_spelling_of_a_blob_is_a_question_beside_other_values() {
+    let (bytes, texts) = ("s([0])('a')", "s('x'00'')('a')");
+    let answers = [("blobs=yes", bytes), ("type=s:TEXT", texts)];
+    let file = br#"[{"s":"x'00'"},{"s":"a"}]"#;
+    asks(file, &answers);
+    assert_eq!(import(file, "blobs=no").0, texts);
+}
+
+#[test]
 fn a_sheet_repeats_merged_labels_and_needs_computed_formulas() {
     assert_eq!(import(&workbook(&[("a,b\nx,1\n,2", "A2:A3")]), "").0, "a,b('x',1)('x',2)");
     asks(

@@ -259,7 +259,8 @@ fn a_dump_without_names_does_not_fill_a_table_by_position_unasked() {
 
     place.import_dump("header=0", swapped.as_bytes());
     place.import_dump("", dump("`p` (`name`, `email`) VALUES ('Bo','b@x')").as_bytes());
-    place.import_dump("", b"INSERT INTO `p` VALUES ('c@x','Cy');");
+    assert_eq!(place.send("/db/import", b"INSERT INTO `p` VALUES ('Cy','c@x');").0, 400);
+    place.import_dump("format=mysql", b"INSERT INTO p VALUES ('c@x','Cy');");
     assert_eq!(place.list("SELECT email FROM p"), "Ann\nb@x\nc@x\n");
     assert_eq!(place.import_dump("", dump("`one` VALUES ('Ann')").as_bytes())["rows"], 1);
 }

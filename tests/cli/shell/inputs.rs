@@ -145,7 +145,7 @@ fn exported_text_stays_text() {
     for (mode, table) in [("csv", "a"), ("json", "b"), ("tsv", "c")] {
         let file = format!("{table}.{mode}");
         place.print(&[&format!("-{mode}"), &format!(".once {file}"), "SELECT * FROM t"], "");
-        place.print(&[&format!(".import {file}")], "");
+        place.print(&[&format!(".import --blobs yes {file}")], "");
         assert_eq!(content(&place, table), content(&place, "t"), "{file}");
     }
     assert!(

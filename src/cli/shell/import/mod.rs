@@ -44,12 +44,14 @@ those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
   --escapes yes|no        read \\N, \\n and \\\\ as COPY and INTO OUTFILE write them
   --trim yes|no           remove spaces around fields without quotes
   --skip N                lines to leave out at the start
-  --header N              lines of the header: 0, 1, or more if units follow the names
+  --header N              lines of the header: 0, 1, or more if units follow the names.
+                          0 lets a dump without names fill a table by position
   --footer N              rows to leave out at the end
   --empty-rows yes|no     import empty lines and repeated headers
   --totals yes|no         import rows such as Total and Subtotal
   --repeat-numbers yes|no store a number in each row that it is merged over
   --trust-formulas yes    import a sheet whose formulas seem not to be computed
+  --blobs yes|no          store a value such as x'00ff' as a BLOB
   --decimal [COLUMN:]point|comma
                           1,234.5 or 1.234,5
   --dates [COLUMN:]dmy|mdy|ymd|keep
