@@ -9,13 +9,16 @@ from ._statements import CREATE_TEMP, WRITES, folded, names_in, parents, split, 
 
 NOTED_BYTES_MAX = 1024 * 1024
 # The verbs of the statements that `may_have_spread` looks at.
-NOTED = {*WRITES, "DROP", CREATE_TEMP}
+NOTED = {*WRITES, "DROP", "ALTER", CREATE_TEMP}
 # Few programs need these patterns, so they are not compiled at the start. The schema does not show that the first has changed rows.
 LEAVES_NO_TRACE = r"(?i)\b((DROP|TEMP|TEMPORARY)\s+TRIGGER|OR\s+FAIL)\b"
+# The triggers of such a table are gone, or have another table's name.
+ENDS_TABLE = r"(?is)\s*(?:DROP\s+TABLE\b|ALTER\s+TABLE\b.*\bRENAME\s+TO\b)"
+KEYWORDS = {"drop", "alter", "table", "if", "exists", "rename", "to", "main", "temp", "."}
 HAS_OWN_EFFECTS = r"(?i)^CREATE (TRIGGER|VIRTUAL) |\bCONFLICT\s+FAIL\b"
 HAS_ACTION = r"(?i)\bON\s+(DELETE|UPDATE)\s+(CASCADE|SET)\b"
 UNKNOWN = ("total_changes is unknown, because a Ferrolite cluster does not report the rows of triggers, virtual tables, foreign key actions, OR FAIL, "
-           "and scripts that are long or have queries. Use rowcount or changes()")
+           "tables that are gone, and scripts that are long or have queries. Use rowcount or changes()")
 
 
 class Changes:
@@ -38,7 +41,8 @@ class Changes:
         return session.changes
 
     def may_have_spread(self) -> bool:
-        writes = [(does, sql) for script in self.noted for sql in split(script) if (does := verb(sql)) in WRITES]
+        statements = [sql for script in self.noted for sql in split(script)]
+        writes = [(does, sql) for sql in statements if (does := verb(sql)) in WRITES]
         has_missed = self.size > NOTED_BYTES_MAX
         if not (writes or has_missed):
             return False
@@ -48,6 +52,7 @@ class Changes:
         session = self.control.session
         schema = objects(session if session.held else session.apart(), "main")
         spreading = {folded(table) for _, _, table, sql in schema if re.search(HAS_OWN_EFFECTS, sql)}
+        spreading |= {name for sql in statements if re.match(ENDS_TABLE, sql) for name in names_in(sql)} - KEYWORDS
         cascading = {parent for *_, sql in schema if re.search(HAS_ACTION, sql) for parent in parents(sql)}
         if cascading and not next(query(session, "PRAGMA foreign_keys"))[0]:
             cascading.clear()

@@ -248,12 +248,14 @@ def test_total_changes_counts_scripts_and_the_rows_before_an_error(connect, othe
     assert db.total_changes == 6
 
 
-def test_total_changes_fails_rather_than_omit_the_rows_of_a_trigger(connect, other):
+@pytest.mark.parametrize("then", ["SELECT 1", "ALTER TABLE orders RENAME TO sales", "DROP TABLE orders"])
+def test_total_changes_fails_rather_than_omit_the_rows_of_a_trigger(connect, other, then):
     db = connect()
     db.executescript("CREATE TABLE audit(id); CREATE TRIGGER g AFTER DELETE ON orders BEGIN INSERT INTO audit VALUES(old.id); END")
     db.execute("INSERT INTO audit VALUES(7)")
     assert db.total_changes == 1
     db.execute("DELETE FROM orders")
+    db.execute(then)
     with pytest.raises(ferrolite.NotSupportedError, match="total_changes is unknown"):
         _ = db.total_changes
 

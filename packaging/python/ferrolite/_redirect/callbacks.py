@@ -14,7 +14,16 @@ from .._copy import objects, query
 from .._errors import unsupported
 from .._nodes import Cluster
 from .._session import Session
-from .._statements import READS, WRITES, folded, names_in, parents, tokens, unquoted, verb
+from .._statements import (
+    READS,
+    WRITES,
+    folded,
+    names_in,
+    parents,
+    tokens,
+    unquoted,
+    verb,
+)
 from .calls import calls
 from .equivalents import Plan, equivalent_of, has_equivalent, rewritten
 
