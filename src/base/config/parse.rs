@@ -438,7 +438,7 @@ mod tests {
         for flag in FLAGS {
             let (name, value) = (flag.name, |text| read_value(flag, text));
             match flag.kind {
-                FlagKind::Uint(_) if flag.help.to_lowercase().contains("bytes") => {
+                FlagKind::Uint(_) if flag.value == SIZE || flag.help.contains("bytes") => {
                     assert_eq!(value("1GB"), Ok(FlagValue::Uint(1_000_000_000)), "-{name}");
                     assert_eq!(value("512Mi"), Ok(FlagValue::Uint(512 << 20)), "-{name}");
                     assert_eq!(value("0x1B"), Ok(FlagValue::Uint(27)), "-{name}");
