@@ -146,8 +146,9 @@ def browse(_: Subject, page: Any) -> None:
     page.evaluate(AWAIT, 'aria-sort="ascending"')
 
 
-def run_sql(_: Subject, page: Any) -> None:
-    page.get_by_role("textbox", name="SQL").fill("UPDATE invoices SET paid = 1; SELECT 'all' || 'paid', count(*) FROM invoices")
+def run_sql(it: Subject, page: Any) -> None:
+    page.goto(f"{it.node.url}/console/#/query")
+    page.get_by_role("textbox", name="SQL").fill("UPDATE invoices SET paid = 1 WHERE id > 0; SELECT 'all' || 'paid', count(*) FROM invoices")
     page.keyboard.press("Control+Enter")
     page.evaluate(AWAIT, "allpaid")
 

@@ -44,7 +44,7 @@ class Subject:
 
     def clear(self) -> None:
         tables = self.node.query("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY rowid DESC")
-        self.node.execute([*(f"DROP TABLE {name}" for name, in tables), TABLE], "?transaction")
+        self.node.execute([*(f'DROP TABLE "{name}"' for name, in tables), TABLE], "?transaction")
 
     def fill(self, count: int) -> None:
         self.node.ask("/db/load", database(count))
