@@ -285,6 +285,8 @@ impl Following {
             self.progress.0.lock().other_history_met = None;
             self.pause = PAUSE_MIN;
         }
+        // The followers ask for the order as soon as they hear of the new cluster.
+        self.source.adopt(description.adopted.clone());
         self.begin_at_replica(description.hash);
         self.adopt(description.adopted.clone());
         log::info!(target: "edge", "installed a snapshot up to {applied}");

@@ -182,6 +182,8 @@ impl World {
             let clusters = Vec::from_iter(clusters).join(",");
             self.restart_members(&[format!("-adopt-edges={clusters}")])?;
             self.await_fleet()?;
+            // The flag stays until the last device has returned, also one behind a relay.
+            self.await_calm_fleet()?;
             self.restart_members(&[])?;
             self.write()?;
         } else if !stranded.is_empty() {
