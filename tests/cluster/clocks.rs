@@ -1,7 +1,7 @@
 //! Wrong clocks: writes get the right time again, and the operator is told.
 
 use crate::support::fault::shift_clock;
-use crate::support::group::{Group, LIMIT, local_rows};
+use crate::support::group::{Group, LIMIT, applied, status};
 use crate::support::{Launch, Node, TempDir, poll};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -160,10 +160,11 @@ fn a_clock_that_was_ahead_for_one_write_does_not_stop_the_time_of_later_ones() {
             let reply = van.client().post("/db/outbox", &format!("[{sql:?}]"));
             assert_eq!(reply.expect("a response").status, 202);
         };
-        for (count, shift_s) in [(1, 86_400), (2, if culprit == "van" { -5 } else { 0 })] {
+        for shift_s in [86_400, if culprit == "van" { -5 } else { 0 }] {
             set(culprit, shift_s);
             hub.execute(r#"["INSERT INTO u VALUES(1)"]"#);
-            let arrived = || local_rows(&van, "u").as_array().map(Vec::len) == Some(count);
+            // A reader sees the row a moment before the device takes the time of its entry.
+            let arrived = || status(&van, "edge.applied_index").as_u64() >= Some(applied(&hub));
             poll("the hub's write", LIMIT, || arrived().then_some(()));
             store("INSERT INTO u VALUES(2)");
         }

@@ -46,7 +46,10 @@ impl State {
 
     /// The earliest time that the leader's clock can show now.
     pub fn log_time_us(&self) -> i64 {
-        self.log_clock.map_or(0, RunningClock::now_us).max(self.entry_us())
+        let entry_us = self.entry_us();
+        // An entry is applied before its position is noted, and may have set the clock back.
+        let log_clock = self.log_clock.filter(|it| it.agrees_with(entry_us, true));
+        log_clock.map_or(entry_us, RunningClock::now_us)
     }
 
     pub fn is_following(&self) -> bool {
