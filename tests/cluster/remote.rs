@@ -144,6 +144,20 @@ fn a_log_that_is_much_larger_than_the_database_is_not_sent() {
 }
 
 #[test]
+fn a_snapshot_shortens_the_log_as_asked_even_if_nothing_is_new() {
+    let pair = Pair::start(&[]);
+    let oldest = pair.leader.log_segments()[0];
+    (0..4).for_each(|_| pair.insert_noise(70_000));
+    let snapshot = |query: &str| {
+        pair.leader.client().post(&format!("/snapshot{query}"), "").expect("an answer").status
+    };
+    assert_eq!(snapshot(""), 200);
+    assert_eq!(pair.leader.log_segments()[0], oldest);
+    assert_eq!(snapshot("?trailing_logs=1"), 204);
+    poll("a shorter log", LIMIT, || (pair.leader.log_segments()[0] > oldest).then_some(()));
+}
+
+#[test]
 fn a_metered_replica_is_silent_gets_writes_at_once_and_serves_alone_after_a_restart() {
     let mut pair = Pair::start(&["-metered-link"]);
     poll("a silent link", LIMIT, || {

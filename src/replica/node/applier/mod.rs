@@ -457,7 +457,8 @@ impl ApplyMachine {
     /// dropped.
     fn make_durable(&mut self, trailing: Option<u64>, done: Option<SnapshotDone>) {
         let is_new = !self.schedule.is_durable_to(self.writer.applied().id.index);
-        let durable = if is_new { self.sync() } else { None };
+        // An automatic sync may just have come first, and that keeps a longer log.
+        let durable = if is_new || trailing.is_some() { self.sync() } else { None };
         if let Some(durable) = durable {
             self.schedule.made_durable(durable.index);
             *self.state.database_size.lock() = (durable.index, database_bytes(self.writer.path()));
@@ -466,7 +467,8 @@ impl ApplyMachine {
             self.effects.push(Effect::Report(RaftInput::DatabaseDurable { durable, trailing }));
         }
         if let Some(done) = done {
-            self.effects.push(Effect::Respond(Box::new(move || done(Ok(durable.is_some())))));
+            self.effects
+                .push(Effect::Respond(Box::new(move || done(Ok(is_new && durable.is_some())))));
         }
     }
 
