@@ -136,6 +136,7 @@ pub use ferrolite_base::command::Outcome;
 pub use integrity::hash::{HashSource, LogicalHash};
 pub use integrity::structure::check_structure;
 pub use monitor::status::{DbStatus, FileSpace};
+pub use own_table::exists as has_own_table;
 pub use own_table::extensions::InForce;
 pub use own_table::record::skipped_max;
 pub use own_table::settings::peek_settings;

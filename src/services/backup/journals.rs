@@ -10,8 +10,8 @@ use super::storage::{Storage, TRANSFER_TIME_MAX};
 use super::wal_file::{End, WalFile};
 use super::work_dir::WorkDir;
 use ferrolite_base::sys::files::if_found;
+use ferrolite_sql::has_own_table;
 use ferrolite_sql::load::unpacked_stream;
-use ferrolite_sql::policy::authorizer::RESERVED_TABLE;
 use ferrolite_sql::sqlite::{Access, Connection};
 use ferrolite_sql::transfer::swap::{NEXT_SUFFIX, filled_wal, is_interrupted, with_suffix};
 use std::fs::File;
@@ -153,10 +153,8 @@ impl Merged {
     }
 
     fn is_of_node(&self) -> bool {
-        let sql = format!("SELECT 1 FROM sqlite_schema WHERE name = '{RESERVED_TABLE}'");
         Connection::open(&self.path, Access::ReadWrite, None)
-            .and_then(|connection| connection.query_integer(&sql))
-            .is_ok_and(|found| found.is_some())
+            .is_ok_and(|connection| has_own_table(&connection).unwrap_or(false))
     }
 
     pub fn into_file(self) -> io::Result<File> {

@@ -20,6 +20,13 @@ use crate::policy::authorizer::RESERVED_TABLE;
 use crate::sqlite::{Connection, PreparedStatement, Step};
 use ferrolite_base::command::ValueRef;
 
+/// Whether the database has the table, as that of every node does.
+pub fn exists(connection: &Connection) -> Result<bool, Fatal> {
+    let sql = format!("SELECT 1 FROM sqlite_schema WHERE name = '{RESERVED_TABLE}'");
+    let found = connection.query_integer(&sql);
+    found.map(|it| it.is_some()).map_err(|error| Fatal::sqlite("reading the schema", &error))
+}
+
 /// Prepares one statement.
 pub fn prepare(connection: &Connection, sql: &str) -> Result<PreparedStatement, Fatal> {
     connection

@@ -181,8 +181,7 @@ impl Record {
     /// Reads row 1 and writes nothing. `None`: the database is empty, so we may use it.
     pub fn read(connection: &Connection, cluster: ClusterId) -> Result<Option<Record>, Fatal> {
         let failed = |error| Fatal::sqlite("reading the applied row", &error);
-        let exists = format!("SELECT 1 FROM sqlite_schema WHERE name = '{RESERVED_TABLE}'");
-        if connection.query_integer(&exists).map_err(failed)?.is_none() {
+        if !own_table::exists(connection)? {
             let holds = "SELECT 1 FROM sqlite_schema LIMIT 1";
             return match connection.query_integer(holds).map_err(failed)? {
                 None => Ok(None),
@@ -398,11 +397,7 @@ pub fn write_installed(connection: &Connection, installed: LogId) -> Result<(), 
 /// Reads row 1 of a database that some other connection writes, or that was copied. `None`: there
 /// is no such table.
 pub fn read(connection: &Connection) -> Result<Option<Record>, Fatal> {
-    let exists = format!("SELECT 1 FROM sqlite_schema WHERE name = '{RESERVED_TABLE}'");
-    let found = connection
-        .query_integer(&exists)
-        .map_err(|error| Fatal::sqlite("reading the schema", &error))?;
-    if found.is_none() {
+    if !own_table::exists(connection)? {
         return Ok(None);
     }
     read_row(connection, ROW_RECORD)?.map(|bytes| Record::decode(&bytes)).transpose()
