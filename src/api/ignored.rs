@@ -105,7 +105,7 @@ fn parameter(route: &Route, method: &str, query: &str, params: &Params) -> Optio
         let text = "noleader, alarms and sync are different checks: send a request for each";
         return (checks.iter().filter(|it| params.has(**it)).count() > 1).then(|| text.to_owned());
     }
-    if let Some((name, _)) = params::pairs(query).find(|it| is_misplaced(route, method, &it.0)) {
+    if let Some(name) = params::find_name(query, |name| is_misplaced(route, method, name)) {
         return Some(format!("{method} {} has no URL parameter {}", route.path, quote(&name)));
     }
     let own = own_parameters(route, method, params);

@@ -295,8 +295,7 @@ fn level(value: &[u8]) -> Option<Consistency> {
 pub(crate) fn unknown(query: &str) -> Option<String> {
     let names = || FLAGS.iter().map(|(name, _)| *name).chain(VALUES);
     let shown = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(64)]).into_owned();
-    query.split('&').filter(|piece| !piece.is_empty()).find_map(|piece| {
-        let (name, value) = piece.split_once('=').unwrap_or((piece, ""));
+    encoded_pairs(query).find_map(|(name, value)| {
         let name = unescape(name).ok()?;
         if *name == *b"level" {
             let value = unescape(value).ok().filter(|it| !it.is_empty() && level(it).is_none())?;
@@ -336,11 +335,10 @@ type Bytes<'a> = Cow<'a, [u8]>;
 impl<'a> Pairs<'a> {
     fn parse(query: &'a str) -> Result<Pairs<'a>, ParamError> {
         let mut pairs = Vec::new();
-        for piece in query.split('&').filter(|piece| !piece.is_empty()) {
-            if piece.contains(';') {
+        for (key, value) in encoded_pairs(query) {
+            if key.contains(';') || value.contains(';') {
                 return Err(ParamError::Semicolon);
             }
-            let (key, value) = piece.split_once('=').unwrap_or((piece, ""));
             pairs.push((unescape(key)?, unescape(value)?));
         }
         Ok(Pairs(pairs))
@@ -377,6 +375,19 @@ impl<'a> Pairs<'a> {
         let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
         number.map(Some).ok_or(ParamError::Integer(name))
     }
+}
+
+fn encoded_pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pieces = query.split('&').filter(|piece| !piece.is_empty());
+    pieces.map(|piece| piece.split_once('=').unwrap_or((piece, "")))
+}
+
+/// The first name in a valid query string that passes the test. It decodes no value.
+pub(crate) fn find_name(query: &str, test: impl Fn(&str) -> bool) -> Option<String> {
+    encoded_pairs(query).find_map(|(name, _)| {
+        let name = unescape(name).ok()?;
+        str::from_utf8(&name).ok().filter(|name| test(name)).map(str::to_owned)
+    })
 }
 
 /// All names and values of a valid query string, for an endpoint with parameters of its own.
