@@ -103,6 +103,8 @@ impl<'a> TreePage<'a> {
         self.offsets().filter_map(|at| self.cell(at))
     }
 
+    /// Inlined, because most callers need only a part of the result.
+    #[inline(always)]
     fn cell(&self, at: usize) -> Option<Cell<'a>> {
         let mut rest = &self.bytes[at..];
         let child =
@@ -175,6 +177,7 @@ pub(crate) fn clear_unused(layout: &Layout, number: u32, page: &mut [u8]) {
 }
 
 /// Takes one of SQLite's numbers of variable length from the start of `input`.
+#[inline(always)]
 fn varint(input: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for _ in 0..8 {

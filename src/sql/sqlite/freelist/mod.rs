@@ -44,6 +44,8 @@ pub(crate) struct FreePages {
     /// One bit for each page: it is a leaf or a trunk.
     listed: Vec<u64>,
     trunks: HashSet<u32>,
+    /// No page refers to a listed one, so a copy need not look again.
+    is_verified: bool,
 }
 
 impl FreePages {
@@ -85,10 +87,11 @@ impl FreePages {
         pages: u32,
         source: PageSource,
     ) -> Result<FreePages, SqliteError> {
-        let trusted = FreePages::read(page_bytes, pages, source).and_then(|free| {
+        let trusted = FreePages::read(page_bytes, pages, source).and_then(|mut free| {
             let data_bytes = u64::from(pages) * page_bytes as u64 - free.hole_bytes();
             if data_bytes <= VERIFIED_AHEAD_BYTES_MAX || HAS_FAILED.load(Ordering::Relaxed) {
                 free.verify(source)?;
+                free.is_verified = true;
             }
             Ok(free)
         });
@@ -186,7 +189,8 @@ impl FreePages {
         if self.is_listed(number) {
             let used = trunk_bytes(out).min(out.len());
             out[used..].fill(0);
-        } else if self.may_refer(&layout, number)
+        } else if !self.is_verified
+            && self.may_refer(&layout, number)
             && let Err(error) = self.check_references(&layout, number, out)
         {
             HAS_FAILED.store(true, Ordering::Relaxed);
