@@ -115,8 +115,6 @@ report_and_exit() {
         if [[ ${result[$name]-} =~ FAILED|interrupted ]]; then
             printf '\n=== %s %s: the end of %s ===\n' "$name" "${result[$name]}" "$logs/$name.log"
             tail -n 60 "$logs/$name.log"
-            # Cargo goes on after a failed test, so its message can be far from the end.
-            grep -a -m 5 -A 5 'panicked at' "$logs/$name.log" | cut -c -1000 || true
         fi
     done
     echo
@@ -132,6 +130,10 @@ report_and_exit() {
         [ "${result[$name]-}" = passed ] || status=$((status ? status : 1))
     done
     print_row all $SECONDS $cpu_total "$([ "$status" -eq 0 ] && echo passed || echo FAILED)"
+    # Cargo goes on after a failed test, so its message can be far from the end of its log.
+    for name in "${order[@]}"; do
+        [ "${result[$name]-}" != FAILED ] || grep -a -m 3 -A 3 'panicked at' "$logs/$name.log" | cut -c -500 || true
+    done
     exit "$status"
 }
 
