@@ -60,6 +60,7 @@ VARYING = {
     r"\b(?!\d+\b)[0-9a-f]{16,}\b": "ID",
     r'(\bid: |"index":)\d{12,}|("transaction":")[\w-]+|(\$argon2id\$[^$]+\$[^$]+\$)\S+': r"\1\2\3ID",
     r"(?<=: the base backup )(from|of) .* of the log \(.*\)": "and the log",
+    r"(?<=\.sqlite\.gz )\(\d+ B\)": "(SIZE)",
 }
 # These commands print measurements. Only names, units and their order count.
 MEASURES = re.compile(r"/metrics$|^ferrolite (bench -duration|backups \S+$)")
