@@ -50,8 +50,9 @@ def own_users(release):
             expect(sql(address, "SELECT n FROM readings", "/db/query")["values"] == [[7]], "everybody's role is lost")
         release.say("it has roles")
 
-        release.upgrade(with_users(release, good.replace("expires", "expire")))
-        until("the alarm", lambda: re.search(r"expire\W+is unknown", call(address, "/status")[1]))
+        release.refuses(with_users(release, good.replace("expires", "expire")), "invalid propertyName 'expire'")
+        release.upgrade(with_users(release, good.replace('["sensor"]', '["sensr"]')))
+        until("the alarm", lambda: re.search(r"there is no role\W+sensr", call(address, "/status")[1]))
         release.upgrade(f"{with_users(release, good)} --set trustNetwork=true")
         release.settle()
         release.upgrade("--set-json 'auth.users=[]'")
