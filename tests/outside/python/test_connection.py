@@ -248,6 +248,24 @@ def test_total_changes_counts_scripts_and_the_rows_before_an_error(connect, othe
     assert db.total_changes == 6
 
 
+@pytest.mark.parametrize("statements", [
+    ["DELETE FROM parents", "PRAGMA foreign_keys = OFF"],
+    ["DELETE FROM parents", "DROP TABLE children"],
+    ["BEGIN", "CREATE TRIGGER g AFTER INSERT ON main.orders BEGIN DELETE FROM children; END", "INSERT INTO orders VALUES(2)", "ROLLBACK"],
+    ["CREATE VIRTUAL TABLE words USING fts5(body)"],
+    ["INSERT OR/**/FAIL INTO parents VALUES(2), (1)"],
+])
+def test_total_changes_fails_although_the_schema_no_longer_shows_why(connect, other, statements):
+    other.executescript("CREATE TABLE parents(id INTEGER PRIMARY KEY); INSERT INTO parents VALUES(1);"
+                        "CREATE TABLE children(parent REFERENCES parents ON DELETE/**/CASCADE); INSERT INTO children VALUES(1)")
+    db = connect(isolation_level=None, foreign_keys=True)
+    for sql in statements:
+        with contextlib.suppress(ferrolite.IntegrityError):
+            db.execute(sql)
+    with pytest.raises(ferrolite.NotSupportedError, match="total_changes is unknown"):
+        _ = db.total_changes
+
+
 @pytest.mark.parametrize("then", ["SELECT 1", "ALTER TABLE orders RENAME TO sales", "DROP TABLE orders"])
 def test_total_changes_fails_rather_than_omit_the_rows_of_a_trigger(connect, other, then):
     db = connect()
