@@ -78,9 +78,11 @@ def main() -> int:
     ran = results.names - {name_of(case) for case, _ in results.skipped}
     differences = HERE / ("cpython_redirect_differences.txt" if given.redirect else "cpython_differences.txt")
     patterns = [it for line in differences.read_text().splitlines() if not line.startswith("#") for it in line.split()]
+    unsteady = {it.removeprefix("?") for it in patterns if it.startswith("?")}
+    patterns = [it.removeprefix("?") for it in patterns]
     listed = {name for pattern in patterns for name in fnmatch.filter(ran, pattern)}
     surprises = [f"{name} fails:\n{failures[name]}" for name in sorted(failures.keys() - listed)]
-    surprises += [f"{name} is listed, but passes" for name in sorted(listed - failures.keys())]
+    surprises += [f"{name} is listed, but passes" for name in sorted(listed - failures.keys() - unsteady)]
     surprises += [f"{pattern} names no test" for pattern in patterns if not fnmatch.filter(results.names, pattern)]
     print(*surprises, sep="\n")
     print(f"{len(ran - failures.keys())} tests pass, {len(failures)} differ, {len(results.names - ran)} skip themselves; {len(surprises)} surprises")
