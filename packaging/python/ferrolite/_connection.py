@@ -234,6 +234,7 @@ class Connection:
         other = Connection.__new__(Connection)
         other._session = ReaderSession(own.cluster, own.headers, own.level, own.timeout)
         other._control = Control(other._session, foreign_keys=True)
+        other._changes = Changes(other._control)
         other._detect_types, other._is_closed, other.text_factory, other.row_factory = 0, False, self.text_factory, None
         other._session.begin_reader("BEGIN READONLY", "")
         return contextlib.closing(other)
