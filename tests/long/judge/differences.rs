@@ -230,7 +230,8 @@ impl Client {
             &["CREATE", "DROP", "ALTER", "ANALYZE", "REINDEX", "PRAGMA user_version ="],
         );
         self.has_virtual |= sql.starts_with("CREATE VIRTUAL");
-        self.has_temporary |= sql.starts_with("CREATE TEMP");
+        // (7) A statement that does not compile has made nothing.
+        self.has_temporary |= sql.starts_with("CREATE TEMP") && self.stock.may_write(sql);
         if is_ddl {
             for table in self.virtual_tables() {
                 self.stock.may_write(&format!("SELECT * FROM main.{table}"));
