@@ -230,14 +230,14 @@ fn the_flags_page_is_current() {
 #[test]
 fn the_alarms_page_is_current() {
     let mut items = BTreeMap::new();
-    for alarms::Row { name, part, lasts, meaning, remedy } in alarms::TABLE {
+    for alarms::Row { name, lasts, meaning, remedy, .. } in alarms::TABLE {
         let end = lasts.map(|time| match time.as_secs() / 60 {
-            0 => format!(", {} s", time.as_secs()),
-            minutes @ 1..60 => format!(", {minutes} min"),
-            minutes => format!(", {} h", minutes / 60),
+            0 => format!(" (lasts {} s)", time.as_secs()),
+            minutes @ 1..60 => format!(" (lasts {minutes} min)"),
+            minutes => format!(" (lasts {} h)", minutes / 60),
         });
         let end = end.unwrap_or_default();
-        let item = format!("- **`{name}`** (`{part}:`{end}): {meaning} {remedy}\n");
+        let item = format!("- **`{name}`**{end}: {meaning} {remedy}\n");
         assert!(items.insert(name, item).is_none(), "two alarms are named {name}");
     }
     check("docs/alarms.md", &String::from_iter(items.into_values()));

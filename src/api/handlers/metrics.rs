@@ -213,7 +213,7 @@ fn services(text: &mut Text, api: &Api) {
     );
     text.gauge(
         "ferrolite_archive_last_success_timestamp_seconds",
-        "Unix time up to which this node, as the leader, has archived all writes; 0: never. It advances without writes too.",
+        "Unix time up to which this node, as the leader, has archived all writes; 0: never. It advances even when idle.",
         metrics::ARCHIVE_TIME.load(Ordering::Relaxed),
     );
     text.counter(

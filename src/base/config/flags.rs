@@ -170,8 +170,8 @@ use Status::Active;
 #[rustfmt::skip]
 pub const FLAGS: &[Flag] = &[
     ours("adopt-edges", List, Replicas,
-        "Make the edge replicas of the clusters with these IDs replace their data with this cluster's. Give it to every member. After \
-        putting back old copies of the data directories, use -adopt-edges=own.").takes("ID,..."),
+        "Take over the edge replicas of the clusters with these IDs, replacing their data with this cluster's. Give the flag to every \
+        member. After putting back old copies of the data directories, use -adopt-edges=own.").takes("ID,..."),
     row("auth", Text(""), Http, Active,
         "JSON file of users, passwords and permissions, which is reloaded when it changes. An API that other machines can reach needs it.")
         .takes(FILE).common(),
@@ -196,8 +196,8 @@ pub const FLAGS: &[Flag] = &[
         undelivered changes pile up if you only remove the flag.").takes("URL_OR_FILE"),
     ours("changes-age", Duration(0), Services, "How long the change stream keeps a change; 0 means no limit. Needs -changes-size."),
     ours("changes-size", Text(""), Services,
-        "Turn on the change stream, and keep this much of it on each node. The leader's value applies. 0 drops the stream, and removing \
-        the flag changes nothing.").takes(SIZE),
+        "Turn on the change stream, and keep this much of it on each node. The leader's value applies. Setting 0 drops the stream, but \
+        removing the flag has no effect.").takes(SIZE),
     row("cluster-connect-timeout", Duration(30 * SECOND), Cluster, Active,
         "Timeout of a connection attempt to another node."),
     ours("cluster-key", Text(""), NodeTls,
@@ -222,15 +222,15 @@ pub const FLAGS: &[Flag] = &[
     ours("disk-min-free", Uint(64 * MIB), General,
         "With less free disk space, the cluster takes only reads and deletes; 0 means no limit.").takes(SIZE),
     row("extensions-path", List, Sqlite, Active,
-        "Comma-separated SQLite extensions: files, directories, zip or tar.gz archives. Give the same to all nodes.").takes("FILE,..."),
+        "Comma-separated SQLite extensions: files, directories, zip or tar.gz archives. Give all nodes the same files.").takes("FILE,..."),
     ours("extensions-trust", List, Sqlite,
-        "Comma-separated functions or extension files that writes may use although they are not marked deterministic. Give the same to \
-        all nodes.").takes("NAME,..."),
+        "Allow these comma-separated functions or extension files in writes, although they are not marked deterministic. Give all nodes \
+        the same list.").takes("NAME,..."),
     ours("feature-level-max", Uint(0), Cluster,
         "Highest feature level for the cluster, so that nodes can return to the previous release; 0 means no limit."),
     row("fk", Bool(false), Sqlite, Active,
-        "Enforce foreign keys, or turn them off with -fk=false. Until you choose, a new cluster refuses writes that depend on the choice. \
-        The cluster keeps its setting until all nodes run with another value."),
+        "Enforce foreign keys, or turn them off with -fk=false. Until you choose, a new cluster refuses writes that depend on foreign \
+        keys. The cluster keeps its setting until all nodes run with another value."),
     ours("follow", List, Replicas, "Run as an edge replica of the nodes at these comma-separated URLs.").takes("URL,..."),
     ours("follow-ca-cert", Text(""), Replicas, "PEM CA bundle that verifies the nodes of -follow, instead of the system's.").takes(FILE),
     ours("follow-cert", Text(""), Replicas, "PEM client certificate of an edge replica. Needs -follow-key.").takes(FILE),
@@ -252,14 +252,14 @@ pub const FLAGS: &[Flag] = &[
     row("http-pprof", Bool(false), Http, GO_PROFILE, "Serve profiles at /debug/pprof."),
     ours("http-shutdown-delay", Duration(0), Http, "How long a stopping node keeps serving while /readyz fails."),
     ours("http-shutdown-timeout", Duration(10 * SECOND), Http,
-        "How long a stopping node waits for running requests. It waits as long for open transactions if -http-shutdown-delay is set, and \
-        otherwise 3 s."),
+        "How long a stopping node waits for running requests. Open transactions get 3 s, or this full time if -http-shutdown-delay is \
+        set."),
     row("http-verify-client", Bool(false), Http, HTTPS, "Require a certificate from HTTPS clients. Needs -http-ca-cert, which implies it."),
     row("http-verify-common-name", Text(""), Http, HTTPS,
         "Common name that a client's certificate must have. Needs -http-ca-cert.").takes("NAME"),
     ours("http-workers", Int(64), Http, "Largest number of threads that handle requests."),
     ours("idempotency-keys-max", Uint(0), Sqlite,
-        "With this many idempotency keys, the cluster refuses writes with a new one; 0 means no limit. Give the same to all nodes."),
+        "With this many idempotency keys, the cluster refuses writes with a new one; 0 means no limit. Give all nodes the same value."),
     row("join", List, Cluster, Active,
         "Comma-separated Raft addresses of nodes through which to join a cluster.").takes("HOST:PORT,...").common(),
     row("join-as", Text(""), Cluster, Active,
@@ -271,12 +271,12 @@ pub const FLAGS: &[Flag] = &[
     row("mem-profile", Text(""), General, GO_PROFILE, "Path of a memory profile to write.").takes(FILE),
     ours("memory-budget", Text(""), General,
         "Memory for caches, transactions, requests and responses. Beyond it, work spills to disk or waits. The default is half of the \
-        machine's or cgroup's memory, or three quarters up to 1 GiB if that is more.").takes(SIZE),
+        machine's or cgroup's memory. Below 2 GiB, it is three quarters, but at most 1 GiB.").takes(SIZE),
     ours("metered-link", Bool(false), Replicas,
-        "Save traffic on a read replica or an edge replica: while nothing is written, it gets about one heartbeat a minute."),
+        "Save traffic on a read replica or an edge replica: while nothing is written, the replica gets about one heartbeat a minute."),
     row("node-ca-cert", Text(""), NodeTls, Active,
-        "PEM CA bundle that verifies other nodes in both directions. Without it, the system's CAs verify only the nodes that this one \
-        calls.").takes(FILE),
+        "PEM CA bundle that verifies other nodes on incoming and outgoing connections. Without it, only outgoing connections are verified, \
+        by the system's CAs.").takes(FILE),
     row("node-cert", Text(""), NodeTls, Active,
         "PEM certificate of this node, which turns on TLS between nodes. Needs -node-key.").takes(FILE),
     row("node-id", Text(""), General, Active,
@@ -327,7 +327,7 @@ pub const FLAGS: &[Flag] = &[
     row("raft-shutdown-stepdown", Bool(true), Raft, Active, "Transfer leadership before a graceful stop."),
     row("raft-snap", Uint(8192), Raft, Active, "Number of log entries after which the log is compacted."),
     row("raft-snap-int", Duration(10 * SECOND), Raft, Active,
-        "How often the node checks whether to compact the log; 0 means every 120s, and only by the number of entries."),
+        "How often the node checks whether to compact the log. With 0, it checks every 120s, and only against -raft-snap."),
     row("raft-snap-wal-size", Uint(4 * MIB), Raft, Active,
         "Size of the log entries after which the log is compacted; 0 turns this trigger off.").takes(SIZE),
     ours("raft-wal-segment-size", Uint(4 * MIB), Raft, "Size of one file of the Raft log.").takes(SIZE),
@@ -335,7 +335,7 @@ pub const FLAGS: &[Flag] = &[
         "Set this node's data aside and join afresh, if the data is corrupt, or the cluster was recovered or restored without this node. \
         Needs -join or -disco-mode."),
     ours("skip-entry", Uint(0), Raft,
-        "Make the log entry with this index fail, because it crashes the nodes. Give it to every node.").takes("INDEX"),
+        "Skip a log entry that crashes the nodes, so that its write fails. Give all nodes the same index.").takes("INDEX"),
     ours("slow-ms", Uint(0), Sqlite,
         "Log statements that take this many milliseconds, with their query plan but without their values; 0 turns this off.").takes(MILLISECONDS),
     ours("strict-requests", Bool(true), Http,
@@ -349,23 +349,23 @@ pub const FLAGS: &[Flag] = &[
         "An open transaction is rolled back after its client has been silent for this long."),
     ours("transaction-mode", Text("standard"), Transactions,
         "With standard, transactions begin as in SQLite. With concurrent, BEGIN and BEGIN IMMEDIATE take no write lock. With exclusive, \
-        BEGIN takes it at once. A user's transaction_mode overrides this.").takes("standard|concurrent|exclusive"),
+        BEGIN takes the lock at once. A user's transaction_mode overrides this.").takes("standard|concurrent|exclusive"),
     ours("trust-network", Bool(false), Http,
-        "Start although other machines can reach the API without -auth, or the Raft port without a key or certificates. Whoever reaches \
-        such a port can read and change all data. If all voters have this flag, a cluster that has had users may run without them."),
+        "Start even if other machines can reach the API without -auth, or the Raft port without a key or certificates. Whoever reaches \
+        such a port can read and change all data. If all voters have this flag, you can remove -auth from an existing cluster."),
     ours("verify-int", Duration(24 * HOUR), Services, "Time between the leader's comparisons of all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
     ours("write-lock-idle", Duration(5 * SECOND), Transactions,
         "How long a transaction of this node keeps the write lock while its client is silent and another write waits."),
     ours("write-lock-wait", Duration(25 * SECOND), Transactions,
-        "After a write has waited this long for the write lock, the transaction that holds the lock continues without it. The leader's \
+        "After a write has waited this long for the write lock, the transaction that holds the lock loses it, but continues. The leader's \
         value applies."),
     row("write-queue-batch-size", Int(128), Queue, Active, "Number of queued writes in one batch."),
     row("write-queue-capacity", Int(1024), Queue, Active, "Number of queued writes that may wait; further ones block."),
     row("write-queue-retry", Int(0), Queue, Status::NoEffect("a batch is retried for as long as its failure may pass"),
         "How often a batch of queued writes is retried."),
     row("write-queue-timeout", Duration(50 * MS), Queue, Active,
-        "How long a queued write may wait for others; 0 means until the batch is full."),
+        "How long a queued write may wait for its batch to fill; 0 means no limit."),
     row("write-queue-tx", Bool(false), Queue, Active, "Write each batch of queued writes as one transaction."),
     ours("write-steps-max", Uint(10_000_000_000), Sqlite,
         "Largest number of steps of SQLite's virtual machine for one write; 0 means no limit."),

@@ -64,7 +64,7 @@ fn roff(text: &str) -> String {
 
 /// The flags of a node by subject, the common ones first. Then the other commands, and their flags.
 pub(crate) fn markdown(commands: &[Command]) -> String {
-    let mut out = "Defaults are in parentheses. † marks a flag that rqlite lacks.\n".to_owned();
+    let mut out = "Defaults are in parentheses.\n".to_owned();
     for group in Group::ALL {
         out += &format!("\n### {}\n\n", group.title());
         let mut rows =
@@ -82,10 +82,9 @@ pub(crate) fn markdown(commands: &[Command]) -> String {
 }
 
 fn node_flag_item(row: &flags::Flag) -> String {
-    let mark = if row.ours { "†" } else { "" };
     let preset = default(row).map(|value| format!(" (`{value}`)")).unwrap_or_default();
     let remark = note(row).map(|text| format!(" {text}")).unwrap_or_default();
-    format!("- `{}`{mark}{preset}: {}{remark}\n", node_flag(row).synopsis(), row.help)
+    format!("- `{}`{preset}: {}{remark}\n", node_flag(row).synopsis(), row.help)
 }
 
 /// A flag that several commands share is explained only under the first of them.

@@ -57,7 +57,8 @@ alarms! {
         => "Read their errors at the edge replica's `GET /db/outbox`, and [retry or delete \
             them](edge.md#rejected-writes).";
     Quarantine("quarantine", "store", None)
-        "This node serves nothing, because its database is damaged or differs from the others."
+        "This node serves nothing, because its database is damaged or differs from the other \
+         replicas."
         => "It repairs itself from a healthy leader. If there is none, [restore a \
             backup](backups.md#restore).";
     Repaired("repaired", "store", None)
@@ -69,37 +70,37 @@ alarms! {
         => "The leader checks and repairs them. If the alarm stays, [find and replace the wrong \
             node](troubleshooting.md#replicas-differ).";
     VerdictVoided("verdict_voided", "store", DAY)
-        "The cluster continues with this node's data, although it differed from that of a majority \
-         which is now lost."
-        => "Check the writes before the index in the alarm. A lost node that returns [keeps its \
-            old database](troubleshooting.md#after-a-repair).";
+        "This node's data differed from the majority's. That majority is now lost, so the cluster \
+         continues with this node's data."
+        => "Check for missing or wrong writes before the log index that the alarm names. A lost \
+            node that returns [sets its database aside](troubleshooting.md#after-a-repair).";
     Damaged("damaged", "store", None)
         "The database file is damaged or unreadable."
         => "Replace the disk. A member of a cluster repairs itself, and a single node [needs a \
             backup](troubleshooting.md#a-database-is-damaged).";
     ApplierStopped("applier_stopped", "store", None)
-        "The node applies no writes, because one needs more disk space or memory."
+        "The node applies no writes, because the next one needs more disk space or memory."
         => "[Free space](troubleshooting.md#the-disk-is-full), or restart a voter with more \
             memory, as the alarm says.";
     EntryWithheld("entry_withheld", "store", None)
         "A [log entry keeps crashing this node](troubleshooting.md#a-node-crashes-at-each-start), \
          which now waits for the other voters."
-        => "Start them, or else use `-skip-entry`.";
+        => "Start them, or give up the entry with `-skip-entry`.";
     EntrySkipped("entry_skipped", "store", DAY)
-        "A write that crashed the nodes was made to fail."
-        => "Keep its client from repeating it.";
+        "A write that crashed the nodes was skipped, and counts as failed."
+        => "Stop the client from resending it.";
     LongWrite("long_write", "store", None)
         "One write has held up all others for more than 5 s."
         => "[Cancel it](operations.md#running-statements), or let it finish.";
     WriteLockQueue("write_lock_queue", "store", Some(Duration::from_secs(600)))
-        "Transactions keep waiting for the write lock in the mode `standard`."
-        => "[Choose a mode](transactions.md#choose-a-mode): `concurrent` lets them overlap, and \
-            `exclusive` only ends the alarm.";
+        "With `-transaction-mode standard`, transactions keep waiting for the write lock."
+        => "[Choose another mode](transactions.md#choose-a-mode): `concurrent` lets them overlap, \
+            while `exclusive` keeps them waiting but silences the alarm.";
     QueueDropped("queue_dropped", "queue", DAY)
         "Queued writes have failed or were dropped, or their outcome is unknown."
-        => "Remove the cause, check the data, and send them again.";
+        => "Remove the cause, check the data, and resend the missing writes.";
     QueueHeld("queue_held", "queue", None)
-        "Queued writes wait in this node's memory for disk space."
+        "This node holds queued writes in memory until there is disk space."
         => "[Free space](troubleshooting.md#the-disk-is-full), and do not restart the node before \
             they are written.";
     CopiedName("copied_name", "store", DAY)
@@ -111,11 +112,12 @@ alarms! {
          the `-wal` file keeps growing."
         => "End that transaction.";
     Deviation("deviation", "store", DAY)
-        "A transaction's write had another result on this node than its client received."
-        => "Run `POST /verify`, check its rows, and look for a function in `-extensions-trust` \
-            that is not deterministic.";
+        "A write in a transaction gave one result to its client, but a different result when this \
+         node applied it."
+        => "Run `POST /verify`, and check the written rows. Look for a non-deterministic function \
+            in `-extensions-trust`.";
     Extensions("extensions", "store", None)
-        "The [extensions](sql.md#extensions) in this node's flags are not in force."
+        "The [extensions](sql.md#extensions) in this node's flags are not in force in the cluster."
         => "Start all nodes with the same files.";
     DiskSpace("disk_space", "disk", None)
         "A disk is nearly full. If that affects a quorum, writes that add data are refused."
@@ -131,7 +133,8 @@ alarms! {
         => "Check its disk.";
     IdempotencyKeys("idempotency_keys", "idempotency", None)
         "The limit of [idempotency keys](using.md#idempotent-retries) is reached, so writes with a \
-         new key are refused. Below feature level 9, old keys are forgotten instead."
+         new key are refused. Below [feature level](upgrading.md) 9, old keys are forgotten \
+         instead."
         => "Raise or remove `-idempotency-keys-max` on all nodes.";
 
     NoLeader("no_leader", "cluster", None)
@@ -144,7 +147,8 @@ alarms! {
             again by itself.";
     TwoLeaders("two_leaders", "cluster", DAY)
         "Two nodes have led in the same term, because a data directory was cloned or rolled back."
-        => "Stop both and compare their databases. Let the wrong one join with an empty directory.";
+        => "Stop both and compare their databases. Let the node with the wrong data join with an \
+            empty directory.";
     TwoProcesses("two_processes", "cluster", Some(Duration::from_secs(120)))
         "Two processes run as the same node, from clones of one data directory."
         => "Stop one, move its directory away, and [add it as a new node](cluster.md#add-a-host).";
@@ -164,12 +168,13 @@ alarms! {
         "The clock is not set, differs from a peer's, or has jumped in the last ten minutes."
         => "Synchronise the clocks, for example with NTP.";
     Discovery("discovery", "discovery", None)
-        "The source of `-disco-mode` cannot be used, so new nodes may not find the cluster."
-        => "Repair DNS, Consul or etcd, or the settings for it.";
+        "Discovery through `-disco-mode` fails, so new nodes may not find the cluster."
+        => "Repair DNS, Consul or etcd, or correct the discovery flags.";
     Settings("settings", "upgrade", None)
-        "A flag differs from the [cluster's setting](cluster.md#settings-of-the-whole-cluster) or \
-         waits for an upgrade, or a member lacks `-auth`."
-        => "Start all nodes with the same value, or finish the upgrade.";
+        "A flag's value differs from the [cluster's \
+         setting](cluster.md#settings-of-the-whole-cluster), a flag cannot take effect before an \
+         upgrade, or a member lacks `-auth`."
+        => "Give that flag the same value on all nodes, or finish the upgrade.";
     UpgradeCheck("upgrade_check", "upgrade", DAY)
         "While nodes ran different builds, their replicas differed or could not be compared."
         => "Finish the [upgrade](upgrading.md), then run `POST /verify`.";
@@ -179,9 +184,9 @@ alarms! {
          next start would fail."
         => "Correct the file.";
     UsersDiffer("users_differ", "users", None)
-        "A member's users, rights or passwords have differed from the leader's for a minute. The \
-         leader's log names those users."
-        => "Give all nodes the same `-auth` file, because even two hashes of one password can \
+        "For a minute, a member and the leader have had different users, permissions or passwords. \
+         The leader logs which users differ."
+        => "Copy one `-auth` file to all nodes, because even hashing the same password twice can \
             raise this alarm.";
     CertificateExpired("certificate_expired", "tls", None)
         "A certificate or its CA has expired, so new connections fail."
@@ -189,16 +194,15 @@ alarms! {
             -renew`](cluster.md#renew-the-certificates).";
 
     PeriodicBackups("periodic_backups", "auto_backups", None)
-        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, or old ones \
-         cannot be deleted."
-        => "Check the destination, its credentials and its free space. If the alarm names a clone, \
-            [stop it, and set its backups \
-            aside](backups.md#clones-and-old-copies).";
+        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, or old \
+         backups cannot be deleted."
+        => "Check the destination, its credentials and its free space. If the alarm names a cloned \
+            node, [stop it, and set its backups aside](backups.md#clones-and-old-copies).";
     ContinuousBackups("continuous_backups", "continuous_backups", None)
-        "The [continuous backup](backups.md#continuous-backups) is behind, has a \
-         [gap](backups.md#gaps) or cannot be restored, or old ones cannot be deleted."
-        => "Check the destination and its credentials, and start the members that are down. If the \
-            alarm names a clone, [stop it, and set its backups \
+        "The [continuous backup](backups.md#continuous-backups) lags, has a [gap](backups.md#gaps) \
+         or cannot be restored, or old backups cannot be deleted."
+        => "Check the destination and its credentials, and start any stopped members. If the alarm \
+            names a cloned node, [stop it, and set its backups \
             aside](backups.md#clones-and-old-copies).";
 
     ChangesUnclaimed("changes_unclaimed", "store", None)
@@ -209,8 +213,8 @@ alarms! {
         "Changes do not reach their [webhook](changes.md#webhooks)."
         => "Check the receiver, and that all voters have the same `-cdc-config`.";
     ChangesLost("changes_lost", "cdc", DAY)
-        "Changes were dropped before their [webhook](changes.md#webhooks) had them, or were too \
-         large for it."
+        "Changes were dropped before they reached their [webhook](changes.md#webhooks), or were \
+         too large for it."
         => "Bring the receiver up to date from the database.";
     CdcStart("cdc_start", "cdc_start", None)
         "The files of `-cdc-config` cannot be used."
