@@ -171,7 +171,8 @@ use Status::Active;
 pub const FLAGS: &[Flag] = &[
     ours("adopt-edges", List, Replicas,
         "Take over the edge replicas of the clusters with these IDs, replacing their data with this cluster's. Give the flag to every \
-        member. After putting back old copies of the data directories, use -adopt-edges=own.").takes("ID,..."),
+        member. The value own names this cluster itself, whose edge replicas are ahead if you have put old data directories \
+        back.").takes("ID,..."),
     row("auth", Text(""), Http, Active,
         "JSON file of users, passwords and permissions, which is reloaded when it changes. An API that other machines can reach needs it.")
         .takes(FILE).common(),
@@ -181,7 +182,7 @@ pub const FLAGS: &[Flag] = &[
     row("auto-optimize-int", Duration(24 * HOUR), Sqlite, Active,
         "Time between automatic runs of PRAGMA optimize; 0 turns them off."),
     row("auto-restore", Text(""), Services, Active,
-        "JSON file or URL that names the backup with which a new cluster begins. Nodes that have data ignore it.").takes(FILE),
+        "Start a new cluster from a backup: its URL, or a JSON file that describes it. Nodes that have data ignore it.").takes(FILE),
     row("auto-vacuum-int", Duration(0), Sqlite, Active,
         "Time between automatic runs of VACUUM; 0 turns them off."),
     row("bootstrap-expect", Int(0), Cluster, Active, "Number of voters that must find each other before they form a new cluster.").common(),
@@ -229,8 +230,8 @@ pub const FLAGS: &[Flag] = &[
     ours("feature-level-max", Uint(0), Cluster,
         "Highest feature level for the cluster, so that nodes can return to the previous release; 0 means no limit."),
     row("fk", Bool(false), Sqlite, Active,
-        "Enforce foreign keys, or turn them off with -fk=false. Until you choose, a new cluster refuses writes that depend on foreign \
-        keys. The cluster keeps its setting until all nodes run with another value."),
+        "Enforce foreign keys. -fk=false turns them off. With neither, a new cluster refuses writes whose result depends on that choice. \
+        The cluster keeps its setting until all nodes run with another value."),
     ours("follow", List, Replicas, "Run as an edge replica of the nodes at these comma-separated URLs.").takes("URL,..."),
     ours("follow-ca-cert", Text(""), Replicas, "PEM CA bundle that verifies the nodes of -follow, instead of the system's.").takes(FILE),
     ours("follow-cert", Text(""), Replicas, "PEM client certificate of an edge replica. Needs -follow-key.").takes(FILE),
@@ -252,8 +253,7 @@ pub const FLAGS: &[Flag] = &[
     row("http-pprof", Bool(false), Http, GO_PROFILE, "Serve profiles at /debug/pprof."),
     ours("http-shutdown-delay", Duration(0), Http, "How long a stopping node keeps serving while /readyz fails."),
     ours("http-shutdown-timeout", Duration(10 * SECOND), Http,
-        "How long a stopping node waits for running requests. Open transactions get 3 s, or this full time if -http-shutdown-delay is \
-        set."),
+        "How long a stopping node waits for running requests. Without -http-shutdown-delay, it waits only 3 s for open transactions."),
     row("http-verify-client", Bool(false), Http, HTTPS, "Require a certificate from HTTPS clients. Needs -http-ca-cert, which implies it."),
     row("http-verify-common-name", Text(""), Http, HTTPS,
         "Common name that a client's certificate must have. Needs -http-ca-cert.").takes("NAME"),
@@ -271,7 +271,7 @@ pub const FLAGS: &[Flag] = &[
     row("mem-profile", Text(""), General, GO_PROFILE, "Path of a memory profile to write.").takes(FILE),
     ours("memory-budget", Text(""), General,
         "Memory for caches, transactions, requests and responses. Beyond it, work spills to disk or waits. The default is half of the \
-        machine's or cgroup's memory. Below 2 GiB, it is three quarters, but at most 1 GiB.").takes(SIZE),
+        machine's or cgroup's memory. Machines with less than 2 GiB use three quarters, up to 1 GiB.").takes(SIZE),
     ours("metered-link", Bool(false), Replicas,
         "Save traffic on a read replica or an edge replica: while nothing is written, the replica gets about one heartbeat a minute."),
     row("node-ca-cert", Text(""), NodeTls, Active,
@@ -327,7 +327,7 @@ pub const FLAGS: &[Flag] = &[
     row("raft-shutdown-stepdown", Bool(true), Raft, Active, "Transfer leadership before a graceful stop."),
     row("raft-snap", Uint(8192), Raft, Active, "Number of log entries after which the log is compacted."),
     row("raft-snap-int", Duration(10 * SECOND), Raft, Active,
-        "How often the node checks whether to compact the log. With 0, it checks every 120s, and only against -raft-snap."),
+        "How often the node checks whether to compact the log. 0 means every 120s, and ignores -raft-snap-wal-size."),
     row("raft-snap-wal-size", Uint(4 * MIB), Raft, Active,
         "Size of the log entries after which the log is compacted; 0 turns this trigger off.").takes(SIZE),
     ours("raft-wal-segment-size", Uint(4 * MIB), Raft, "Size of one file of the Raft log.").takes(SIZE),
@@ -351,15 +351,15 @@ pub const FLAGS: &[Flag] = &[
         "With standard, transactions begin as in SQLite. With concurrent, BEGIN and BEGIN IMMEDIATE take no write lock. With exclusive, \
         BEGIN takes the lock at once. A user's transaction_mode overrides this.").takes("standard|concurrent|exclusive"),
     ours("trust-network", Bool(false), Http,
-        "Start even if other machines can reach the API without -auth, or the Raft port without a key or certificates. Whoever reaches \
-        such a port can read and change all data. If all voters have this flag, you can remove -auth from an existing cluster."),
+        "Start even if other machines can reach an unprotected API or Raft port. Whoever reaches such a port can read and change all data. \
+        To turn off a cluster's users, all voters need this flag."),
     ours("verify-int", Duration(24 * HOUR), Services, "Time between the leader's comparisons of all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
     ours("write-lock-idle", Duration(5 * SECOND), Transactions,
         "How long a transaction of this node keeps the write lock while its client is silent and another write waits."),
     ours("write-lock-wait", Duration(25 * SECOND), Transactions,
-        "After a write has waited this long for the write lock, the transaction that holds the lock loses it, but continues. The leader's \
-        value applies."),
+        "After a write has waited this long for the write lock, the transaction that holds the lock loses it, and may then conflict at its \
+        commit. The leader's value applies."),
     row("write-queue-batch-size", Int(128), Queue, Active, "Number of queued writes in one batch."),
     row("write-queue-capacity", Int(1024), Queue, Active, "Number of queued writes that may wait; further ones block."),
     row("write-queue-retry", Int(0), Queue, Status::NoEffect("a batch is retried for as long as its failure may pass"),

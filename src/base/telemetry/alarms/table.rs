@@ -53,8 +53,9 @@ alarms! {
         "The [outbox](edge.md#write-while-offline) cannot deliver its writes, so they wait."
         => "Do what the alarm says, or check the link.";
     OutboxRejected("outbox_rejected", "outbox", None)
-        "Writes of the outbox have failed or are damaged."
-        => "Read their errors at the edge replica's `GET /db/outbox`, and [retry or delete \
+        "Writes that waited in an edge replica's outbox were rejected by the cluster, or are \
+         unreadable."
+        => "Read their errors at its `GET /db/outbox`, and [retry or delete \
             them](edge.md#rejected-writes).";
     Quarantine("quarantine", "store", None)
         "This node serves nothing, because its database is damaged or differs from the other \
@@ -80,12 +81,12 @@ alarms! {
             backup](troubleshooting.md#a-database-is-damaged).";
     ApplierStopped("applier_stopped", "store", None)
         "The node applies no writes, because the next one needs more disk space or memory."
-        => "[Free space](troubleshooting.md#the-disk-is-full), or restart a voter with more \
+        => "[Free space](troubleshooting.md#the-disk-is-full), or restart any voter with more \
             memory, as the alarm says.";
     EntryWithheld("entry_withheld", "store", None)
         "A [log entry keeps crashing this node](troubleshooting.md#a-node-crashes-at-each-start), \
-         which now waits for the other voters."
-        => "Start them, or give up the entry with `-skip-entry`.";
+         so the voters must decide whether to skip it."
+        => "Start any that are down, or skip the entry yourself with `-skip-entry`.";
     EntrySkipped("entry_skipped", "store", DAY)
         "A write that crashed the nodes was skipped, and counts as failed."
         => "Stop the client from resending it.";
@@ -133,8 +134,7 @@ alarms! {
         => "Check its disk.";
     IdempotencyKeys("idempotency_keys", "idempotency", None)
         "The limit of [idempotency keys](using.md#idempotent-retries) is reached, so writes with a \
-         new key are refused. Below [feature level](upgrading.md) 9, old keys are forgotten \
-         instead."
+         new key are refused (or, below [feature level](upgrading.md) 9, old keys are forgotten)."
         => "Raise or remove `-idempotency-keys-max` on all nodes.";
 
     NoLeader("no_leader", "cluster", None)
@@ -174,7 +174,7 @@ alarms! {
         "A flag's value differs from the [cluster's \
          setting](cluster.md#settings-of-the-whole-cluster), a flag cannot take effect before an \
          upgrade, or a member lacks `-auth`."
-        => "Give that flag the same value on all nodes, or finish the upgrade.";
+        => "Give all nodes the same settings, and finish any upgrade.";
     UpgradeCheck("upgrade_check", "upgrade", DAY)
         "While nodes ran different builds, their replicas differed or could not be compared."
         => "Finish the [upgrade](upgrading.md), then run `POST /verify`.";
