@@ -51,7 +51,7 @@ alarms! {
         => "Check its network and relays, and that the cluster has a leader.";
     OutboxStuck("outbox_stuck", "outbox", None)
         "The [outbox](edge.md#write-while-offline) cannot deliver its writes, so they wait."
-        => "Do what the alarm says, or check the link.";
+        => "Do what the alarm says, or check the network connection to the cluster.";
     OutboxRejected("outbox_rejected", "outbox", None)
         "Writes that waited in an edge replica's outbox were rejected by the cluster, or are \
          unreadable."
