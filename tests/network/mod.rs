@@ -3,3 +3,4 @@
 mod discovery;
 mod hazards;
 mod narrow;
+mod proxy;

@@ -110,6 +110,8 @@ impl Client {
     ) -> Result<Client, Error> {
         let (proxies, cancel) = (settings.proxies.clone(), settings.cancel.clone());
         let config = Agent::config_builder()
+            // Otherwise `ureq` reads the variables of `Proxies` too, and by other rules.
+            .proxy(None)
             .http_status_as_error(false)
             .max_redirects(0)
             .max_redirects_will_error(false)
