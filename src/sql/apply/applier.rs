@@ -306,6 +306,9 @@ impl Applier {
         if rules.corrects_secure_delete {
             connection.correct_secure_delete();
         }
+        if rules.rolls_back_new_tables {
+            connection.let_new_tables_join();
+        }
         if rules.has_light_savepoints {
             connection.lighten_savepoints();
         }

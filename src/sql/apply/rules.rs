@@ -123,6 +123,8 @@ pub(crate) struct Rules {
     pub copies_orphans: bool,
     /// A pattern of REGEXP may begin with a map of characters.
     pub maps_characters: bool,
+    /// A rollback to a savepoint also drops the pending rows of a full-text table made since.
+    pub rolls_back_new_tables: bool,
 }
 
 impl Rules {
@@ -188,6 +190,7 @@ impl Rules {
             stops_at_errors: ninth,
             copies_orphans: ninth,
             maps_characters: ninth,
+            rolls_back_new_tables: ninth,
         }
     }
 }

@@ -348,6 +348,23 @@ fn secure_delete_corrupts_no_index_and_old_logs_replay_as_they_did() {
 }
 
 #[test]
+fn a_new_full_text_table_is_rolled_back_with_its_rows_from_level_9_on() {
+    for module in ["fts5", "fts4"] {
+        let create = format!("CREATE VIRTUAL TABLE f USING {module}(a)");
+        let undone = [&create, "INSERT INTO f VALUES('gone')", "ROLLBACK TO s"];
+        let kept = [&create, "INSERT INTO f VALUES('kept')", "RELEASE s"];
+        let [old, new] = [FeatureLevel::EIGHTH, FeatureLevel::NINTH].map(|level| {
+            let mut node = replica_at(level);
+            node.one(execute(&[&["SAVEPOINT s"], &undone[..], &kept[..]].concat()));
+            let search = "SELECT count(*) AS n FROM f WHERE f MATCH 'gone'";
+            show(&node.one(request(&[search, &search.replace("gone", "kept")])))
+        });
+        assert_eq!(new, ["n: 0", "n: 1"], "{module}");
+        assert_ne!(old, new, "{module}");
+    }
+}
+
+#[test]
 fn a_new_column_of_a_strict_table_can_be_explained_from_level_6_on() {
     let [old, new] = [FeatureLevel::FIFTH, FeatureLevel::SIXTH].map(|level| {
         let mut node = replica_at(level);

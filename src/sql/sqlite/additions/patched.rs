@@ -17,6 +17,7 @@ unsafe extern "C" {
     fn ferrolite_set_random(db: *mut sqlite3, random: extern "C" fn() -> u64);
     fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32, c_int) -> c_int);
     fn ferrolite_correct_secure_delete(db: *mut sqlite3);
+    fn ferrolite_let_new_tables_join(db: *mut sqlite3);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
     fn ferrolite_switch_foreign_keys(db: *mut sqlite3, on: c_int);
     fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
@@ -82,6 +83,12 @@ impl Connection {
     pub(crate) fn correct_secure_delete(&self) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_correct_secure_delete(self.db) }
+    }
+
+    /// A new virtual table takes part in the open savepoints, so that a rollback reaches it.
+    pub(crate) fn let_new_tables_join(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_let_new_tables_join(self.db) }
     }
 
     /// The PRAGMAs and options under which a statement would be compiled now.

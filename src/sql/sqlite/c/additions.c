@@ -267,6 +267,19 @@ static void ferrolite_inherit_delete(Fts5Index *index, Fts5SegIter *merged) {
     merged->bFerroliteHidesDel = 0;
 }
 
+void ferrolite_let_new_tables_join(sqlite3 *db) {
+    db->ferrolite.bNewTablesJoin = 1;
+}
+
+// Does for a new virtual table what sqlite3VtabBegin() does for an old one.
+static int ferrolite_join_savepoints(sqlite3 *db, VTable *table) {
+    const sqlite3_module *module = table->pVtab->pModule;
+    int open = db->nStatement + db->nSavepoint;
+    if (!db->ferrolite.bNewTablesJoin || !open || module->iVersion < 2 || !module->xSavepoint) return SQLITE_OK;
+    table->iSavepoint = open;
+    return module->xSavepoint(table->pVtab, open - 1);
+}
+
 u64 ferrolite_flags(sqlite3 *db) {
     return db->flags;
 }
