@@ -265,9 +265,9 @@ impl Client {
             && ["foreign key mismatch", "no such table: main."]
                 .iter()
                 .any(|it| answer.meets(&Answer::failed(it)));
-        // (4, 6) A request with a PRAGMA that cannot be compiled is a write.
+        // (4, 6) A request with a PRAGMA or an EXPLAIN that cannot be compiled is a write.
         self.is_unknown |= self.route == Route::AtomicRequest
-            && sql.starts_with("PRAGMA foreign_key_check")
+            && starts_with_any(sql, &["PRAGMA foreign_key_check", "EXPLAIN"])
             && answer.is_failure();
         match answer {
             Answer::Done(_) if is_unknown => Answer::Any,
