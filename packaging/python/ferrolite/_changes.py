@@ -5,7 +5,17 @@ from ._batches import send_unsent
 from ._control import Control
 from ._copy import objects, query
 from ._errors import unsupported
-from ._statements import CREATE_TEMP, WRITES, folded, names_in, parents, split, tokens, unquoted, verb
+from ._statements import (
+    CREATE_TEMP,
+    WRITES,
+    folded,
+    names_in,
+    parents,
+    split,
+    tokens,
+    unquoted,
+    verb,
+)
 
 NOTED_BYTES_MAX = 1024 * 1024
 # The verbs of the statements that `may_have_spread` looks at.
