@@ -138,7 +138,8 @@ fn leadership_is_transferred_on_request_and_at_a_clean_stop() {
     let before = applied(group.node(0));
     group.stop(2);
     execute_until_done(group.node(0), "INSERT INTO t VALUES(1)");
-    assert!(applied(group.node(0)) > before);
+    // The new leader may acknowledge the write before this node has applied it.
+    poll("the write", LIMIT, || (applied(group.node(0)) > before).then_some(()));
     group.restart(2);
     group.assert_equal_copies(&["t"]);
 }
