@@ -13,7 +13,6 @@ use crate::apply::result::StatementEnd;
 use crate::apply::session::violations;
 use crate::fatal::Fatal;
 use crate::language::definition::qualified_name;
-use crate::language::quote::literal;
 use crate::language::split;
 use crate::language::tokens::{self, Token, Tokens, begins_with};
 use crate::policy::facts::Control;
@@ -30,27 +29,41 @@ pub struct WholeLoad {
     /// What `filled` was when the inner transaction began.
     filled_before: BTreeSet<String>,
     /// What is known of the tables that the load has written, until the schema changes.
-    parents: BTreeMap<String, Parent>,
+    parents: Parents,
     /// The tables into which the last part of the SQL inserts after its first risky DELETE.
     refilled: Option<BTreeSet<String>>,
 }
 
-struct Parent {
-    /// The tables that its ON DELETE actions can reach.
-    reached: BTreeSet<String>,
-    /// A plain INSERT may delete rows, because a constraint has ON CONFLICT REPLACE.
-    replaces: bool,
+/// Each answer takes a scan of the schema, so it is sought only when it matters, and then kept.
+#[derive(Default)]
+struct Parents {
+    /// The tables in which a plain INSERT may delete rows, because of an ON CONFLICT REPLACE.
+    replacing: Option<BTreeSet<String>>,
+    /// The tables that the ON DELETE actions of each can reach.
+    reached: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Parent {
-    fn of(connection: &Connection, table: &str) -> Result<Parent, SqliteError> {
-        let sql = format!(
-            "SELECT 1 FROM main.sqlite_schema WHERE type = 'table' AND name = {} COLLATE NOCASE \
-             AND sql LIKE '%conflict%replace%'",
-            literal(table)
-        );
-        let replaces = connection.query_integer(&sql)?.is_some();
-        Ok(Parent { reached: violations::reached_by_deletes(connection, table)?, replaces })
+impl Parents {
+    fn replaces(&mut self, connection: &Connection, table: &str) -> Result<bool, SqliteError> {
+        const REPLACING: &str = "SELECT name FROM main.sqlite_schema \
+            WHERE type = 'table' AND sql LIKE '%conflict%replace%'";
+        if self.replacing.is_none() {
+            let names = connection.query_texts(REPLACING)?;
+            self.replacing = Some(names.iter().map(|name| name.to_ascii_lowercase()).collect());
+        }
+        Ok(self.replacing.as_ref().is_some_and(|names| names.contains(table)))
+    }
+
+    fn reached(
+        &mut self,
+        connection: &Connection,
+        table: &str,
+    ) -> Result<&BTreeSet<String>, SqliteError> {
+        if !self.reached.contains_key(table) {
+            let found = violations::reached_by_deletes(connection, table)?;
+            self.reached.insert(table.to_owned(), found);
+        }
+        Ok(&self.reached[table])
     }
 }
 
@@ -127,7 +140,7 @@ impl RequestRun<'_> {
                 self.forget_postponement()?;
                 let load = &mut self.client.load;
                 load.filled = std::mem::take(&mut load.filled_before);
-                load.parents.clear();
+                load.parents = Parents::default();
                 if std::mem::take(&mut load.is_adopted) {
                     return self.control(control, sql);
                 }
@@ -161,7 +174,7 @@ impl RequestRun<'_> {
     /// would then undo its own rows, so the keys are postponed before such a statement.
     fn protect_filled(&mut self, rest: &str) -> Result<(), Fatal> {
         if begins_with(rest, &["create", "alter", "drop", "rollback"]) {
-            self.client.load.parents.clear();
+            self.client.load.parents = Parents::default();
         }
         let may_postpone = self.may_postpone_keys();
         let WholeLoad { filled, parents, refilled, .. } = &mut self.client.load;
@@ -177,19 +190,18 @@ impl RequestRun<'_> {
         }
         let mut is_at_risk = false;
         if may_postpone && !filled.is_empty() {
-            if !parents.contains_key(&table) {
-                let found = Parent::of(&self.db.connection, &table)
-                    .map_err(|error| Fatal::sqlite("listing child tables", &error))?;
-                parents.insert(table.clone(), found);
-            }
-            let Parent { reached, replaces } = &parents[&table];
+            let connection = &self.db.connection;
+            let failed = |error| Fatal::sqlite("listing child tables", &error);
             // A DELETE of some rows is meant to cascade, unless it makes room for later inserts.
             let mut makes_room = || {
                 self.script.has_later
                     || refilled.get_or_insert_with(|| inserted_tables(rest)).contains(&table)
             };
-            is_at_risk = !reached.is_disjoint(filled)
-                && (clears || if inserts { *replaces } else { makes_room() });
+            let deletes =
+                clears || !inserts || parents.replaces(connection, &table).map_err(failed)?;
+            is_at_risk = deletes
+                && !parents.reached(connection, &table).map_err(failed)?.is_disjoint(filled)
+                && (clears || inserts || makes_room());
         }
         if clears && !inserts {
             filled.remove(&table);
