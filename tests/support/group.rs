@@ -1,6 +1,6 @@
 //! Several nodes on loopback, each a real process.
 
-use crate::support::{Launch, Node, Settings, TempDir, node, poll};
+use crate::support::{Launch, Node, Reply, Settings, TempDir, node, poll};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -191,10 +191,18 @@ impl Group {
             });
         }
         for table in tables {
-            let dumps: Vec<_> =
-                self.running().map(|(at, node)| (at, local_rows(node, table))).collect();
+            // A node that has just got a snapshot may still refuse reads.
+            let served = |node| Some(read_locally(node, table)).filter(|it| it.status != 503);
+            let read = |node| poll("a local read", LIMIT, || served(node)).json();
+            let dumps: Vec<_> = self.running().map(|(at, node)| (at, read(node))).collect();
             for (at, dump) in &dumps {
-                assert_eq!(dump, &dumps[0].1, "{table} on n{}", at + 1);
+                let first = &dumps[0].1;
+                assert_eq!(
+                    rows_of(dump),
+                    rows_of(first),
+                    "{table} on n{}: {dump}, {first}",
+                    at + 1
+                );
             }
         }
     }
@@ -224,10 +232,17 @@ pub fn voters(node: &Node) -> usize {
 }
 
 pub fn local_rows(node: &Node, table: &str) -> Value {
+    rows_of(&read_locally(node, table).json())
+}
+
+fn read_locally(node: &Node, table: &str) -> Reply {
     let body = format!("[\"SELECT * FROM {table} ORDER BY 1\"]");
-    let reply = node.client().post("/db/query?level=none", &body).expect("the node answers");
-    // There are no results if the node refuses the whole request.
-    reply.json()["results"].get(0).map_or(Value::Null, |result| result["values"].clone())
+    node.client().post("/db/query?level=none", &body).expect("the node answers")
+}
+
+/// There are no results if the node refuses the whole request.
+fn rows_of(response: &Value) -> Value {
+    response["results"].get(0).map_or(Value::Null, |result| result["values"].clone())
 }
 
 pub fn query(node: &Node, params: &str, sql: &str) -> Value {
