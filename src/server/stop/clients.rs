@@ -10,13 +10,18 @@ use ferrolite_replica::activity::{Kind, Open, Target};
 use ferrolite_replica::coordinator::stop::{Peers, Phase, Survey};
 use ferrolite_replica::node::repair::crash_note::blame_machine;
 use ferrolite_services::changes::Following;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The transactions that were open at the end of the delay: their state then, by serial number.
-type Early = HashMap<u64, Kind>;
+/// What was open at the end of the delay.
+struct Early {
+    /// Their state then, by serial number.
+    transactions: HashMap<u64, Kind>,
+    /// The ids of the HTTP streams.
+    streams: HashSet<[u8; 16]>,
+}
 
 impl Stop {
     /// `hand_over` may wait for transactions until the given time. Returns the thread for changes,
@@ -24,9 +29,9 @@ impl Stop {
     pub fn finish_clients(&mut self, api: HttpApi, hand_over: impl FnOnce(Instant)) -> Following {
         self.announce(&api);
         // A handover can take all the time that transactions have without a delay.
-        let early = self.schedule.delay.is_zero().then(|| self.await_delay());
+        let early = self.schedule.delay.is_zero().then(|| self.await_delay(&api));
         hand_over(self.schedule.port_closes());
-        let early = early.unwrap_or_else(|| self.await_delay());
+        let early = early.unwrap_or_else(|| self.await_delay(&api));
         self.close_port(&api, &early);
         self.end_transactions(&api);
         self.finish_requests(api)
@@ -46,7 +51,7 @@ impl Stop {
         }
     }
 
-    fn await_delay(&mut self) -> Early {
+    fn await_delay(&mut self, api: &HttpApi) -> Early {
         self.skip.sleep(self.schedule.delay_ends.saturating_duration_since(Instant::now()));
         self.schedule.delay_ends = self.schedule.delay_ends.min(Instant::now());
         self.enforce_deadline();
@@ -54,17 +59,17 @@ impl Stop {
         if !self.peers.survey(Survey::has_running_voter).has_running_voter() {
             self.state().refuse_transactions();
         }
-        let early: Early = self.transactions().map(|it| (it.serial, it.kind)).collect();
-        if !early.is_empty() {
-            log::info!(target: "http", "the port stays open for {} transactions", early.len());
+        let transactions = self.transactions().map(|it| (it.serial, it.kind)).collect();
+        let early = Early { transactions, streams: api.streams.held() };
+        if let count @ 1.. = early.transactions.len() {
+            log::info!(target: "http", "the port stays open for {count} transactions");
         }
         early
     }
 
     /// The clients of the early transactions may know no other node, so the port waits for them.
-    fn close_port(&mut self, api: &HttpApi, early: &Early) {
+    fn close_port(&mut self, api: &HttpApi, Early { transactions: early, streams }: &Early) {
         let is_brief = self.schedule.delay.is_zero();
-        let streams = api.streams.held();
         loop {
             let survey = self.peers.survey(Survey::has_running_voter);
             // A proxy without health checks sends BEGIN until the port closes. The rest of those
@@ -81,7 +86,7 @@ impl Stop {
             }
             let waits = is_needed
                 || is_last && survey.has_peer_in(Phase::Closing)
-                || !is_brief && !api.streams.held().is_disjoint(&streams);
+                || !is_brief && !api.streams.held().is_disjoint(streams);
             if !waits || !self.pause(self.schedule.port_closes(), Peers::POLL_INTERVAL) {
                 break;
             }
