@@ -56,7 +56,7 @@ VARYING = {
     rf"\b{YEAR}(-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?|\d{{10}})|\b{EPOCH}\d{{7}}(\d{{3}})*\b": "TIME",
     r"(?<=\d  TIMEZ) {3,}": "  ",
     r"\b(\d+\.\d+ ?([nµm]?s|seconds)|\d+ m?s|\d+ns)\b": "DURATION",
-    r'((\btime|_ms|seconds|_days_left)"?: ?)[\d.e-]+': r"\1DURATION",
+    r'((\btime|_ms|[_"]seconds|_days_left)"?: ?)[\d.e-]+': r"\1DURATION",
     r"\b(?!\d+\b)[0-9a-f]{16,}\b": "ID",
     r'(\bid: |"index":)\d{12,}|("transaction":")[\w-]+|(\$argon2id\$[^$]+\$[^$]+\$)\S+': r"\1\2\3ID",
     r"(?<=: the base backup )(from|of) .* of the log \(.*\)": "and the log",
