@@ -68,5 +68,5 @@ pub mod statements;
 mod streams;
 
 pub use front::Front;
-pub use streams::Streams;
 pub use streams::fuzz_hrana;
+pub use streams::{StreamId, Streams};

@@ -17,6 +17,7 @@ mod ticket;
 mod transactions;
 
 pub use hrana::fuzz_hrana;
+pub use ticket::StreamId;
 
 pub(crate) use hrana::pipeline::may_write as hrana_may_write;
 
@@ -114,7 +115,7 @@ impl Streams {
     }
 
     /// The HTTP streams that only this node can continue.
-    pub fn held(&self) -> HashSet<ticket::StreamId> {
+    pub fn held(&self) -> HashSet<StreamId> {
         self.registry.held()
     }
 

@@ -22,7 +22,7 @@ use ferrolite_base::command::SessionState;
 use ferrolite_replica::coordinator::routing::relay::NodeTag;
 use raft::Index;
 
-pub(super) type StreamId = [u8; 16];
+pub type StreamId = [u8; 16];
 
 const CHECK_BYTES: usize = 8;
 const BYTES_MAX: usize = 128;

@@ -6,6 +6,7 @@
 use super::Stop;
 use super::schedule::MARGIN;
 use crate::server::api::HttpApi;
+use ferrolite_api::StreamId;
 use ferrolite_replica::activity::{Kind, Open, Target};
 use ferrolite_replica::coordinator::stop::{Peers, Phase, Survey};
 use ferrolite_replica::node::repair::crash_note::blame_machine;
@@ -19,8 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 struct Early {
     /// Their state then, by serial number.
     transactions: HashMap<u64, Kind>,
-    /// The ids of the HTTP streams.
-    streams: HashSet<[u8; 16]>,
+    streams: HashSet<StreamId>,
 }
 
 impl Stop {
