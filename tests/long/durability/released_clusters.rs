@@ -360,3 +360,8 @@ fn folders_from_init_of_0_6_0_start_as_they_are() {
 fn folders_from_init_of_0_7_0_start_as_they_are() {
     assert_site_starts("site-bae9ac86");
 }
+
+#[test]
+fn folders_from_init_of_0_8_0_start_as_they_are() {
+    assert_site_starts("site-level-9");
+}
