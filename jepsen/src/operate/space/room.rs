@@ -162,10 +162,7 @@ impl World {
         let (mut since, mut progress) = (Instant::now(), Vec::new());
         let outcome = retry(LIMIT, || {
             let Some(view) = self.view() else {
-                let has_room =
-                    |at: &usize| !self.is_old[*at] && self.see(*at, 0).room >= self.enough_bytes();
-                let fit = self.voters().into_iter().filter(has_room).count();
-                let is_over = fit < self.quorum() || since.elapsed() > PROGRESS_LIMIT;
+                let is_over = !self.has_quorum_with_room() || since.elapsed() > PROGRESS_LIMIT;
                 return if is_over { Ok((None, None)) } else { Err((None, None)) };
             };
             let now = Vec::from_iter(view.nodes.iter().map(|node| (node.applied, node.arrived)));
@@ -210,7 +207,14 @@ impl World {
                 return failure("a node with room stays behind", text);
             }
             if view.is_none() {
-                return self.judge_no_leader().map(|()| None);
+                // Free pages count only once a node has started, so the room may be new.
+                match self.has_quorum_with_room() {
+                    false => return Ok(None),
+                    true if began.elapsed() <= PROGRESS_LIMIT => continue,
+                    true => {
+                        return failure("a quorum with room has no leader", self.describe_all());
+                    }
+                }
             }
             let (Some(view), short) = self.await_reclaim() else { continue };
             if !self.must_take_writes(&view) {
@@ -235,13 +239,10 @@ impl World {
         }
     }
 
-    fn judge_no_leader(&self) -> Result<(), Failure> {
+    fn has_quorum_with_room(&self) -> bool {
         let has_room =
             |at: &usize| !self.is_old[*at] && self.see(*at, 0).room >= self.enough_bytes();
-        if self.voters().into_iter().filter(has_room).count() >= self.quorum() {
-            return failure("a quorum with room has no leader", self.describe_all());
-        }
-        Ok(())
+        self.voters().into_iter().filter(has_room).count() >= self.quorum()
     }
 
     /// An operator's case: data or foreign files fill the disks of a quorum.
