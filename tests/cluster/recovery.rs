@@ -4,21 +4,6 @@
 use crate::support::group::{Group, local_rows};
 use serde_json::json;
 
-/// Stops all nodes, empties some, and gives all the full file.
-pub fn lose_volumes(group: &mut Group, lost: &[usize]) {
-    let peer = |at| json!({"id": format!("n{}", at + 1), "address": group.raft_address(at)});
-    let peers: Vec<_> = (0..group.nodes.len()).map(peer).collect();
-    for at in 0..peers.len() {
-        group.nodes[at] = None;
-        if lost.contains(&at) {
-            std::fs::remove_dir_all(group.data(at)).expect("it is there");
-        }
-        let dir = group.data(at).join("raft");
-        std::fs::create_dir_all(&dir).expect("writable");
-        std::fs::write(dir.join("peers.json"), json!(peers).to_string()).expect("writable");
-    }
-}
-
 #[test]
 fn empty_nodes_wait_for_the_survivors_and_get_their_data() {
     let mut group = Group::for_failover("recovery-empty", 3, &[]);
@@ -27,7 +12,7 @@ fn empty_nodes_wait_for_the_survivors_and_get_their_data() {
     let join = format!("-join={}", [0, 1, 2].map(|at| group.raft_address(at)).join(","));
     (0..3).for_each(|at| group.replan(at, &[&join, "-bootstrap-expect=3"]));
     for lost in [&[0, 1][..], &[2]] {
-        lose_volumes(&mut group, lost);
+        group.lose_volumes(lost);
         for at in lost {
             group.spawn(*at);
             group.node(*at).wait_for_log("has no data");

@@ -150,6 +150,21 @@ impl Group {
         self.launches[at] = launch;
     }
 
+    /// Stops all nodes, empties some, and gives all a full `peers.json`.
+    pub fn lose_volumes(&mut self, lost: &[usize]) {
+        let peer = |at| json!({"id": format!("n{}", at + 1), "address": self.raft_address(at)});
+        let peers: Vec<_> = (0..self.nodes.len()).map(peer).collect();
+        for at in 0..peers.len() {
+            self.nodes[at] = None;
+            if lost.contains(&at) {
+                std::fs::remove_dir_all(self.data(at)).expect("it is there");
+            }
+            let dir = self.data(at).join("raft");
+            std::fs::create_dir_all(&dir).expect("writable");
+            std::fs::write(dir.join("peers.json"), json!(peers).to_string()).expect("writable");
+        }
+    }
+
     fn running(&self) -> impl Iterator<Item = (usize, &Node)> {
         self.nodes.iter().enumerate().filter_map(|(at, node)| node.as_ref().map(|node| (at, node)))
     }

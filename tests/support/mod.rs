@@ -33,6 +33,7 @@ pub mod settings;
 pub mod shell;
 pub mod space;
 pub mod tempdir;
+pub mod terminal;
 pub mod tools;
 pub mod undo;
 

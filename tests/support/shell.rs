@@ -1,7 +1,9 @@
 //! A node and a directory in which tests run `ferrolite shell`.
 
 use crate::support::relay::Relay;
+use crate::support::terminal::Terminal;
 use crate::support::{Node, TempDir};
+use serde_json::Value;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -82,6 +84,29 @@ impl Place {
         let outcome = self.shell(arguments, input);
         assert_eq!(outcome.status, 0, "{arguments:?} {input}: {} {}", outcome.out, outcome.errors);
         outcome.out
+    }
+
+    pub fn talk(&self, columns: u16) -> Terminal {
+        let mut command = self.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
+        let mut terminal = Terminal::start(command.args(["shell", &self.url()]), columns);
+        terminal.see("leader> ");
+        terminal
+    }
+
+    pub fn send(&self, path: &str, body: &[u8]) -> (u16, String) {
+        let reply = self.node.client().call("POST", path, &[], body).expect("an answer");
+        (reply.status, reply.text())
+    }
+
+    /// The report of an import that succeeds.
+    pub fn import_dump(&self, query: &str, dump: &[u8]) -> Value {
+        let (status, text) = self.send(&format!("/db/import?{query}"), dump);
+        assert_eq!(status, 200, "{text}");
+        serde_json::from_str(&text).expect("JSON")
+    }
+
+    pub fn list(&self, sql: &str) -> String {
+        self.print(&["-list", sql], "")
     }
 }
 

@@ -7,6 +7,22 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
+pub const ORDERS: [&str; 7] = [
+    "CREATE TABLE orders(id INTEGER PRIMARY KEY, code TEXT UNIQUE ON CONFLICT REPLACE, state, note)",
+    "CREATE TABLE items(id INTEGER PRIMARY KEY, o REFERENCES orders ON DELETE CASCADE, what)",
+    "CREATE TABLE audit(what)",
+    "CREATE TRIGGER gone AFTER DELETE ON orders BEGIN\n INSERT INTO audit VALUES(old.code);\nEND",
+    "CREATE TRIGGER new AFTER INSERT ON orders BEGIN UPDATE orders SET note = 'new' WHERE id = new.id; END",
+    "INSERT INTO orders(code, state) VALUES('a', 'paid'), ('b', 'open'), ('c', 'open')",
+    "INSERT INTO items(o, what) VALUES(1, 'tea'), (2, 'milk'), (3, 'salt')",
+];
+
+pub fn shop_with_orders() -> Shop {
+    let shop = Shop::start(&["-fk"]);
+    shop.write(&ORDERS);
+    shop
+}
+
 pub struct Shop {
     pub node: Node,
     pub source: String,

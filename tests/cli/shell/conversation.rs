@@ -1,8 +1,8 @@
 //! A person at a terminal: keys, completion, history, Ctrl-C, and other widths.
 
-use super::terminal::Terminal;
 use crate::support::group::STEADY;
 use crate::support::shell::Place;
+use crate::support::terminal::Terminal;
 use crate::support::{Node, poll};
 use std::path::Path;
 use std::time::Duration;
@@ -12,15 +12,6 @@ const CTRL_C: &str = "\x03";
 const CTRL_D: &str = "\x04";
 const CTRL_R: &str = "\x12";
 const UP: &str = "\x1b[A";
-
-impl Place {
-    pub(super) fn talk(&self, columns: u16) -> Terminal {
-        let mut command = self.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
-        let mut terminal = Terminal::start(command.args(["shell", &self.url()]), columns);
-        terminal.see("leader> ");
-        terminal
-    }
-}
 
 #[test]
 fn keys_work_as_in_other_shells() {

@@ -12,24 +12,6 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     packer.finish().expect("it is in memory")
 }
 
-impl Place {
-    pub(super) fn send(&self, path: &str, body: &[u8]) -> (u16, String) {
-        let reply = self.node.client().call("POST", path, &[], body).expect("an answer");
-        (reply.status, reply.text())
-    }
-
-    /// The report of an import that succeeds.
-    pub(super) fn import_dump(&self, query: &str, dump: &[u8]) -> Value {
-        let (status, text) = self.send(&format!("/db/import?{query}"), dump);
-        assert_eq!(status, 200, "{text}");
-        serde_json::from_str(&text).expect("JSON")
-    }
-
-    pub(super) fn list(&self, sql: &str) -> String {
-        self.print(&["-list", sql], "")
-    }
-}
-
 /// Each note has one of the parts, and each part is in a note.
 pub(super) fn assert_notes(report: &Value, parts: &[&str]) {
     let notes = report["notes"].as_array().expect("a list");

@@ -481,11 +481,11 @@ fn every_command_asks_for_a_missing_password() {
         (&["backup-now", "-user", "bob", &url], "-auto-backup"),
     ] {
         let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
-        let mut terminal = super::terminal::Terminal::start(command.args(words), 100);
+        let mut terminal = crate::support::terminal::Terminal::start(command.args(words), 100);
         terminal.see("Password for bob: ");
         terminal.keys("s3: cret\n");
         assert!(!terminal.see(answer).contains("cret"));
-        let mut terminal = super::terminal::Terminal::start(&mut command, 100);
+        let mut terminal = crate::support::terminal::Terminal::start(&mut command, 100);
         terminal.see("Password for bob: ");
         terminal.keys("s\x03");
         assert_eq!(terminal.end(), Some(130));
@@ -503,7 +503,7 @@ fn hash_password_hides_the_password_and_restores_the_echo() {
     ] {
         let mut command = std::process::Command::new("sh");
         command.args(["-c", script, env!("CARGO_BIN_EXE_ferrolite")]);
-        let mut terminal = super::terminal::Terminal::start(&mut command, 100);
+        let mut terminal = crate::support::terminal::Terminal::start(&mut command, 100);
         terminal.see("Password: ");
         terminal.keys("s3cret\n");
         let mut shown = terminal.see("Repeat the password: ");

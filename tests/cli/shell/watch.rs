@@ -1,8 +1,8 @@
 //! `.changes` shows what happens, in a terminal and in a pipe.
 
-use super::terminal::Terminal;
 use crate::support::group::STEADY;
 use crate::support::shell::Place;
+use crate::support::terminal::Terminal;
 use crate::support::{Node, poll};
 use std::io::{BufRead, BufReader};
 use std::path::Path;

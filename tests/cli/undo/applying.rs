@@ -1,7 +1,6 @@
 //! `-apply`: the right cluster, the writes that the archive lacks, and Ctrl-C.
 
-use super::shop_with_orders;
-use crate::support::undo::{Outcome, Shop, command};
+use crate::support::undo::{ORDERS, Outcome, Shop, command, shop_with_orders};
 use crate::support::{Client, Node, TempDir};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -181,7 +180,7 @@ fn without_the_permissions_backup_and_status_it_waits_for_the_archive() {
     crate::support::poll("a backup", super::LIMIT, || {
         (shop.run(&["log", &shop.source], "").status == 0).then_some(())
     });
-    shop.write(&super::ORDERS);
+    shop.write(&ORDERS);
     let index = shop.write(&["UPDATE orders SET state = 'paid'"]);
     shop.write(&["UPDATE orders SET state = 'paid' WHERE id = 2"]);
     // The archive cannot show that a cluster with a longer log is another one.

@@ -3,33 +3,14 @@
 
 mod added_columns;
 mod applying;
-mod derived;
-mod history;
-mod search;
 mod unknown_writes;
 
 use crate::support::Node;
 use crate::support::group::LIMIT;
-use crate::support::undo::Shop;
+use crate::support::undo::{Shop, shop_with_orders};
 use serde_json::{Value, json};
 
 const END: &str = "COMMIT;\nPRAGMA foreign_keys = ON;\n";
-
-const ORDERS: [&str; 7] = [
-    "CREATE TABLE orders(id INTEGER PRIMARY KEY, code TEXT UNIQUE ON CONFLICT REPLACE, state, note)",
-    "CREATE TABLE items(id INTEGER PRIMARY KEY, o REFERENCES orders ON DELETE CASCADE, what)",
-    "CREATE TABLE audit(what)",
-    "CREATE TRIGGER gone AFTER DELETE ON orders BEGIN\n INSERT INTO audit VALUES(old.code);\nEND",
-    "CREATE TRIGGER new AFTER INSERT ON orders BEGIN UPDATE orders SET note = 'new' WHERE id = new.id; END",
-    "INSERT INTO orders(code, state) VALUES('a', 'paid'), ('b', 'open'), ('c', 'open')",
-    "INSERT INTO items(o, what) VALUES(1, 'tea'), (2, 'milk'), (3, 'salt')",
-];
-
-fn shop_with_orders() -> Shop {
-    let shop = Shop::start(&["-fk"]);
-    shop.write(&ORDERS);
-    shop
-}
 
 #[test]
 fn a_delete_is_found_and_taken_back_once_with_its_cascades_and_triggers() {

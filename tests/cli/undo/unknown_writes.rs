@@ -1,8 +1,7 @@
 //! Writes that the history does not show: those after a script was printed, and those in a gap.
 
-use super::shop_with_orders;
 use crate::support::needs;
-use crate::support::undo::Shop;
+use crate::support::undo::{Shop, shop_with_orders};
 use std::process::Command;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Generated scripts and histories, compared with stock SQLite.
+//! Long and generated scripts and histories.
 
 mod shell;
 mod undo;

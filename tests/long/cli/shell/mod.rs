@@ -1,3 +1,5 @@
-//! `ferrolite shell` beside `sqlite3`.
+//! `ferrolite shell` beside `sqlite3`, and with large transactions and imports.
 
+mod indexes;
 mod oracle;
+mod order;

@@ -1,5 +1,8 @@
-//! `ferrolite undo` on generated histories.
+//! `ferrolite undo` on generated and unusual histories.
 
+mod derived;
+mod history;
 mod indexes;
 mod oracle;
+mod search;
 mod seeded;

@@ -7,6 +7,8 @@ mod encrypted;
 mod forks;
 mod freeze;
 mod gaps;
+mod lost_disk;
 mod minio;
+mod on_demand;
 mod order;
 mod room;

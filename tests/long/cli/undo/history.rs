@@ -1,7 +1,8 @@
 //! What later entries wrote, new ids, lists of entries, and the limits of rows.
 
-use super::shop_with_orders;
-use crate::support::undo::Shop;
+use crate::support::group::LIMIT;
+use crate::support::poll;
+use crate::support::undo::{ORDERS, Shop, shop_with_orders};
 use serde_json::json;
 
 #[test]
@@ -36,7 +37,7 @@ fn the_save_of_a_whole_row_needs_overwrite() {
         "REPLACE INTO orders VALUES(2, 'b', 'void', 'refunded')",
     ] {
         let shop = Shop::start(&[]);
-        shop.write(&[super::ORDERS[0], super::ORDERS[5]]);
+        shop.write(&[ORDERS[0], ORDERS[5]]);
         let [index, _] = ["UPDATE orders SET state = 'void'", save].map(|it| shop.write(&[it]));
         shop.assert_refused(
             &index,
@@ -151,7 +152,7 @@ fn a_transaction_counts_and_the_checks_of_the_replay_are_reported_as_by_restore(
     let flags = ["-node-id=reader", "-raft-non-voter", "-fk", &join];
     let _reader = crate::support::Node::start(&shop.dir.path().join("reader"), &flags);
     shop.post("/verify", "");
-    crate::support::poll("the verdict in the archive", super::LIMIT, || {
+    poll("the verdict in the archive", LIMIT, || {
         shop.write(&["INSERT INTO audit VALUES(1)"]);
         shop.script(&index, &[]).errors.contains("Content hashes that match").then_some(())
     });

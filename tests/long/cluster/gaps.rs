@@ -1,6 +1,5 @@
 //! The change stream has no silent gap where it begins, nor when its cluster is rebuilt.
 
-use super::recovery::lose_volumes;
 use crate::support::changes::{Listener, read_head};
 use crate::support::fault::shift_clock;
 use crate::support::group::{Group, LIMIT, applied, execute_until_done, status};
@@ -210,7 +209,7 @@ fn a_recovery_with_lost_nodes_is_announced() {
         hook.expect(0..20);
         group.assert_equal_copies(&["t"]);
         let old_index = applied(group.node(0));
-        lose_volumes(&mut group, lost);
+        group.lose_volumes(lost);
         (0..3).for_each(|at| group.spawn(at));
         group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());
         group.wait_voters(3);
