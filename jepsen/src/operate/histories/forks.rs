@@ -21,9 +21,11 @@ pub(super) struct Copied {
 impl World {
     /// Starts a node once without cluster flags, and stops it.
     fn first_boot(&mut self, at: usize, writes: bool) -> Result<usize, Failure> {
+        // A node without data refuses to start on the backups of another cluster.
+        let no_backups = (!self.model.histories.is_empty()).then(|| "-auto-backup=".to_owned());
         let history = self.model.begin(&[at], Rows::new(), Vec::new());
         self.model.begin_family();
-        self.start(at, &[]);
+        self.start(at, no_backups.as_slice());
         // It knows no other node, and none knows it.
         self.model.histories[history].has_met = false;
         self.settle()?;
