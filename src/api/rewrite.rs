@@ -16,6 +16,8 @@ const DEPTH_MAX: usize = 10_000;
 
 /// Most bytes of a `randomblob` that is replaced.
 const BLOB_BYTES_MAX: usize = 4096;
+/// The same for all of a text, because their literals are up to 500 times as long as the calls.
+const ALL_BLOB_BYTES_MAX: usize = 16 * BLOB_BYTES_MAX;
 
 /// The functions of time, with the positions of the arguments that may be the word `now`.
 const TIME_FUNCTIONS: [(&str, &[usize]); 7] = [
@@ -84,6 +86,7 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
     };
     let mut levels = vec![Scope::default()];
     let mut is_first = true;
+    let mut blob_bytes_left = ALL_BLOB_BYTES_MAX;
     while levels.len() <= DEPTH_MAX {
         ahead.extend(tokens.by_ref().take(CALL_TOKENS_MAX - ahead.len()));
         let Some(current) = ahead.pop_front() else { break };
@@ -117,7 +120,8 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
             && next(1).is_some_and(|token| token.is("("))
         {
             if let Some(random) = values.random.as_mut().filter(|_| !level.is_order_by)
-                && let Some((literal, length)) = random_literal(current.text, &next, random)
+                && let Some((literal, length)) =
+                    random_literal(current.text, &next, random, &mut blob_bytes_left)
             {
                 replace(current, &literal);
                 previous = next(length - 1);
@@ -140,6 +144,7 @@ fn random_literal<'a>(
     name: &str,
     next: &dyn Fn(usize) -> Option<Token<'a>>,
     random: &mut dyn FnMut() -> u64,
+    blob_bytes_left: &mut usize,
 ) -> Option<(String, usize)> {
     if name.eq_ignore_ascii_case("random") && next(2)?.is(")") {
         return Some(((random() >> 1).to_string(), 3));
@@ -147,6 +152,7 @@ fn random_literal<'a>(
     if name.eq_ignore_ascii_case("randomblob") && next(3)?.is(")") {
         let length: usize =
             next(2)?.text.parse().ok().filter(|length| *length <= BLOB_BYTES_MAX)?;
+        *blob_bytes_left = blob_bytes_left.checked_sub(length)?;
         let bytes: Vec<u8> = (0..length.max(1)).map(|_| random() as u8).collect();
         return Some((format!("x'{}'", hex::encode_upper(bytes)), 4));
     }
@@ -204,6 +210,12 @@ mod tests {
         ] {
             assert_eq!(rendered(sql), expected);
         }
+    }
+
+    #[test]
+    fn only_the_first_of_many_large_blobs_are_replaced() {
+        let text = rendered(&format!("SELECT {}1", "randomblob(4096), ".repeat(100)));
+        assert_eq!((text.matches("x'").count(), text.matches("randomblob").count()), (16, 84));
     }
 
     #[test]

@@ -6,12 +6,15 @@
 
 use super::json_statements;
 use super::nodes::finish;
+use crate::engine::Response;
 use crate::front::ApiCall;
 use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::rewrite::{self, Replacements};
+use ferrolite_base::command::{ResponseLimit, ValueRef};
+use ferrolite_base::sys::{admission, budget, held};
 use ferrolite_replica::coordinator::{SyntaxChecker, split_statements};
-use ferrolite_sql::json::{ObjectWriter, write_array};
+use ferrolite_sql::json::ObjectWriter;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -36,27 +39,67 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     };
     let mut out = Vec::new();
     let mut object = ObjectWriter::new(&mut out);
-    object.with("results", |out| {
-        let split =
-            |text| if call.params.has(Flag::Split) { split_statements(text) } else { vec![text] };
-        let statements = texts.iter().flat_map(|text| split(text.as_str()));
-        write_array(out, statements, |out, sql| analyse(&call, &checker, sql, out));
-    });
+    let mut written = Ok(());
+    object.with("results", |out| written = write_results(&call, &checker, &texts, out));
     if let Some(time) = call.time() {
         object.f64("time", time);
     }
     object.end();
-    reply.send(reply::json(finish(&call, out)));
+    reply.send(match written {
+        Ok(()) => reply::json(finish(&call, out)),
+        Err(refusal) => refusal,
+    });
 }
 
-fn analyse(call: &ApiCall, checker: &SyntaxChecker, sql: &str, out: &mut Vec<u8>) {
-    let mut object = ObjectWriter::new(out);
-    object.string("original", sql);
-    match checker.check(sql) {
-        Ok(()) => object.string("rewritten", &rewrite(call, sql)),
-        Err(error) => object.string("error", &error.to_string()),
+fn write_results(
+    call: &ApiCall,
+    checker: &SyntaxChecker,
+    texts: &[String],
+    out: &mut Vec<u8>,
+) -> Result<(), Response> {
+    // The request has reserved memory for two more copies of its text.
+    let reserved_bytes = 2 * texts.iter().map(String::len).sum::<usize>();
+    let copies = if call.params.has(Flag::Pretty) { 3 } else { 1 };
+    let make_room = |bytes: usize| {
+        let bytes_max = budget::get().read_bytes_max;
+        if copies * bytes > bytes_max {
+            let text = format_args!(
+                "the result needs more than {} MiB of memory: check less SQL at once, or raise \
+                 -memory-budget",
+                bytes_max >> 20
+            );
+            return Err(reply::text_error(413, text));
+        }
+        match held::reserve((copies * bytes).saturating_sub(reserved_bytes)) {
+            true => Ok(()),
+            false => Err(reply::text_error(503, admission::TEXT_RESULTS_BUSY)),
+        }
+    };
+    let is_split = call.params.has(Flag::Split);
+    let parts = texts.iter().filter(|_| is_split).flat_map(|text| split_statements(text));
+    let whole = texts.iter().filter(|_| !is_split).map(String::as_str);
+    out.push(b'[');
+    for (at, sql) in parts.chain(whole).enumerate() {
+        out.extend((at > 0).then_some(b','));
+        let with_original = out.len() + json_bytes(sql);
+        // The rewritten text is about as long, and takes memory before it can be measured.
+        make_room(with_original + sql.len())?;
+        let (name, text) = match checker.check(sql) {
+            Ok(()) => ("rewritten", rewrite(call, sql)),
+            Err(error) => ("error", error.to_string()),
+        };
+        make_room(with_original + json_bytes(&text))?;
+        let mut object = ObjectWriter::new(out);
+        object.string("original", sql);
+        object.string(name, &text);
+        object.end();
     }
-    object.end();
+    out.push(b']');
+    Ok(())
+}
+
+fn json_bytes(text: &str) -> usize {
+    ResponseLimit::of_any_size().bytes_of("", ValueRef::Text(text.as_bytes())) as usize
 }
 
 fn rewrite(call: &ApiCall, sql: &str) -> String {

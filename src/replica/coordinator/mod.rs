@@ -49,7 +49,7 @@ pub use admin::{AdminDone, AdminOptions};
 pub use backup::load::{BootStart, LoadDone, LoadRequest, LoadStart};
 pub use backup::{BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup};
 pub use error::Error;
-pub use ferrolite_sql::language::split::statements as split_statements;
+pub use ferrolite_sql::language::split::each as split_statements;
 pub use ferrolite_sql::language::syntax::SyntaxChecker;
 pub use ferrolite_sql::load::upload::LoadSource;
 pub use ferrolite_sql::load::{

@@ -527,3 +527,23 @@ fn an_endless_write_also_times_out_during_replay() {
     node.execute(ROUND);
     assert_eq!(node.number("SELECT count(*) FROM t"), 1);
 }
+
+#[test]
+fn the_results_of_the_syntax_check_use_bounded_memory() {
+    let siege = Siege::lay("hostile-check", &[]);
+    let check = |sql: String| {
+        siege.client().post("/db/sql?split", &serde_json::json!([sql]).to_string()).unwrap()
+    };
+    for sql in [
+        format!("SELECT '{}'", "x".repeat(16 << 20)),
+        format!("SELECT '{}'", "<".repeat(8 << 20)),
+        "SELECT randomblob(4096);".repeat(20_000),
+    ] {
+        let reply = check(sql);
+        assert_eq!(reply.status, 413);
+        assert!(reply.text().contains("-memory-budget"), "{}", reply.text());
+    }
+    let reply = check(format!("SELECT '{}';", "x".repeat(4000)).repeat(2000));
+    assert_eq!(reply.json()["results"].as_array().map(Vec::len), Some(2000));
+    siege.lift();
+}
