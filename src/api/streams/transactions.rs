@@ -70,11 +70,10 @@ pub(super) fn of_script(mut body: Vec<u8>) -> Result<Vec<u8>, Response> {
     script::normalize_line_ends(&mut body);
     let script =
         statements::plain_statement(body).map_err(|error| reply::text_error(400, error))?;
-    let mut list = Vec::new();
-    json::write_array(&mut list, split_statements(&script.sql), |out, sql| {
-        json::write_string(out, sql.as_bytes());
-    });
-    Ok(list)
+    // One statement too many is enough for the refusal.
+    let list = Vec::from_iter(split_statements(&script.sql).take(statements::ITEMS_MAX + 1));
+    // Our own encoder takes six bytes for each `<`, `>` and `&`.
+    serde_json::to_vec(&list).map_err(|error| reply::text_error(500, error))
 }
 
 pub(super) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {

@@ -86,7 +86,7 @@ impl Readers {
     pub fn plan(&self, sql: &str) -> Result<Vec<String>, ReadError> {
         self.ask(|connection| {
             let mut steps = Vec::new();
-            for statement in split::statements(sql) {
+            for statement in split::each(sql) {
                 let (prepared, _) =
                     connection.prepare(&format!("EXPLAIN QUERY PLAN {statement}"))?;
                 let Some(mut prepared) = prepared else { continue };

@@ -22,7 +22,7 @@ impl From<SqliteError> for SqlError {
 /// Fails unless the text is exactly one statement.
 pub fn check_single(sql: &str) -> Result<(), SqlError> {
     let statements = match memchr::memchr(b';', sql.as_bytes()).is_some() {
-        true => split::statements(sql).len(),
+        true => split::each(sql).take(2).count(),
         false if sql.starts_with(|first: char| first.is_ascii_alphabetic()) => 1,
         false => Tokens::new(sql).take(1).count(),
     };

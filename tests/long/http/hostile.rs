@@ -547,3 +547,20 @@ fn the_results_of_the_syntax_check_use_bounded_memory() {
     assert_eq!(reply.json()["results"].as_array().map(Vec::len), Some(2000));
     siege.lift();
 }
+
+#[test]
+fn scripts_for_a_transaction_or_a_driver_use_bounded_memory() {
+    let siege = Siege::lay("hostile-scripts", &[]);
+    let many = "a;".repeat(5 << 20);
+    let transact = |script: &str| {
+        let plain = [("Content-Type", "text/plain")];
+        siege.client().call("POST", "/db/transactions", &plain, script.as_bytes()).unwrap().text()
+    };
+    assert!(transact(&many).contains("more than 250000 statements"));
+    let markup = format!("SELECT length('{}') AS n;", "<".repeat(100_000)).repeat(100);
+    assert_eq!(transact(&markup).matches("[[100000]]").count(), 100);
+    let request = serde_json::json!({"requests": [{"type": "execute", "stmt": {"sql": many}}]});
+    let reply = siege.client().post("/v3/pipeline", &request.to_string()).unwrap().text();
+    assert!(reply.contains("SQL_MANY_STATEMENTS"), "{reply}");
+    siege.lift();
+}
