@@ -11,7 +11,7 @@ use super::history::History;
 use super::renumber::Renumbering;
 use super::schema::{Object, Schema, Storage};
 use super::script::Script;
-use super::staging::{INSERTED, SURVIVOR, Staged, UPDATED, has};
+use super::staging::{DELETED, INSERTED, SURVIVOR, Staged, UPDATED, has};
 use super::{Comparison, UndoError, full_text, list, triggers};
 use crate::apply::changes::row_journal::{Cell, Row};
 use crate::language::quote::identifier;
@@ -55,6 +55,16 @@ pub(super) fn traces(table: &str) -> [String; 3] {
 fn outcomes(staged: &Staged<'_>) -> [String; 2] {
     [format!("why = '' AND NOT {}", has(SURVIVOR)), format!("why NOT IN ('', '{DONE}')")]
         .map(|it| format!("EXISTS (SELECT 1 FROM {} AS s WHERE {it})", staged.staging))
+}
+
+/// The condition that a row of a derived table may have its old values only by chance, as a counter
+/// that has fallen and risen again. A deleted row may also have come back with a row of the source.
+fn is_back_by_chance(derived: &Staged<'_>, source: &Staged<'_>) -> String {
+    let is_back = |it: &Staged<'_>, kind: u8| {
+        format!("EXISTS (SELECT 1 FROM {} WHERE kind = {kind} AND why = '{DONE}')", it.staging)
+    };
+    let [updated, deleted] = [UPDATED, DELETED].map(|kind| is_back(derived, kind));
+    format!("({updated} OR {deleted} AND NOT {})", is_back(source, DELETED))
 }
 
 /// An application may fill a full-text table itself, under the ids of another table. The condition
@@ -209,6 +219,15 @@ impl<'a> Derived<'a> {
             risks.push((restores.clone(), "a trigger has written it from the wrong values since"));
         }
 
+        // The restored row keeps such a write, which the trigger has seen only with wrong values.
+        if difference.journal_bytes.is_some()
+            && !is_record
+            && own.iter().any(|it| triggers::fires_on(it, "update"))
+            && history.of(source.table, &source.key, true)?.is_interleaved()
+        {
+            risks.push((restores.clone(), "one of them was also written between the entries"));
+        }
+
         let is_written_since = |it: &String| history.has_written_without(false, it, &[]);
         if triggers::recompute(live, table, &source.table.name)
             && traces(name).iter().any(is_written_since)
@@ -232,6 +251,11 @@ impl<'a> Derived<'a> {
         risks.extend(has_old_rows.then(|| (format!("{restores} AND {leaves}"), is_partial)));
         risks.extend(staged.map(outcomes).map(|[own_restores, own_leaves]| {
             (format!("{leaves} AND {own_restores} OR {restores} AND {own_leaves}"), is_partial)
+        }));
+
+        risks.extend(staged.map(|it| {
+            let by_chance = format!("{restores} AND {}", is_back_by_chance(it, source));
+            (by_chance, "later writes have given it old values without those rows")
         }));
 
         let gets_old_rows =

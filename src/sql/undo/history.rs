@@ -268,6 +268,18 @@ impl Writes<'_> {
         Ok(found)
     }
 
+    /// Whether another entry has written a row between two listed ones that have written it too.
+    pub fn is_interleaved(&self) -> bool {
+        let is_listed = |it: &(u64, u64, u64)| self.history.entries.contains(it.2);
+        self.index.chunk_by(|one, other| one.0 == other.0).any(|writes| {
+            writes
+                .iter()
+                .skip_while(|it| !is_listed(it))
+                .skip_while(|it| is_listed(it))
+                .any(is_listed)
+        })
+    }
+
     /// Whether a listed entry has made a new row with this rowid.
     pub fn is_renewed(&self, key: &Row) -> io::Result<bool> {
         let mut found = false;

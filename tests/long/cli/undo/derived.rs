@@ -96,6 +96,53 @@ fn aside_restores_no_part_of_what_belongs_together() {
 }
 
 #[test]
+fn a_counter_that_has_its_old_value_by_chance_must_be_excepted() {
+    let (wrong, new) = ("DELETE FROM p WHERE id = 1", "INSERT INTO p(body) VALUES('salt')");
+    let by_length = triggers(
+        "INSERT INTO total VALUES(length(new.body), 1) ON CONFLICT DO UPDATE SET n = n + 1",
+        "UPDATE total SET n = n - 1 WHERE size = length(old.body); DELETE FROM total WHERE n = 0",
+    );
+    let sizes = "CREATE TABLE total(size PRIMARY KEY, n) WITHOUT ROWID";
+    for (first, new) in [
+        ([POSTS, TOTAL, &counting(), FILL], new),
+        ([POSTS, sizes, &by_length, FILL], "INSERT INTO p(body) VALUES('oil')"),
+    ] {
+        let (shop, index) = history(&first, wrong, &[new]);
+        shop.assert_refused(&index, &["-aside"], "old values without those rows. -except total");
+        shop.assert_undone(&index, &["-except", "total"]);
+        assert_eq!(shop.node.number("SELECT count(*) FROM p"), 3);
+    }
+}
+
+#[test]
+fn a_row_that_was_put_back_by_hand_with_its_derived_row_is_no_obstacle() {
+    let sizes = "CREATE TABLE sizes(id INTEGER PRIMARY KEY, size)";
+    let sizing = triggers(
+        "INSERT INTO sizes VALUES(new.id, length(new.body))",
+        "DELETE FROM sizes WHERE id = old.id",
+    );
+    let later = ["INSERT INTO p VALUES(1, 'tea')"];
+    let (shop, index) = history(&[POSTS, sizes, &sizing, FILL], "DELETE FROM p", &later);
+    shop.assert_undone(&index, &["-aside"]);
+    assert_eq!(shop.texts("SELECT * FROM sizes"), "[[1,3],[2,4]]");
+}
+
+#[test]
+fn a_write_between_the_entries_that_no_trigger_has_counted_is_an_obstacle() {
+    let first = [
+        "CREATE TABLE o(id INTEGER PRIMARY KEY, is_paid); INSERT INTO o VALUES(1, 0), (2, 0)",
+        "CREATE TABLE unpaid AS SELECT 2 AS n",
+        "CREATE TRIGGER pays AFTER UPDATE ON o WHEN new.is_paid > old.is_paid BEGIN UPDATE unpaid SET n = n - 1; END",
+    ];
+    let meant = ["UPDATE o SET is_paid = 1 WHERE id = 1"];
+    let (shop, update) = history(&first, "UPDATE o SET is_paid = 1", &meant);
+    let both = format!("{update},{}", shop.write(&["DELETE FROM o"]));
+    shop.assert_refused(&both, &[], "between the entries. -except unpaid");
+    shop.assert_undone(&both, &["-except", "unpaid"]);
+    assert_eq!(shop.texts("SELECT * FROM o"), "[[1,1],[2,0]]");
+}
+
+#[test]
 fn a_printed_script_with_aside_refuses_a_new_conflict_that_would_split_them() {
     let log = triggers("SELECT 1", "INSERT INTO log VALUES(old.body)");
     let first = [POSTS, "CREATE TABLE log(body)", &log, FILL];
