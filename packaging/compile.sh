@@ -31,7 +31,7 @@ use_debian_rust() {
 program=$work/ferrolite-$arch
 {
     need_debian gcc libc6-dev make perl "binutils-${gnu/_/-}"
-    need_python cargo-zigbuild==0.24.1 ziglang==0.15.2
+    need_python cargo-zigbuild==0.25.1 ziglang==0.17.1
     # Otherwise Python starts once for every C file.
     zig=$(python3 -c 'import ziglang; print(ziglang.__path__[0])')/zig
     export CARGO_ZIGBUILD_ZIG_COMMAND=$zig
