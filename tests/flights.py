@@ -282,6 +282,9 @@ class Loader:
 def load(node, tables, options, checks):
     rng = random.Random(options.seed)
     items = make_items(tables, options.rows, rng)
+    # A new node first listens for its old cluster, so only later starts are timed.
+    node.start()
+    node.terminate()
     ready = [node.start()]
     node.execute(["CREATE TABLE %s (%s)" % t for t in TABLES.items()] + INDEXES)
     loader = Loader(node, tables, items)
