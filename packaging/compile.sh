@@ -42,8 +42,10 @@ program=$work/ferrolite-$arch
         cargo zigbuild --locked --profile dist --target "$target.$glibc" --target-dir "$work/cargo" \
         --config 'profile.dist.package.ferrolite.strip="none"'
     linked=$work/cargo/$target/dist/ferrolite
-    # A backtrace names only functions. The symbols of data would add half a megabyte.
-    "$gnu-readelf" --syms --wide "$linked" | awk '$4 == "FUNC" { print $8 }' >"$program.functions"
+    # A backtrace names only functions, and tells enough without the instances of the standard library's generic code.
+    # Their long names and those of data would add almost three megabytes.
+    generic='^_R[A-Za-z]*(s[0-9A-Za-z]*_[A-Za-z]*)*Cs[0-9A-Za-z]+_(4core|5alloc|9hashbrown)'
+    "$gnu-readelf" --syms --wide "$linked" | awk '$4 == "FUNC" { print $8 }' | grep -Ev "$generic" >"$program.functions"
     "$gnu-objcopy" --strip-all --keep-symbols="$program.functions" "$linked" "$program"
 } >&2
 echo "$program"
