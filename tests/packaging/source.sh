@@ -33,6 +33,8 @@ from_crate() {
 with_oldest_rust() {
     local oldest rust
     oldest=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+    # Then the other builds have shown it.
+    [[ $(rustc --version) != "rustc $oldest."* ]] || return 0
     rust=$work/rust-$oldest
     if [ ! -x "$rust/bin/cargo" ]; then
         command -v micromamba >/dev/null || fail "install micromamba, or Rust $oldest in $rust"

@@ -85,7 +85,9 @@ class Service(Case):
 
     def test_the_steps_of_init_start_a_node_whose_backup_storage_may_then_vanish(self):
         self.boot()
-        printed = self.sh(f"dpkg -i /dist/{DEB}; ferrolite init -backup file:///mnt/nas/shop /root/site 127.0.0.1")
+        # For a loopback address, init prints only how to start the node by hand.
+        self.sh("echo 127.0.0.1 db1 >>/etc/hosts")
+        printed = self.sh(f"dpkg -i /dist/{DEB}; ferrolite init -backup file:///mnt/nas/shop /root/site db1")
         steps = printed.split("\nWith systemd")[1].split("\n\n")[0].split("\n", 1)[1]
         self.sh(f'sudo() {{ "$@"; }}; cd /root/site\n{steps}')
         admin = ". /root/site/admin.env; ferrolite"
