@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the release artefacts into target/dist: packaging/build.sh [amd64] [arm64] [armhf]. Default: all.
-# The npm package is always built. Needs Debian, Rust and Node.js 26. As root it installs other missing tools; otherwise it names them.
+# The npm package is always built. Needs Debian, Node.js 26, and Rust with these targets.
+# As root it installs other missing tools; otherwise it names them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source packaging/common.sh

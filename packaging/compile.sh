@@ -6,27 +6,7 @@ cd "$(dirname "$0")/.."
 source packaging/common.sh
 select_architecture "${1:?usage: packaging/compile.sh amd64|arm64|armhf}"
 
-# For a toolchain without the target's standard library. Unpacked and not installed, so that it does not
-# conflict with the machine's own toolchain.
-use_debian_rust() {
-    local root=$work/rust-$arch std llvm package libraries
-    if [ ! -e "$root/complete" ]; then
-        [ "$(id -u)" -eq 0 ] || fail "first run: rustup target add $target"
-        dpkg --add-architecture "$arch"
-        apt-get update -qq
-        std=$(apt-cache depends libstd-rust-web-dev | sed -nE 's/.*Depends: (libstd-rust-web-[0-9.]+)$/\1/p') ||
-            fail "first run: rustup target add $target"
-        llvm=$(apt-cache depends "$std" | sed -nE 's/.*Depends: (libllvm[0-9]+)$/\1/p')
-        need_debian libedit2 libxml2 libz3-4
-        mkdir -p "$root"
-        (cd "$root" && apt-get download -qq rustc-web libstd-rust-web-dev "libstd-rust-web-dev:$arch" "$std" "$llvm")
-        for package in "$root"/*.deb; do dpkg -x "$package" "$root"; done
-        rm "$root"/*.deb
-        touch "$root/complete"
-    fi
-    libraries=$root/usr/lib/$(gcc -print-multiarch)
-    export RUSTC=$root/usr/bin/rustc LD_LIBRARY_PATH=$libraries
-}
+[ -d "$(rustc --print target-libdir --target "$target")" ] || fail "first run: rustup target add $target"
 
 program=$work/ferrolite-$arch
 {
@@ -35,7 +15,6 @@ program=$work/ferrolite-$arch
     # Otherwise Python starts once for every C file.
     zig=$(python3 -c 'import ziglang; print(ziglang.__path__[0])')/zig
     export CARGO_ZIGBUILD_ZIG_COMMAND=$zig
-    [ -d "$(rustc --print target-libdir --target "$target")" ] || use_debian_rust
     # Zig strips everything or nothing, and backtraces need the symbol table. Cargo does not apply the
     # profile's `strip` to a package that has settings of its own.
     OPENSSL_NO_VENDOR=0 CARGO_PROFILE_DIST_STRIP=none CFLAGS="-g0 ${CFLAGS-}" \
