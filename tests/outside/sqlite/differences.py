@@ -12,6 +12,10 @@ INTENDED = {
         "sql": r"(?i)\s*CREATE VIRTUAL TABLE (IF NOT EXISTS )?temp\..*",
         "node": ".*temporary tables cannot be virtual, and cannot be analyzed",
     },
+    "With foreign keys on, the node refuses a DROP TABLE that would run ON DELETE actions.": {
+        "kind": "error",
+        "node": r".*: DROP TABLE \w+ would delete or change rows of .*",
+    },
     "/db/query takes BEGIN, COMMIT and ROLLBACK for the limits of a transaction, also after EXPLAIN.": {
         "kind": "error",
         "sql": r"\s*EXPLAIN (BEGIN|COMMIT|ROLLBACK)\W*",

@@ -158,11 +158,14 @@ class Bench:
         turn = self.turn(4)
         # FAIL in a constraint or a trigger keeps a part of any later statement.
         self.may_fail_halfway |= bool(re.search(rb"(?is)\bcreate\b.*\b(?:or\s+|conflict\s+|raise\s*\(\s*)fail\b", statement.sql))
-        # An error rolls back the whole transaction, and VACUUM cannot run in one.
-        if self.may_fail_halfway or re.search(rb"(?i)\bor\s+fail\b|\bvacuum\b", statement.sql):
-            turn %= 2
         if statement.readonly or statement.explains:
             return ["/db/query?level=none", "/db/request", "/db/query?level=strong", "/db/request?transaction"][turn]
+        # An error rolls back the whole of an atomic request.
+        if self.may_fail_halfway or re.search(rb"(?i)\bor\s+fail\b", statement.sql):
+            return ["/db/execute?keep_going", "/db/request?keep_going"][turn % 2]
+        # VACUUM cannot run in a transaction.
+        if re.search(rb"(?i)\bvacuum\b", statement.sql):
+            turn %= 2
         return ["/db/execute", "/db/request", "/db/execute?transaction", "/db/request?transaction"][turn]
 
     def run(self, sql, parameters):
