@@ -297,7 +297,7 @@ impl Client {
         };
         let does_nothing = || {
             let name =
-                sql.strip_prefix("CREATE INDEX IF NOT EXISTS ").and_then(|it| it.split(' ').next());
+                sql.split_once(" INDEX IF NOT EXISTS ").and_then(|it| it.1.split(' ').next());
             name.is_some_and(|it| {
                 self.stock.finds(&format!("SELECT 1 FROM sqlite_master WHERE name = '{it}'"))
             })
