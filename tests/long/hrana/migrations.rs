@@ -93,7 +93,8 @@ fn commits_whose_statements_exceed_the_budget_together_all_succeed() {
 #[test]
 fn no_node_gets_a_commit_that_exceeds_the_memory_of_its_machine() {
     needs!(ROOT);
-    let group = Group::start("small-machine", 1, &["-memory-budget=1GB"]);
+    // The large entry must stay in the log until the edge replica has asked for it.
+    let group = Group::start("small-machine", 1, &["-memory-budget=1GB", "-raft-snap-wal-size=0"]);
     create_table(group.node(0));
     let meminfo = group.data(0).with_file_name("meminfo");
     std::fs::write(&meminfo, "MemTotal: 90112 kB\n").unwrap();
@@ -189,7 +190,13 @@ fn a_transaction_that_fills_the_disk_fails_and_the_node_goes_on() {
     assert_eq!(error["code"], "SQLITE_FULL");
     assert!(error["message"].as_str().unwrap().contains("-disk-min-free"), "{error}");
     stream.run("ROLLBACK");
-    stream.run(&fill("big", 1));
+    // The node learns of the freed space at its next look at the disk.
+    poll("a disk that is not low", LIMIT, || {
+        let result = stream.send(json!([execute(&fill("big", 1))]))[0].take();
+        let is_low = result.to_string().contains("only reads and deletes");
+        assert!(is_low || result["type"] == "ok", "{result}");
+        (!is_low).then_some(())
+    });
     assert_eq!(node.number("SELECT count(*) FROM big"), 2);
 }
 
