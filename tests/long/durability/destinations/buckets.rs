@@ -37,7 +37,10 @@ fn backups_go_on_in_a_locked_bucket_and_expire_when_their_locks_end() {
         bucket.lock().locked_after_us = Some(until_us);
         poll("the oldest to go", LIMIT, || {
             back_up(&node, 3);
-            bucket.names(part).iter().all(|it| !old.contains(it)).then_some(())
+            // A new backup may get the name of one that is deleted.
+            let objects = &bucket.lock().objects;
+            let mut same_names = old.iter().filter_map(|name| objects.get(name));
+            same_names.all(|it| it.stored_us > until_us).then_some(())
         });
         assert_eq!(site.restore(&[]), Ok(3), "{keys}");
     }
@@ -69,7 +72,8 @@ fn joined_segments_go_when_their_locks_end_also_without_keep() {
     let (site, bucket) = Bucket::site(&continuous());
     bucket.lock().locked_after_us = Some(0);
     let node = site.launch("node").start();
-    while bucket.names("/log/").len() < 110 {
+    // A hundred are joined, and the first few may precede a base backup.
+    while bucket.names("/log/").len() < 140 {
         back_up(&node, 1);
     }
     back_up(&node, 2);
