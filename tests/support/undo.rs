@@ -99,6 +99,12 @@ impl Shop {
         index
     }
 
+    /// Writes three entries, and lists the first and the last.
+    pub fn write_around(&self, writes: [&str; 3]) -> String {
+        let [first, _, last] = writes.map(|it| self.write(&[it]));
+        format!("{first},{last}")
+    }
+
     pub fn url(&self) -> String {
         format!("127.0.0.1:{}", self.node.port())
     }

@@ -12,14 +12,15 @@
 
 use super::schema::{Column, Reference, Unique};
 use super::staging::{
-    DELETED, DISPLACED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR, Staged,
-    UPDATED, has, quote_start,
+    DELETED, DISPLACED, INSERTED, INTERLEAVED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR,
+    Staged, UPDATED, has, quote_start,
 };
 use super::{Options, list, same};
 use crate::language::quote::{identifier, literal};
 
 /// The reasons that `-overwrite` overrides.
-pub(super) const OVERWRITABLE: [&str; 3] = [DELETED_AGAIN, EQUAL, WHOLE];
+pub(super) const OVERWRITABLE: [&str; 4] = [BETWEEN, DELETED_AGAIN, EQUAL, WHOLE];
+const BETWEEN: &str = "was changed between the entries, perhaps from a wrong value";
 const DELETED_AGAIN: &str = "was inserted and deleted again";
 const WHOLE: &str = "was saved as a whole, which may have meant the wrong value";
 const EQUAL: &str = "was written again, with an equal value";
@@ -123,11 +124,17 @@ pub(super) fn merge(staged: &Staged<'_>) -> Vec<String> {
     staged.assign(&values, &present, &format!("kind = {UPDATED} AND why = ''"))
 }
 
-/// Nobody can tell whether the save of a whole row has meant the wrong value in it.
-pub(super) fn mark_saved(staged: &Staged<'_>) -> Option<String> {
+/// Nobody can tell whether the save of a whole row has meant the wrong value in it, or whether a
+/// write between the entries has replaced a wrong value or added to it.
+pub(super) fn mark_doubtful(staged: &Staged<'_>) -> impl Iterator<Item = String> {
     let Staged { staging, difference, .. } = staged;
-    let rows = format!("why = '' AND {}", has(SAVED));
-    difference.has_new().then(|| format!("UPDATE {staging} AS s SET why = '{WHOLE}' WHERE {rows}"))
+    let doubts = [
+        (difference.has_new(), SAVED, WHOLE),
+        (difference.journal_bytes.is_some(), INTERLEAVED, BETWEEN),
+    ];
+    doubts.into_iter().filter(|it| it.0).map(move |(_, mark, why)| {
+        format!("UPDATE {staging} AS s SET why = '{why}' WHERE why = '' AND {}", has(mark))
+    })
 }
 
 fn find<'a>(tables: &'a [Staged<'a>], name: &str) -> Option<&'a Staged<'a>> {

@@ -6,8 +6,8 @@
 //! from the wrong rows since.
 
 use super::conflicts::DONE;
-use super::difference::DefinitionChange;
-use super::history::History;
+use super::difference::{DefinitionChange, Difference};
+use super::history::{History, Meeting};
 use super::renumber::Renumbering;
 use super::schema::{Object, Schema, Storage};
 use super::script::Script;
@@ -16,6 +16,7 @@ use super::{Comparison, UndoError, full_text, list, triggers};
 use crate::apply::changes::row_journal::{Cell, Row};
 use crate::language::quote::identifier;
 use crate::sqlite::{Connection, Step};
+use std::io;
 
 pub(super) struct Derived<'a> {
     comparison: &'a Comparison,
@@ -57,14 +58,24 @@ fn outcomes(staged: &Staged<'_>) -> [String; 2] {
         .map(|it| format!("EXISTS (SELECT 1 FROM {} AS s WHERE {it})", staged.staging))
 }
 
-/// The condition that a row of a derived table may have its old values only by chance, as a counter
-/// that has fallen and risen again. A deleted row may also have come back with a row of the source.
-fn is_back_by_chance(derived: &Staged<'_>, source: &Staged<'_>) -> String {
-    let is_back = |it: &Staged<'_>, kind: u8| {
-        format!("EXISTS (SELECT 1 FROM {} WHERE kind = {kind} AND why = '{DONE}')", it.staging)
-    };
-    let [updated, deleted] = [UPDATED, DELETED].map(|kind| is_back(derived, kind));
-    format!("({updated} OR {deleted} AND NOT {})", is_back(source, DELETED))
+/// Whether the key of any staged row that meets the condition passes the test.
+fn any_key(
+    staged: &Staged<'_>,
+    condition: &str,
+    state: &Connection,
+    mut test: impl FnMut(Row) -> io::Result<bool>,
+) -> Result<bool, UndoError> {
+    let key = list(&staged.key, ", ", |at| {
+        format!("iif(kind = {DELETED}, {}, {})", staged.value('o', *at), staged.value('n', *at))
+    });
+    let sql = format!("SELECT {key} FROM {} AS s WHERE {condition}", staged.staging);
+    let mut rows = state.prepare_internal(&sql)?;
+    while rows.step()? == Step::Row {
+        if test((0..staged.key.len()).map(|at| Cell::of(rows.column(at)).shortened()).collect())? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// An application may fill a full-text table itself, under the ids of another table. The condition
@@ -153,13 +164,19 @@ impl<'a> Derived<'a> {
         }
         let owners = self.live.0.iter().filter(|it| it.is_table() || it.kind == "view");
         for table in owners.filter(|it| !self.is_settled(it) && !exact.contains(it)) {
-            for source in self.tables.iter().filter(|it| !it.is(&table.name)) {
+            let name = &table.name;
+            for source in self.tables {
+                let (followed, except) = match source.is(name) {
+                    true => ("its own rows", String::new()),
+                    false => (
+                        source.table.name.as_str(),
+                        format!(" -except {name} leaves it as it is, for you to correct."),
+                    ),
+                };
                 for (condition, cause) in self.risks(table, source, renumbering, &script.live)? {
                     let text = format!(
-                        "{0} follows {1}, and would disagree with its restored rows, because {cause}. \
-                         -except {0} leaves it as it is, for you to correct. -aside-all puts all old rows \
-                         into tables of their own",
-                        table.name, source.table.name
+                        "{name} follows {followed}, and would disagree with the restored rows, because \
+                         {cause}.{except} -aside-all puts all old rows into tables of their own"
                     );
                     script.refuse_if(&condition, &text)?;
                 }
@@ -180,6 +197,15 @@ impl<'a> Derived<'a> {
         let name = &table.name;
         let writers = || triggers::writers(before, name).chain(triggers::writers(live, name));
         let own = Vec::from_iter(writers().filter(|it| source.is(&it.table)));
+        let [restores, leaves] = outcomes(source);
+        if source.is(name) {
+            if !own.iter().any(|it| triggers::writes_other_rows(it, source.table)) {
+                return Ok(Vec::new());
+            }
+            return Ok(Vec::from_iter(
+                self.miscount(table, source, state)?.map(|it| (restores, it)),
+            ));
+        }
         let index = self.indexes.iter().find(|it| it.object == *table && source.is(&it.content));
         let staged = self.staged(name);
         if own.is_empty() && index.is_none() {
@@ -189,7 +215,6 @@ impl<'a> Derived<'a> {
             return Ok(Vec::from_iter(split.map(|it| (it, "their ids would no longer match"))));
         }
         let difference = source.difference;
-        let [restores, leaves] = outcomes(source);
         let mut risks = Vec::new();
 
         let events = [
@@ -204,26 +229,26 @@ impl<'a> Derived<'a> {
             risks.push((restores.clone(), "a trigger that writes it is younger than the mistake"));
         }
 
-        let changed = Vec::from_iter(source.columns.iter().filter(|at| difference.changed[**at]));
-        let reads_damage = |it: &Object| {
-            triggers::fires_on(it, "update")
-                && changed.iter().any(|at| triggers::passes_on(it, &source.column(**at).name))
+        let is_read = |at: usize| {
+            let column = &source.column(at).name;
+            own.iter().any(|it| triggers::fires_on(it, "update") && triggers::passes_on(it, column))
         };
         // A table to which the entries have only added rows is a record of what has happened.
-        let is_record = staged.is_some_and(|it| it.difference.inserted == it.difference.rows());
+        let is_record = staged.is_some_and(|it| it.difference.inserted == it.difference.rows())
+            && triggers::only_append(before, name);
         if difference.updated > 0
             && !is_record
-            && own.iter().any(|it| reads_damage(it))
+            && source.columns.iter().any(|at| difference.changed[*at] && is_read(*at))
             && self.has_fired(source, name, state)?
         {
             risks.push((restores.clone(), "a trigger has written it from the wrong values since"));
         }
 
         // The restored row keeps such a write, which the trigger has seen only with wrong values.
+        let sees_damage = |it: Meeting| is_read(it.column);
         if difference.journal_bytes.is_some()
             && !is_record
-            && own.iter().any(|it| triggers::fires_on(it, "update"))
-            && history.of(source.table, &source.key, true)?.is_interleaved()
+            && history.of(source.table, &source.key, true)?.has_interleaved(&sees_damage)?
         {
             risks.push((restores.clone(), "one of them was also written between the entries"));
         }
@@ -253,10 +278,7 @@ impl<'a> Derived<'a> {
             (format!("{leaves} AND {own_restores} OR {restores} AND {own_leaves}"), is_partial)
         }));
 
-        risks.extend(staged.map(|it| {
-            let by_chance = format!("{restores} AND {}", is_back_by_chance(it, source));
-            (by_chance, "later writes have given it old values without those rows")
-        }));
+        risks.extend(self.miscount(table, source, state)?.map(|it| (restores, it)));
 
         let gets_old_rows =
             staged.is_some_and(|it| it.difference.deleted + it.difference.updated > 0);
@@ -278,6 +300,44 @@ impl<'a> Derived<'a> {
         Ok(risks)
     }
 
+    /// Why a counter in `table` would be wrong, although its rows have no conflict.
+    fn miscount(
+        &self,
+        table: &Object,
+        source: &Staged<'_>,
+        state: &Connection,
+    ) -> Result<Option<&'static str>, UndoError> {
+        let Derived { comparison, before, history, .. } = self;
+        // The table need not be staged: a later entry can remove the row that the first has added.
+        let is_ordinary = |it: &&Object| it.storage() == Storage::Ordinary;
+        if let Some(old) = before.table(&table.name).filter(is_ordinary)
+            && history.has_written(true, &old.name)
+        {
+            let Difference { table, key, .. } =
+                Difference::empty(&comparison.past, old, &["main"])?;
+            if history.of(&table, &key, true)?.has_interleaved(&|it| it.is_changed)? {
+                return Ok(Some("it was also changed between the entries"));
+            }
+        }
+        let Some(staged) = self.staged(&table.name) else { return Ok(None) };
+        let is_back = format!("kind <> {INSERTED} AND why = '{DONE}'");
+        if staged.count(state, &is_back)? == 0 {
+            return Ok(None);
+        }
+        // A counter may have fallen and risen again. It is right if only repairs have moved it.
+        let mut repaired = Vec::new();
+        any_key(source, &format!("why = '{DONE}'"), state, |key| {
+            repaired.push(key);
+            Ok(false)
+        })?;
+        let repairs = history.of(source.table, &source.key, true)?.statements_within(&repaired);
+        let writes = history.of(staged.table, &staged.key, true)?;
+        let is_by_chance = any_key(staged, &is_back, state, |key| {
+            writes.statements_since(&key).map(|it| it.is_empty() || !it.is_subset(&repairs))
+        })?;
+        Ok(is_by_chance.then_some("later writes have given it old values without those rows"))
+    }
+
     /// Whether a later write to a row that is changed back has also written the table.
     fn has_fired(
         &self,
@@ -286,21 +346,9 @@ impl<'a> Derived<'a> {
         state: &Connection,
     ) -> Result<bool, UndoError> {
         let writes = self.history.of(source.table, &source.key, true)?;
-        let mut rows = state.prepare_internal(&format!(
-            "SELECT {} FROM {} AS s WHERE kind = {UPDATED} AND why = ''",
-            list(&source.key, ", ", |at| source.value('n', *at)),
-            source.staging
-        ))?;
         let traces = traces(table);
-        while rows.step()? == Step::Row {
-            let key: Row =
-                (0..source.key.len()).map(|at| Cell::of(rows.column(at)).shortened()).collect();
-            for trace in &traces {
-                if writes.is_written_with(&key, trace)? {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
+        any_key(source, &format!("kind = {UPDATED} AND why = ''"), state, |key| {
+            traces.iter().try_fold(false, |is, it| Ok(is || writes.is_written_with(&key, it)?))
+        })
     }
 }

@@ -5,8 +5,8 @@ use super::history::{Change, Fate, History, Writes, differing};
 use super::schema::{Reference, Schema, Table};
 use super::script::{Inserts, Script};
 use super::staging::{
-    DELETED, DISPLACED, INSERTED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR, Staged,
-    UPDATED,
+    DELETED, DISPLACED, INSERTED, INTERLEAVED, LATE, RESTORED, REUSED, REWRITTEN, SAVED, SURVIVOR,
+    Staged, UPDATED,
 };
 use super::{UndoError, blind_spot, list};
 use crate::apply::changes::row_journal::{Cell, Row};
@@ -207,6 +207,9 @@ impl<'a> Filler<'a> {
         let known = fate(&spans[0], self.if_absent);
         let late = fate(&spans[1], Fate::Untouched);
         let mut marks = mark(known?, false).to_owned() + mark(late?, true);
+        if self.writes.is_interleaved(&key, &|it| it.is_update && it.is_changed)? {
+            marks += INTERLEAVED;
+        }
         for (span, mark) in spans.iter().zip([DISPLACED, LATE]) {
             if old.is_some() && new.is_some() && self.is_displaced(&key, span)? {
                 marks += mark;

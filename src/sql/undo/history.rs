@@ -6,7 +6,7 @@ use super::schema::{Storage, Table};
 use super::{Entries, UndoError, script};
 use crate::apply::changes::row_journal::{Event, Journal, Row, first_words};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::ops::RangeInclusive;
@@ -26,6 +26,17 @@ pub(super) enum Fate {
 
 /// A row before and after the entries.
 pub(super) type Change = (Option<Row>, Option<Row>);
+
+/// A write of another entry meets a column that the listed entries have changed in its row.
+pub(super) struct Meeting {
+    pub column: usize,
+    /// The write has changed that column too.
+    pub is_changed: bool,
+    /// Otherwise it has inserted or deleted the row.
+    pub is_update: bool,
+}
+
+type Matters<'a> = dyn Fn(Meeting) -> bool + 'a;
 
 pub(super) struct History<'a> {
     journal: &'a Journal,
@@ -120,6 +131,7 @@ impl<'a> History<'a> {
         let name = table.name.to_ascii_lowercase() + if is_full_text { "_content" } else { "" };
         let mut writes = Writes {
             history: self,
+            all: self.writes_to(&name),
             key: key.to_vec(),
             skipped: usize::from(is_full_text || !table.has_rowid),
             width: table.columns.len(),
@@ -133,7 +145,7 @@ impl<'a> History<'a> {
             index: Vec::new(),
             reused: RefCell::default(),
         };
-        for &(position, index, _) in self.writes_to(&name) {
+        for &(position, index, _) in writes.all {
             let event = writes.read(position)?;
             let [old, new] = [event.old, event.new].map(|row| Some(hash(&writes.key_of(&row?))));
             let keys = if old == new { [old.filter(|_| updates), None] } else { [old, new] };
@@ -152,6 +164,8 @@ fn hash(key: &Row) -> u64 {
 
 pub(super) struct Writes<'a> {
     history: &'a History<'a>,
+    /// The position, the entry and the statement of each write, in their order.
+    all: &'a [(u64, u64, u64)],
     key: Vec<usize>,
     /// Which cells of an event are the columns of the [`Table`].
     skipped: usize,
@@ -188,6 +202,18 @@ impl Writes<'_> {
 
     pub fn key_of(&self, row: &Row) -> Row {
         self.key.iter().map(|at| row[*at].clone().shortened()).collect()
+    }
+
+    /// The parts of `index` for each key.
+    fn rows(&self) -> impl Iterator<Item = &[(u64, u64, u64)]> {
+        self.index.chunk_by(|one, other| one.0 == other.0)
+    }
+
+    /// The key of an element of `index`.
+    fn key_at(&self, (wanted, position, _): &(u64, u64, u64)) -> io::Result<Row> {
+        let Event { old, new, .. } = self.read(*position)?;
+        let mut keys = old.iter().chain(&new).map(|it| self.key_of(it));
+        Ok(keys.find(|it| hash(it) == *wanted).unwrap_or_default())
     }
 
     fn find(&self, key: &Row) -> &[(u64, u64, u64)] {
@@ -244,7 +270,7 @@ impl Writes<'_> {
     /// For each column, whether an entry after this one has changed it in a row.
     pub fn updated_after(&self, entry: u64) -> io::Result<Vec<bool>> {
         let mut all = vec![false; self.width];
-        let lasts = self.index.chunk_by(|one, other| one.0 == other.0).filter_map(<[_]>::last);
+        let lasts = self.rows().filter_map(<[_]>::last);
         for (_, position, _) in lasts.filter(|it| it.2 > entry) {
             let Some(row) = self.read(*position)?.new else { continue };
             self.visit(&self.key_of(&row), |Event { index, old, new, .. }| {
@@ -268,16 +294,59 @@ impl Writes<'_> {
         Ok(found)
     }
 
-    /// Whether another entry has written a row between two listed ones that have written it too.
-    pub fn is_interleaved(&self) -> bool {
-        let is_listed = |it: &(u64, u64, u64)| self.history.entries.contains(it.2);
-        self.index.chunk_by(|one, other| one.0 == other.0).any(|writes| {
-            writes
-                .iter()
-                .skip_while(|it| !is_listed(it))
-                .skip_while(|it| is_listed(it))
-                .any(is_listed)
-        })
+    /// The statements that have written only under these keys.
+    pub fn statements_within(&self, keys: &[Row]) -> BTreeSet<u64> {
+        let within = BTreeSet::from_iter(keys.iter().flat_map(|it| self.find(it)).map(|it| it.1));
+        let statements = self.all.chunk_by(|one, other| one.2 == other.2);
+        let chosen = statements.filter(|writes| writes.iter().all(|it| within.contains(&it.0)));
+        chosen.map(|writes| writes[0].2).collect()
+    }
+
+    /// The statements of other entries that have written under this key since the listed ones.
+    pub fn statements_since(&self, key: &Row) -> io::Result<BTreeSet<u64>> {
+        let mut all = BTreeSet::new();
+        self.visit(key, |it| match self.history.entries.contains(it.index) {
+            true => all.clear(),
+            false => _ = all.insert(it.statement),
+        })?;
+        Ok(all)
+    }
+
+    /// Whether these writes to one row have one of another entry between two listed ones.
+    fn has_gap(&self, writes: &[(u64, u64, u64)]) -> bool {
+        let is_listed = writes.iter().map(|it| self.history.entries.contains(it.2));
+        is_listed.skip_while(|it| !it).skip_while(|it| *it).any(|it| it)
+    }
+
+    /// Whether a write that `matters` lies between two listed ones under this key.
+    pub fn is_interleaved(&self, key: &Row, matters: &Matters<'_>) -> io::Result<bool> {
+        if !self.has_gap(self.find(key)) {
+            return Ok(false);
+        }
+        let mut damaged = vec![false; self.width];
+        let (mut has_met, mut found) = (false, false);
+        self.visit(key, |event| {
+            let changed = differing(event.old.as_ref(), event.new.as_ref(), self.width);
+            if self.history.entries.contains(event.index) {
+                found |= has_met;
+                damaged.iter_mut().zip(changed).for_each(|(all, it)| *all |= it);
+            } else {
+                let is_update = event.old.is_some() && event.new.is_some();
+                let meeting = |column| Meeting { column, is_changed: changed[column], is_update };
+                has_met |= (0..self.width).any(|at| damaged[at] && matters(meeting(at)));
+            }
+        })?;
+        Ok(found)
+    }
+
+    /// Like `is_interleaved`, for any row.
+    pub fn has_interleaved(&self, matters: &Matters<'_>) -> io::Result<bool> {
+        for writes in self.rows().filter(|it| self.has_gap(it)) {
+            if self.is_interleaved(&self.key_at(&writes[0])?, matters)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether a listed entry has made a new row with this rowid.
@@ -406,14 +475,10 @@ impl Writes<'_> {
         visit: &mut dyn FnMut(Change) -> Result<(), UndoError>,
     ) -> Result<bool, UndoError> {
         let is_listed = |it: &&(u64, u64, u64)| self.history.entries.contains(it.2);
-        let groups = self.index.chunk_by(|one, other| one.0 == other.0);
-        let mut firsts = Vec::from_iter(groups.filter_map(|it| it.iter().find(is_listed)));
+        let mut firsts = Vec::from_iter(self.rows().filter_map(|it| it.iter().find(is_listed)));
         firsts.sort_unstable_by_key(|it| it.1);
-        for (wanted, position, _) in firsts {
-            let Event { old, new, .. } = self.read(*position)?;
-            let key =
-                old.iter().chain(&new).map(|it| self.key_of(it)).find(|it| hash(it) == *wanted);
-            let Some(change) = self.change(&key.unwrap_or_default())? else { return Ok(false) };
+        for first in firsts {
+            let Some(change) = self.change(&self.key_at(first)?)? else { return Ok(false) };
             if change.0 != change.1 {
                 visit(change)?;
             }

@@ -93,7 +93,8 @@ pub struct Options {
     pub aside: Aside,
     /// Tables and other objects that stay as they are.
     pub excepted: Vec<String>,
-    /// A later write of an equal value is no conflict, nor is the save of a whole row.
+    /// A later write of an equal value is no conflict, nor is the save of a whole row or a write
+    /// between the entries.
     pub overwrites: bool,
     /// A deleted row whose id is taken gets a new one.
     pub renumbers: bool,
@@ -242,7 +243,7 @@ impl Comparison {
         renumbering.allocate(&mut script)?;
         script.add_all(comparable().flat_map(conflicts::merge))?;
         if !options.overwrites {
-            script.add_all(comparable().filter_map(conflicts::mark_saved))?;
+            script.add_all(comparable().flat_map(conflicts::mark_doubtful))?;
         }
         renumbering.apply(&mut script)?;
         spread_conflicts(&mut script, &tables, &references, options)?;
@@ -411,7 +412,7 @@ fn refuse_conflicts(
         ),
         (
             equal,
-            "-overwrite also changes back the rows that were written with an equal value, saved as a whole, or deleted again.\n",
+            "-overwrite also changes back the rows that were written with an equal value, saved as a whole, changed between the entries, or deleted again.\n",
         ),
     ];
     let remedies = list(remedies.iter().filter(|it| it.0 > 0), "", |it| it.1.to_owned());

@@ -25,6 +25,8 @@ pub(super) const RESTORED: &str = "<restored>";
 pub(super) const SAVED: &str = "<saved>";
 pub(super) const REWRITTEN: &str = "<rewritten>";
 pub(super) const REUSED: &str = "<reused>";
+/// Another entry has changed one of its wrong values between two listed entries.
+pub(super) const INTERLEAVED: &str = "<interleaved>";
 /// It was saved, rewritten or reused while the script was made.
 pub(super) const LATE: &str = "<late>";
 /// The entries have put a new row under its id, which was written or referred to since.

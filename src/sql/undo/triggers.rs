@@ -1,7 +1,7 @@
-//! Reads from the definitions of triggers how they write a full-text table.
+//! Reads from the definitions of triggers how they write a table.
 
 use super::difference::Difference;
-use super::schema::{Object, Schema, Storage};
+use super::schema::{Object, Schema, Storage, Table};
 use crate::language::quote::identifier;
 use crate::language::tokens::{Token, Tokens};
 use std::collections::BTreeMap;
@@ -142,14 +142,46 @@ fn reads<'a>(
     named_by(schema, triggers.filter_map(|it| reduced(it, &[index], &[])).collect())
 }
 
+/// The statements of triggers that write this table.
+fn writes_to<'a>(schema: &'a Schema, table: &'a str) -> impl Iterator<Item = &'a str> {
+    let all = writers(schema, table).flat_map(|it| parts(&it.sql).1);
+    all.filter(|it| it.0.eq_ignore_ascii_case(table)).map(|it| it.1)
+}
+
+/// Whether triggers never change or remove a row of this table.
+pub(super) fn only_append(schema: &Schema, table: &str) -> bool {
+    writes_to(schema, table)
+        .all(|it| is_insert(it) && !names(it, "replace") && !names(it, "conflict"))
+}
+
 /// Whether triggers compute the rows of `table` anew from `source`, and do not only append to it.
 pub(super) fn recompute(schema: &Schema, table: &Object, source: &str) -> bool {
-    let writes = writers(schema, &table.name).flat_map(|it| parts(&it.sql).1);
-    let own = writes.filter(|it| it.0.eq_ignore_ascii_case(&table.name));
-    let own = Vec::from_iter(own.map(|it| it.1));
-    let appends = |sql: &&str| is_insert(sql) && !names(sql, "replace") && !names(sql, "conflict");
-    let queries = own.iter().filter(|sql| names(sql, "select")).map(ToString::to_string);
-    !table.is_full_text() && !own.iter().all(appends) && named_by(schema, queries.collect())(source)
+    let queries = writes_to(schema, &table.name).filter(|sql| names(sql, "select"));
+    !table.is_full_text()
+        && !only_append(schema, &table.name)
+        && named_by(schema, queries.map(ToString::to_string).collect())(source)
+}
+
+/// Whether a trigger of this table writes other rows of it than the one for which it fires, which
+/// it would find with `id = new.id`.
+pub(super) fn writes_other_rows(trigger: &Object, table: &Table) -> bool {
+    let is_key = |name: &str| {
+        is_rowid(name) || table.position(name).is_some_and(|at| table.primary.contains(&at))
+    };
+    let finds_own = |sql: &str| {
+        let condition = Tokens::new(sql).skip_while(|it| !it.is("where"));
+        let words = Vec::from_iter(condition.map(|it| it.name().to_ascii_lowercase()));
+        words.windows(5).any(|it| match Vec::from_iter(it.iter().map(String::as_str))[..] {
+            [one, "=", "old" | "new", ".", other] | ["old" | "new", ".", one, "=", other] => {
+                one == other && is_key(one)
+            }
+            _ => false,
+        })
+    };
+    parts(&trigger.sql)
+        .1
+        .iter()
+        .any(|it| it.0.eq_ignore_ascii_case(&table.name) && !finds_own(it.1))
 }
 
 /// Gives a test of whether these statements name a table, or a view of it.

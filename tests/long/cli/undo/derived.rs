@@ -95,51 +95,131 @@ fn aside_restores_no_part_of_what_belongs_together() {
     shop.write(&[CHECK]);
 }
 
+/// Counts the posts of each length, and has no row for a length without posts.
+fn counting_by_length() -> String {
+    "CREATE TABLE total(size PRIMARY KEY, n) WITHOUT ROWID;".to_owned()
+        + &triggers(
+            "INSERT INTO total VALUES(length(new.body), 1) ON CONFLICT DO UPDATE SET n = n + 1",
+            "UPDATE total SET n = n - 1 WHERE size = length(old.body); DELETE FROM total WHERE n = 0",
+        )
+}
+
 #[test]
 fn a_counter_that_has_its_old_value_by_chance_must_be_excepted() {
-    let (wrong, new) = ("DELETE FROM p WHERE id = 1", "INSERT INTO p(body) VALUES('salt')");
-    let by_length = triggers(
-        "INSERT INTO total VALUES(length(new.body), 1) ON CONFLICT DO UPDATE SET n = n + 1",
-        "UPDATE total SET n = n - 1 WHERE size = length(old.body); DELETE FROM total WHERE n = 0",
-    );
-    let sizes = "CREATE TABLE total(size PRIMARY KEY, n) WITHOUT ROWID";
-    for (first, new) in [
-        ([POSTS, TOTAL, &counting(), FILL], new),
-        ([POSTS, sizes, &by_length, FILL], "INSERT INTO p(body) VALUES('oil')"),
+    let (all, by_length) = (format!("{TOTAL}; {}", counting()), counting_by_length());
+    let one = "DELETE FROM p WHERE id = 1";
+    for (counter, wrong, later) in [
+        (&all, one, "INSERT INTO p(body) VALUES('salt')"),
+        (&by_length, one, "INSERT INTO p(body) VALUES('oil')"),
+        (&by_length, "DELETE FROM p", "INSERT INTO p VALUES(1, 'tea'), (3, 'salt')"),
     ] {
-        let (shop, index) = history(&first, wrong, &[new]);
+        let (shop, index) = history(&[POSTS, counter, FILL], wrong, &[later]);
         shop.assert_refused(&index, &["-aside"], "old values without those rows. -except total");
-        shop.assert_undone(&index, &["-except", "total"]);
+        shop.assert_undone(&index, &["-aside", "-except", "total"]);
         assert_eq!(shop.node.number("SELECT count(*) FROM p"), 3);
     }
 }
 
 #[test]
-fn a_row_that_was_put_back_by_hand_with_its_derived_row_is_no_obstacle() {
-    let sizes = "CREATE TABLE sizes(id INTEGER PRIMARY KEY, size)";
-    let sizing = triggers(
-        "INSERT INTO sizes VALUES(new.id, length(new.body))",
-        "DELETE FROM sizes WHERE id = old.id",
-    );
-    let later = ["INSERT INTO p VALUES(1, 'tea')"];
-    let (shop, index) = history(&[POSTS, sizes, &sizing, FILL], "DELETE FROM p", &later);
-    shop.assert_undone(&index, &["-aside"]);
-    assert_eq!(shop.texts("SELECT * FROM sizes"), "[[1,3],[2,4]]");
+fn a_counter_of_a_tables_own_rows_is_checked_too() {
+    let first = [
+        "CREATE TABLE p(id INTEGER PRIMARY KEY, parent, replies DEFAULT 0)",
+        &triggers(
+            "UPDATE p SET replies = replies + 1 WHERE id = new.parent",
+            "UPDATE p SET replies = replies - 1 WHERE id = old.parent",
+        ),
+        "INSERT INTO p(id, parent) VALUES(1, NULL), (2, 1)",
+    ];
+    let reply = ["INSERT INTO p(id, parent) VALUES(3, 1)"];
+    let (shop, index) = history(&first, "DELETE FROM p WHERE id = 2", &reply);
+    shop.assert_refused(&index, &["-aside"], "p follows its own rows");
 }
 
 #[test]
-fn a_write_between_the_entries_that_no_trigger_has_counted_is_an_obstacle() {
+fn a_trigger_that_only_stamps_its_own_row_is_no_obstacle() {
     let first = [
-        "CREATE TABLE o(id INTEGER PRIMARY KEY, is_paid); INSERT INTO o VALUES(1, 0), (2, 0)",
-        "CREATE TABLE unpaid AS SELECT 2 AS n",
-        "CREATE TRIGGER pays AFTER UPDATE ON o WHEN new.is_paid > old.is_paid BEGIN UPDATE unpaid SET n = n - 1; END",
+        "CREATE TABLE p(id INTEGER PRIMARY KEY, body, version DEFAULT 0)",
+        "CREATE TRIGGER stamps AFTER UPDATE OF body ON p BEGIN UPDATE p SET version = version + 1 WHERE id = new.id; END",
+        FILL,
     ];
-    let meant = ["UPDATE o SET is_paid = 1 WHERE id = 1"];
-    let (shop, update) = history(&first, "UPDATE o SET is_paid = 1", &meant);
-    let both = format!("{update},{}", shop.write(&["DELETE FROM o"]));
-    shop.assert_refused(&both, &[], "between the entries. -except unpaid");
-    shop.assert_undone(&both, &["-except", "unpaid"]);
-    assert_eq!(shop.texts("SELECT * FROM o"), "[[1,1],[2,0]]");
+    let shop = Shop::start(&[]);
+    shop.write(&first);
+    let wrong = "UPDATE p SET body = ''";
+    let both = shop.write_around([wrong, "UPDATE p SET body = 'salt' WHERE id = 1", wrong]);
+    shop.assert_undone(&both, &["-overwrite"]);
+    assert_eq!(shop.texts("SELECT body FROM p"), r#"[["salt"],["milk"]]"#);
+}
+
+#[test]
+fn a_row_that_was_put_back_by_hand_with_its_derived_row_is_no_obstacle() {
+    let sizes = "CREATE TABLE total(id INTEGER PRIMARY KEY, size);".to_owned()
+        + &triggers(
+            "INSERT INTO total VALUES(new.id, length(new.body))",
+            "DELETE FROM total WHERE id = old.id",
+        );
+    let counts = "CREATE TABLE total(id, n); INSERT INTO total VALUES(1, 0), (2, 0);".to_owned()
+        + &triggers(
+            "UPDATE total SET n = n + 1 WHERE id = new.id",
+            "UPDATE total SET n = n - 1 WHERE id = old.id",
+        );
+    for (derived, right) in [(sizes, "[[1,3],[2,4]]"), (counts, "[[1,1],[2,1]]")] {
+        let later = ["INSERT INTO p VALUES(1, 'tea')"];
+        let (shop, index) = history(&[POSTS, &derived, FILL], "DELETE FROM p", &later);
+        shop.assert_undone(&index, &["-aside"]);
+        assert_eq!(shop.texts("SELECT * FROM total"), right);
+    }
+}
+
+#[test]
+fn a_counter_that_was_changed_between_the_entries_must_be_excepted() {
+    let (all, by_length) = (format!("{TOTAL}; {}", counting()), counting_by_length());
+    let between = "INSERT INTO p VALUES(7, 'sugar')";
+    for (counter, first, last) in [
+        (&all, "DELETE FROM p WHERE id = 1", "DELETE FROM p WHERE id = 2"),
+        // The entries add and remove the counter's row, so that they leave no difference in it.
+        (&by_length, "INSERT INTO p VALUES(3, 'flour')", "DELETE FROM p WHERE id > 2"),
+    ] {
+        let shop = Shop::start(&[]);
+        shop.write(&[POSTS, counter, FILL]);
+        let both = shop.write_around([first, between, last]);
+        shop.assert_refused(&both, &[], "changed between the entries");
+        shop.assert_refused(&both, &["-overwrite"], "between the entries. -except total");
+        shop.assert_undone(&both, &["-except", "total"]);
+        assert_eq!(shop.texts("SELECT id FROM p"), "[[1],[2],[7]]");
+    }
+}
+
+#[test]
+fn a_write_between_the_entries_is_an_obstacle_if_a_trigger_has_read_a_wrong_value() {
+    let writes =
+        ["UPDATE o SET is_paid = 1", "UPDATE o SET is_paid = 1 WHERE id = 1", "DELETE FROM o"];
+    let pays = "AFTER UPDATE ON o WHEN new.is_paid > old.is_paid BEGIN";
+    for (trigger, is_obstacle) in [
+        (format!("{pays} UPDATE total SET n = n - 1 WHERE name = 'unpaid'"), true),
+        (
+            format!(
+                "{pays} INSERT INTO total VALUES('paid', 1) ON CONFLICT DO UPDATE SET n = n + 1"
+            ),
+            true,
+        ),
+        (
+            "AFTER UPDATE OF note ON o BEGIN INSERT INTO total VALUES(old.note, old.id)".to_owned(),
+            false,
+        ),
+    ] {
+        let shop = Shop::start(&[]);
+        shop.write(&[
+            "CREATE TABLE o(id INTEGER PRIMARY KEY, is_paid, note); INSERT INTO o VALUES(1, 0, ''), (2, 0, '')",
+            "CREATE TABLE total(name PRIMARY KEY, n); INSERT INTO total VALUES('unpaid', 2)",
+            &format!("CREATE TRIGGER counts {trigger}; END"),
+        ]);
+        let both = shop.write_around(writes);
+        if is_obstacle {
+            shop.assert_refused(&both, &[], "between the entries. -except total");
+        }
+        shop.assert_undone(&both, if is_obstacle { &["-except", "total"] } else { &[] });
+        assert_eq!(shop.texts("SELECT id, is_paid FROM o"), "[[1,1],[2,0]]");
+    }
 }
 
 #[test]

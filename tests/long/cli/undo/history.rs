@@ -175,6 +175,19 @@ fn a_list_spares_the_rows_and_tables_of_the_entries_between() {
 }
 
 #[test]
+fn a_value_that_was_changed_between_the_entries_is_a_conflict() {
+    let shop = Shop::start(&[]);
+    shop.write(&["CREATE TABLE a(id INTEGER PRIMARY KEY, balance, seen)"]);
+    shop.write(&["INSERT INTO a VALUES(1, 100, 0), (2, 100, 0)"]);
+    let fee = "UPDATE a SET balance = balance - 10";
+    let between = "UPDATE a SET balance = balance + 500 WHERE id = 1; UPDATE a SET seen = 1";
+    let fees = shop.write_around([fee, between, fee]);
+    shop.assert_refused(&fees, &[], "1 row:\n  a: the row with id = 1 was changed between");
+    shop.assert_undone(&fees, &["-aside"]);
+    assert_eq!(shop.texts("SELECT * FROM a"), "[[1,580,1],[2,100,1]]");
+}
+
+#[test]
 fn a_migration_goes_back_whole_or_not_at_all() {
     let shop = shop_with_orders();
     shop.assert_undone(&shop.write(&["DROP TABLE items; PRAGMA user_version = 2"]), &[]);

@@ -18,12 +18,6 @@ fn full_set(add: &str, remove: &str) -> String {
     [trigger("AFTER INSERT", add), trigger("AFTER DELETE", remove), update].join("; ")
 }
 
-/// Writes three entries, and lists the first and the last.
-fn write_around(shop: &Shop, writes: [&str; 3]) -> String {
-    let [first, _, last] = writes.map(|it| shop.write(&[it]));
-    format!("{first},{last}")
-}
-
 /// The rowids that a search for each of tea, milk and salt finds.
 fn hits(shop: &Shop) -> String {
     let find = |word| shop.texts(&format!("SELECT rowid FROM f WHERE f MATCH '{word}' ORDER BY 1"));
@@ -92,7 +86,7 @@ fn a_new_rowid_from_an_update_to_the_same_values_is_no_conflict() {
         ]);
         let between = "UPDATE p SET hidden = 1 WHERE id = 2";
         let entries = match is_list {
-            true => write_around(&shop, [touch, between, "DELETE FROM tags"]),
+            true => shop.write_around([touch, between, "DELETE FROM tags"]),
             false => shop.write(&[touch, "DELETE FROM tags"]),
         };
         shop.write(&["UPDATE p SET body = 'salt' WHERE id = 1"]);
@@ -240,7 +234,7 @@ fn a_restored_row_gets_the_present_text_of_a_table_that_its_trigger_reads() {
     ]);
     let between = "UPDATE author SET name = 'salt'";
     let writes = ["DELETE FROM p WHERE id = 2", between, "UPDATE p SET body = 'none'"];
-    shop.assert_undone(&write_around(&shop, writes), &[]);
+    shop.assert_undone(&shop.write_around(writes), &[]);
     assert_eq!(hits(&shop), "1 2 1,2");
 }
 
@@ -284,7 +278,7 @@ fn a_list_restores_the_text_of_children_whose_triggers_only_touch_the_parent() {
         ]);
         let between = "INSERT INTO p(body) VALUES('more milk')";
         let entries =
-            write_around(&shop, ["DELETE FROM tag WHERE p = 1", between, "DELETE FROM tag"]);
+            shop.write_around(["DELETE FROM tag WHERE p = 1", between, "DELETE FROM tag"]);
         shop.assert_undone(&entries, &[]);
         assert_eq!(hits(&shop), "1 2,3 1,2", "{touch}");
     }
@@ -299,10 +293,7 @@ fn a_list_goes_back_directly_where_a_full_set_of_triggers_would_miss_something()
         let shop = Shop::start(&[]);
         shop.write(&[POSTS, OWN, &insert, &delete, &hide, FILL]);
         let between = "INSERT INTO p(body) VALUES('salt')";
-        shop.assert_undone(
-            &write_around(&shop, [wrong, between, "DELETE FROM p WHERE id = 2"]),
-            &[],
-        );
+        shop.assert_undone(&shop.write_around([wrong, between, "DELETE FROM p WHERE id = 2"]), &[]);
         assert_eq!(hits(&shop), "1 2 3", "{wrong}");
     }
 }
@@ -313,7 +304,9 @@ fn a_list_keeps_a_row_out_of_a_partial_index_that_an_entry_between_has_excluded(
     let add = "INSERT INTO f(rowid, body) SELECT new.id, new.body WHERE NOT new.hidden";
     shop.write(&[POSTS, OWN, &full_set(add, REMOVE), FILL]);
     let [wrong, between] = [1, 2].map(|it| format!("UPDATE p SET hidden = {it} WHERE id = 1"));
-    shop.assert_undone(&write_around(&shop, [&wrong, &between, "DELETE FROM p"]), &[]);
+    let entries = shop.write_around([&wrong, &between, "DELETE FROM p"]);
+    shop.assert_refused(&entries, &[], "id = 1 was changed between the entries");
+    shop.assert_undone(&entries, &["-overwrite"]);
     assert_eq!(shop.texts("SELECT hidden FROM p ORDER BY id"), "[[2],[0]]");
     assert_eq!(hits(&shop), "[] 2 []");
 }
@@ -358,7 +351,7 @@ fn a_list_of_inserts_leaves_an_index_without_a_trigger_for_deletions() {
     shop.write(&[POSTS, EXTERNAL, &trigger("AFTER INSERT", ADD)]);
     let inserts =
         ["salt", "tea", "salt milk"].map(|it| format!("INSERT INTO p(body) VALUES('{it}')"));
-    shop.assert_undone(&write_around(&shop, inserts.each_ref().map(String::as_str)), &[]);
+    shop.assert_undone(&shop.write_around(inserts.each_ref().map(String::as_str)), &[]);
     assert_eq!(hits(&shop), "2 [] []");
 }
 
