@@ -409,8 +409,11 @@ impl Conn {
             return NextStep::Close;
         }
         let bytes_min = worker.shared.config.deadlines.window_bytes;
+        // While a message waits for memory, the deadline is only that of the next attempt.
+        let is_hello_late = websocket.subprotocol.state() == SubprotocolState::Unauthenticated
+            && websocket.memory_wait_since_ms.is_none();
         if websocket.window.take().is_some_and(|window| window.is_slow(websocket.moved, bytes_min))
-            || websocket.subprotocol.state() == SubprotocolState::Unauthenticated
+            || is_hello_late
         {
             count(&worker.shared.counters.deadlines_missed);
             return NextStep::Close;

@@ -37,14 +37,40 @@ fn the_holder_of_the_lock_passes_the_writes_that_wait_for_it() {
     assert_eq!(node.number("SELECT count(*) FROM t"), 4);
 }
 
+/// The head of a text frame, with a mask of zeros, and so many spaces of its text.
+fn start_of_frame(length: u64, spaces: usize) -> Vec<u8> {
+    let size = match u16::try_from(length) {
+        Ok(length) => [&[0xfe][..], &length.to_be_bytes()].concat(),
+        Err(_) => [&[0xff][..], &length.to_be_bytes()].concat(),
+    };
+    [&[0x81][..], &size, &[0; 4], &vec![b' '; spaces]].concat()
+}
+
+#[test]
+fn a_hello_waits_for_memory_too() {
+    let dir = TempDir::new("memory-hello");
+    let node = Node::start(&dir.path().join("data"), &["-memory-budget=64MB"]);
+    let mut first = Socket::open(node.port());
+    first.0.get_mut().write_all(&start_of_frame(7_390_000, 7_380_000)).expect("it is read");
+    poll("the message arrives", LIMIT, || (bytes_used(&node, "common") >= 7_380_000).then_some(()));
+    let (mut second, _) = Socket::connect(node.port(), Some("hrana3"));
+    let hello = br#"{"type":"hello"}"#;
+    let start = start_of_frame(30_000 + hello.len() as u64, 30_000);
+    second.0.get_mut().write_all(&start).expect("it fits into the socket");
+    // The node tries again several times in this pause.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    drop(first);
+    second.0.get_mut().write_all(hello).expect("it is still open");
+    assert_eq!(second.next()["type"], "hello_ok");
+}
+
 #[test]
 fn a_message_waits_for_the_memory_of_another() {
     let dir = TempDir::new("memory-message");
     let node = Node::start(&dir.path().join("data"), &["-memory-budget=64MB"]);
     let (mut first, mut second) = (Socket::open(node.port()), Socket::open(node.port()));
-    // Most of a text frame, with a mask of zeros. Messages may have 7.4 MB together.
-    let part = [&[0x81, 0xff][..], &7_000_000u64.to_be_bytes(), &[0; 4], &vec![b' '; 6_000_000]];
-    first.0.get_mut().write_all(&part.concat()).expect("it is read");
+    // Messages may have 7.4 MB together.
+    first.0.get_mut().write_all(&start_of_frame(7_000_000, 6_000_000)).expect("it is read");
     let wait_for = |bytes| {
         poll("the messages arrive", LIMIT, || (bytes_used(&node, "common") > bytes).then_some(()));
     };
