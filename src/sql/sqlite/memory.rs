@@ -199,8 +199,10 @@ impl Account {
 pub(crate) fn large_read_bytes(sql_bytes: usize) -> usize {
     let shares = budget::get();
     let for_sql = sql_bytes.saturating_mul(LARGE_READ_BYTES_PER_SQL_BYTE);
-    let bytes = shares.read_bytes_max.saturating_add(for_sql);
-    bytes.min(shares.work_bytes()).min(STATEMENT_BYTES_MAX as usize)
+    // The request holds its SQL twice: as its body, and as a statement.
+    let beside_sql = shares.work_bytes().saturating_sub(sql_bytes.saturating_mul(2));
+    let bytes = shares.read_bytes_max.saturating_add(for_sql).min(beside_sql);
+    bytes.max(shares.read_bytes_max).min(STATEMENT_BYTES_MAX as usize)
 }
 
 /// Installs the allocator, if that has not been done. False: SQLite was in use before, so there are
@@ -517,5 +519,11 @@ mod tests {
         drop(small);
         let _large = Budget::begin_large_read(10);
         assert!(take(shares.read_bytes_max as i64 + 320) && !take(1));
+    }
+
+    #[test]
+    fn a_large_read_leaves_room_for_its_own_sql() {
+        assert_eq!(large_read_bytes(34 << 20), 100 << 20);
+        assert_eq!(large_read_bytes(60 << 20), 64 << 20);
     }
 }
