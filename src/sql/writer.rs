@@ -26,6 +26,7 @@ use crate::sqlite::wal::squash::Wal;
 use crate::sqlite::{self, Access, Connection};
 use crate::{build_check, limits};
 use ferrolite_base::command::{Command, Outcome, Settings};
+use ferrolite_base::sys::machine::memory;
 use raft::{ClusterId, Index, LogId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -237,6 +238,12 @@ impl Writer {
         let mut outcomes = Vec::with_capacity(entries.len());
         let before = self.applied().id.index;
         self.applier.digests.clear();
+        if sqlite::schema_copies::crowd_out_writes()
+            && let Some(readers) = self.readers()
+        {
+            readers.renew_connections();
+            memory::release();
+        }
         for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
             if let (Some(lack), Some(entry)) = (&self.lack, first_needing_extensions(part)) {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));

@@ -4,6 +4,7 @@
 //! Read connections and open transactions have accounts of their own.
 
 use ferrolite_base::sys::admission::{self, Permit};
+use ferrolite_base::sys::budget::WRITE_BYTES_MIN;
 use ferrolite_base::sys::machine::headroom;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -34,6 +35,11 @@ fn large_bytes(copies: usize) -> Option<usize> {
 /// Whether the machine has room for one more copy, now or in a moment.
 pub fn has_room() -> bool {
     large_bytes(1).is_none_or(|bytes| headroom::wait_for(bytes as u64))
+}
+
+/// Whether large copies should go, because a write may take more than is free without asking.
+pub(crate) fn crowd_out_writes() -> bool {
+    large_bytes(1).is_some() && headroom::bytes() < WRITE_BYTES_MIN as u64
 }
 
 /// Waits in turn for the memory of so many copies. If it is not free, `make_room` is called first.
