@@ -15,7 +15,7 @@ if [ -e "$build/$archive.tar.gz" ]; then
     tar -C "$build/emulated" -xf "$build/$archive.tar.gz" "$archive/bin"
 else
     # Use a fast build: the tests check that the code is correct on ARM, not its speed under emulation.
-    compiled=$(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_OPT_LEVEL=1 packaging/compile.sh "$arch")
+    compiled=$(CARGO_PROFILE_DIST_LTO=off CARGO_PROFILE_DIST_OPT_LEVEL=1 packaging/compile.sh "$arch")
     install -D "$compiled" "$program"
 fi
 
