@@ -47,7 +47,8 @@ pub(super) const COMMAND: Command = Command {
         ),
         switch(
             "overwrite",
-            "Also change back values that a later write has set to the same wrong value, or saved with the whole row. A value that was written between the entries counts as right.",
+            "Also change back values that a later write has set to the same wrong value, or saved with the whole row. \
+             A value that was written between the entries counts as right.",
         ),
         switch(
             "by-values",
