@@ -3,7 +3,7 @@
 #![no_main]
 
 use ferrolite_base::command::{
-    Action, Batch, Command, Condition, Outcome, SessionState, Statement, Step, Told,
+    Action, Batch, Command, Condition, Observed, Outcome, SessionState, Statement, Step,
 };
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
@@ -46,7 +46,7 @@ fn batch(u: &mut Unstructured) -> Result<Batch> {
         steps.push(Step { condition, statement });
         digests.push(u.arbitrary()?);
     }
-    let told = Told { time_us: u.arbitrary()?, seed: u.arbitrary()?, digests };
+    let told = Observed { time_us: u.arbitrary()?, seed: u.arbitrary()?, digests };
     Ok(Batch {
         steps,
         state: SessionState::decode(u.arbitrary()?),

@@ -4,8 +4,8 @@
 
 use ferrolite_base::command::outbox::OutboxId;
 use ferrolite_base::command::{
-    Action, Command, KeepChanges, LoadChunk, LoadCommit, Parameter, Request, RequestId, Statement,
-    Value,
+    Action, Command, KeepChanges, LoadChunk, LoadCommit, Parameter, Request, RequestId,
+    ResponseLimit, Statement, Value,
 };
 use ferrolite_services::edge::outbox::batch::Batch;
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
@@ -101,7 +101,13 @@ fn request(u: &mut Unstructured) -> Result<Request> {
         queued: u.arbitrary()?,
         qualify_columns: u.arbitrary()?,
         vm_steps_max: u.arbitrary()?,
+        response_limit: if u.arbitrary()? { Some(response_limit(u)?) } else { None },
     })
+}
+
+fn response_limit(u: &mut Unstructured) -> Result<ResponseLimit> {
+    let (bytes_max, [associative, blob_array, pretty, has_unique_names]) = u.arbitrary()?;
+    Ok(ResponseLimit { bytes_max, associative, blob_array, pretty, has_unique_names })
 }
 
 fn value(u: &mut Unstructured) -> Result<Value> {
