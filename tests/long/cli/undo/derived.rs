@@ -108,14 +108,15 @@ fn counting_by_length() -> String {
 fn a_counter_that_has_its_old_value_by_chance_must_be_excepted() {
     let (all, by_length) = (format!("{TOTAL}; {}", counting()), counting_by_length());
     let one = "DELETE FROM p WHERE id = 1";
-    for (counter, wrong, later) in [
-        (&all, one, "INSERT INTO p(body) VALUES('salt')"),
-        (&by_length, one, "INSERT INTO p(body) VALUES('oil')"),
-        (&by_length, "DELETE FROM p", "INSERT INTO p VALUES(1, 'tea'), (3, 'salt')"),
+    let aside = ["-aside", "-except", "total"];
+    for (counter, wrong, later, flags) in [
+        (&all, one, "INSERT INTO p(body) VALUES('salt')", &aside[1..]),
+        (&by_length, one, "INSERT INTO p(body) VALUES('oil')", &aside[1..]),
+        (&by_length, "DELETE FROM p", "INSERT INTO p VALUES(1, 'tea'), (3, 'salt')", &aside[..]),
     ] {
         let (shop, index) = history(&[POSTS, counter, FILL], wrong, &[later]);
         shop.assert_refused(&index, &["-aside"], "old values without those rows. -except total");
-        shop.assert_undone(&index, &["-aside", "-except", "total"]);
+        shop.assert_undone(&index, flags);
         assert_eq!(shop.node.number("SELECT count(*) FROM p"), 3);
     }
 }
