@@ -10,7 +10,7 @@
 //! transactions skip the queues, because the writes in those may be waiting for their write lock.
 
 use super::budget;
-use super::semaphore::Kind;
+use super::semaphore::{CLIENT, Kind};
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -70,16 +70,20 @@ thread_local! {
 /// writes have not ended in time.
 ///
 /// The memory may be held by the request that waits for this very statement. So a statement goes on
-/// without it, and one of the log (`is_logged`) waits only for other large writes.
+/// without it, and one of the log (`is_logged`) waits only for other large writes. A client waits
+/// for those as in any other queue.
 pub fn begin_large_write(bytes: usize, is_logged: bool) -> bool {
-    let waits = [LARGE_WRITE_WAIT_MAX, Duration::ZERO];
-    let (for_memory, for_turn) = (waits[usize::from(is_logged)], waits[usize::from(!is_logged)]);
+    let for_memory = if is_logged { Duration::ZERO } else { LARGE_WRITE_WAIT_MAX };
+    let wait_for_turn = || match CLIENT.get() {
+        Some(_) if !is_logged => LARGE_WRITES.enter(),
+        _ => LARGE_WRITES.enter_within(LARGE_WRITE_WAIT_MAX - for_memory),
+    };
     WRITING.with_borrow_mut(|permits| {
         if permits.is_empty() {
             permits.extend(LARGE_WRITES.reserve(bytes, for_memory));
         }
         if permits.is_empty()
-            && let Some(turn) = LARGE_WRITES.enter_within(for_turn)
+            && let Some(turn) = wait_for_turn()
         {
             permits.push(turn);
             permits.extend(OVERDRAWN_WRITES.reserve(bytes, Duration::ZERO));
@@ -113,4 +117,29 @@ pub fn overloads() -> u64 {
         return 0;
     }
     OVERLOADS.load(Ordering::Relaxed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::held::Work;
+    use super::super::patience::{Patience, REFUSAL_TIME};
+    use super::*;
+
+    #[test]
+    fn a_statement_that_has_stayed_in_one_queue_is_not_refused_at_the_next() {
+        let turns =
+            Vec::from_iter(std::iter::from_fn(|| LARGE_WRITES.enter_within(Duration::ZERO)));
+        let client = std::thread::spawn(|| {
+            let _work = Work::begin_unnamed();
+            let mut patience = Patience::NEW;
+            assert!(patience.wait(REFUSAL_TIME, 1, 0).is_some());
+            set_patience(patience);
+            let has_begun = begin_large_write(0, false);
+            end_large_write();
+            has_begun
+        });
+        std::thread::sleep(LARGE_WRITE_WAIT_MAX + Duration::from_millis(500));
+        drop(turns);
+        assert!(client.join().expect("no panic"));
+    }
 }

@@ -12,7 +12,7 @@ use super::admission::{LARGE_RESULTS_MAX, PERMIT_WAIT_MAX};
 use super::budget::{self, Lasting};
 use super::byte_budget::{ByteBudget, Charge};
 use super::patience::Patience;
-use super::semaphore::{CLIENT, Kind, PATIENCE, Permit, Semaphore};
+use super::semaphore::{CLIENT, Kind, PATIENCE, Permit, Semaphore, set_patience};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
@@ -214,25 +214,26 @@ impl Held {
 
 /// The memory of a request that waits without a thread. It is lasting memory, and takes no place
 /// at a gate, because the request may be waiting for a lock whose holder needs that place.
-#[derive(Default)]
 #[must_use]
 pub struct Parked {
     memory: Lasting,
     _medium: Option<Charge>,
+    /// The request is refused in time or not at all, however often it is parked.
+    patience: Patience,
 }
 
 /// Takes over what this thread holds.
 #[inline]
 pub fn park() -> Parked {
     let bytes = GRANTED_BYTES.get();
-    let mut parked = Parked::default();
+    let mut parked = Parked { memory: Lasting::default(), _medium: None, patience: PATIENCE.get() };
     if bytes > FREE_BYTES {
-        let medium = (bytes <= MEDIUM_BYTES).then(|| {
+        parked._medium = (bytes <= MEDIUM_BYTES).then(|| {
             let mut charge = Charge::none(&PARKED);
             charge.record(bytes);
             charge
         });
-        parked = Parked { memory: Lasting::of(bytes), _medium: medium };
+        parked.memory = Lasting::of(bytes);
     }
     give_back();
     parked
@@ -242,6 +243,7 @@ impl Parked {
     /// Hands the memory to the thread that goes on with the request.
     #[inline]
     pub fn resume(self) {
+        set_patience(self.patience);
         let bytes = self.memory.bytes();
         if bytes > 0 && has_client() {
             GRANTED_BYTES.set(GRANTED_BYTES.get().max(bytes));
@@ -255,7 +257,9 @@ impl Parked {
 
 #[cfg(test)]
 mod tests {
+    use super::super::patience::REFUSAL_TIME;
     use super::*;
+    use std::time::Duration;
 
     fn steps() -> usize {
         with_held(|held| held.permits.len())
@@ -275,6 +279,21 @@ mod tests {
         parked.resume();
         assert!(reserve(BYTES) && steps() == 0);
         assert_eq!(park().memory.bytes(), BYTES);
+    }
+
+    #[test]
+    fn a_parked_request_remembers_how_long_it_has_waited() {
+        let work = Work::begin_unnamed();
+        let mut patience = Patience::NEW;
+        patience.wait(REFUSAL_TIME / 4, 0, 0);
+        set_patience(patience);
+        let parked = park();
+        drop(work);
+        let _work = Work::begin_unnamed();
+        let time_left = || PATIENCE.get().wait(Duration::ZERO, 0, 0);
+        assert_eq!(time_left(), Some(REFUSAL_TIME));
+        parked.resume();
+        assert_eq!(time_left(), Some(REFUSAL_TIME * 3 / 4));
     }
 
     #[test]
