@@ -229,23 +229,24 @@ impl<'a> Derived<'a> {
             risks.push((restores.clone(), "a trigger that writes it is younger than the mistake"));
         }
 
-        let is_read = |at: usize| {
-            let column = &source.column(at).name;
-            own.iter().any(|it| triggers::fires_on(it, "update") && triggers::passes_on(it, column))
-        };
+        let on_update = Vec::from_iter(own.iter().filter(|it| triggers::fires_on(it, "update")));
+        let is_read =
+            Vec::from_iter((0..source.table.columns.len()).map(|at| {
+                on_update.iter().any(|it| triggers::passes_on(it, &source.column(at).name))
+            }));
         // A table to which the entries have only added rows is a record of what has happened.
         let is_record = staged.is_some_and(|it| it.difference.inserted == it.difference.rows())
             && triggers::only_append(before, name);
         if difference.updated > 0
             && !is_record
-            && source.columns.iter().any(|at| difference.changed[*at] && is_read(*at))
+            && source.columns.iter().any(|at| difference.changed[*at] && is_read[*at])
             && self.has_fired(source, name, state)?
         {
             risks.push((restores.clone(), "a trigger has written it from the wrong values since"));
         }
 
         // The restored row keeps such a write, which the trigger has seen only with wrong values.
-        let sees_damage = |it: Meeting| is_read(it.column);
+        let sees_damage = |it: Meeting| is_read[it.column];
         if difference.journal_bytes.is_some()
             && !is_record
             && history.of(source.table, &source.key, true)?.has_interleaved(&sees_damage)?

@@ -313,14 +313,14 @@ impl Writes<'_> {
     }
 
     /// Whether these writes to one row have one of another entry between two listed ones.
-    fn has_gap(&self, writes: &[(u64, u64, u64)]) -> bool {
+    fn has_unlisted_between(&self, writes: &[(u64, u64, u64)]) -> bool {
         let is_listed = writes.iter().map(|it| self.history.entries.contains(it.2));
         is_listed.skip_while(|it| !it).skip_while(|it| *it).any(|it| it)
     }
 
     /// Whether a write that `matters` lies between two listed ones under this key.
     pub fn is_interleaved(&self, key: &Row, matters: &Matters<'_>) -> io::Result<bool> {
-        if !self.has_gap(self.find(key)) {
+        if !self.has_unlisted_between(self.find(key)) {
             return Ok(false);
         }
         let mut damaged = vec![false; self.width];
@@ -341,7 +341,7 @@ impl Writes<'_> {
 
     /// Like `is_interleaved`, for any row.
     pub fn has_interleaved(&self, matters: &Matters<'_>) -> io::Result<bool> {
-        for writes in self.rows().filter(|it| self.has_gap(it)) {
+        for writes in self.rows().filter(|it| self.has_unlisted_between(it)) {
             if self.is_interleaved(&self.key_at(&writes[0])?, matters)? {
                 return Ok(true);
             }
