@@ -10,7 +10,7 @@
 //! transactions skip the queues, because the writes in those may be waiting for their write lock.
 
 use super::budget;
-use super::semaphore::{CLIENT, Kind};
+use super::semaphore::{CLIENT, IS_URGENT, Kind, PATIENCE};
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -70,10 +70,11 @@ thread_local! {
 /// writes have not ended in time.
 ///
 /// The memory may be held by the request that waits for this very statement. So a statement goes on
-/// without it, and one of the log (`is_logged`) waits only for other large writes. A client waits
-/// for those as in any other queue.
+/// without it. One of the log (`is_logged`) waits only for other large writes, and so does one that
+/// holds a lock and has waited long already. A client waits for those as in any other queue.
 pub fn begin_large_write(bytes: usize, is_logged: bool) -> bool {
-    let for_memory = if is_logged { Duration::ZERO } else { LARGE_WRITE_WAIT_MAX };
+    let is_hurried = is_logged || IS_URGENT.get() && PATIENCE.get().stays();
+    let for_memory = if is_hurried { Duration::ZERO } else { LARGE_WRITE_WAIT_MAX };
     let wait_for_turn = || match CLIENT.get() {
         Some(_) if !is_logged => LARGE_WRITES.enter(),
         _ => LARGE_WRITES.enter_within(LARGE_WRITE_WAIT_MAX - for_memory),
@@ -90,6 +91,11 @@ pub fn begin_large_write(bytes: usize, is_logged: bool) -> bool {
         }
         !permits.is_empty()
     })
+}
+
+/// Whether others may be waiting for this thread: for its lock, or for its turn as a large write.
+pub(super) fn is_awaited() -> bool {
+    IS_URGENT.get() || WRITING.with_borrow(|permits| !permits.is_empty())
 }
 
 pub fn end_large_write() {

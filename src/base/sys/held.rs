@@ -8,14 +8,16 @@
 //! passed, it holds nothing of the large share, so those inside always find room to finish. A
 //! thread without a client, such as the applier, is never refused.
 
-use super::admission::{LARGE_RESULTS_MAX, PERMIT_WAIT_MAX};
+use super::admission::{self, LARGE_RESULTS_MAX, PERMIT_WAIT_MAX};
 use super::budget::{self, Lasting};
 use super::byte_budget::{ByteBudget, Charge};
-use super::patience::Patience;
-use super::semaphore::{CLIENT, Kind, PATIENCE, Permit, Semaphore, set_patience};
+use super::machine::headroom;
+use super::patience::{AWAITED_WAIT_MAX, Patience};
+use super::semaphore::{CLIENT, IS_URGENT, Kind, PATIENCE, Permit, Semaphore, set_patience};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
 /// So much is a part of what every request in progress counts.
 pub const FREE_BYTES: usize = 2 * 1024;
@@ -38,6 +40,7 @@ static FIRST_STEP: Semaphore = Semaphore::of(Kind::Data, LARGE_RESULTS_MAX);
 static URGENT_STEP: Semaphore = Semaphore::of(Kind::Urgent, usize::MAX);
 static FURTHER_STEPS: Semaphore = Semaphore::of(Kind::Data, usize::MAX);
 static DUE_STEPS: Semaphore = Semaphore::of(Kind::Due, usize::MAX);
+static OVERDRAWN_STEPS: Semaphore = Semaphore::of(Kind::Due, usize::MAX);
 
 #[derive(Default)]
 struct Held {
@@ -56,7 +59,6 @@ thread_local! {
     static HOLDS: Cell<bool> = const { Cell::new(false) };
     /// The most that was granted.
     static GRANTED_BYTES: Cell<usize> = const { Cell::new(FREE_BYTES) };
-    static IS_URGENT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// This thread works for a client until the value is dropped.
@@ -165,7 +167,12 @@ fn grow(bytes: usize, is_due: bool) -> bool {
                 if is_due && bytes <= MEDIUM_BYTES {
                     break;
                 }
-                if held.take_step(if is_due { &DUE_STEPS } else { held.gate() }) {
+                let has_grown = match is_due {
+                    true => held.take_step(&DUE_STEPS, PERMIT_WAIT_MAX),
+                    false if admission::is_awaited() => held.take_awaited_step(),
+                    false => held.take_step(held.gate(), PERMIT_WAIT_MAX),
+                };
+                if has_grown {
                     continue;
                 }
                 if is_due {
@@ -201,9 +208,19 @@ impl Held {
         }
     }
 
-    fn take_step(&mut self, gate: &'static Semaphore) -> bool {
+    /// Those who wait for this work may hold the memory that it needs. So once it is too late for a
+    /// refusal, the work exceeds the share, if the machine has room.
+    fn take_awaited_step(&mut self) -> bool {
+        let stays = || PATIENCE.get().stays();
+        self.take_step(self.gate(), if stays() { Duration::ZERO } else { AWAITED_WAIT_MAX })
+            || stays()
+                && headroom::wait_for(STEP_BYTES as u64)
+                && self.take_step(&OVERDRAWN_STEPS, AWAITED_WAIT_MAX)
+    }
+
+    fn take_step(&mut self, gate: &'static Semaphore, wait_max: Duration) -> bool {
         let own = self.lasting.bytes();
-        let Some(permit) = gate.reserve_beside(own, STEP_BYTES, PERMIT_WAIT_MAX) else {
+        let Some(permit) = gate.reserve_beside(own, STEP_BYTES, wait_max) else {
             return false;
         };
         self.permits.push(permit);
@@ -220,13 +237,19 @@ pub struct Parked {
     _medium: Option<Charge>,
     /// The request is refused in time or not at all, however often it is parked.
     patience: Patience,
+    since: Instant,
 }
 
 /// Takes over what this thread holds.
 #[inline]
 pub fn park() -> Parked {
     let bytes = GRANTED_BYTES.get();
-    let mut parked = Parked { memory: Lasting::default(), _medium: None, patience: PATIENCE.get() };
+    let mut parked = Parked {
+        memory: Lasting::default(),
+        _medium: None,
+        patience: PATIENCE.get(),
+        since: Instant::now(),
+    };
     if bytes > FREE_BYTES {
         parked._medium = (bytes <= MEDIUM_BYTES).then(|| {
             let mut charge = Charge::none(&PARKED);
@@ -243,7 +266,7 @@ impl Parked {
     /// Hands the memory to the thread that goes on with the request.
     #[inline]
     pub fn resume(self) {
-        set_patience(self.patience);
+        set_patience(self.patience.after_other_wait(self.since.elapsed()));
         let bytes = self.memory.bytes();
         if bytes > 0 && has_client() {
             GRANTED_BYTES.set(GRANTED_BYTES.get().max(bytes));
@@ -259,7 +282,6 @@ impl Parked {
 mod tests {
     use super::super::patience::REFUSAL_TIME;
     use super::*;
-    use std::time::Duration;
 
     fn steps() -> usize {
         with_held(|held| held.permits.len())
@@ -293,7 +315,17 @@ mod tests {
         let time_left = || PATIENCE.get().wait(Duration::ZERO, 0, 0);
         assert_eq!(time_left(), Some(REFUSAL_TIME));
         parked.resume();
-        assert_eq!(time_left(), Some(REFUSAL_TIME * 3 / 4));
+        assert!(time_left() <= Some(REFUSAL_TIME * 3 / 4) || PATIENCE.get().stays());
+    }
+
+    #[test]
+    fn the_holder_of_a_lock_that_has_stayed_gets_memory_that_those_behind_it_hold() {
+        static BEHIND: Semaphore = Semaphore::of(Kind::Due, 1);
+        let _all = BEHIND.reserve(budget::get().total_bytes, Duration::ZERO).expect("it is due");
+        let _work = Work::begin_unnamed();
+        set_patience(Patience::NEW.after_other_wait(REFUSAL_TIME));
+        set_urgent(true);
+        assert!(reserve(2 * STEP_BYTES) && steps() == 2);
     }
 
     #[test]

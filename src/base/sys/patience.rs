@@ -11,6 +11,8 @@ pub const REFUSAL_TIME: Duration = Duration::from_secs(4);
 const PERIODS: u64 = 15;
 /// Work that has stayed times out after this, so that no stall lasts for ever.
 pub const WAIT_MAX: Duration = Duration::from_secs(120);
+/// Work for which others wait stands in one queue only until the decision has been made.
+pub const AWAITED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// What a request has seen in all the queues in which it has waited.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +37,16 @@ impl Patience {
         (stays && self.waited < WAIT_MAX).then(|| WAIT_MAX - self.waited)
     }
 
+    /// After a wait of `time` for something else, such as a lock, a refusal may be too late too.
+    #[must_use]
+    pub fn after_other_wait(mut self, time: Duration) -> Patience {
+        if self.stays.is_none() {
+            self.waited = REFUSAL_TIME.min(self.waited + time);
+            self.stays = (self.waited == REFUSAL_TIME).then_some(true);
+        }
+        self
+    }
+
     /// Whether the time for a refusal has passed without one.
     pub fn stays(&self) -> bool {
         self.stays == Some(true)
@@ -55,6 +67,13 @@ mod tests {
             assert_eq!(patience.wait(3 * SECOND, 0, ahead), None);
             assert_eq!(patience.wait(Duration::ZERO, 100, 0), None, "it waits in no other queue");
         }
+    }
+
+    #[test]
+    fn a_wait_for_a_lock_brings_the_decision_nearer_or_lets_the_work_stay() {
+        let left = |time| Patience::NEW.after_other_wait(time).wait(Duration::ZERO, 0, 0);
+        assert_eq!(left(SECOND), Some(3 * SECOND));
+        assert_eq!(left(500 * SECOND), Some(WAIT_MAX - REFUSAL_TIME));
     }
 
     #[test]

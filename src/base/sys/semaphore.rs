@@ -26,6 +26,8 @@ thread_local! {
     pub(super) static CLIENT: Cell<Option<u64>> = const { Cell::new(None) };
     /// How that work has waited so far.
     pub(super) static PATIENCE: Cell<Patience> = const { Cell::new(Patience::NEW) };
+    /// Whether others wait for a lock of that work.
+    pub(super) static IS_URGENT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The work of this thread's client has waited like this already.
@@ -116,6 +118,8 @@ impl Semaphore {
     ) -> Option<Permit> {
         let mut patience = PATIENCE.get();
         let is_refusable = self.kind != Kind::Due;
+        let is_awaited = is_refusable && IS_URGENT.get();
+        let wait_max = if is_awaited { wait_max.min(patience::AWAITED_WAIT_MAX) } else { wait_max };
         let permit = self.acquire(own, bytes, wait_max, is_refusable.then_some(&mut patience));
         set_patience(patience);
         permit
