@@ -169,7 +169,7 @@ fn grow(bytes: usize, is_due: bool) -> bool {
                 }
                 let has_grown = match is_due {
                     true => held.take_step(&DUE_STEPS, PERMIT_WAIT_MAX),
-                    false if admission::is_awaited() => held.take_awaited_step(),
+                    false if admission::is_awaited() => held.take_awaited_step(bytes),
                     false => held.take_step(held.gate(), PERMIT_WAIT_MAX),
                 };
                 if has_grown {
@@ -209,12 +209,13 @@ impl Held {
     }
 
     /// Those who wait for this work may hold the memory that it needs. So once it is too late for a
-    /// refusal, the work exceeds the share, if the machine has room.
-    fn take_awaited_step(&mut self) -> bool {
+    /// refusal, the work exceeds the share, if the machine has room for it to hold `bytes`.
+    fn take_awaited_step(&mut self, bytes: usize) -> bool {
+        let missing = STEP_BYTES.max(bytes - self.covered_bytes);
         let stays = || PATIENCE.get().stays();
         self.take_step(self.gate(), if stays() { Duration::ZERO } else { AWAITED_WAIT_MAX })
             || stays()
-                && headroom::wait_for(STEP_BYTES as u64)
+                && headroom::wait_for(missing as u64)
                 && self.take_step(&OVERDRAWN_STEPS, AWAITED_WAIT_MAX)
     }
 

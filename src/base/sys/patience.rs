@@ -18,12 +18,15 @@ pub const AWAITED_WAIT_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
     waited: Duration,
+    /// The part of `waited` that was spent in no such queue.
+    elsewhere: Duration,
     served: u64,
     stays: Option<bool>,
 }
 
 impl Patience {
-    pub const NEW: Patience = Patience { waited: Duration::ZERO, served: 0, stays: None };
+    pub const NEW: Patience =
+        Patience { waited: Duration::ZERO, elsewhere: Duration::ZERO, served: 0, stays: None };
 
     /// Notes a further wait of `time`, in which `served` others have had their turn, and after
     /// which `ahead` still come first. Returns when to ask again at the latest. `None`: refuse.
@@ -37,14 +40,23 @@ impl Patience {
         (stays && self.waited < WAIT_MAX).then(|| WAIT_MAX - self.waited)
     }
 
-    /// After a wait of `time` for something else, such as a lock, a refusal may be too late too.
+    /// Notes a wait of `time` for something else, such as a lock. The work stays if that leaves too
+    /// little time to see whether its next queue moves.
     #[must_use]
     pub fn after_other_wait(mut self, time: Duration) -> Patience {
         if self.stays.is_none() {
+            self.elsewhere += time;
             self.waited = REFUSAL_TIME.min(self.waited + time);
-            self.stays = (self.waited == REFUSAL_TIME).then_some(true);
+            let is_too_late = self.waited == REFUSAL_TIME || self.elsewhere >= REFUSAL_TIME / 2;
+            self.stays = is_too_late.then_some(true);
         }
-        self
+        Patience { served: if self.stays() { 0 } else { self.served }, ..self }
+    }
+
+    /// Whether the work has stayed and comes straight from a queue, which has limited the number of
+    /// such work. Any number can come back from another wait at once.
+    pub fn keeps_its_place(&self) -> bool {
+        self.stays() && self.served > 0
     }
 
     /// Whether the time for a refusal has passed without one.
@@ -74,6 +86,18 @@ mod tests {
         let left = |time| Patience::NEW.after_other_wait(time).wait(Duration::ZERO, 0, 0);
         assert_eq!(left(SECOND), Some(3 * SECOND));
         assert_eq!(left(500 * SECOND), Some(WAIT_MAX - REFUSAL_TIME));
+        let mut patience = Patience::NEW.after_other_wait(SECOND).after_other_wait(2 * SECOND);
+        assert!(patience.wait(2 * SECOND, 0, 0).is_some(), "one second is too short to judge");
+    }
+
+    #[test]
+    fn work_that_comes_back_from_another_wait_has_no_place_in_a_full_queue() {
+        let mut patience = Patience::NEW;
+        assert!(patience.wait(REFUSAL_TIME, 1, 0).is_some() && patience.keeps_its_place());
+        for before in [Patience::NEW, patience] {
+            let after = before.after_other_wait(REFUSAL_TIME);
+            assert!(after.stays() && !after.keeps_its_place());
+        }
     }
 
     #[test]

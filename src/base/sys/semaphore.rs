@@ -118,8 +118,8 @@ impl Semaphore {
     ) -> Option<Permit> {
         let mut patience = PATIENCE.get();
         let is_refusable = self.kind != Kind::Due;
-        let is_awaited = is_refusable && IS_URGENT.get();
-        let wait_max = if is_awaited { wait_max.min(patience::AWAITED_WAIT_MAX) } else { wait_max };
+        let wait_max =
+            if IS_URGENT.get() { wait_max.min(patience::AWAITED_WAIT_MAX) } else { wait_max };
         let permit = self.acquire(own, bytes, wait_max, is_refusable.then_some(&mut patience));
         set_patience(patience);
         permit
@@ -151,7 +151,8 @@ impl Semaphore {
         let mut ledger = LEDGER.lock();
         let id = ledger.enqueue(claim);
         let mut is_admitted = ledger.admit(id, budget::room_for_claim(own));
-        let must_stay = claim.is_due || patience.as_deref().is_some_and(Patience::stays);
+        let has_place = |it: &Patience| it.keeps_its_place() || it.stays() && IS_URGENT.get();
+        let must_stay = claim.is_due || patience.as_deref().is_some_and(has_place);
         if !is_admitted && (must_stay || !ledger.is_queue_full(id)) {
             // That this owner waits may let another one go on.
             LEDGER_CHANGED.notify_all();
