@@ -236,7 +236,7 @@ impl Held {
 pub struct Parked {
     memory: Lasting,
     _medium: Option<Charge>,
-    /// The request is refused in time or not at all, however often it is parked.
+    /// All waits of the request count towards its refusal, however often it is parked.
     patience: Patience,
     since: Instant,
 }
@@ -316,7 +316,8 @@ mod tests {
         let time_left = || PATIENCE.get().wait(Duration::ZERO, 0, 0);
         assert_eq!(time_left(), Some(REFUSAL_TIME));
         parked.resume();
-        assert!(time_left() <= Some(REFUSAL_TIME * 3 / 4) || PATIENCE.get().stays());
+        let left = time_left().expect("it is not refused");
+        assert!(left <= REFUSAL_TIME * 3 / 4 || PATIENCE.get().stays());
     }
 
     #[test]
