@@ -64,6 +64,8 @@ def the_editor_forgets_a_user_who_signs_out(browser: Browser, server: str, folde
         sign_in(page, "admin")
         for sql in ("SELECT 'private 1'", "SELECT 'private 2'"):
             page.get_by_role("link", name="Query").click()
+            # The old editor and its result stay until the new one is complete.
+            expect(page.locator(".result")).to_have_count(0)
             text.fill(sql)
             press(page, "Run")
             expect(page.locator(".result code")).to_have_text(sql)
