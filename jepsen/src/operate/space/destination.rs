@@ -49,6 +49,11 @@ pub(super) struct Destination {
     pub(super) disk: Option<Disk>,
 }
 
+/// The log index with which the name of a base backup begins.
+fn index_of(base: &Path) -> Option<u64> {
+    base.file_name()?.to_str()?.split('-').next()?.parse().ok()
+}
+
 impl Destination {
     pub(super) fn new(dir: &Path, steps: &[Step]) -> Result<Destination, String> {
         let (mut keys, mut disk) = (serde_json::json!({"continuous": true, "lag": "200ms"}), None);
@@ -81,9 +86,8 @@ impl Destination {
         let files = entries(&self.file(BUCKET).join("bases")).flat_map(|it| entries(&it));
         let mut bases = BTreeMap::new();
         for file in files {
-            let name = file.file_name().unwrap_or_default().to_string_lossy();
-            let index = name.split('-').next().and_then(|it| it.parse().ok());
-            if let Some(index) = index.filter(|_| name.ends_with(".json")) {
+            let is_manifest = file.extension().is_some_and(|it| it == "json");
+            if let Some(index) = index_of(&file).filter(|_| is_manifest) {
                 let is_verified = VERIFIED.iter().any(|it| file.with_extension(it).exists());
                 *bases.entry(index).or_default() |= is_verified;
             }
@@ -91,10 +95,11 @@ impl Destination {
         bases
     }
 
-    /// The number of parts of the newest base backup, complete or not.
-    pub(super) fn newest_parts(&self) -> usize {
-        let bases = entries(&self.file(BUCKET).join("pages")).flat_map(|it| entries(&it));
-        bases.max().map_or(0, |it| entries(&it).count())
+    /// The folder of the newest base backup and its number of parts, unless it is complete.
+    pub(super) fn unfinished_base(&self) -> Option<(PathBuf, usize)> {
+        let newest = entries(&self.file(BUCKET).join("pages")).flat_map(|it| entries(&it)).max()?;
+        let parts = entries(&newest).count();
+        (!self.bases().contains_key(&index_of(&newest)?)).then_some((newest, parts))
     }
 
     fn file(&self, name: &str) -> PathBuf {

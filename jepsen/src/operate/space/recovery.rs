@@ -9,7 +9,7 @@
 //! So a cluster whose live data fits into half of its smallest disk returns by itself to writes,
 //! to equal replicas and to verified backups. Only the fourth state excuses a member from that.
 
-use super::destination::Health;
+use super::destination::{Destination, Health};
 use super::disk::{AMPLE_BYTES, Disk, MIB};
 use super::inventory::Row;
 use super::ledger::Write;
@@ -21,6 +21,7 @@ use crate::machine::entries;
 use crate::operate::{Failure, because, failure};
 use crate::operator;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -230,7 +231,9 @@ impl World {
     pub(super) fn rest(&mut self, seconds: u64) -> Result<(), Failure> {
         // For each disk: its least or most free bytes, whether a job holds some, and the attempts.
         let mut seen = Vec::from_iter(self.disks.values().map(|it| (it.bytes().1, false, 0)));
-        let (began, mut achieved, mut parts) = (Instant::now(), None, 0);
+        let (began, mut achieved) = (Instant::now(), None);
+        // The base backups that were begun since the last complete one.
+        let mut begun = BTreeSet::new();
         while began.elapsed().as_secs() < seconds {
             self.pass(POLL / 8)?;
             let mut has_ended = false;
@@ -248,14 +251,17 @@ impl World {
                 continue;
             }
             let applied = Vec::from_iter(self.nodes.iter().map(|at| self.applied(*at)));
-            // A base backup is staged piece by piece. One that starts over gets no further.
-            parts = parts.max(self.backups.as_ref().map_or(0, |it| it.newest_parts()));
-            let now = Some((applied, parts, self.backups.as_ref().map(|it| it.bases().pop_last())));
+            // A base backup is staged piece by piece, so only each new start is an attempt.
+            let unfinished = self.backups.as_ref().and_then(Destination::unfinished_base);
+            let base = self.backups.as_ref().and_then(|it| it.bases().pop_last());
+            begun.extend(unfinished.clone().map(|(name, _)| (base, name)));
+            begun.retain(|it| it.0 == base);
+            let now = Some((applied, unfinished, base));
             if achieved.is_some() && now != achieved {
                 seen.iter_mut().for_each(|it| it.2 = 0);
             }
             achieved = now;
-            if seen.iter().any(|it| it.2 > ATTEMPTS_MAX) {
+            if begun.len() > ATTEMPTS_MAX || seen.iter().any(|it| it.2 > ATTEMPTS_MAX) {
                 return failure("a job that cannot fit repeats", self.describe_all());
             }
         }
