@@ -144,7 +144,7 @@ pub fn reserve_lasting(bytes: usize) -> bool {
     bytes <= MEDIUM_BYTES || {
         let is_held = reserve(bytes.next_multiple_of(MEDIUM_BYTES));
         if is_held && with_held(|held| !held.permits.is_empty()) {
-            park().resume();
+            park().hand_over();
         }
         is_held
     }
@@ -264,10 +264,15 @@ pub fn park() -> Parked {
 }
 
 impl Parked {
-    /// Hands the memory to the thread that goes on with the request.
+    /// Hands the memory and the time waited to the thread that goes on with the request.
     #[inline]
     pub fn resume(self) {
         set_patience(self.patience.after_other_wait(self.since.elapsed()));
+        self.hand_over();
+    }
+
+    #[inline]
+    fn hand_over(self) {
         let bytes = self.memory.bytes();
         if bytes > 0 && has_client() {
             GRANTED_BYTES.set(GRANTED_BYTES.get().max(bytes));
@@ -318,6 +323,16 @@ mod tests {
         parked.resume();
         let left = time_left().expect("it is not refused");
         assert!(left <= REFUSAL_TIME * 3 / 4 || PATIENCE.get().stays());
+    }
+
+    #[test]
+    fn work_that_has_stayed_keeps_its_place_when_its_memory_becomes_lasting() {
+        let _work = Work::begin_unnamed();
+        let mut patience = Patience::NEW;
+        patience.wait(REFUSAL_TIME, 1, 0);
+        set_patience(patience);
+        assert!(reserve_lasting(MEDIUM_BYTES + 1) && steps() == 0);
+        assert!(PATIENCE.get().keeps_its_place());
     }
 
     #[test]
