@@ -228,6 +228,10 @@ pub fn status(node: &Node, key: &str) -> Value {
     reply.json()
 }
 
+pub fn cluster_id(node: &Node) -> String {
+    status(node, "lineage.cluster").as_str().expect("an ID").to_owned()
+}
+
 pub fn applied(node: &Node) -> u64 {
     status(node, "store.raft.applied_index").as_u64().unwrap_or(0)
 }

@@ -1,5 +1,6 @@
 //! `-apply`: the right cluster, the writes that the archive lacks, and Ctrl-C.
 
+use crate::support::group::cluster_id;
 use crate::support::undo::{ORDERS, Outcome, Shop, command, shop_with_orders};
 use crate::support::{Client, Node, TempDir};
 use serde_json::json;
@@ -157,6 +158,25 @@ fn a_copy_of_the_cluster_needs_by_values_and_an_unrelated_one_other_cluster_too(
         assert_eq!(outcome.status, 0, "{outcome:?}");
         assert_eq!(node.number("SELECT count(*) FROM items"), 3);
     }
+}
+
+#[test]
+fn an_entry_from_before_a_restore_needs_the_id_of_the_earlier_cluster() {
+    let mut shop = shop_with_orders();
+    let index = shop.write(&["DELETE FROM items"]);
+    shop.back_up();
+    let earlier = cluster_id(&shop.node);
+    shop.node.terminate();
+    let dir = shop.dir.path().join("restored");
+    assert_eq!(shop.run(&["restore", &shop.source, dir.to_str().unwrap()], "").status, 0);
+    shop.node = Node::start(&dir, &["-auto-backup", &shop.source]);
+
+    let refused = shop.undo(&index, &["-by-values"]);
+    let names = |it: &str| refused.errors.contains(it);
+    assert!(refused.status == 1 && names("with -cluster ID") && names(&earlier), "{refused:?}");
+    assert!(!names("-to-index"), "{refused:?}");
+    shop.assert_undone(&index, &["-by-values", "-cluster", &earlier]);
+    assert_eq!(shop.node.number("SELECT count(*) FROM items"), 3);
 }
 
 #[test]

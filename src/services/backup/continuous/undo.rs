@@ -109,6 +109,7 @@ impl<'a> Undo<'a> {
                 time::utc_us(end.time_us)
             )));
         }
+        self.refuse_if_older(first)?;
         (self.report)(&format!("Restoring the state before entry {first} ..."));
         self.reach(first - 1)?;
         let before = self.state(Some("before"))?;
@@ -127,6 +128,21 @@ impl<'a> Undo<'a> {
         (self.report)("Restoring the newest state ...");
         self.follow_log(end.index)?;
         self.state(None).map(|_| comparison)
+    }
+
+    /// The state before an entry needs a base backup before it.
+    fn refuse_if_older(&self, index: u64) -> Result<(), BackupError> {
+        let Archived { inventory, cluster, backups } = &self.archived;
+        let oldest = backups.bases.iter().map(|it| it.name.applied.index.0).min();
+        let Some(oldest) = oldest.filter(|it| index <= *it) else { return Ok(()) };
+        let mut text = format!(
+            "entry {index} is not in the archive of cluster {cluster}, which begins after entry {oldest}"
+        );
+        if inventory.catalog.clusters.len() > 1 {
+            text += ". If the cluster was restored since, name the earlier one with -cluster ID:\n";
+            text += &inventory.table();
+        }
+        Err(Failed(text))
     }
 
     /// Gives the script, ready to be read, and what it did in the rehearsal. To be reviewed later,

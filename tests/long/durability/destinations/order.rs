@@ -5,7 +5,7 @@ use crate::support::destinations::{
     verified, wait_for_alarm, with, write,
 };
 use crate::support::fault::Fault;
-use crate::support::group::{Group, status};
+use crate::support::group::{Group, cluster_id};
 use crate::support::{Launch, Node, poll};
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
@@ -178,7 +178,7 @@ fn the_source_of_a_restore_at_the_start_can_name_the_cluster() {
         let ids = [("first", 100), ("second", 1)].map(|(name, rows)| {
             let node = site.stranger(name).start();
             back_up(&node, rows);
-            status(&node, "lineage.cluster").as_str().expect("an ID").to_owned()
+            cluster_id(&node)
         });
         let log = site.rebuild("unsure").spawn().wait_exit().log;
         assert!(ids.iter().all(|id| log.contains(&format!("  cluster={id}"))), "{log}");
@@ -221,10 +221,6 @@ fn the_source_of_a_restore_at_the_start_can_name_the_cluster() {
 
 fn back_up_now(site: &Site, node: &Node) {
     site.run(&["backup-now", &format!("127.0.0.1:{}", node.port())]).expect("a backup");
-}
-
-fn cluster_id(node: &Node) -> String {
-    status(node, "lineage.cluster").as_str().expect("an ID").to_owned()
 }
 
 #[test]
