@@ -56,7 +56,12 @@ use std::path::Path;
 
 /// (10) Whether this call may go on where SQLite fails with this answer.
 pub fn postpones_keys(call: &Call, expected: &[Answer]) -> bool {
-    let errors = ["FOREIGN KEY constraint failed", "foreign key mismatch", "no such table: main."];
+    let errors = [
+        "FOREIGN KEY constraint failed",
+        "foreign key mismatch",
+        "no such table: main.",
+        "no such table: temp.",
+    ];
     call.route == Route::Load
         && call.statements().any(|sql| starts_with_any(sql, &["INSERT", "REPLACE", "DROP TABLE"]))
         && expected.iter().any(|it| errors.iter().any(|text| it.meets(&Answer::failed(text))))
