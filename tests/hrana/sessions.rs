@@ -1,7 +1,7 @@
 //! What a session does below the protocols: turns, its own state, and how transactions end.
 
 use crate::support::Node;
-use crate::support::hrana::{Server, Stream, integer};
+use crate::support::hrana::{LIMIT, Server, Stream, integer};
 use serde_json::{Value, json};
 
 fn sequence(stream: &mut Stream, sql: &str) -> Value {
@@ -161,7 +161,8 @@ fn pragmas_and_counters_last_from_request_to_request() {
 fn triggers_nest_as_deep_in_a_transaction_as_in_the_log() {
     const DEPTH: usize = 990;
     let server = Server::start(&[]);
-    let mut stream = Stream::of(&server.node);
+    // The schema takes seconds of CPU time in one thread, which other tests can starve.
+    let mut stream = Stream::of(&server.node).with_timeout(5 * LIMIT);
     let link = |n| {
         let insert = format!(
             "INSERT INTO t{} VALUES({}new.a)",
