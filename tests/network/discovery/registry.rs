@@ -1,6 +1,6 @@
 //! What both key-value services must give.
 
-use crate::support::group::{Group, LIMIT, status};
+use crate::support::group::{Group, LIMIT, cluster_id, status};
 use crate::support::node::free_port;
 use crate::support::{Launch, TempDir, poll};
 use serde_json::{Value, json};
@@ -82,7 +82,7 @@ pub fn comes_back_after_all_have_moved(service: &dyn Service, mode: &str, config
     group.wait_voters(3);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
-    let cluster = status(group.node(0), "lineage.cluster");
+    let cluster = cluster_id(group.node(0));
     let mut stranger = Launch::new(&group.data(9), &["-node-id=stranger"]);
     stranger.raft_port = group.launches[group.leader()].raft_port;
 
@@ -108,7 +108,7 @@ pub fn comes_back_after_all_have_moved(service: &dyn Service, mode: &str, config
     group.node(3).execute(r#"["INSERT INTO t VALUES(2)"]"#);
     group.assert_equal_copies(&["t"]);
     assert_eq!(group.node(1).number("SELECT sum(x) FROM t"), 3);
-    assert!(cluster.is_string() && status(group.node(2), "lineage.cluster") == cluster);
+    assert_eq!(cluster_id(group.node(2)), cluster);
     assert_eq!(addresses(&stranger).len(), 1);
 }
 

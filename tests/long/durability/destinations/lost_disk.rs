@@ -3,7 +3,7 @@
 use crate::support::destinations::{
     COUNT, LIMIT, Site, back_up, backed_up, continuous, periodic, sealed, write,
 };
-use crate::support::group::{Group, status};
+use crate::support::group::{Group, cluster_id};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, poll};
 use serde_json::json;
@@ -127,7 +127,7 @@ fn a_wiped_first_node_forms_no_cluster_of_its_own() {
         let mut group = Group::start("wiped-first", count, &[]);
         group.wait_voters(count);
         write(group.node(0), 3);
-        let cluster = status(group.node(1), "lineage.cluster");
+        let cluster = cluster_id(group.node(1));
         group.kill(0);
         std::fs::remove_dir_all(group.data(0)).expect("it is there");
         group.node(1).wait_for_log("Connection refused");
@@ -135,7 +135,7 @@ fn a_wiped_first_node_forms_no_cluster_of_its_own() {
         if count == 3 {
             wiped.wait_ready();
             assert_eq!(wiped.number(COUNT), 3);
-            assert_eq!(status(&wiped, "lineage.cluster"), cluster);
+            assert_eq!(cluster_id(&wiped), cluster);
         } else {
             poll("the claim", LIMIT, || group.data(0).join("claimed").exists().then_some(()));
             assert!(!is_ready(&wiped));
