@@ -7,6 +7,7 @@ Two clusters run. First one of them gets each kind of load. Then they take turns
 so the processor time of the three nodes for one write says more about the costs than the writes per second. At the end, the copies of
 each cluster must agree.
 """
+import contextlib
 import os
 import statistics
 import tempfile
@@ -26,7 +27,6 @@ class Subject(Cluster):
         os.mkdir(os.path.join(folder, name))
         super().__init__(joining(numbered(server, os.path.join(folder, name), 3, flags)))
         self.server, self.name, self.results = server, name, {}
-        self.start()
 
     def measure(self, connections, seconds):
         before = sum(node.cpu_seconds() for node in self.nodes)
@@ -50,9 +50,9 @@ def main():
     parser.add_argument("--seconds", type=int, default=5)
     parser.add_argument("--rounds", type=int, default=4)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as running:
         key = cluster_key(options.server, folder)
-        clusters = [Subject(options.server, folder, "plain", []), Subject(options.server, folder, "key", key)]
+        clusters = [running.enter_context(Subject(options.server, folder, name, flags)) for name, flags in (("plain", []), ("key", key))]
         clusters[0].measure_all(options.seconds)
         for connections in (1, 64):
             for _ in range(options.rounds):
