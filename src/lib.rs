@@ -16,7 +16,8 @@
 //! | `src/import` | `read`, `plan`, `load` and others | reads CSV, JSON, workbooks and foreign dumps |
 //! | `src/replica` | `cluster`, `coordinator`, `node`, `activity` | membership, the routing of requests, one replica; the simulator |
 //! | `src/transport` | `otlp`, `client`, `net` | connections to HTTP services and between nodes |
-//! | `src/sql` | `apply`, `read`, `session`, `sqlite` and others | SQLite: applies log entries, reads, makes snapshots |
+//! | `src/sql` | `apply`, `read`, `session` and others | applies log entries, reads, makes snapshots |
+//! | `src/sqlite` | `files`, `checksums`, `overlay` and others | SQLite with our patches, and a safe layer over it |
 //! | `src/base` | `auth`, `command`, `config`, `tls`, `telemetry`, `text`, `sys` | users, log entries, flags, the operating system |
 //! | `raft` | | the consensus algorithm and its log files, without SQL, threads or sockets |
 //!
@@ -36,7 +37,7 @@
 //! # What is missing on purpose
 //!
 //! - There is no async runtime.
-//! - `unsafe` is only in `sql`, and around single calls of the C library.
+//! - `unsafe` is only in `sqlite`, and around single calls of the C library.
 //! - The raft crate reads no clock and no random numbers. It starts no thread.
 //! - There is no second copy of the database on disk.
 //! - SQL text is never rewritten. A failed sync is never tried again.

@@ -3,7 +3,7 @@
 #![no_main]
 
 use ferrolite_sql::load::{LoadSource, Upload};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use libfuzzer_sys::fuzz_target;
 use std::sync::OnceLock;
 

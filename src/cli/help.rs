@@ -7,7 +7,7 @@ use ferrolite_base::config;
 use ferrolite_base::config::command_line::print;
 use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::suggest;
-use ferrolite_sql::sqlite::version::sqlite_version;
+use ferrolite_sqlite::version::sqlite_version;
 
 pub(super) const HELP: Command = Command {
     summary: "print this list, or the help of a command",

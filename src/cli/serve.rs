@@ -11,7 +11,7 @@ use ferrolite_base::config::{
 use ferrolite_base::sys::machine::prepare_process;
 use ferrolite_base::sys::thread::{self, OnPanic};
 use ferrolite_base::telemetry::logging::{self, complain};
-use ferrolite_sql::sqlite::version::sqlite_version;
+use ferrolite_sqlite::version::sqlite_version;
 
 pub(super) const COMMAND: Command = Command {
     summary: "run a node",

@@ -27,6 +27,8 @@
 //! - A reading is certain, or it is a question, and a plan with questions stores nothing.
 //! - Data that cannot be imported is reported, never dropped in silence.
 
+#![forbid(unsafe_code)]
+
 mod affinity;
 mod batches;
 mod column;

@@ -54,6 +54,8 @@
 //!   `coordinator::session::claim`
 //! - `node::repair::verify::watch` and `node::repair::verify::agreement`
 
+#![forbid(unsafe_code)]
+
 pub mod activity;
 pub mod cluster;
 pub mod coordinator;

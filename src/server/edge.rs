@@ -16,7 +16,7 @@ use ferrolite_replica::node::startup::open::Lock;
 use ferrolite_replica::node::{Node, NodeHandle, NodeOptions};
 use ferrolite_services::edge::{self, Follower, Source, Upstream};
 use ferrolite_sql::extensions;
-use ferrolite_sql::sqlite::keep_temporary_files_in;
+use ferrolite_sqlite::keep_temporary_files_in;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

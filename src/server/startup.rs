@@ -24,7 +24,7 @@ use ferrolite_services::backup::periodic::Restore;
 use ferrolite_services::backup::rqlite::first_start;
 use ferrolite_services::backup::{continuous, empty_start, lineage};
 use ferrolite_sql::changes::ForkPoint;
-use ferrolite_sql::sqlite::keep_temporary_files_in;
+use ferrolite_sqlite::keep_temporary_files_in;
 use ferrolite_transport::net::Net;
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use std::io;

@@ -42,6 +42,8 @@
 //! (batches of entries) overlap, or if a periodic backup has an earlier term than the one before
 //! it.
 
+#![forbid(unsafe_code)]
+
 pub mod backup;
 pub mod changes;
 pub mod edge;

@@ -3,7 +3,8 @@
 //! This is checked when a database is opened for writing, so that a wrong build never applies an
 //! entry. Fingerprints tell other nodes and backups which SQLite it is.
 
-use crate::sqlite::{Connection, SqliteError};
+use ferrolite_sqlite::version::{sqlite_version, sqlite_version_number};
+use ferrolite_sqlite::{Connection, SqliteError};
 
 /// The parts of the fingerprint of release 0.1.0. They never change.
 const FIRST_PROGRAM: &str = "ferrolite v10.3.0+ferrolite.0.1.0";
@@ -43,9 +44,9 @@ const _: () = assert!(cfg!(target_endian = "little"), "replicas are little-endia
 /// # Errors
 /// What is wrong with the build.
 pub fn check() -> Result<(), String> {
-    let version = rusqlite::version_number();
+    let version = sqlite_version_number();
     if version < SQLITE_VERSION_MIN {
-        return Err(format!("SQLite {} is too old", rusqlite::version()));
+        return Err(format!("SQLite {} is too old", sqlite_version()));
     }
     let options = compile_options()?;
     match OPTIONS_REQUIRED.iter().find(|o| !options.iter().any(|have| have == *o)) {
@@ -72,7 +73,7 @@ pub fn fingerprint() -> Result<String, String> {
 fn describe_sqlite() -> Result<String, SqliteError> {
     let mut options = read_options()?;
     options.retain(|o| !OPTIONS_OF_THE_TOOLCHAIN.iter().any(|t| o.starts_with(t)));
-    Ok(format!("{} {}", rusqlite::version(), options.join(" ")))
+    Ok(format!("{} {}", sqlite_version(), options.join(" ")))
 }
 
 /// What computes results besides our own code, which the feature level covers: SQLite with its
@@ -80,7 +81,7 @@ fn describe_sqlite() -> Result<String, SqliteError> {
 pub fn engine() -> Result<String, SqliteError> {
     let digest = blake3::hash(describe_sqlite()?.as_bytes()).to_hex();
     let libm = if LIBM == FIRST_LIBM { String::new() } else { format!(" libm {LIBM}") };
-    Ok(format!("sqlite {} {} {}-bit{libm}", rusqlite::version(), &digest[..16], usize::BITS))
+    Ok(format!("sqlite {} {} {}-bit{libm}", sqlite_version(), &digest[..16], usize::BITS))
 }
 
 /// The [`engine`] of release 0.1.0.

@@ -35,12 +35,12 @@
 //! SQL runs. SQLite alone would keep the text that it cannot read. So every later reader of the
 //! schema finds the old one: this connection, the readers, and the node after a restart.
 
-use crate::sqlite::files::disk_space;
-use crate::sqlite::{
+use ferrolite_base::sys::machine::disk::TEXT_NO_MAPPINGS;
+use ferrolite_sqlite::files::disk_space;
+use ferrolite_sqlite::{
     Message, SqliteError, code, disk_failed, forget_disk_failure, is_lock_refused, memory,
     temporary_files_fill_disk,
 };
-use ferrolite_base::sys::machine::disk::TEXT_NO_MAPPINGS;
 use raft::Index;
 use std::fs::File;
 use std::io::Read;

@@ -1,4 +1,4 @@
-//! SQLite as a replicated state machine. `build.rs` compiles SQLite with our options and patch.
+//! SQLite as a replicated state machine.
 //!
 //! This crate is internal, and may change in any release. Programs use `ferrolite`.
 //!
@@ -12,7 +12,7 @@
 //! | `apply` | applies log entries; its `mod.rs` explains the flow |
 //! | `read` | the pool of read-only connections for clients' reads |
 //! | `session` | the private overlays on which open transactions run |
-//! | [`space`] | disk space: which writes need it, what happens without it, where transactions spill |
+//! | [`space`] | disk space: which writes need it, and what happens without it |
 //! | [`integrity`] | finds damaged pages, and compares the databases of replicas |
 //! | [`monitor`] | the running statement and whether a long one may commit; slow SQL; the status |
 //! | [`changes`] | reads the list of what has changed, and when each table was last written |
@@ -25,10 +25,10 @@
 //! | [`undo`] | the SQL that reverts the difference between two states |
 //! | [`json`] | results and changes as JSON |
 //! | [`language`] | SQL as text: tokens, statements, quoting, placeholders |
-//! | [`sqlite`] | a safe layer over SQLite's C interface |
+//! | `statement_cache` | prepared statements by their text |
 //!
-//! `writer` uses `apply`, which uses `policy` and `own_table`, and all of them use `sqlite`. `load`
-//! and `transfer` use the writer.
+//! `writer` uses `apply`, which uses `policy` and `own_table`, and all of them use the crate
+//! `ferrolite_sqlite`, which comments call `sqlite`. `load` and `transfer` use the writer.
 //!
 //! An *entry* is a record of the Raft log. An *overlay* is a private copy-on-write view of a
 //! snapshot. A *feature level* is the cluster-wide version of the rules for applying entries.
@@ -38,7 +38,6 @@
 //! - What an entry does depends only on the database and the entry, which carries its time and its
 //!   seed. An entry of an older feature level replays as it did then.
 //! - The applied index is committed together with the changes of its entry.
-//! - No other crate of the program depends on rusqlite.
 //!
 //! # Formats
 //!
@@ -48,8 +47,6 @@
 //! - `own_table::lost_indexes`: no version. Releases up to 0.4.0 ignore it.
 //! - `apply::retries::request_ids`, `apply::retries::client_keys`, `integrity::hash` and
 //!   `backup::options`: version 1.
-//! - `sqlite::checksums::side_file`: `db.sqlite-sums`, version 1. A file of another version is
-//!   replaced.
 //! - `transfer::progress`: version 2. `transfer::delta` needs the feature bit `DELTA`.
 //!
 //! # Code that belongs to a feature level
@@ -66,8 +63,7 @@
 //! - Level 9: the sizes in `ResponseLimit`, the search in `sqlite/c/own_effects.c`, and the texts
 //!   of `command::strict` and `apply::temporary`.
 //!
-//! Each file in `sqlite/patches/` names its level. A patch with a level does nothing until a
-//! connection switches it on, so earlier levels replay as they did.
+//! Each file in `sqlite/patches/` names its level.
 //!
 //! # What could make replicas differ
 //!
@@ -91,6 +87,8 @@
 //! result digest leaves out error texts, returned rows and undone statements, which may differ
 //! between sound replicas.
 
+#![forbid(unsafe_code)]
+
 mod apply;
 pub mod backup;
 pub mod build_check;
@@ -110,11 +108,10 @@ mod read;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
-mod scoped;
 pub mod session;
 mod snapshot;
 pub mod space;
-pub mod sqlite;
+mod statement_cache;
 mod table_info;
 pub mod transfer;
 pub mod undo;
@@ -133,6 +130,10 @@ pub use apply::retries::request_ids::has_expired_ids;
 pub(crate) use apply::statement::{TEXT_MEMORY, TEXT_TOO_LARGE};
 pub use fatal::Fatal;
 pub use ferrolite_base::command::Outcome;
+pub use ferrolite_sqlite::files::disk_space::{
+    DiskSpace, REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES,
+};
+pub use ferrolite_sqlite::pace;
 pub use integrity::hash::{HashSource, LogicalHash};
 pub use integrity::structure::check_structure;
 pub use monitor::status::{DbStatus, FileSpace};
@@ -152,8 +153,6 @@ pub use space::growth::{
 };
 pub use space::overtaking::Obstacle;
 pub use space::shortage::SpaceShortage;
-pub use sqlite::files::disk_space::{DiskSpace, REFUSABLE_BYTES, REFUSABLE_JOURNAL_BYTES};
-pub use sqlite::pace;
 pub use transfer::delta;
 pub use transfer::reader::{SnapshotHeader, SnapshotReader};
 pub use transfer::writer::{Incoming, SnapshotWriter};

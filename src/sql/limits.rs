@@ -1,7 +1,7 @@
 //! SQLite's run-time limits. All nodes share these constants: if a limit fails a statement while an
 //! entry is applied, it must fail it on every node.
 
-use crate::sqlite::{Connection, Limit};
+use ferrolite_sqlite::{Connection, Limit};
 
 /// Longest text, blob or row, in bytes. This also limits the time of one uninterruptible opcode
 /// (`hex(zeroblob(N))`) and its memory: an expression may hold several such values at a time.

@@ -8,11 +8,13 @@ use crate::fatal::Fatal;
 use crate::integrity::checksums;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, Record};
-use crate::sqlite::schema_copies;
-use crate::sqlite::{Access, Connection, PreparedStatement, SqliteError, Step, checking_vfs, code};
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::sys::machine::loans::Loan;
 use ferrolite_base::sys::machine::threads::give_way;
+use ferrolite_sqlite::schema_copies;
+use ferrolite_sqlite::{
+    Access, Connection, PreparedStatement, SqliteError, Step, checking_vfs, code,
+};
 use raft::Index;
 use std::cell::RefCell;
 use std::path::Path;

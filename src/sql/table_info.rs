@@ -5,8 +5,8 @@
 //! name, SQLite takes the table, and the query fails.
 
 use crate::language::quote::literal;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError};
 
 /// A column of a table.
 pub struct Column {

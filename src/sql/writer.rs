@@ -21,12 +21,12 @@ use crate::own_table::record::{self, Record};
 use crate::policy::clock;
 use crate::read::pool::Readers;
 use crate::space::shortage::SpaceShortage;
-use crate::sqlite::files::disk_space;
-use crate::sqlite::wal::squash::Wal;
-use crate::sqlite::{self, Access, Connection};
 use crate::{build_check, limits};
 use ferrolite_base::command::{Command, Outcome, Settings};
 use ferrolite_base::sys::machine::memory;
+use ferrolite_sqlite::files::disk_space;
+use ferrolite_sqlite::wal::squash::Wal;
+use ferrolite_sqlite::{Access, Connection};
 use raft::{ClusterId, Index, LogId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl Writer {
         agree: impl Fn(LogId) -> Result<(), E>,
     ) -> Result<Writer, E> {
         let within = |fatal: Fatal| fatal.or_bad_header(path).within(path);
-        if !sqlite::memory::install() {
+        if !ferrolite_sqlite::memory::install() {
             return Err(
                 within(Fatal::new("SQLite was in use before its memory was limited")).into()
             );
@@ -105,7 +105,7 @@ impl Writer {
         }
         let connection = connect(path).map_err(within)?;
         let found = Record::read(&connection, options.cluster).map_err(within)?;
-        sqlite::schema_copies::note(connection.schema_bytes());
+        ferrolite_sqlite::schema_copies::note(connection.schema_bytes());
         agree(found.as_ref().map_or(LogId::default(), |record| record.applied))?;
         let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
             .map_err(within)?;
@@ -238,7 +238,7 @@ impl Writer {
         let mut outcomes = Vec::with_capacity(entries.len());
         let before = self.applied().id.index;
         self.applier.digests.clear();
-        if sqlite::schema_copies::crowd_out_writes()
+        if ferrolite_sqlite::schema_copies::crowd_out_writes()
             && let Some(readers) = self.readers()
         {
             readers.renew_connections();
@@ -524,8 +524,8 @@ fn first_needing_extensions(entries: &[(LogId, Item)]) -> Option<Index> {
 /// Opens a connection that has changed nothing yet, and changes nothing when it is closed.
 fn connect(path: &Path) -> Result<Connection, Fatal> {
     let failed = |error| Fatal::sqlite("opening", &error);
-    let connection =
-        Connection::open(path, Access::ReadWrite, Some(sqlite::vfs_name())).map_err(failed)?;
+    let connection = Connection::open(path, Access::ReadWrite, Some(ferrolite_sqlite::vfs_name()))
+        .map_err(failed)?;
     connection.set_checkpoint_on_close(false).map_err(failed)?;
     connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
     limits::set_all(&connection, 1);

@@ -6,8 +6,8 @@
 //! includes them. It also prints the resident memory of the process.
 
 use ferrolite_base::command::{Action, Command, Parameter, Request, RequestId, Statement, Value};
-use ferrolite_sql::sqlite::{Access, Connection};
 use ferrolite_sql::{Item, Writer, WriterOptions};
+use ferrolite_sqlite::{Access, Connection};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 use std::time::Instant;

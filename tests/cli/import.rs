@@ -6,7 +6,7 @@
 //! writes.
 
 use crate::support::{Launch, TempDir, poll};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::{self, File};

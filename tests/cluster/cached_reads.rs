@@ -4,7 +4,7 @@ use crate::support::databases::{load, made};
 use crate::support::group::{Group, LIMIT, execute_until_done};
 use crate::support::http::Client;
 use crate::support::{Rng, poll, seeds};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 const ROWS: u64 = 200;

@@ -9,7 +9,7 @@ use crate::support::group::{
     Group, LIMIT, PATIENT, applied, execute_until_done, local_rows, query, status,
 };
 use crate::support::{Node, poll};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::json;
 use std::io::Write;
 use std::net::TcpStream;

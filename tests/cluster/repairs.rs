@@ -6,7 +6,7 @@ use crate::cluster::snapshots::{falsify, plan_fault, verify};
 use crate::support::fault::Fault;
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows};
 use crate::support::{TempDir, poll};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -224,7 +224,7 @@ fn a_second_node_with_another_clock_batching_and_a_restart_has_the_same_database
     let reader = std::thread::spawn({
         let stop = stop.clone();
         move || {
-            use ferrolite_sql::sqlite::{Access, Connection};
+            use ferrolite_sqlite::{Access, Connection};
             let memory = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)
                 .expect("memory opens");
             while !stop.load(std::sync::atomic::Ordering::Relaxed) {
@@ -516,7 +516,7 @@ fn the_step_limit_ends_a_write_at_the_same_step_whatever_was_prepared_before() {
 }
 
 /// Prevents: a binary that is linked to the math functions of the machine's C library (see
-/// `src/sql/sqlite/functions/math.rs`). Their last bits differ between machines.
+/// `src/sqlite/functions/math.rs`). Their last bits differ between machines.
 #[test]
 fn the_binary_uses_its_own_logarithm_and_power_functions() {
     let dir = crate::support::TempDir::new("mathematics");

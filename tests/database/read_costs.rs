@@ -8,8 +8,8 @@
 use crate::support::is_alone;
 use ferrolite_base::command::{Column, Parameter, Request, ResultSink, Statement, Value, ValueRef};
 use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
-use ferrolite_sql::sqlite::{Access, Connection};
 use ferrolite_sql::{ReaderOptions, Readers};
+use ferrolite_sqlite::{Access, Connection};
 use std::hint::black_box;
 use std::time::Instant;
 

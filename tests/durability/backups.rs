@@ -6,7 +6,7 @@
 use crate::support::group::{LIMIT, STEADY};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, TempDir, databases, poll};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;

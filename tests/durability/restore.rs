@@ -3,7 +3,7 @@
 use crate::support::fault::shift_clock;
 use crate::support::{Launch, Node, TempDir, poll};
 use ferrolite_base::text::time::utc_us;
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;

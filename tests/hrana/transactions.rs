@@ -2,7 +2,7 @@
 
 use crate::support::hrana::{Server, execute, open_transactions};
 use crate::support::{Node, Reply};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::json;
 
 pub fn post(node: &Node, path: &str, body: &str) -> Reply {

@@ -52,7 +52,7 @@ class Archives(Case):
         def stacks():
             return run("gdb", "-batch", "-p", node.pid, "-ex", "thread apply all bt")
 
-        frames = re.compile(r"sqlite3VdbeExec.*\n(#.*\n)*#.*ferrolite_sql(\[\w+\])?::")
+        frames = re.compile(r"sqlite3VdbeExec.*\n(#.*\n)*#.*ferrolite_sql(ite)?(\[\w+\])?::")
         until("frames of Rust below SQLite", lambda: frames.search(stacks()))
 
     def test_licences_are_included(self):

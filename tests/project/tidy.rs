@@ -199,8 +199,8 @@ const MAY_READ_VARIABLES: &[&str] = &[
     "src/services/backup/storage",
     "src/services/backup/warnings",
     "src/services/edge/upstream",
-    "src/sql/build",
-    "src/sql/sqlite/files/temp_dir",
+    "src/sqlite/build",
+    "src/sqlite/files/temp_dir",
     "src/transport/client/proxy",
 ];
 

@@ -4,7 +4,7 @@
 #![cfg(test)]
 #![allow(dead_code)]
 
-#[path = "../../src/sql/sqlite/checksums/arena/mod.rs"]
+#[path = "../../src/sqlite/checksums/arena/mod.rs"]
 mod arena;
 #[path = "../support/rng.rs"]
 mod rng;

@@ -1,7 +1,7 @@
 //! Database files that clients send.
 
 use super::{Node, Reply};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use std::time::Duration;
 
 /// The longest time for a load, far above the required time.

@@ -4,7 +4,7 @@ use crate::support::group::{Group, status};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, TempDir, poll};
 use ferrolite_base::text::time::utc_us;
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;

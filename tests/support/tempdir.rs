@@ -10,7 +10,7 @@ impl TempDir {
     pub fn new(name: &str) -> TempDir {
         // Tests share a process. If one of them opened a file with rusqlite before the allocator
         // was installed, the library could open no database in the others.
-        ferrolite_sql::sqlite::memory::install();
+        ferrolite_sqlite::memory::install();
         TempDir(Scratch::named(name))
     }
 

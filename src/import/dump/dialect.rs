@@ -7,7 +7,7 @@
 
 use super::shape::{has, has_any, shape};
 use super::statements::{IsCommand, Statements};
-use ferrolite_sql::language::syntax::SyntaxChecker;
+use ferrolite_sqlite::syntax::SyntaxChecker;
 use std::collections::HashSet;
 use std::io::{self, BufRead};
 

@@ -7,8 +7,8 @@
 use super::shape::{OPENING_BYTES_MAX, has, has_any, is_word, shape, start};
 use super::statements::{NEXT, Statements};
 use ferrolite_base::text::script::{self, after_comments};
-use ferrolite_sql::language::syntax::SyntaxChecker;
 use ferrolite_sql::language::tokens::{Tokens, pieces};
+use ferrolite_sqlite::syntax::SyntaxChecker;
 
 /// So many lines show whether a text is a table, and so many statements whether it is SQL.
 const SAMPLE: usize = 20;

@@ -1,8 +1,8 @@
 //! Splits a script into statements as SQLite does, in constant memory.
 
 use super::shape::{has, has_any, shape, start};
-use ferrolite_sql::language::syntax::SyntaxChecker;
 use ferrolite_sql::language::tokens::pieces;
+use ferrolite_sqlite::syntax::SyntaxChecker;
 use std::io::{self, BufRead};
 
 /// Only so much of each statement is examined.

@@ -5,7 +5,7 @@ use crate::rng::Rng;
 use crate::{Database, Input, Message, Options, Plan, Spelling, Sql, TableColumn, TableReader};
 use crate::{Target, WriteResult, load};
 use ferrolite_base::command::{Value, ValueRef};
-use ferrolite_sql::sqlite::{Access, Connection, SqliteError, Step};
+use ferrolite_sqlite::{Access, Connection, SqliteError, Step};
 use std::path::Path;
 
 const SEEDS: u64 = 600;

@@ -50,12 +50,12 @@ pub use backup::load::{BootStart, LoadDone, LoadRequest, LoadStart};
 pub use backup::{BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup};
 pub use error::Error;
 pub use ferrolite_sql::language::split::each as split_statements;
-pub use ferrolite_sql::language::syntax::SyntaxChecker;
 pub use ferrolite_sql::load::upload::LoadSource;
 pub use ferrolite_sql::load::{
     ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, file_bytes_max, has_magic,
     is_database, is_joined_database, is_joined_text, is_packed, is_sql, unpacked_start,
 };
+pub use ferrolite_sqlite::syntax::SyntaxChecker;
 pub use ferrolite_transport::net::call::ReadPurpose;
 pub use read::{PermitDone, ReadPermit};
 pub use replica::EdgeView;

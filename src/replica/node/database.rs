@@ -165,7 +165,7 @@ impl DerefMut for Database {
 mod tests {
     use super::*;
     use ferrolite_base::command::{Action, Command, LoadChunk, LoadCommit};
-    use ferrolite_sql::sqlite::{Access, Connection};
+    use ferrolite_sqlite::{Access, Connection};
     use raft::{Index, Term};
 
     /// What an operator recovers by hand may end with a load.

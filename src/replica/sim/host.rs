@@ -8,7 +8,7 @@ use super::{ms, secs, us};
 use crate::node::NodeOptions;
 use crate::node::repair::crash_note;
 use ferrolite_base::sys::clock::simulated::{self, Time};
-use ferrolite_sql::sqlite::HAS_SYNCED;
+use ferrolite_sqlite::HAS_SYNCED;
 use ferrolite_transport::net::Profile;
 use raft::disk::SimDisk;
 use raft::{Incarnation, Member, NodeId, Suffrage};

@@ -16,7 +16,7 @@ use crate::node::startup::retire::FILES_OF_HISTORY;
 use crate::node::{NodeOptions, OpenError, Origin, Store};
 use ferrolite_base::config::Config;
 use ferrolite_base::sys::clock;
-use ferrolite_sql::sqlite::HAS_SYNCED;
+use ferrolite_sqlite::HAS_SYNCED;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use ferrolite_transport::net::{CallError, Calls, Claimant, Service, refuse_non_member};
 use raft::disk::{Disk, SimDisk};

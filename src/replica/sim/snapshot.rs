@@ -82,7 +82,7 @@ impl World {
             post.send(move |world| {
                 if taken.is_ok() {
                     world.vacated += 1;
-                    ferrolite_sql::sqlite::HAS_SYNCED.set(true);
+                    ferrolite_sqlite::HAS_SYNCED.set(true);
                     let travel = world.rng.time(secs(0), secs(1));
                     world.on(at, travel, receive);
                 }
@@ -107,7 +107,7 @@ impl World {
         target.write(bytes).unwrap();
         let incoming = target.finish(checksum).unwrap();
         // That sync was not of the node's database.
-        ferrolite_sql::sqlite::HAS_SYNCED.set(false);
+        ferrolite_sqlite::HAS_SYNCED.set(false);
         let meta = meta_of(meta);
         let post = self.process(at).post.clone();
         let done = Box::new(move |taken: Taken| {
@@ -116,7 +116,7 @@ impl World {
                 if taken.is_ok() {
                     world.snapshots += 1;
                     // The exchange syncs the files without SQLite.
-                    ferrolite_sql::sqlite::HAS_SYNCED.set(true);
+                    ferrolite_sqlite::HAS_SYNCED.set(true);
                 }
                 world.transmit((at, from), Lane::Snapshot, 0, |_| end(taken));
             });

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
     use crate::backup::continuous::testing::{Scratch, storage};
     use crate::backup::storage::{Metadata, Storage};
-    use ferrolite_sql::sqlite::{Access, Connection};
+    use ferrolite_sqlite::{Access, Connection};
     use flate2::Compression;
     use flate2::write::GzEncoder;
     use std::io::Write;

@@ -7,8 +7,8 @@
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use byteorder::{BE, ByteOrder, NativeEndian};
-use ferrolite_sql::sqlite::wal::header::{WalHeader, frame_checksum};
-use ferrolite_sql::sqlite::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
+use ferrolite_sqlite::wal::header::{WalHeader, frame_checksum};
+use ferrolite_sqlite::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
@@ -160,7 +160,7 @@ fn fill(reader: &mut impl Read, out: &mut [u8]) -> io::Result<bool> {
 mod tests {
     use super::*;
     use ferrolite_base::sys::testing::Scratch;
-    use ferrolite_sql::sqlite::{Access, Connection};
+    use ferrolite_sqlite::{Access, Connection};
     use std::fs::OpenOptions;
     use std::path::PathBuf;
 

@@ -41,10 +41,10 @@ use crate::own_table::{self, catalogue};
 use crate::policy::authorizer::{self, Authority};
 use crate::policy::settings::{FLAGS, PragmaSettings};
 use crate::policy::{change_counts, functions, random, shadow, work};
-use crate::sqlite::page_cache::PageCache;
-use crate::sqlite::{Connection, PreparedStatement};
 use ferrolite_base::command::{Command, KeepChanges, Outcome, Settings};
 use ferrolite_base::sys::budget;
+use ferrolite_sqlite::page_cache::PageCache;
+use ferrolite_sqlite::{Connection, PreparedStatement};
 use raft::{ClusterId, Index, LogId};
 
 /// The page cache up to feature level 3, in KiB, and at all levels the memory of a sort. The cache

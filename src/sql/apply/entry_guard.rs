@@ -13,8 +13,8 @@ use crate::policy::authorizer::{self, Authorizer};
 use crate::policy::change_counts::{self, Corrections};
 use crate::policy::random::{self, Random};
 use crate::policy::{clock, grants};
-use crate::scoped::Scoped;
 use ferrolite_base::command::{Action, Batch, Command, Grants, time};
+use ferrolite_sqlite::scoped::Scoped;
 use std::sync::Arc;
 
 pub(crate) struct EntryInputs {

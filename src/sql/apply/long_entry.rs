@@ -1,70 +1,54 @@
 //! A long log entry that is decoded once, so that its bytes can be freed before SQLite runs.
-//!
-//! SQLite needs a NUL behind its SQL. So that this takes no copy either, each long string has one
-//! in its spare capacity.
 
 use super::item::Item;
-use ferrolite_base::command::{Action, Command, Statement};
+use ferrolite_base::command::{Action, Command};
 use ferrolite_base::sys::byte_budget::Charge;
 use ferrolite_base::sys::long_writes::{self, LONG_BYTES};
+use ferrolite_sqlite::Terminated;
 use std::ffi::CStr;
 
 #[derive(Debug)]
 pub struct LongEntry {
-    /// It never changes, so its strings stay where they are.
-    item: Item,
+    item: Terminated<Item>,
     /// The length of its encoding.
     pub(super) bytes: usize,
-    /// The address and the length of each string that has a NUL behind it.
-    terminated: Vec<(usize, usize)>,
     _charge: Charge,
 }
 
 impl LongEntry {
-    pub(super) fn new(mut command: Command, bytes: usize) -> LongEntry {
-        let terminated = match &mut command.action {
-            Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
-                request.statements.iter_mut().filter_map(terminate).collect()
-            }
-            Action::Batch(batch) => {
-                batch.steps.iter_mut().filter_map(|it| terminate(&mut it.statement)).collect()
-            }
-            _ => Vec::new(),
-        };
-        let _charge = long_writes::count_applied(bytes);
-        LongEntry { item: Item::Command(command), bytes, terminated, _charge }
+    pub(super) fn new(command: Command, bytes: usize) -> LongEntry {
+        let item = Terminated::new(Item::Command(command), long_strings);
+        LongEntry { item, bytes, _charge: long_writes::count_applied(bytes) }
     }
 
     pub(super) fn item(&self) -> &Item {
-        &self.item
+        self.item.owner()
     }
 
     /// `None`: `sql` is not one of the long strings of this entry, or contains a NUL.
     pub(super) fn with_nul<'a>(&self, sql: &'a str) -> Option<&'a CStr> {
-        let place = (sql.as_ptr().addr(), sql.len());
-        let (address, length) = *self.terminated.iter().find(|it| **it == place)?;
-        let start = std::ptr::with_exposed_provenance::<u8>(address);
-        // SAFETY: our string is alive at this address, so `sql` borrows it, and it stays unchanged
-        // for 'a. `terminate` has written the byte behind it, and exposed a pointer that covers it.
-        CStr::from_bytes_with_nul(unsafe { std::slice::from_raw_parts(start, length + 1) }).ok()
+        self.item.with_nul(sql)
     }
 }
 
-fn terminate(Statement { sql, .. }: &mut Statement) -> Option<(usize, usize)> {
-    if sql.len() <= LONG_BYTES {
-        return None;
+fn long_strings(item: &mut Item) -> Vec<&mut String> {
+    let Item::Command(command) = item else { return Vec::new() };
+    let is_long = |sql: &&mut String| sql.len() > LONG_BYTES;
+    match &mut command.action {
+        Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
+            request.statements.iter_mut().map(|it| &mut it.sql).filter(is_long).collect()
+        }
+        Action::Batch(batch) => {
+            batch.steps.iter_mut().map(|it| &mut it.statement.sql).filter(is_long).collect()
+        }
+        _ => Vec::new(),
     }
-    sql.reserve_exact(1);
-    sql.push('\0');
-    let address = sql.as_ptr().expose_provenance();
-    sql.pop();
-    Some((address, sql.len()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ferrolite_base::command::Request;
+    use ferrolite_base::command::{Request, Statement};
     use std::sync::Arc;
 
     #[test]

@@ -6,8 +6,8 @@ use crate::apply::observers::schema::StatementInfo;
 use crate::changes::tables::TableSet;
 use crate::fatal::{Fatal, refusal};
 use crate::own_table::catalogue;
-use crate::sqlite::schema_copies;
 use ferrolite_base::command::Outcome;
+use ferrolite_sqlite::schema_copies;
 
 /// Runs `PRAGMA optimize` on all tables, not only on those that this connection happened to
 /// use. Gives SQLite's message if the content is the reason for a failure (for example a value

@@ -24,8 +24,8 @@ use crate::fatal::Fatal;
 use crate::integrity::hash::LogicalHash;
 use crate::load::{LoadSource, Upload};
 use crate::snapshot;
-use crate::sqlite::overlay::JOURNAL_DELETE;
 use ferrolite_base::sys::machine::unnamed::ScratchFile;
+use ferrolite_sqlite::overlay::JOURNAL_DELETE;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 pub use mirror::dump_by_queries;
@@ -62,7 +62,7 @@ pub struct Backup {
 enum Content {
     Pages { stripped: StrippedSnapshot, journal: u8 },
     File(ScratchFile),
-    Text { connection: crate::sqlite::Connection, tables: Vec<String> },
+    Text { connection: ferrolite_sqlite::Connection, tables: Vec<String> },
 }
 
 impl Backup {
@@ -189,7 +189,7 @@ impl Write for AbortableWriter<'_> {
 }
 
 /// Opens a read transaction on a state in which no log entry is half applied.
-fn pin(path: &Path, may_go_on: &MayGoOn) -> Result<crate::sqlite::Connection, Fatal> {
+fn pin(path: &Path, may_go_on: &MayGoOn) -> Result<ferrolite_sqlite::Connection, Fatal> {
     let deadline = Instant::now() + HALF_APPLIED_WAIT_MAX;
     loop {
         may_go_on().map_err(|error| Fatal::new(error.to_string()))?;

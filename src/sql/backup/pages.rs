@@ -15,12 +15,12 @@ use crate::own_table;
 use crate::own_table::extensions::InForce;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::snapshot::SqlPages;
-use crate::sqlite::btree::{Layout, clear_unused};
-use crate::sqlite::freelist::FreePages;
-use crate::sqlite::overlay::{JOURNAL_BYTES, Overlay};
-use crate::sqlite::{Connection, SqliteError, code};
 use ferrolite_base::command::Extensions;
 use ferrolite_base::sys::random;
+use ferrolite_sqlite::btree::{Layout, clear_unused};
+use ferrolite_sqlite::freelist::FreePages;
+use ferrolite_sqlite::overlay::{JOURNAL_BYTES, Overlay};
+use ferrolite_sqlite::{Connection, SqliteError, code};
 use std::io::{self, Write};
 use std::path::Path;
 

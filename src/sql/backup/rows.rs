@@ -6,9 +6,9 @@
 
 use super::{BUFFER_BYTES, MayGoOn};
 use crate::language::quote::{Literals, identifier};
-use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use crate::table_info;
 use ferrolite_base::sys::budget::Lasting;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use std::io::{self, BufWriter, Write};
 
 /// Why something could not be written completely.

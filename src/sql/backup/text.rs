@@ -19,9 +19,9 @@ use crate::language::quote::literal;
 use crate::own_table;
 use crate::policy::authorizer::{RESERVED_TABLE, belongs_to_sqlite};
 use crate::policy::shadow::Names;
-use crate::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::text::quote;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use std::io::{self, Write};
 
 /// Writes the text. `only` names the tables; if it is empty, all tables are written.
@@ -134,8 +134,9 @@ impl Dump<'_, '_> {
     /// Writes a definition and its semicolon. The definition may end in a comment, which must not
     /// hide the semicolon.
     fn statement(&mut self, sql: &str) -> io::Result<()> {
-        let end =
-            ["", "\n", "*/"].into_iter().find(|end| sqlite::is_complete(&format!("{sql}{end};")));
+        let end = ["", "\n", "*/"]
+            .into_iter()
+            .find(|end| ferrolite_sqlite::is_complete(&format!("{sql}{end};")));
         writeln!(self.rows.out, "{sql}{};", end.unwrap_or_default())
     }
 

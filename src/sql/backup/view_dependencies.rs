@@ -2,7 +2,7 @@
 //! view.
 
 use crate::language::quote::identifier;
-use crate::sqlite::{AuthRequest, AuthResponse, Connection, code};
+use ferrolite_sqlite::{AuthRequest, AuthResponse, Connection, code};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! The aggregate and window functions `bit_and`, `bit_or`, `bit_xor` and `any_value`.
 
 use crate::policy::work;
-use crate::sqlite::memory::MemoryCharge;
-use crate::sqlite::{Aggregate, Arguments, SqliteError};
 use ferrolite_base::command::{Value, ValueRef};
+use ferrolite_sqlite::memory::MemoryCharge;
+use ferrolite_sqlite::{Aggregate, Arguments, SqliteError};
 
 const STEPS_PER_INTEGER: usize = 4;
 const COPIED_BYTES_PER_STEP: usize = 64;

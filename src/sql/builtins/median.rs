@@ -1,9 +1,9 @@
 //! The aggregate and window function `median`.
 
 use crate::policy::work;
-use crate::sqlite::memory::MemoryCharge;
-use crate::sqlite::{Aggregate, Arguments, SqliteError};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::memory::MemoryCharge;
+use ferrolite_sqlite::{Aggregate, Arguments, SqliteError};
 
 /// The share of one value in the work of sorting.
 const STEPS_PER_VALUE: usize = 2;

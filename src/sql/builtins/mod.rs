@@ -22,11 +22,11 @@ pub(crate) mod vector_index;
 
 use crate::apply::rules::Rules;
 use crate::policy::{self, work};
-use crate::sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
 use aggregates::{AND, AnyValue, Bits, OR, XOR};
 use ferrolite_base::command::{Extensions, FeatureLevel};
 use ferrolite_base::sys::random;
 use ferrolite_base::tls::digest;
+use ferrolite_sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
 use std::ffi::CStr;
 use variance::{Exact, Rounded, Sums, Variance};
 

@@ -10,8 +10,8 @@
 use super::automaton::Automaton;
 use crate::limits::LIKE_PATTERN_BYTES_MAX;
 use crate::policy::work;
-use crate::sqlite::memory::MemoryCharge;
-use crate::sqlite::{Arguments, SqliteError};
+use ferrolite_sqlite::memory::MemoryCharge;
+use ferrolite_sqlite::{Arguments, SqliteError};
 use regex_lite::{Regex, RegexBuilder};
 use std::borrow::Cow;
 use std::cell::OnceCell;

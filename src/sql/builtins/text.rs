@@ -3,9 +3,9 @@
 //! The hashes are not OpenSSL's, because the configuration of a machine may forbid some of those.
 
 use crate::policy::work;
-use crate::sqlite::memory::MemoryCharge;
-use crate::sqlite::{Arguments, SqliteError};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::memory::MemoryCharge;
+use ferrolite_sqlite::{Arguments, SqliteError};
 use sha2::Digest;
 
 const BYTES_PER_STEP: usize = 4;

@@ -8,9 +8,9 @@
 //! at midnight. A skipped or repeated time has the offset from before the change.
 
 use crate::policy::work;
-use crate::sqlite::memory::MemoryCharge;
-use crate::sqlite::{Arguments, SqliteError};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::memory::MemoryCharge;
+use ferrolite_sqlite::{Arguments, SqliteError};
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};

@@ -4,8 +4,8 @@
 //! difference, and a value that leaves a window is subtracted from them.
 
 use crate::policy::work;
-use crate::sqlite::{Aggregate, Arguments, SqliteError};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Aggregate, Arguments, SqliteError};
 
 const STEPS_PER_VALUE: usize = 4;
 const PARTS_PER_STEP: usize = 32;

@@ -8,9 +8,9 @@
 //! libSQL reads 12.
 
 use crate::policy::work;
-use crate::sqlite::memory::MemoryCharge;
-use crate::sqlite::{Arguments, SqliteError, format_real};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::memory::MemoryCharge;
+use ferrolite_sqlite::{Arguments, SqliteError, format_real};
 use std::borrow::Cow;
 use std::rc::Rc;
 

@@ -12,10 +12,12 @@ use crate::language::quote::{identifier, literal};
 use crate::language::tokens::{self, Token, Tokens};
 use crate::policy::grants;
 use crate::policy::work;
-use crate::sqlite::{Arguments, Connection, PreparedStatement, SqliteError, Step, TableFunction};
 use crate::table_info;
 use ferrolite_base::command::Right;
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{
+    Arguments, Connection, PreparedStatement, SqliteError, Step, TableFunction,
+};
 
 const MARKER: &str = "libsql_vector_idx";
 

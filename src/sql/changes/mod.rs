@@ -14,12 +14,12 @@ use crate::own_table::changes::{
 use crate::own_table::lost_indexes;
 use crate::own_table::record;
 use crate::read::pool::ReadError;
-use crate::sqlite::code;
-use crate::sqlite::{Connection, SqliteError};
 use crate::{Fatal, Readers, Writer, table_info};
 use ferrolite_base::command::KeepChanges;
 use ferrolite_base::command::change::{Changes, ChunkHead};
 use ferrolite_base::sys::held;
+use ferrolite_sqlite::code;
+use ferrolite_sqlite::{Connection, SqliteError};
 use raft::{Index, LogId};
 
 pub use crate::changes::cursor::{Cursor, ListedChange};

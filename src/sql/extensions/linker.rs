@@ -5,7 +5,7 @@
 //! each other. So this module writes an ELF object without code that depends on just the libraries
 //! that belong together.
 
-use crate::sqlite::Library;
+use ferrolite_sqlite::Library;
 use std::path::Path;
 use std::{fs, io};
 

@@ -1,8 +1,8 @@
 //! Loads sets of extensions into the process, each library once.
 
 use super::{files, linker};
-use crate::sqlite::Library;
 use ferrolite_base::command::Extension;
+use ferrolite_sqlite::Library;
 use std::io;
 use std::path::{Path, PathBuf};
 

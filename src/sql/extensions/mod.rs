@@ -26,9 +26,9 @@ mod linker;
 mod loaded;
 
 use crate::builtins;
-use crate::sqlite::{Connection, Function, Library, Message, SqliteError, replaced_collations};
 use ferrolite_base::command::{Extension, Extensions};
 use ferrolite_base::config::ExtensionsConfig;
+use ferrolite_sqlite::{Connection, Function, Library, Message, SqliteError, replaced_collations};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

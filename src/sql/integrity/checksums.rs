@@ -3,19 +3,19 @@
 //! `SQLITE_IOERR_DATA`.
 
 use crate::fatal::Fatal;
-use crate::sqlite::checksums::side_file::{self, Table, UNKNOWN};
-use crate::sqlite::checksums::wal_file::{self, WalFile};
-use crate::sqlite::checksums::{LAST_DAMAGED, PageChecksums, Paths, sum_of};
-use crate::sqlite::pages::PageReader;
-use crate::sqlite::{Access, Connection, SqliteError, Step, checking_vfs, code};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::checksums::side_file::{self, Table, UNKNOWN};
+use ferrolite_sqlite::checksums::wal_file::{self, WalFile};
+use ferrolite_sqlite::checksums::{LAST_DAMAGED, PageChecksums, Paths, sum_of};
+use ferrolite_sqlite::pages::PageReader;
+use ferrolite_sqlite::{Access, Connection, SqliteError, Step, checking_vfs, code};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-pub(crate) use crate::sqlite::checksums::SUFFIX;
+pub(crate) use ferrolite_sqlite::checksums::SUFFIX;
 
 /// So much is read at once, and from one snapshot.
 const PORTION_BYTES: u32 = 256 * 1024;

@@ -5,8 +5,8 @@
 //! covers the written values (`sqlite::additions::written`). Rows that nobody writes need the
 //! content hash (`hash`).
 
-use crate::sqlite::WriteHashes;
 use ferrolite_base::command::FeatureLevel;
+use ferrolite_sqlite::WriteHashes;
 use raft::Index;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,8 +6,8 @@
 
 use crate::language::quote::identifier;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, SqliteError, Step};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Connection, SqliteError, Step};
 use std::fmt::Write;
 
 /// A 128-bit hash of everything that [`logical_dump`] would write. For comparing replicas, not

@@ -3,12 +3,12 @@
 
 use crate::fatal::Fatal;
 use crate::own_table::record;
-use crate::sqlite::checksums::wal_file::WalFile;
-use crate::sqlite::checksums::{KEEPS_DAMAGED_FRAMES, Paths, side_file, sum_of};
-use crate::sqlite::overlay::Overlay;
-use crate::sqlite::wal::squash::Wal;
-use crate::sqlite::{SqliteError, WAL_HEADER_BYTES, code};
 use crate::writer::Writer;
+use ferrolite_sqlite::checksums::wal_file::WalFile;
+use ferrolite_sqlite::checksums::{KEEPS_DAMAGED_FRAMES, Paths, side_file, sum_of};
+use ferrolite_sqlite::overlay::Overlay;
+use ferrolite_sqlite::wal::squash::Wal;
+use ferrolite_sqlite::{SqliteError, WAL_HEADER_BYTES, code};
 use raft::Index;
 use std::collections::BTreeMap;
 use std::fs::File;

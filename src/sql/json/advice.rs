@@ -7,10 +7,10 @@ use crate::limits::{
     COLUMNS_MAX, COMPOUND_SELECT_MAX, ENTRY_RESULT_BYTES_MAX, LIKE_PATTERN_BYTES_MAX,
     SQL_BYTES_MAX, TRIGGER_DEPTH_MAX, VALUE_BYTES_MAX, VARIABLES_MAX,
 };
-use crate::sqlite::memory::STATEMENT_BYTES_MAX;
 use crate::{TEXT_MEMORY, TEXT_READ_MEMORY, TEXT_TOO_LARGE};
 use ferrolite_base::command::value::VALUE_BYTES;
 use ferrolite_base::sys::budget;
+use ferrolite_sqlite::memory::STATEMENT_BYTES_MAX;
 use std::borrow::Cow;
 
 /// The error, followed by its limit if that is one of Ferrolite's own.

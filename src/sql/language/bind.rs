@@ -4,8 +4,8 @@
 //! Any thread.
 
 use crate::language::tokens::{self, Token};
-use crate::sqlite::{PreparedStatement, SqliteError};
 use ferrolite_base::command::Parameter;
+use ferrolite_sqlite::{PreparedStatement, SqliteError};
 use std::collections::HashMap;
 
 /// What a client can do that sends bytes as a string.
@@ -163,8 +163,8 @@ fn name_of(parameter: &Parameter) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sqlite::{Access, Connection, Step};
     use ferrolite_base::command::Value;
+    use ferrolite_sqlite::{Access, Connection, Step};
     use std::path::Path;
 
     fn positional(value: i64) -> Parameter {

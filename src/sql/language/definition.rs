@@ -207,7 +207,7 @@ mod tests {
     /// Fails if a new SQLite resolves an abbreviation differently.
     #[test]
     fn abbreviations_mean_what_they_mean_in_sqlite() {
-        let connection = crate::sqlite::Connection::in_memory().unwrap();
+        let connection = ferrolite_sqlite::Connection::in_memory().unwrap();
         connection.execute("CREATE TABLE t(a, id); INSERT INTO t VALUES('x', 7)").unwrap();
         let abbreviations = |name: &'static str| (1..=name.len()).map(move |end| &name[..end]);
         for key in FTS5_OPTIONS.into_iter().flat_map(abbreviations) {

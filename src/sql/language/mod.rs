@@ -1,7 +1,6 @@
-//! Helpers for SQL text. `tokens` is the lexer, `split` separates statements, `syntax` checks them,
-//! `quote` writes names and literals, and `bind` matches parameters to placeholders.
-//! `definition` parses the head of CREATE, DROP and ALTER, and `pragma` parses a PRAGMA. `target`
-//! finds the table of a write.
+//! Helpers for SQL text. `tokens` is the lexer, `split` separates statements, `quote` writes names
+//! and literals, and `bind` matches parameters to placeholders. `definition` parses the head of
+//! CREATE, DROP and ALTER, and `pragma` parses a PRAGMA. `target` finds the table of a write.
 
 pub(crate) mod bind;
 pub use bind::ADVICE_BYTES;
@@ -9,6 +8,5 @@ pub mod definition;
 pub mod pragma;
 pub mod quote;
 pub mod split;
-pub mod syntax;
 pub mod target;
 pub mod tokens;

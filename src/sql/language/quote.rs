@@ -1,17 +1,14 @@
 //! Quotes names and values for SQL.
 
-use crate::sqlite::{Connection, PreparedStatement, SqliteError};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError};
 use std::io::{self, Write};
+
+pub use ferrolite_sqlite::quote::identifier;
 
 /// A text as a string literal.
 pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
-}
-
-/// The name of a table, a column or the like.
-pub fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// Writes values so that SQLite reads exactly the same ones.

@@ -126,7 +126,6 @@ impl Statement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::ffi::CString;
 
     #[test]
     fn a_line_break_does_not_end_a_statement() {
@@ -187,9 +186,10 @@ mod tests {
             let found = statements(text);
             assert_eq!(found.len(), count, "{text}: {found:?}");
             for statement in found {
-                let whole = CString::new(format!("{statement}\n;")).unwrap();
-                // SAFETY: the text ends with a NUL.
-                let is_complete = unsafe { rusqlite::ffi::sqlite3_complete(whole.as_ptr()) } != 0;
+                let is_complete = ferrolite_sqlite::is_complete(&format!(
+                    "{statement}
+;"
+                ));
                 assert!(is_complete || statement.contains("'open"), "{statement}");
             }
         }

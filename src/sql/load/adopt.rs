@@ -4,12 +4,12 @@
 use super::assemble::{FILE, remove};
 use super::error::LoadError;
 use super::{LoadSource, Upload, dump_file, outbox_streams};
-use crate::sqlite::{Access, Connection};
 use crate::transfer::swap::{dir_of, settle};
 use crate::transfer::writer::Incoming;
 use crate::{Writer, extensions, own_table};
 use ferrolite_base::command::{Action, Command, Settings};
 use ferrolite_base::sys::clock;
+use ferrolite_sqlite::{Access, Connection};
 use raft::{LogId, Term};
 use std::fs::File;
 use std::os::unix::fs::FileExt;

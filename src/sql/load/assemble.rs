@@ -7,11 +7,11 @@ use crate::apply::retries::request_ids;
 use crate::fatal::Fatal;
 use crate::integrity::digest::Digest;
 use crate::own_table::record::{self, EntryProgress, Record};
-use crate::sqlite::{self, Access, Connection};
 use crate::transfer::swap::{dir_of, remove_database, settle, step};
 use crate::transfer::writer::Incoming;
 use crate::{Item, Writer, own_table};
 use ferrolite_base::command::{Action, Command, LoadCommit, Outcome, time};
+use ferrolite_sqlite::{Access, Connection};
 use raft::LogId;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -113,7 +113,8 @@ impl Writer {
         // Our VFS writes in portions. The keys of clients may take a gigabyte, and one sync of that
         // would hold up the Raft log.
         let connection =
-            Connection::open(path, Access::ReadWrite, Some(sqlite::vfs_name())).map_err(failed)?;
+            Connection::open(path, Access::ReadWrite, Some(ferrolite_sqlite::vfs_name()))
+                .map_err(failed)?;
         // Nothing else opens this file, so its WAL needs no index file. It is synced once at the
         // end, and made again after a crash.
         let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY; \

@@ -3,7 +3,7 @@
 use super::upload::CHECK_TIME_MAX;
 use crate::Fatal;
 use crate::space::disk::SpaceError;
-use crate::sqlite::{SqliteError, code};
+use ferrolite_sqlite::{SqliteError, code};
 use std::io;
 use std::path::PathBuf;
 

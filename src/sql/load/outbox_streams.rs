@@ -6,7 +6,7 @@
 use crate::apply::retries::outbox::{ROWS, VALUE_BYTES_MIN};
 use crate::fatal::Fatal;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Access, Connection, SqliteError};
+use ferrolite_sqlite::{Access, Connection, SqliteError};
 use std::path::Path;
 
 const TABLE: &str = "_ferrolite_restored_outbox_streams";

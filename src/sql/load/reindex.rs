@@ -10,8 +10,8 @@ use super::error::{LoadError, invalid};
 use crate::builtins::vector_index;
 use crate::language::quote::identifier;
 use crate::language::tokens::{self, Token, Tokens};
-use crate::sqlite::{Connection, SqliteError, code};
 use crate::table_info::{self, EXPRESSION};
+use ferrolite_sqlite::{Connection, SqliteError, code};
 
 /// How many conditions one table scan evaluates. It must be below SQLite's limit on columns.
 const CONDITIONS_PER_SCAN: usize = 500;

@@ -19,7 +19,7 @@ use ferrolite_base::command::{Extensions, FeatureLevel};
 use crate::language::quote::literal;
 use crate::policy::functions;
 use crate::policy::shadow::{self, Names};
-use crate::sqlite::{Connection, SqliteError, Step, code};
+use ferrolite_sqlite::{Connection, SqliteError, Step, code};
 
 /// Tables that SQLite itself keeps in a database, and their definitions.
 const OF_SQLITE: [(&str, &str); 5] = [

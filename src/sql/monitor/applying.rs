@@ -14,10 +14,10 @@
 //! (`apply::limits::write_memory`).
 
 use crate::monitor::slow::beginning;
-use crate::sqlite::files::disk_space;
 use ferrolite_base::command::{Decision, Ending, RequestId, StatementId};
 use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::{budget, clock};
+use ferrolite_sqlite::files::disk_space;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use raft::{Index, LogId};
 use std::collections::BTreeMap;

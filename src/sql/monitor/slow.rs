@@ -6,10 +6,10 @@
 use crate::language::split;
 use crate::language::tokens::{Token, pieces};
 use crate::read::pool::{ReadError, Readers};
-use crate::sqlite::{SqliteError, Step};
 use crate::table_info;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{SqliteError, Step};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,10 +1,11 @@
 //! What `/status` shows of the database (`store.sqlite3`).
 
 use crate::read::pool::{ReadError, Readers};
-use crate::sqlite::{Connection, SqliteError, Step};
 use crate::transfer::swap::with_suffix;
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::sys::machine::sparse::allocated_bytes;
+use ferrolite_sqlite::version::sqlite_version;
+use ferrolite_sqlite::{Connection, SqliteError, Step};
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
@@ -104,7 +105,7 @@ impl Readers {
             let page_bytes = count("page_size")?;
             let page_count = count("page_count")?;
             Ok(DbStatus {
-                version: rusqlite::version().to_owned(),
+                version: sqlite_version().to_owned(),
                 compile_options: connection.query_texts("PRAGMA compile_options")?,
                 db_bytes: page_bytes * page_count,
                 page_bytes,

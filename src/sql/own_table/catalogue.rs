@@ -12,7 +12,7 @@ use crate::language::quote::literal;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::policy::change_counts;
 use crate::policy::facts::StatementFacts;
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 
 /// The row that is removed while a client's statement runs.
 pub struct Row {

@@ -6,9 +6,9 @@
 
 use crate::limits::VALUE_BYTES_MAX;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use raft::Index;
 
 /// The row that says which changes are kept.

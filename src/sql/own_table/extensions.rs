@@ -6,8 +6,8 @@
 use crate::fatal::Fatal;
 use crate::own_table;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::Connection;
 use ferrolite_base::command::Extensions;
+use ferrolite_sqlite::Connection;
 use raft::Index;
 
 const ROW_EXTENSIONS: i64 = 9;

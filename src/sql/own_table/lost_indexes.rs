@@ -8,7 +8,7 @@
 use crate::Writer;
 use crate::fatal::Fatal;
 use crate::own_table;
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 use raft::Index;
 use std::ops::Range;
 

@@ -17,8 +17,8 @@ mod tests;
 
 use crate::fatal::Fatal;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, PreparedStatement, Step};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Connection, PreparedStatement, Step};
 
 /// Whether the database has the table, as that of every node does.
 pub fn exists(connection: &Connection) -> Result<bool, Fatal> {

@@ -27,9 +27,9 @@ use crate::integrity::digest::Digest;
 use crate::own_table::{self, catalogue};
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::policy::settings::PragmaSettings;
-use crate::sqlite::{Connection, PreparedStatement};
 use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::{FeatureLevel, ValueRef};
+use ferrolite_sqlite::{Connection, PreparedStatement};
 use raft::{ClusterId, Index, LogId, Term};
 
 /// Format 1 had only rows 1 and 2. A program that knows only these would ignore request ids, so it

@@ -10,8 +10,8 @@
 use crate::fatal::Fatal;
 use crate::own_table;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, PreparedStatement, Step};
 use ferrolite_base::command::DecodeError;
+use ferrolite_sqlite::{Connection, PreparedStatement, Step};
 use std::collections::BTreeMap;
 
 const ROW_FIRST: i64 = 256;

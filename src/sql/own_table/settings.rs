@@ -2,9 +2,9 @@
 
 use crate::fatal::Fatal;
 use crate::own_table;
-use crate::sqlite::{Access, Connection, WAL_HEADER_BYTES};
 use ferrolite_base::command::Settings;
 use ferrolite_base::text::percent;
+use ferrolite_sqlite::{Access, Connection, WAL_HEADER_BYTES};
 use std::path::Path;
 
 const ROW_SETTINGS: i64 = 10;

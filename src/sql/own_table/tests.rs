@@ -1,8 +1,8 @@
 //! Clients' writes that read the catalogue find the same in it as in stock SQLite.
 
-use crate::sqlite::{Access, Connection};
 use crate::tests::{Node, Scratch, request, show, transaction};
 use ferrolite_base::command::{Action, Request};
+use ferrolite_sqlite::{Access, Connection};
 
 /// All rows of a table, in the order in which SQLite returns them.
 fn rows(connection: &Connection, table: &str) -> Vec<String> {

@@ -10,8 +10,8 @@ use crate::language::tokens::{self, Token, Tokens};
 use crate::policy::facts::{Control, StatementFacts};
 use crate::policy::pragma::{self, Rule};
 use crate::policy::{callable, shadow};
-use crate::scoped::Scoped;
-use crate::sqlite::{AuthRequest, AuthResponse, code};
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{AuthRequest, AuthResponse, code};
 use std::cell::{Cell, RefCell};
 
 /// The table that holds the applied index. The prefix is reserved by SQLite: no client can create,

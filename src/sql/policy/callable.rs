@@ -239,7 +239,7 @@ fn is_among(names: &[&str], name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sqlite::{Access, Connection};
+    use ferrolite_sqlite::{Access, Connection};
     use std::path::Path;
 
     fn listed(pragma: &str) -> Vec<String> {

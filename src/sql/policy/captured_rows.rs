@@ -3,9 +3,9 @@
 
 use crate::policy::authorizer::{self, Authority};
 use crate::policy::shadow;
-use crate::scoped::Scoped;
-use crate::sqlite::RowAccess;
 use ferrolite_base::command::change::{EncodeRow, encode_row};
+use ferrolite_sqlite::RowAccess;
+use ferrolite_sqlite::scoped::Scoped;
 use std::cell::RefCell;
 
 thread_local! {

@@ -1,7 +1,7 @@
 //! Corrects SQLite's counts of changed rows, so that a client's `changes()` and `total_changes()`
 //! show neither earlier entries nor internal SQL.
 
-use crate::scoped::Scoped;
+use ferrolite_sqlite::scoped::Scoped;
 use std::cell::RefCell;
 
 /// What `changes()` returns after internal SQL, until SQLite's `total_changes` moves on.

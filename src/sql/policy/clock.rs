@@ -4,8 +4,7 @@
 //! `datetime('now')`, `CURRENT_TIMESTAMP`, defaults, triggers and generated values get it through
 //! the VFS, which SQLite asks once per statement.
 
-use crate::scoped::Scoped;
-use crate::sqlite;
+use ferrolite_sqlite::scoped::Scoped;
 use std::cell::RefCell;
 
 thread_local! {
@@ -16,8 +15,8 @@ thread_local! {
 /// Registers the clock with SQLite, and hides the machine's time zone from it. May be called any
 /// number of times, from any thread.
 pub fn install() {
-    sqlite::register_clock_vfs(|| NOW_US.with_borrow(|now| *now));
-    sqlite::localtime_is_utc();
+    ferrolite_sqlite::register_clock_vfs(|| NOW_US.with_borrow(|now| *now));
+    ferrolite_sqlite::localtime_is_utc();
 }
 
 /// SQL on this thread sees this time.

@@ -4,7 +4,7 @@
 //! They run on the applier thread inside a step.
 
 use crate::policy::{change_counts, geopoly, random};
-use crate::sqlite::{Arguments, Connection, SqliteError, Volatility};
+use ferrolite_sqlite::{Arguments, Connection, SqliteError, Volatility};
 
 /// The connection's `last_insert_rowid` is set to this when an entry begins. It means "nothing
 /// inserted yet". Clients do not choose this rowid; an insert with exactly this rowid reads as 0.

@@ -5,8 +5,8 @@
 //! so the replicas would differ. The work is still done by SQLite's own functions, on a database in
 //! memory that is used for nothing else.
 
-use crate::sqlite::{Arguments, Connection, PreparedStatement, SqliteError, Step, Volatility};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Arguments, Connection, PreparedStatement, SqliteError, Step, Volatility};
 use std::cell::RefCell;
 
 /// Bytes of a polygon before its coordinates, which are `f32` in the machine's order.

@@ -4,7 +4,7 @@
 //! The numbers are the same on every node, and one number reveals nothing about the others.
 //! Source: Bernstein, "ChaCha, a variant of Salsa20" (2008); 8 rounds, 64-bit block counter.
 
-use crate::scoped::Scoped;
+use ferrolite_sqlite::scoped::Scoped;
 use std::cell::RefCell;
 
 const CONSTANTS: [u32; 4] = [0x6170_7865, 0x3320_646e, 0x7962_2d32, 0x6b20_6574];

@@ -8,9 +8,9 @@ use crate::changes::tables::TableSet;
 use crate::fatal::{self, Fatal};
 use crate::language::quote;
 use crate::language::tokens::{self, Token, Tokens};
-use crate::scoped::Scoped;
-use crate::sqlite::{Connection, SqliteError};
 use crate::table_info;
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{Connection, SqliteError};
 use std::cell::RefCell;
 
 pub const TEXT_SHADOW: &str =

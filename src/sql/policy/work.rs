@@ -4,8 +4,8 @@
 //! do, and the budget of a write or the deadline of a read can end the statement before that. The
 //! charges depend only on the arguments, and are part of feature level 4.
 
-use crate::scoped::Scoped;
-use crate::sqlite::{SqliteError, code};
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{SqliteError, code};
 use std::cell::RefCell;
 use std::ffi::c_int;
 

@@ -7,9 +7,9 @@
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::read::policy::without_client_policy;
 use crate::read::reader::{ConnectionOptions, Reader};
-use crate::sqlite::overlay::Overlay;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::overlay::Overlay;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 
 /// The most that the overlay's page cache may use, in KiB: the connection below caches the pages as
 /// well.

@@ -10,8 +10,9 @@ use crate::language::quote::literal;
 use crate::language::tokens::Token;
 use crate::policy::shadow;
 use crate::read::policy::{self, Dependencies};
-use crate::sqlite::{Connection, Script, SqliteError, StatementCache};
+use crate::statement_cache::{Script, StatementCache};
 use crate::table_info;
+use ferrolite_sqlite::{Connection, SqliteError};
 
 /// The tables that the statements of a string read. The connection holds a snapshot.
 pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, SqliteError> {

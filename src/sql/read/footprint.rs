@@ -1,7 +1,7 @@
 //! Counts the memory of a read connection that the shares of the caches do not cover.
 
-use crate::sqlite::schema_copies;
 use ferrolite_base::sys::byte_budget::{ByteBudget, Charge};
+use ferrolite_sqlite::schema_copies;
 use std::sync::Arc;
 
 /// What a connection takes besides its schema and its statements, with the least page cache.

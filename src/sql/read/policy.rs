@@ -12,8 +12,8 @@ use crate::policy::pragma::{Rule, rule};
 use crate::policy::random::Random;
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{callable, geopoly, work};
-use crate::scoped::Scoped;
-use crate::sqlite::{
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{
     Arguments, AuthRequest, AuthResponse, Connection, SqliteError, Volatility, code,
 };
 use std::cell::{Cell, RefCell};

@@ -21,9 +21,6 @@ use crate::read::reader::{ConnectionOptions, Reader};
 use crate::read::slow_reads::SlowReads;
 use crate::session::overlays::Overlays;
 use crate::space::overtaking::Obstacle;
-use crate::sqlite::files::disk_space::DiskSpace;
-use crate::sqlite::files::read_files;
-use crate::sqlite::{Connection, Interrupter, SqliteError};
 use ferrolite_base::command::{
     Description, Extensions, Request, ResultSink, Settings, SqlError, Statement, StepResult,
 };
@@ -31,6 +28,9 @@ use ferrolite_base::sys::byte_budget::ByteBudget;
 use ferrolite_base::sys::descriptors::{self, Descriptors};
 use ferrolite_base::sys::{admission, budget, clock};
 use ferrolite_base::telemetry::vars::db as vars;
+use ferrolite_sqlite::files::disk_space::DiskSpace;
+use ferrolite_sqlite::files::read_files;
+use ferrolite_sqlite::{Connection, Interrupter, SqliteError};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

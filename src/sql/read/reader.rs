@@ -21,16 +21,9 @@ use crate::read::footprint::Footprint;
 use crate::read::pool::ReadError;
 use crate::read::step::StepSink;
 use crate::read::{dependencies, policy};
-use crate::scoped::Scoped;
 use crate::session::statement as of_session;
 use crate::space::overtaking::{self, Obstacle};
-use crate::sqlite::files::read_files;
-use crate::sqlite::memory::{self, Budget};
-use crate::sqlite::view_columns::ViewColumns;
-use crate::sqlite::{
-    Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError, StatementCache, Step,
-    checksums, code, pages,
-};
+use crate::statement_cache::{Cached, Script, StatementCache};
 use ferrolite_base::command::{
     self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, Statement,
     StepResult, ValueRef, Zone,
@@ -40,6 +33,13 @@ use ferrolite_base::sys::byte_budget::ByteBudget;
 use ferrolite_base::sys::cancel;
 use ferrolite_base::sys::descriptors::Exhausted;
 use ferrolite_base::telemetry::vars::db as vars;
+use ferrolite_sqlite::files::read_files;
+use ferrolite_sqlite::memory::{self, Budget};
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::view_columns::ViewColumns;
+use ferrolite_sqlite::{
+    Connection, Interrupter, PreparedStatement, SqliteError, Step, checksums, code, pages,
+};
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
@@ -106,11 +106,6 @@ pub struct Reader {
     options: ConnectionOptions,
     connection: Connection,
 }
-
-// SAFETY: a reader owns its connection and all statements of it, so they move between threads
-// together. The connection is opened NOMUTEX. Only one thread uses it at a time, because every
-// method that runs SQL takes `&mut self`.
-unsafe impl Send for Reader {}
 
 /// What is remembered of a prepared statement.
 struct Meta {
@@ -779,13 +774,12 @@ fn discard_rows(statement: &mut PreparedStatement) -> Result<(), Failure> {
 /// Whether this error means that the file or the disk is damaged. Temporary files that cannot be
 /// written (a sort without enough space) only concern the statement.
 fn is_damage(error: &SqliteError) -> bool {
-    use rusqlite::ffi;
     match error.primary() {
-        code::SQLITE_CORRUPT => error.code != ffi::SQLITE_CORRUPT_VTAB,
+        code::SQLITE_CORRUPT => error.code != code::SQLITE_CORRUPT_VTAB,
         code::SQLITE_NOTADB => true,
         code::SQLITE_IOERR => !matches!(
             error.code,
-            ffi::SQLITE_IOERR_WRITE | ffi::SQLITE_IOERR_GETTEMPPATH | ffi::SQLITE_IOERR_NOMEM
+            code::SQLITE_IOERR_WRITE | code::SQLITE_IOERR_GETTEMPPATH | code::SQLITE_IOERR_NOMEM
         ),
         _ => false,
     }

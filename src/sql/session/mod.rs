@@ -33,7 +33,6 @@ pub mod overlays;
 pub mod prefetch;
 pub(crate) mod row_memory;
 pub mod size;
-mod source;
 pub mod spool;
 pub mod statement;
 pub mod steps;

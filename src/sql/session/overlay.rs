@@ -6,7 +6,6 @@
 //! memory budget *spill* to disk.
 
 use super::kind;
-use super::source::Source;
 use crate::apply::applier::Applier;
 use crate::apply::entry_guard::{EntryGuard, EntryInputs};
 use crate::apply::legacy::rowids::FullTables;
@@ -17,17 +16,17 @@ use crate::language::quote::literal;
 use crate::limits;
 use crate::own_table::record::{self, Record};
 use crate::policy::{grants, shadow};
-use crate::space::spill::Spill;
-use crate::sqlite::checksums;
-use crate::sqlite::memory::Excess;
-use crate::sqlite::overlay::Overlay;
-use crate::sqlite::pages::PageReader;
-use crate::sqlite::wal::squash::Wal;
-use crate::sqlite::{Interrupter, PreparedStatement, SqliteError, Step};
 use ferrolite_base::command::{
     Code, Description, SessionState, SqlError, Statement, StepResult, time,
 };
 use ferrolite_base::sys::byte_budget::Charge;
+use ferrolite_sqlite::checksums;
+use ferrolite_sqlite::memory::Excess;
+use ferrolite_sqlite::overlay::Overlay;
+use ferrolite_sqlite::overlay::source::Source;
+use ferrolite_sqlite::spill::Spill;
+use ferrolite_sqlite::wal::squash::Wal;
+use ferrolite_sqlite::{Interrupter, PreparedStatement, SqliteError, Step};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -92,18 +91,7 @@ impl SessionOverlay {
         start: Start,
     ) -> Result<SessionOverlay, Fatal> {
         fatal::forget_failures();
-        let (source, snapshot) = PageReader::open(path).map_err(failed)?;
-        source.use_cache();
-        let source = Arc::new(Mutex::new(Source::new(source, snapshot, spill)));
-        let shared = Arc::clone(&source);
-        let read = Box::new(move |page, out: &mut [u8]| shared.lock().read(page, out));
-        let file = Overlay::spilling(spill, snapshot.page_bytes as usize, snapshot.pages, read);
-        // From now on the file counts its own changes.
-        file.reset(snapshot.pages).map_err(failed)?;
-        let connection = file.connect().map_err(failed)?;
-        // SAFETY: the connection's file owns a reference to the source. Both belong to this
-        // overlay, which one thread uses at a time.
-        unsafe { connection.set_source(&source.lock().reader) };
+        let (source, file, connection) = Source::open(path, spill).map_err(failed)?;
         limits::set_all(&connection, 1);
         // The journal stays a file. In memory mode, the journals of savepoints could not spill.
         let settings = format!("PRAGMA synchronous = OFF; {}", cache_size(CACHE_BYTES));
@@ -141,8 +129,8 @@ impl SessionOverlay {
         debug_assert!(!self.file.is_changed(), "no page of the last transaction remains");
         debug_assert!(!self.applier.connection.has_snapshot(), "its cache holds no old snapshot");
         fatal::forget_failures();
-        let snapshot = self.source.lock().reader.hold().map_err(failed)?;
-        let before = std::mem::replace(&mut self.source.lock().snapshot, snapshot);
+        let before = self.source.lock().renew().map_err(failed)?;
+        let snapshot = self.source.lock().snapshot;
         if snapshot.schema_version != before.schema_version {
             return Ok(None);
         }
@@ -175,7 +163,7 @@ impl SessionOverlay {
     /// Gives up the snapshot, after which no step may run. [`SessionOverlay::end`] notices a
     /// failure.
     pub fn release_snapshot(&self) {
-        let _ = self.source.lock().reader.release();
+        let _ = self.source.lock().release();
     }
 
     /// See [`Source::outdated`].
@@ -185,12 +173,7 @@ impl SessionOverlay {
 
     /// See [`Source::advance`].
     pub(super) fn advance(&self, outdated: BTreeSet<u32>) -> Result<(), SqliteError> {
-        let mut source = self.source.lock();
-        if !outdated.is_empty() {
-            // SAFETY: as in `open`.
-            unsafe { self.applier.connection.distrust_source(&source.reader) };
-        }
-        source.advance(outdated)
+        self.source.lock().advance(&self.applier.connection, outdated)
     }
 
     /// Ends the transaction and gives the snapshot up. `None`: the overlay is not worth keeping.
@@ -212,7 +195,7 @@ impl SessionOverlay {
         if self.file.spill_failure().is_some() || self.file.is_changed() {
             return None;
         }
-        self.source.lock().reader.release().ok()?;
+        self.source.lock().release().ok()?;
         self.count_memory();
         if self.cached_bytes() > 0 {
             self.applier.connection.release_memory();

@@ -19,9 +19,6 @@ use crate::fatal::Fatal;
 use crate::language::tokens::Tokens;
 use crate::policy::grants::is_refusal;
 use crate::read::pool::{LongRead, Readers};
-use crate::space::spill::Spill;
-use crate::sqlite::Interrupter;
-use crate::sqlite::wal::squash::Wal;
 use ferrolite_base::command::{
     Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
 };
@@ -30,6 +27,9 @@ use ferrolite_base::sys::byte_budget::ByteBudget;
 use ferrolite_base::sys::machine::memory;
 use ferrolite_base::sys::{budget, clock, held};
 use ferrolite_base::telemetry::metrics::OpenTransaction;
+use ferrolite_sqlite::Interrupter;
+use ferrolite_sqlite::spill::Spill;
+use ferrolite_sqlite::wal::squash::Wal;
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::VecDeque;

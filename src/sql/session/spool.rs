@@ -6,10 +6,10 @@
 //! of its rows. The leader's validation computes the same hash with a spool that has no file.
 
 use crate::read::pool::Readers;
-use crate::scoped::Scoped;
-use crate::space::spill::{SpillError, SpillFile};
 use ferrolite_base::command::{Code, SqlError, StepResult, VALUE_BYTES, Value, rows};
 use ferrolite_base::sys::held;
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::spill::{SpillError, SpillFile};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

@@ -7,17 +7,11 @@ use super::kind::{self, Control, Determinism};
 use crate::language::bind::{BindError, Binder, Checks};
 use crate::language::split;
 use crate::language::tokens::{self, Token, Tokens};
-use crate::sqlite::{PreparedStatement, SqliteError};
 use ferrolite_base::command::{
     Code, Column, Description, Observed, Parameter, SqlError, StepResult, StepRows,
 };
+use ferrolite_sqlite::PreparedStatement;
 use std::collections::HashMap;
-
-impl From<SqliteError> for SqlError {
-    fn from(error: SqliteError) -> SqlError {
-        SqlError::new(Code(error.code), error.text)
-    }
-}
 
 /// Fails unless the text is exactly one statement.
 pub fn check_single(sql: &str) -> Result<(), SqlError> {

@@ -6,9 +6,9 @@
 
 use super::overlays::rolled_back;
 use super::size::entry_bytes;
-use crate::space::spill::{Spill, SpillError, SpillFile};
 use ferrolite_base::command::{Action, Command, Commit, CommitStep, CommitSteps, SqlError};
 use ferrolite_base::sys::byte_budget::Charge;
+use ferrolite_sqlite::spill::{Spill, SpillError, SpillFile};
 use std::sync::Arc;
 
 const RECENT_BYTES_MAX: usize = 16 * 1024;

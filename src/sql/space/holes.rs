@@ -13,14 +13,14 @@
 
 use crate::fatal::Fatal;
 use crate::monitor::status::free_and_used;
-use crate::sqlite::files::disk_space::DiskSpace;
-use crate::sqlite::freelist::{FreePages, FreelistError};
-use crate::sqlite::pages::PageReader;
-use crate::sqlite::wal::squash::Wal;
-use crate::sqlite::{SqliteError, code};
 use crate::writer::Writer;
 use ferrolite_base::sys::machine::sparse::{self, BLOCK_BYTES};
 use ferrolite_base::text::size::friendly;
+use ferrolite_sqlite::files::disk_space::DiskSpace;
+use ferrolite_sqlite::freelist::{FreePages, FreelistError};
+use ferrolite_sqlite::pages::PageReader;
+use ferrolite_sqlite::wal::squash::Wal;
+use ferrolite_sqlite::{SqliteError, code};
 use rustix::fd::BorrowedFd;
 use std::ops::Range;
 use std::sync::Arc;

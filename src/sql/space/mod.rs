@@ -1,6 +1,5 @@
 //! Keeps a node working when disk space is short. `growth` tells which writes need space, `disk`
-//! checks for it before large operations, `shortage` handles a write that finds none, and `vacuum`
-//! estimates what a VACUUM frees. `spill` moves data of open transactions from memory to disk.
+//! checks for it before large operations, and `shortage` handles a write that finds none.
 //! `overtaking` tells whether a queued delete may run ahead of writes that wait for space.
 //! `holes` gives the space of free pages back.
 //!
@@ -12,5 +11,3 @@ pub(crate) mod growth;
 mod holes;
 pub(crate) mod overtaking;
 pub(crate) mod shortage;
-pub mod spill;
-pub(crate) mod vacuum;

@@ -7,9 +7,10 @@ use crate::language::quote::literal;
 use crate::language::split;
 use crate::language::tokens::{Token, Tokens, statement_tokens, verb};
 use crate::read::policy::{self, Dependencies};
-use crate::sqlite::{Connection, Script, SqliteError, StatementCache, code};
+use crate::statement_cache::{Script, StatementCache};
 use crate::table_info;
 use ferrolite_base::command::Statement;
+use ferrolite_sqlite::{Connection, SqliteError, code};
 use std::collections::BTreeSet;
 
 /// Why a delete must wait for an earlier write.

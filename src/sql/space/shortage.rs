@@ -6,9 +6,9 @@ use crate::apply::item::Item;
 use crate::apply::retries::request_ids::RequestIds;
 use crate::fatal::Fatal;
 use crate::read::pool::Readers;
-use crate::sqlite::files::disk_space::Shortfall;
 use crate::writer::Writer;
 use ferrolite_base::command::{Action, Outcome, RequestId, StatementId};
+use ferrolite_sqlite::files::disk_space::Shortfall;
 use raft::Index;
 use std::fmt;
 

@@ -233,7 +233,7 @@ fn an_ordinary_bulk_request_needs_no_decision() {
 
 #[test]
 fn pages_that_are_written_before_the_log_is_durable_are_not_seen() {
-    use crate::sqlite::{Access, Connection, bytes_written};
+    use ferrolite_sqlite::{Access, Connection, bytes_written};
     let (mut early, mut late) = (replica(FeatureLevel::NEWEST), replica(FeatureLevel::NEWEST));
     let entries = entries(&early, vec![execute(&["INSERT INTO t(n) VALUES(zeroblob(200000))"])]);
     let reader = Connection::open(&early.scratch.file(), Access::ReadOnly, None).unwrap();

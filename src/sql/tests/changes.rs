@@ -3,10 +3,10 @@
 use crate::Item;
 use crate::changes::{ChangesFound, Cursor, ListedChange, find};
 use crate::language::quote::identifier;
-use crate::sqlite::{Access, Connection};
 use crate::tests::{Node, execute, request_of, show, transaction};
 use ferrolite_base::command::change::{Change, RowChange, RowState};
 use ferrolite_base::command::{Action, Command, KeepChanges, Request, Value};
+use ferrolite_sqlite::{Access, Connection};
 use raft::{Index, LogId, Term};
 use std::path::Path;
 

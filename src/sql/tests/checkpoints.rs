@@ -1,10 +1,10 @@
 //! Checkpoints make neither writes nor short reads wait, and keep the WAL bounded.
 
-use crate::sqlite::wal::squash::Wal;
-use crate::sqlite::{Access, Connection, HAS_SYNCED};
 use crate::tests::{Node, request_of};
 use crate::{ReaderOptions, Readers};
 use ferrolite_base::command::StatementResult;
+use ferrolite_sqlite::wal::squash::Wal;
+use ferrolite_sqlite::{Access, Connection, HAS_SYNCED};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};

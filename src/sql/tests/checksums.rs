@@ -2,11 +2,11 @@
 
 use crate::integrity::checksums::{damaged_pages, describe, has_unknown, scan_closed, scrub};
 use crate::rng::Rng;
-use crate::sqlite::{Access, Connection, SqliteError, checking_vfs, code, pages};
 use crate::tests::{Node, Scratch};
 use crate::transfer::swap::with_suffix;
 use crate::transfer::testing::copied;
 use crate::{SnapshotReader, Writer, WriterOptions, check_pages};
+use ferrolite_sqlite::{Access, Connection, SqliteError, checking_vfs, code, pages};
 use raft::ClusterId;
 use std::fs;
 use std::path::Path;

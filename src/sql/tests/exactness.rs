@@ -5,13 +5,13 @@ use crate::integrity::digest::Digest;
 use crate::integrity::hash;
 use crate::session::overlays::{OpenOverlay, Start};
 use crate::session::validation::Validation;
-use crate::sqlite::{Access, Connection};
 use crate::tests::{Node, execute, request, show, transaction};
 use crate::{Item, LogicalHash, ReaderOptions, Readers};
 use ferrolite_base::command::{
     Action, Command, Commit, FeatureLevel, RequestId, SessionState, Settings, Statement,
 };
 use ferrolite_base::sys::mutant::CHOSEN;
+use ferrolite_sqlite::{Access, Connection};
 use raft::{Index, LogId, Term};
 use std::sync::Arc;
 

@@ -8,11 +8,15 @@ use super::*;
 /// database must be equal.
 fn same_as_stock(statements: &[&str]) {
     let mut node = Node::new();
-    let stock =
-        sqlite::Connection::open(Path::new(":memory:"), sqlite::Access::ReadWrite, None).unwrap();
+    let stock = ferrolite_sqlite::Connection::open(
+        Path::new(":memory:"),
+        ferrolite_sqlite::Access::ReadWrite,
+        None,
+    )
+    .unwrap();
     let mut copied = false;
     for sql in statements {
-        let expected = stock.query_all(sql);
+        let expected = query_all(&stock, sql);
         let shown = show(&node.one(request(&[sql])));
         match expected {
             Ok(rows) => {
@@ -45,30 +49,31 @@ fn same_as_stock(statements: &[&str]) {
     assert!(!show(&node.restart().one(request(&["SELECT 1"])))[0].starts_with("error"));
 }
 
-impl sqlite::Connection {
-    /// The rows of the last statement, one text for each row.
-    fn query_all(&self, sql: &str) -> Result<Vec<String>, sqlite::SqliteError> {
-        let (mut rest, mut rows) = (sql, Vec::new());
-        while !rest.is_empty() {
-            let (statement, used) = self.prepare(rest)?;
-            rest = &rest[used..];
-            let Some(mut statement) = statement else { continue };
-            rows.clear();
-            while statement.step()? == sqlite::Step::Row {
-                let value = |at| match statement.column(at) {
-                    ferrolite_base::command::ValueRef::Null => "null".to_owned(),
-                    ferrolite_base::command::ValueRef::Integer(i) => i.to_string(),
-                    ferrolite_base::command::ValueRef::Real(r) => r.to_string(),
-                    ferrolite_base::command::ValueRef::Text(t) => {
-                        String::from_utf8_lossy(t).into_owned()
-                    }
-                    ferrolite_base::command::ValueRef::Blob(b) => format!("{b:?}"),
-                };
-                rows.push((0..statement.column_count()).map(value).collect::<Vec<_>>().join(","));
-            }
+/// The rows of the last statement, one text for each row.
+fn query_all(
+    connection: &ferrolite_sqlite::Connection,
+    sql: &str,
+) -> Result<Vec<String>, ferrolite_sqlite::SqliteError> {
+    let (mut rest, mut rows) = (sql, Vec::new());
+    while !rest.is_empty() {
+        let (statement, used) = connection.prepare(rest)?;
+        rest = &rest[used..];
+        let Some(mut statement) = statement else { continue };
+        rows.clear();
+        while statement.step()? == ferrolite_sqlite::Step::Row {
+            let value = |at| match statement.column(at) {
+                ferrolite_base::command::ValueRef::Null => "null".to_owned(),
+                ferrolite_base::command::ValueRef::Integer(i) => i.to_string(),
+                ferrolite_base::command::ValueRef::Real(r) => r.to_string(),
+                ferrolite_base::command::ValueRef::Text(t) => {
+                    String::from_utf8_lossy(t).into_owned()
+                }
+                ferrolite_base::command::ValueRef::Blob(b) => format!("{b:?}"),
+            };
+            rows.push((0..statement.column_count()).map(value).collect::<Vec<_>>().join(","));
         }
-        Ok(rows)
     }
+    Ok(rows)
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! The logical hash ignores what may differ between nodes, and detects every other difference.
 
 use crate::integrity::hash;
-use crate::sqlite::{Access, Connection};
 use crate::tests::{Node, Scratch, execute, open_with, request, transaction};
 use crate::transfer::reader::SnapshotReader;
 use crate::transfer::writer::SnapshotWriter;
 use crate::*;
 use ferrolite_base::command::{Action, Command, RequestId};
+use ferrolite_sqlite::{Access, Connection};
 use raft::{ClusterId, Index, LogId, Term};
 use std::sync::atomic::AtomicBool;
 
@@ -259,6 +259,6 @@ fn views_are_hashed_as_their_text_and_never_run() {
             .execute(&format!("CREATE VIEW v{} AS SELECT a + a AS a FROM v{n}", n + 1))
             .unwrap();
     }
-    let _budget = crate::sqlite::memory::Budget::begin();
+    let _budget = ferrolite_sqlite::memory::Budget::begin();
     hash::of_connection(&connection).unwrap();
 }

@@ -4,13 +4,13 @@ use super::checksums::{directory, found, image, outside, seeds};
 use crate::integrity::checksums::scan_closed;
 use crate::read::pool::{ReaderOptions, Readers};
 use crate::rng::Rng;
-use crate::sqlite::checksums::PageChecksums;
-use crate::sqlite::freelist::FreePages;
-use crate::sqlite::pages::PageReader;
-use crate::sqlite::wal::squash::Wal;
-use crate::sqlite::{Access, Connection, checking_vfs};
 use crate::tests::Node;
 use crate::{DiskSpace, check_pages};
+use ferrolite_sqlite::checksums::PageChecksums;
+use ferrolite_sqlite::freelist::FreePages;
+use ferrolite_sqlite::pages::PageReader;
+use ferrolite_sqlite::wal::squash::Wal;
+use ferrolite_sqlite::{Access, Connection, checking_vfs};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 

@@ -4,8 +4,9 @@ use super::exactness::replica_at;
 use super::*;
 use crate::language::bind::{BindError, Binder};
 use crate::rng::Rng;
-use crate::sqlite::{Connection, Limit, Script, StatementCache, Step};
+use crate::statement_cache::{Script, StatementCache};
 use ferrolite_base::command::FeatureLevel;
+use ferrolite_sqlite::{Connection, Limit, Step};
 
 const CACHE_BYTES: usize = 2 << 20;
 

@@ -21,6 +21,7 @@ mod shared_cache;
 mod tables;
 mod time_zone;
 mod transactions;
+mod vacuum;
 mod wal_squashing;
 
 pub use super::testing::*;
@@ -307,7 +308,12 @@ fn clients_cannot_reach_the_applied_row_or_raw_pages() {
 fn node_with_foreign_schema(schema: &str) -> Node {
     let Node { writer, scratch, foreign_keys } = Node::new();
     drop(writer);
-    let other = sqlite::Connection::open(&scratch.file(), sqlite::Access::ReadWrite, None).unwrap();
+    let other = ferrolite_sqlite::Connection::open(
+        &scratch.file(),
+        ferrolite_sqlite::Access::ReadWrite,
+        None,
+    )
+    .unwrap();
     other.execute(schema).unwrap();
     drop(other);
     Node { writer: open_with(&scratch.file(), foreign_keys), scratch, foreign_keys }
@@ -442,7 +448,7 @@ fn a_full_autoincrement_table_does_not_count_as_a_full_disk() {
         show(&node.one(transaction(&["DELETE FROM a", edit, "INSERT INTO a(v) VALUES(2)"])));
     assert_eq!(shown.last().unwrap(), text);
     assert_eq!(node.integer("SELECT count(*) FROM a"), 1);
-    assert!(!sqlite::disk_failed());
+    assert!(!ferrolite_sqlite::disk_failed());
 }
 
 #[test]
@@ -769,7 +775,9 @@ fn a_refused_file_is_not_changed() {
     let look = || String::from_utf8_lossy(&std::fs::read(&path).unwrap()).into_owned();
     let assert_as = |before: &str| assert!(look() == before, "the file was changed");
     // A database of another program, in either journal mode.
-    let foreign = sqlite::Connection::open(&path, sqlite::Access::ReadWrite, None).unwrap();
+    let foreign =
+        ferrolite_sqlite::Connection::open(&path, ferrolite_sqlite::Access::ReadWrite, None)
+            .unwrap();
     foreign.execute("CREATE TABLE t(x); INSERT INTO t VALUES(1)").unwrap();
     let before = look();
     assert!(Writer::open(&path, &options).err().unwrap().text.contains("no cluster ID"));

@@ -2,8 +2,8 @@
 
 use super::exactness::replica_at;
 use super::*;
-use crate::sqlite::{Connection, Step};
 use ferrolite_base::command::{FeatureLevel, ValueRef};
+use ferrolite_sqlite::{Connection, Step};
 
 /// Both indexes reverse the order of the rows.
 const JOBS: &str = "CREATE TABLE jobs(id INTEGER PRIMARY KEY, state TEXT, name TEXT, more);

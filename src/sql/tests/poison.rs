@@ -6,8 +6,8 @@ use super::*;
 use crate::limits::{APPLIER_STACK_BYTES, WORKER_STACK_BYTES};
 use crate::policy::{authorizer, shadow};
 use crate::read::reader::{ConnectionOptions, Reader};
-use crate::sqlite::code;
 use ferrolite_base::command::{Column, KeepChanges, ResultSink, SinkFull, ValueRef};
+use ferrolite_sqlite::code;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

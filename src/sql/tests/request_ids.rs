@@ -614,8 +614,12 @@ fn a_database_of_the_first_format_is_upgraded() {
     let mut node = Node::new();
     node.execute(&["CREATE TABLE t(x)"]);
     // The first format had fewer rows and another number.
-    let connection =
-        sqlite::Connection::open(&node.scratch.file(), sqlite::Access::ReadWrite, None).unwrap();
+    let connection = ferrolite_sqlite::Connection::open(
+        &node.scratch.file(),
+        ferrolite_sqlite::Access::ReadWrite,
+        None,
+    )
+    .unwrap();
     connection
         .execute(
             "DELETE FROM sqlite_ferrolite WHERE id > 2;

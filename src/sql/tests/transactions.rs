@@ -443,7 +443,7 @@ fn a_crash_at_any_point_does_not_change_data_or_results() {
 }
 
 /// Stock SQLite, which runs each statement in turn. The results are compared with it.
-struct Stock(sqlite::Connection);
+struct Stock(ferrolite_sqlite::Connection);
 
 impl Stock {
     fn run(&self, sql: &[&str]) -> Vec<String> {
@@ -486,7 +486,12 @@ fn any_sequence_has_the_same_results_as_in_stock_sqlite() {
         "CREATE TABLE k(x REFERENCES t DEFERRABLE INITIALLY DEFERRED)",
     ];
     let stock = Stock(
-        sqlite::Connection::open(Path::new(":memory:"), sqlite::Access::ReadWrite, None).unwrap(),
+        ferrolite_sqlite::Connection::open(
+            Path::new(":memory:"),
+            ferrolite_sqlite::Access::ReadWrite,
+            None,
+        )
+        .unwrap(),
     );
     stock.0.execute("PRAGMA foreign_keys = ON").unwrap();
     stock.run(&schema);
@@ -506,7 +511,8 @@ fn any_sequence_has_the_same_results_as_in_stock_sqlite() {
             usize::from(sql.contains(&"COMMIT") && !errors(&shown).contains(&TEXT_UNFINISHED));
         let content = "SELECT group_concat(name) || (SELECT count(*) || total(id) FROM t) || (SELECT total(x) FROM k) \
                        FROM (SELECT name FROM sqlite_schema WHERE name NOT LIKE 'sqlite%' ORDER BY name)";
-        let content = |connection: &sqlite::Connection| connection.query_texts(content).unwrap();
+        let content =
+            |connection: &ferrolite_sqlite::Connection| connection.query_texts(content).unwrap();
         assert_eq!(content(node.writer.connection()), content(&stock.0), "{sql:?}: {shown:?}");
     }
     assert!(committed > 100, "{committed}");

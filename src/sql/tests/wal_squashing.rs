@@ -1,9 +1,9 @@
 //! Squashing SQLite's WAL changes no content, for any reader and after any crash.
 
 use crate::rng::Rng;
-use crate::sqlite::wal::squash::Wal;
-use crate::sqlite::{Access, Connection};
 use crate::tests::{Node, Scratch};
+use ferrolite_sqlite::wal::squash::Wal;
+use ferrolite_sqlite::{Access, Connection};
 use std::path::PathBuf;
 
 const TABLE: &str = "CREATE TABLE t (id INTEGER PRIMARY KEY, v)";

@@ -4,10 +4,10 @@
 use crate::fatal::Fatal;
 use crate::own_table::record::{self, EntryProgress, Record};
 use crate::own_table::settings;
-use crate::sqlite::{Access, Connection};
 use crate::transfer::swap::{NEXT_SUFFIX, dir_of, remove_database, sync_dir, with_suffix};
 use crate::transfer::writer::Incoming;
 use crate::writer::Writer;
+use ferrolite_sqlite::{Access, Connection};
 use raft::{Index, LogId};
 use std::path::PathBuf;
 

@@ -11,10 +11,10 @@
 use crate::apply::checkpoints::wal_frames;
 use crate::fatal::Fatal;
 use crate::integrity::checksums;
-use crate::sqlite::WAL_HEADER_BYTES;
 use crate::transfer::writer::Incoming;
 use crate::writer::{Writer, WriterOptions};
 use ferrolite_base::sys::files::remove_if_there;
+use ferrolite_sqlite::WAL_HEADER_BYTES;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};

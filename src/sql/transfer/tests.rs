@@ -332,7 +332,11 @@ fn reads_wait_while_the_database_is_replaced() {
 fn a_database_that_others_read_is_replaced_with_a_crash_at_any_step() {
     let new = filled(10);
     let mut old = filled(20);
-    let outside = sqlite::Connection::open(&old.scratch.file(), sqlite::Access::ReadOnly, None);
+    let outside = ferrolite_sqlite::Connection::open(
+        &old.scratch.file(),
+        ferrolite_sqlite::Access::ReadOnly,
+        None,
+    );
     let outside = outside.unwrap();
     let rows_outside = || outside.query_integer("SELECT count(*) FROM t").unwrap();
     outside.execute("BEGIN").unwrap();

@@ -7,7 +7,6 @@
 
 use crate::fatal::Fatal;
 use crate::own_table::record;
-use crate::sqlite::{Access, Connection};
 use crate::transfer::progress::{PROGRESS_FILE, TransferProgress};
 use crate::transfer::reader::{PIECE_BYTES, SnapshotChecksum, SnapshotHeader};
 use crate::transfer::room::{Room, allocate};
@@ -15,6 +14,7 @@ use crate::transfer::swap::{remove_companions, remove_database, settle, step};
 use ferrolite_base::sys::files::remove_if_there;
 use ferrolite_base::sys::machine::sparse;
 use ferrolite_base::sys::machine::writeback::{PORTION_BYTES, Writeback};
+use ferrolite_sqlite::{Access, Connection};
 use raft::LogId;
 use rustix::fs::FallocateFlags;
 use std::fs::{File, OpenOptions};

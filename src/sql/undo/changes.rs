@@ -12,9 +12,9 @@ use super::{Aside, NAMED_MAX, Options, UndoError, full_text, list, renumber};
 use crate::language::quote::{identifier, literal};
 use crate::language::tokens::{self, Tokens};
 use crate::limits::COLUMNS_MAX;
-use crate::sqlite::Connection;
 use crate::table_info;
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::Connection;
 use std::collections::BTreeSet;
 
 pub(super) fn aside_name(table: &str, options: &Options) -> String {

@@ -15,7 +15,7 @@ use super::staging::{DELETED, INSERTED, SURVIVOR, Staged, UPDATED, has};
 use super::{Comparison, UndoError, full_text, list, triggers};
 use crate::apply::changes::row_journal::{Cell, Row};
 use crate::language::quote::identifier;
-use crate::sqlite::{Connection, Step};
+use ferrolite_sqlite::{Connection, Step};
 use std::io;
 
 pub(super) struct Derived<'a> {

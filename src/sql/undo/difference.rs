@@ -10,7 +10,7 @@ use super::{UndoError, list, same};
 use crate::apply::changes::row_journal::{Cell, Row};
 use crate::language::quote::{identifier, literal};
 use crate::language::tokens::Tokens;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError, Step};
 
 #[derive(Clone)]
 pub(super) struct Difference {

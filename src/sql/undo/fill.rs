@@ -11,8 +11,8 @@ use super::staging::{
 use super::{UndoError, blind_spot, list};
 use crate::apply::changes::row_journal::{Cell, Row};
 use crate::language::quote::{identifier, literal};
-use crate::sqlite::{Connection, Step};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Connection, Step};
 use std::io;
 use std::ops::RangeInclusive;
 

@@ -12,9 +12,9 @@ use super::script::{Inserts, Script};
 use super::staging::{DELETED, INSERTED, Staged, UPDATED};
 use super::{UndoError, list, same, triggers};
 use crate::language::quote::identifier;
-use crate::sqlite::Connection;
 use crate::table_info;
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::Connection;
 
 /// For each such table with its own content, the column that has the ids of the rows whose triggers
 /// fill it, as a foreign key. That is the first one in which most values were such ids.

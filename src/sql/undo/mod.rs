@@ -45,10 +45,10 @@ pub use entries::Entries;
 pub use unchanged::OUTDATED;
 
 use crate::language::quote::{identifier, literal};
-use crate::sqlite::{Access, Connection, SqliteError};
 use crate::{extensions, limits};
 use derived::Derived;
 use ferrolite_base::command::Extensions;
+use ferrolite_sqlite::{Access, Connection, SqliteError};
 use fill::Filler;
 use history::History;
 use plan::Plan;

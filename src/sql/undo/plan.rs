@@ -8,7 +8,7 @@ use super::difference::{DefinitionChange, Difference, entangled};
 use super::history::History;
 use super::schema::{Object, Reference, Schema, Storage};
 use super::{Aside, Options, UndoError, derived, triggers};
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 use std::collections::BTreeSet;
 
 /// The numbers in the header of a database with which applications record their migrations.

@@ -10,7 +10,7 @@ use super::script::Script;
 use super::staging::{DELETED, SURVIVOR, Staged, has};
 use super::{Options, UndoError, list};
 use crate::language::quote::{identifier, literal};
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 
 /// The table that keeps the old and new ids.
 pub(super) fn mapping_name(options: &Options) -> String {

@@ -6,8 +6,8 @@ use crate::language::definition::Module;
 use crate::language::quote::{identifier, literal};
 use crate::language::tokens::{self, Token, Tokens};
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, SqliteError};
 use crate::table_info;
+use ferrolite_sqlite::{Connection, SqliteError};
 
 /// A row of `sqlite_schema`.
 #[derive(Clone, PartialEq, Eq)]

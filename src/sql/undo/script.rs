@@ -5,9 +5,9 @@
 
 use super::{Entries, UndoError};
 use crate::language::quote::{Literals, literal};
-use crate::sqlite::Connection;
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::text::is_control;
+use ferrolite_sqlite::Connection;
 use std::io::Write;
 
 /// By this statement a later undo recognises the script in the log. The entries follow in quotes.

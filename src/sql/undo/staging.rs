@@ -13,7 +13,7 @@ use super::script::Script;
 use super::{Aside, Options, UndoError, list, same};
 use crate::language::quote::{identifier, literal};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::sqlite::{Connection, SqliteError};
+use ferrolite_sqlite::{Connection, SqliteError};
 
 /// The values of `kind`.
 pub(super) const DELETED: u8 = 1;

@@ -11,7 +11,7 @@ use super::triggers::{Rowids, are_balanced, follows, misses_rows, repeated, rowi
 use super::{Comparison, Journal, Occasion, Report, State, UndoError, open};
 use crate::apply::changes::row_journal::Cell;
 use crate::language::quote::{identifier, literal};
-use crate::sqlite::{Connection, SqliteError, Step};
+use ferrolite_sqlite::{Connection, SqliteError, Step};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::{fs, io};
 

@@ -10,7 +10,7 @@ use super::script::{Inserts, Script};
 use super::staging::{DELETED, Staged, UPDATED, quote_start};
 use super::{UndoError, list, same};
 use crate::language::quote::identifier;
-use crate::sqlite::Step;
+use ferrolite_sqlite::Step;
 
 /// By this text a client knows that a new script may succeed.
 pub const OUTDATED: &str = "has changed since this script was made, and may be another row now";

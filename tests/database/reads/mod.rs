@@ -9,8 +9,8 @@ mod schema;
 use ferrolite_base::command::{Parameter, Request, ResultSink, Statement, StatementResult, Value};
 use ferrolite_base::sys::testing::Scratch;
 use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
-use ferrolite_sql::sqlite::{Access, Connection};
 use ferrolite_sql::{ReaderOptions, Readers};
+use ferrolite_sqlite::{Access, Connection};
 use std::path::PathBuf;
 
 const WRITE_REFUSED: &str = "attempt to change database via query operation";

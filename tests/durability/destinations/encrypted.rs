@@ -8,7 +8,7 @@ use crate::support::destinations::{
 };
 use crate::support::secrets::{SECRET_VALUE, back_up_secrets, fails_with, wait_until_verified};
 use crate::support::{needs, poll};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::json;
 use std::io::Read;
 use std::path::PathBuf;

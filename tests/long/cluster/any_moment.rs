@@ -9,7 +9,7 @@ use crate::support::script::{SCHEMA, extraordinary, ordinary};
 use crate::support::{TempDir, poll, seed};
 use ferrolite_services::backup::continuous::catalog::{BadObjects, Catalog, Moment};
 use ferrolite_services::backup::continuous::fingerprint::Fingerprint;
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -318,7 +318,7 @@ fn backup(group: &Group, dir: &Path) -> Connection {
 #[test]
 fn the_changes_rebuild_the_database_while_nodes_get_copies_of_it() {
     // Other tests of this process open writers, which need this before SQLite is first used.
-    assert!(ferrolite_sql::sqlite::memory::install());
+    assert!(ferrolite_sqlite::memory::install());
     let mut dice = Rng::new(seed(1));
     let mut group = Group::start("rebuilt", 3, &FLAGS);
     wait_for_list(group.node(0));

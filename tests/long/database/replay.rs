@@ -12,7 +12,7 @@ use crate::support::rng::Rng;
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
 use crate::support::{Launch, Node, TempDir, poll};
 use ferrolite_sql::integrity::dump::{logical_dump, logical_hash};
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;

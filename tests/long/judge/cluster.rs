@@ -35,7 +35,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn start(settings: Settings, level_max: Option<u8>, mutant: &'static str) -> Cluster {
         // The replays need this allocator, which must precede the first connection.
-        assert!(ferrolite_sql::sqlite::memory::install());
+        assert!(ferrolite_sqlite::memory::install());
         // The replays run on this thread.
         CHOSEN.set(mutant);
         let level = format!("-feature-level-max={}", level_max.unwrap_or(0));

@@ -265,9 +265,9 @@ fn digest(path: &Path) -> Option<Vec<u8>> {
 }
 
 fn difference(reference: &Path, other: &Path) -> String {
-    use ferrolite_sql::sqlite::Access;
+    use ferrolite_sqlite::Access;
     let [reference, other] = [reference, other].map(|path| {
-        let connection = ferrolite_sql::sqlite::Connection::open(path, Access::ReadOnly, None);
+        let connection = ferrolite_sqlite::Connection::open(path, Access::ReadOnly, None);
         let dump = ferrolite_sql::integrity::dump::logical_dump(&connection.expect("a database"));
         // The first rows differ between nodes.
         let sql = "SELECT group_concat(id || ' ' || quote(value), char(10)) FROM sqlite_ferrolite WHERE id > 4";

@@ -21,7 +21,7 @@ def build(folder, root):
     sources = sorted(glob.glob(home + "/registry/src/*/libsqlite3-sys-*/sqlite3/sqlite3.c"))
     if not sources:
         raise SystemExit("the bundled sqlite3.c is not there: build Ferrolite first")
-    with open(os.path.join(root, "src/sql/build.rs")) as f:
+    with open(os.path.join(root, "src/sqlite/build.rs")) as f:
         options = re.findall(r'(?m)^ +"(-D\w+(?:=\w+)?)",$', f.read())
     command = ["cc", "-O1", "-g", "-w", "-shared", "-fPIC", "-ffp-contract=off", *options,
                "-I" + os.path.dirname(sources[-1]), sources[-1], "-o", path, "-lm", "-ldl", "-lpthread"]

@@ -3,9 +3,9 @@
 
 use super::{ApplyMachine, Effect};
 use crate::node::consensus::{RaftInput, ReceivedSnapshot};
-use ferrolite_sql::sqlite::WAL_HEADER_BYTES;
 use ferrolite_sql::transfer::swap::dir_of;
 use ferrolite_sql::transfer::writer::discard;
+use ferrolite_sqlite::WAL_HEADER_BYTES;
 use raft::Index;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

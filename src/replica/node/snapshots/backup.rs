@@ -4,8 +4,8 @@ use super::local_snapshot::Permit;
 use super::pins::Pin;
 use crate::node::NodeHandle;
 use ferrolite_sql::backup::{Backup, BackupOptions, Format};
-use ferrolite_sql::sqlite::schema_copies;
 use ferrolite_sql::{LogicalHash, LongRead};
+use ferrolite_sqlite::schema_copies;
 use std::io::{self, Write};
 use std::sync::Arc;
 

@@ -346,7 +346,7 @@ pub(in crate::node) fn open_readers(
         },
     ));
     let memory_bytes = ferrolite_base::sys::budget::get().transaction_bytes;
-    let spill = ferrolite_sql::space::spill::Spill::on_disk(memory_bytes, &options.data_dir);
+    let spill = ferrolite_sqlite::spill::Spill::on_disk(memory_bytes, &options.data_dir);
     readers.overlays().use_spill(spill);
     if let Some(room) = space.room() {
         readers.use_disk_space(Arc::clone(room));

@@ -10,7 +10,7 @@ use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
 use ferrolite_base::command::{Action, Code};
 use ferrolite_base::sys::mutant::CHOSEN;
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::{Access, Connection};
 use raft::Index;
 use std::sync::atomic::Ordering;
 

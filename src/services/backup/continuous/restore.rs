@@ -15,7 +15,7 @@ use ferrolite_base::config::ExtensionsConfig;
 use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_sql::extensions;
-use ferrolite_sql::sqlite::keep_temporary_files_in;
+use ferrolite_sqlite::keep_temporary_files_in;
 use std::path::{Path, PathBuf};
 
 /// Which state is to be restored, and what that needs.

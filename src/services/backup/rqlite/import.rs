@@ -13,8 +13,8 @@ use ferrolite_base::text::size::friendly;
 use ferrolite_replica::node::startup::open::create_data_dir;
 use ferrolite_sql::extensions;
 use ferrolite_sql::load::{LoadSource, Upload};
-use ferrolite_sql::sqlite::overlay::JOURNAL_BYTES;
-use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sqlite::overlay::JOURNAL_BYTES;
+use ferrolite_sqlite::{Access, Connection};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -272,7 +272,7 @@ fn lacks_extension(text: &str) -> bool {
 }
 
 /// Tables and rows, for people.
-fn count(path: &Path) -> Result<String, ferrolite_sql::sqlite::SqliteError> {
+fn count(path: &Path) -> Result<String, ferrolite_sqlite::SqliteError> {
     let connection = Connection::open(path, Access::ReadOnly, None)?;
     let tables = connection.query_texts(
         "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'",

@@ -2,7 +2,7 @@
 
 use super::file::FILE;
 use ferrolite_base::sys::machine::disk;
-use ferrolite_sql::sqlite::{SqliteError, code};
+use ferrolite_sqlite::{SqliteError, code};
 use raft::ClusterId;
 use std::io;
 

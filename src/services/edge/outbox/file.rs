@@ -10,8 +10,8 @@
 use super::OutboxError;
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::sys::machine::disk::free_bytes;
-use ferrolite_sql::sqlite::{Access, Connection, PreparedStatement, SqliteError, Step, code};
 use ferrolite_sql::transfer::swap;
+use ferrolite_sqlite::{Access, Connection, PreparedStatement, SqliteError, Step, code};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fs::File;

@@ -25,7 +25,7 @@ use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::threads::spawn::spawn_critical;
 use ferrolite_sql::language::split;
-use ferrolite_sql::sqlite::code;
+use ferrolite_sqlite::code;
 use parking_lot::Mutex;
 use raft::ClusterId;
 use sender::Sender;

@@ -11,7 +11,7 @@ use super::{Counts, IdempotencyKey, OutboxError};
 use crate::edge::running_clock::RunningClock;
 use ferrolite_base::command::ValueRef::{Blob, Text};
 use ferrolite_base::sys::random;
-use ferrolite_sql::sqlite::{SqliteError, code};
+use ferrolite_sqlite::{SqliteError, code};
 use raft::ClusterId;
 use raft::bytes::Reader;
 use serde::{Deserialize, Serialize};
@@ -468,7 +468,7 @@ mod tests {
     use super::super::file::FILE;
     use super::*;
     use ferrolite_base::sys::testing::Scratch;
-    use ferrolite_sql::sqlite::{Access, Connection};
+    use ferrolite_sqlite::{Access, Connection};
 
     /// Returns the numbers in each batch.
     fn drain(store: &mut Store) -> Vec<Vec<u64>> {

@@ -9,13 +9,13 @@ use crate::limits::COLUMNS_MAX;
 use crate::own_table;
 use crate::own_table::changes::CHUNK_BYTES;
 use crate::policy::captured_rows::Captured;
-use crate::sqlite::{Connection, Step};
 use crate::table_info;
 use ferrolite_base::command::change::{
     Change, ChangedColumn, ChangedTable, Changes, EncodeRow, RowState, encode_row, encode_schema,
     encode_table,
 };
 use ferrolite_base::command::{DecodeError, Value};
+use ferrolite_sqlite::{Connection, Step};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 

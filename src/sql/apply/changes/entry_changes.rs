@@ -5,11 +5,11 @@
 use crate::apply::observers::observer::UndoableList;
 use crate::fatal::Fatal;
 use crate::own_table::changes::{CHUNK_BYTES, Chunks, row_behind, row_of};
-use crate::sqlite::{Connection, SqliteError};
 use ferrolite_base::command::DecodeError;
 use ferrolite_base::command::change::{
     Change, Changes, ChunkHead, Record, encode_unlisted, split_record,
 };
+use ferrolite_sqlite::{Connection, SqliteError};
 use raft::Index;
 use std::sync::Arc;
 

@@ -37,10 +37,11 @@ use crate::own_table::changes::{
 };
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::policy::captured_rows::{self, on_row};
-use crate::sqlite::{Cached, Connection, PreparedStatement};
+use crate::statement_cache::Cached;
 use crate::{own_table, table_info};
 use ferrolite_base::command::change::{ChunkHead, encode_replaced, encode_schema, split_record};
 use ferrolite_base::command::{KeepChanges, time};
+use ferrolite_sqlite::{Connection, PreparedStatement};
 use raft::Index;
 use std::collections::BTreeSet;
 

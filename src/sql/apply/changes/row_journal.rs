@@ -8,13 +8,12 @@ use crate::apply::observers::schema::StatementInfo;
 use crate::fatal::Fatal;
 use crate::language::tokens::{Token, Tokens};
 use crate::policy::authorizer::belongs_to_sqlite;
-use crate::scoped::Scoped;
-use crate::sqlite::{Connection, PreparedStatement, RowAccess, RowWatch};
 use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{Connection, PreparedStatement, RowAccess, RowWatch};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::c_int;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -294,16 +293,16 @@ pub(in crate::apply) fn note_assigned(table: &str, rowid: i64) {
     with_recorder(|it| it.assigned.insert(table.to_owned(), rowid));
 }
 
-unsafe extern "C" fn number_column_set(is_set: *const u8, count: c_int) -> c_int {
-    // SAFETY: SQLite passes so many bytes.
-    let set = unsafe { std::slice::from_raw_parts(is_set, count as usize) };
-    let number = with_recorder(|Recorder { column_sets, .. }| {
-        column_sets.iter().position(|it| it == set).unwrap_or_else(|| {
-            column_sets.push(set.to_vec());
-            column_sets.len() - 1
-        })
-    });
-    number.unwrap_or(0) as c_int
+impl ferrolite_sqlite::ColumnSets for Recorder {
+    fn number(set: &[u8]) -> usize {
+        let number = with_recorder(|Recorder { column_sets, .. }| {
+            column_sets.iter().position(|it| it == set).unwrap_or_else(|| {
+                column_sets.push(set.to_vec());
+                column_sets.len() - 1
+            })
+        });
+        number.unwrap_or(0)
+    }
 }
 
 /// The applier's side of the journal.
@@ -328,7 +327,7 @@ impl Watched<'_> {
 impl Journaling {
     pub fn open(connection: &Connection, applied: u64) -> Journaling {
         let opened = with_recorder(|it| {
-            connection.number_column_sets(number_column_set);
+            connection.number_column_sets::<Recorder>();
             // A load has replaced the database, or the replay begins again at a base backup.
             if it.file.is_some() && applied != it.index {
                 it.note_gap();

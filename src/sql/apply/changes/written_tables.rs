@@ -8,7 +8,7 @@ use crate::apply::observers::observer::Observer;
 use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
 use crate::read::pool::Readers;
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 use std::sync::Arc;
 
 #[derive(Default)]

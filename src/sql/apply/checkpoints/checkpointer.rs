@@ -2,9 +2,9 @@
 //! `checkpoints` decides when.
 
 use crate::fatal::Fatal;
-use crate::sqlite::wal::checkpoint_throttle::Throttle;
-use crate::sqlite::{self, Access, Connection, SqliteError, code};
 use ferrolite_base::sys::thread::{OnPanic, Thread};
+use ferrolite_sqlite::wal::checkpoint_throttle::Throttle;
+use ferrolite_sqlite::{Access, Connection, SqliteError, code};
 use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ impl Checkpointer {
     /// Starts a checkpoint. The previous one must be finished. False: no thread could be spawned.
     pub fn start(&mut self, path: &Path) -> bool {
         let path = path.to_owned();
-        let is_paced = sqlite::is_paced();
+        let is_paced = ferrolite_sqlite::is_paced();
         self.throttle = Arc::default();
         let throttle = Arc::clone(&self.throttle);
         let work = move || {
-            sqlite::pace(is_paced);
+            ferrolite_sqlite::pace(is_paced);
             // Without a connection nothing is moved, and the applier's own checkpoint does it.
             let Ok(connection) = connect(&path) else { return Ok(()) };
             connection.throttle_checkpoints(throttle);
@@ -72,7 +72,7 @@ impl Drop for Checkpointer {
 }
 
 fn connect(path: &Path) -> Result<Connection, SqliteError> {
-    let connection = Connection::open(path, Access::ReadWrite, Some(sqlite::vfs_name()))?;
+    let connection = Connection::open(path, Access::ReadWrite, Some(ferrolite_sqlite::vfs_name()))?;
     connection.set_checkpoint_on_close(false)?;
     // SQLite opens the WAL with the first read. Its default level of `synchronous` syncs here.
     connection.query_integer("PRAGMA schema_version")?;

@@ -27,12 +27,12 @@ use crate::fatal::{self, Fatal};
 use crate::own_table;
 use crate::read::pool::Readers;
 use crate::read::slow_reads::SHORT_READ_TIME;
-use crate::sqlite::files::disk_space::{DiskSpace, Metered};
-use crate::sqlite::wal::squash::{Wal, WalPosition};
-use crate::sqlite::{Connection, SqliteError};
 use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::clock;
 use ferrolite_base::sys::machine::loans;
+use ferrolite_sqlite::files::disk_space::{DiskSpace, Metered};
+use ferrolite_sqlite::wal::squash::{Wal, WalPosition};
+use ferrolite_sqlite::{Connection, SqliteError};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The number of frames in SQLite's WAL after the last commit on this thread. `checkpoints` and
 //! `wal_squashing` read it to decide when they are due.
 
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 use std::cell::Cell;
 
 thread_local! {

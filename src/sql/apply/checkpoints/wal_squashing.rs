@@ -11,9 +11,9 @@
 use crate::apply::checkpoints::wal_frames;
 use crate::fatal::Fatal;
 use crate::read::pool::Readers;
-use crate::sqlite::wal::squash::{Squashed, Wal, WalPosition};
-use crate::sqlite::{Connection, SqliteError};
 use ferrolite_base::sys::clock;
+use ferrolite_sqlite::wal::squash::{Squashed, Wal, WalPosition};
+use ferrolite_sqlite::{Connection, SqliteError};
 use std::time::{Duration, Instant};
 
 /// Commits are squashed when they have this many bytes.

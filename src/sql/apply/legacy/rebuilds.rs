@@ -4,7 +4,7 @@
 use crate::apply::session::drop_table::Dropped;
 use crate::apply::session::violations::{Reference, references_to};
 use crate::apply::statement::Core;
-use crate::sqlite::SqliteError;
+use ferrolite_sqlite::SqliteError;
 
 pub(in crate::apply) fn count_orphans(
     core: &mut Core<'_>,

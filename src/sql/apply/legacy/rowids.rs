@@ -16,9 +16,9 @@ use crate::apply::observers::observer::{EntryStart, Observer};
 use crate::changes::tables::TableSet;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::language::quote::identifier;
-use crate::scoped::Scoped;
-use crate::sqlite::Connection;
 use crate::table_info;
+use ferrolite_sqlite::Connection;
+use ferrolite_sqlite::scoped::Scoped;
 use parking_lot::Mutex;
 use std::cell::RefCell;
 

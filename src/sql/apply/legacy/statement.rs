@@ -12,9 +12,9 @@ use crate::apply::statement::{
 use crate::fatal::Fatal;
 use crate::language::tokens;
 use crate::policy::shadow;
-use crate::sqlite::{Connection, SqliteError, code};
 use crate::table_info;
 use ferrolite_base::command::Ending;
+use ferrolite_sqlite::{Connection, SqliteError, code};
 
 const TEXT_SAME_NAMES: &str = "too many columns of the same name: give them names";
 

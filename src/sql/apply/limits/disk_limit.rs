@@ -22,8 +22,8 @@
 use crate::fatal::Fatal;
 use crate::own_table;
 use crate::own_table::record::WRITTEN_UNIT_BYTES;
-use crate::scoped::Scoped;
-use crate::sqlite::{self, Connection, bytes_written, page_cache};
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{Connection, bytes_written, page_cache};
 use std::cell::RefCell;
 
 pub const TEXT_DISK_LIMIT: &str = "execute timeout: the request needs more than 2 GB of disk space \
@@ -122,7 +122,8 @@ impl Bytes {
 pub(in crate::apply) fn passes(used_max: u64) -> bool {
     let Some(left) = used_max.checked_sub(used()) else { return true };
     let passes = counts_occupied()
-        && (sqlite::occupied().temporary_bytes > left || page_cache::changed_pages_exceed(left));
+        && (ferrolite_sqlite::occupied().temporary_bytes > left
+            || page_cache::changed_pages_exceed(left));
     if passes {
         USAGE.with_borrow_mut(|usage| {
             usage.used = used_max + BEYOND_BYTES;
@@ -139,7 +140,7 @@ pub fn was_passed() -> bool {
 
 /// A transaction has begun or ended.
 pub fn reset_transaction() {
-    sqlite::forget_occupied();
+    ferrolite_sqlite::forget_occupied();
     USAGE.with_borrow_mut(|it| it.was_passed = false);
 }
 
@@ -229,10 +230,10 @@ mod tests {
     fn a_large_cache_is_used_and_does_not_count_as_memory_of_a_statement() {
         // The budget of a statement is 128 MiB in tests.
         let mut node = node(FeatureLevel::FOURTH, 300 * MIB);
-        let written = crate::sqlite::bytes_written();
+        let written = ferrolite_sqlite::bytes_written();
         let shown = node.execute(&["BEGIN", &megabytes(150), "ROLLBACK"]);
         assert_eq!(shown[1], "1500/1500");
-        assert!(crate::sqlite::bytes_written() - written < MIB as u64, "nothing has spilled");
+        assert!(ferrolite_sqlite::bytes_written() - written < MIB as u64, "nothing has spilled");
         assert_eq!(node.integer("PRAGMA cache_size"), -4096, "sorts have the same memory");
     }
 

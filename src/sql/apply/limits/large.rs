@@ -21,13 +21,13 @@ use crate::apply::result::Applied;
 use crate::fatal::Fatal;
 use crate::monitor::applying::{Refusals, SpaceRequest};
 use crate::own_table;
-use crate::scoped::Scoped;
-use crate::sqlite::files::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
 use ferrolite_base::command::{
     Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError,
 };
 use ferrolite_base::command::{StatementId, Tag, codec};
 use ferrolite_base::sys::mutant::mutant;
+use ferrolite_sqlite::files::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
+use ferrolite_sqlite::scoped::Scoped;
 use raft::{Index, LogId};
 use std::cell::RefCell;
 use std::ops::Range;

@@ -13,8 +13,8 @@ use crate::apply::applier::Applier;
 use crate::apply::limits::supervision;
 use crate::fatal::Fatal;
 use crate::own_table::{self, record::WRITTEN_UNIT_BYTES};
-use crate::sqlite::files::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES, SMALL_GROWTH_BYTES};
 use ferrolite_base::command::StatementId;
+use ferrolite_sqlite::files::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES, SMALL_GROWTH_BYTES};
 use raft::LogId;
 
 /// The mark of a transaction that waits for the leader's decision on this replica.

@@ -19,9 +19,9 @@ use crate::apply::limits::disk_limit::{self, Bytes, bytes_max};
 use crate::apply::limits::{large, supervision};
 use crate::fatal::Fatal;
 use crate::policy::work;
-use crate::scoped::Scoped;
-use crate::sqlite::{Connection, Step};
 use ferrolite_base::sys::cancel;
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{Connection, Step};
 use std::cell::{Cell, RefCell};
 use std::sync::OnceLock;
 

@@ -14,9 +14,9 @@ use crate::fatal::Fatal;
 use crate::monitor::applying::{
     Applying, MemoryRequest, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps,
 };
-use crate::scoped::Scoped;
-use crate::sqlite::files::disk_space;
 use ferrolite_base::command::{Action, Command, Ending, StatementId};
+use ferrolite_sqlite::files::disk_space;
+use ferrolite_sqlite::scoped::Scoped;
 use raft::{Index, LogId};
 use std::cell::RefCell;
 use std::ops::Range;

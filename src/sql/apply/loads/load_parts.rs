@@ -15,9 +15,9 @@ use crate::own_table;
 use crate::own_table::changes::ROW_CHUNK_BEHIND;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::read::pool::Readers;
-use crate::sqlite::{Connection, PreparedStatement, Step};
 use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::{LoadChunk, LoadCommit};
+use ferrolite_sqlite::{Connection, PreparedStatement, Step};
 use raft::bytes::Reader;
 
 const ROW_LOAD: i64 = 6;

@@ -3,7 +3,7 @@
 
 use crate::apply::observers::observer::{Observer, UndoableList};
 use crate::fatal::Fatal;
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 
 /// A virtual table that will be created.
 #[derive(Clone, Debug, PartialEq, Eq)]

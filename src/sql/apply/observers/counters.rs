@@ -5,7 +5,7 @@ use crate::apply::observers::observer::{EntryStart, Observer};
 use crate::fatal::Fatal;
 use crate::policy::change_counts;
 use crate::policy::functions::NO_ROWID;
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 
 pub struct Counters {
     /// Up to feature level 4: some SQL may call `changes()`. Only then is it reset for each entry.

@@ -23,7 +23,7 @@ use crate::apply::retries::request_ids::RequestIds;
 use crate::apply::rowids::sequences::Sequences;
 use crate::apply::statement::CopiedNames;
 use crate::fatal::Fatal;
-use crate::sqlite::Connection;
+use ferrolite_sqlite::Connection;
 
 /// All observers. Code that changes what one of them knows uses its field.
 pub struct Observers {

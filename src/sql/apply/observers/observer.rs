@@ -6,8 +6,8 @@
 
 use crate::fatal::Fatal;
 use crate::own_table::record::EntryProgress;
-use crate::sqlite::Connection;
 use ferrolite_base::command::{Command, FeatureLevel, Outcome, RequestId};
+use ferrolite_sqlite::Connection;
 use raft::{Index, LogId};
 
 /// An entry whose statements are about to run.

@@ -23,8 +23,8 @@ use crate::apply::rules::Rules;
 use crate::fatal::Fatal;
 use crate::own_table;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, PreparedStatement, Step};
 use ferrolite_base::command::{Outcome, StatementResult};
+use ferrolite_sqlite::{Connection, PreparedStatement, Step};
 use raft::Index;
 use raft::bytes::Reader;
 

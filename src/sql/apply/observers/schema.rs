@@ -26,8 +26,9 @@ use crate::policy::settings::PragmaSettings;
 use crate::policy::shadow::{self, Names};
 use crate::read::pool::Readers;
 use crate::session::kind;
-use crate::sqlite::{Connection, SchemaFingerprint, StatementCache};
+use crate::statement_cache::StatementCache;
 use ferrolite_base::sys::budget;
+use ferrolite_sqlite::{Connection, SchemaFingerprint};
 use std::sync::Arc;
 
 /// A cache keeps so many statements besides the recurring ones.

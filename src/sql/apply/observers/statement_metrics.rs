@@ -6,9 +6,9 @@
 use crate::Outcome;
 use crate::apply::observers::observer::{EntryEnd, Observer};
 use crate::fatal::Fatal;
-use crate::sqlite::Connection;
 use ferrolite_base::command::{Action, Command, Commit, Repeat, StatementResult};
 use ferrolite_base::telemetry::vars::db as vars;
+use ferrolite_sqlite::Connection;
 
 /// The numbers of the entries in the open transaction. They are counted only when it is committed,
 /// since it may be rolled back and run again.

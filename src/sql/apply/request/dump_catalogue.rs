@@ -19,8 +19,9 @@ use crate::language::tokens::{Token, Tokens};
 use crate::own_table::{self, catalogue};
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::policy::shadow::{self, Names};
-use crate::sqlite::{Connection, Script, SqliteError, code};
+use crate::statement_cache::Script;
 use crate::table_info;
+use ferrolite_sqlite::{Connection, SqliteError, code};
 
 const TEXT_OUTSIDE: &str = "this is loaded between BEGIN and COMMIT only, as .dump writes it";
 

@@ -17,7 +17,7 @@ use crate::fatal::Fatal;
 use crate::language::tokens::{self, Leading, begins_with};
 use crate::policy::facts::Control;
 use crate::policy::settings::PragmaSettings;
-use crate::sqlite::SqliteError;
+use ferrolite_sqlite::SqliteError;
 
 /// It never outlasts a transaction, so a node that has crashed needs no record of it.
 pub struct PostponedKeys {

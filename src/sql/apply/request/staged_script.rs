@@ -12,10 +12,10 @@ use crate::apply::observers::partial_results::{Lost, PartialString};
 use crate::apply::result::{Applied, End};
 use crate::apply::statement::BudgetUsage;
 use crate::fatal::Fatal;
-use crate::sqlite::Connection;
 use ferrolite_base::command::{
     Command, LoadScript, Outcome, Repeat, Request, ScriptPart, Statement, StatementResult,
 };
+use ferrolite_sqlite::Connection;
 use raft::LogId;
 use std::time::Instant;
 

@@ -16,7 +16,7 @@ use crate::language::bind::{BindError, Binder, Checks};
 use crate::language::tokens::{self, Leading};
 use crate::monitor::slow;
 use crate::policy::facts::Control;
-use crate::sqlite::Script;
+use crate::statement_cache::Script;
 use ferrolite_base::command::{self, Outcome, StatementResult, strict};
 use std::time::Instant;
 

@@ -16,7 +16,7 @@ use crate::language::definition::qualified_name;
 use crate::language::split;
 use crate::language::tokens::{self, Token, Tokens, begins_with};
 use crate::policy::facts::Control;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError};
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// It ends with the outer transaction, so a node that has crashed needs no record of it.

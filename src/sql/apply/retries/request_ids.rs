@@ -40,13 +40,13 @@ use crate::own_table;
 use crate::own_table::changes::ROW_CHUNK_FIRST;
 use crate::own_table::record::{ROW_TRIMMED, TRIMMED_BYTES};
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, PreparedStatement, Step};
 use crate::{ReadError, Readers};
 use byteorder::{ByteOrder, LE};
 use ferrolite_base::command::request_id::TEXT_EXPIRED;
 use ferrolite_base::command::{
     Action, Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time,
 };
+use ferrolite_sqlite::{Connection, PreparedStatement, Step};
 use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::collections::hash_map::{Entry, RandomState};

@@ -3,8 +3,8 @@
 
 use super::reserved_rowids::append;
 use crate::apply::changes::row_journal;
-use crate::scoped::Scoped;
 use ferrolite_base::command::RowidRange;
+use ferrolite_sqlite::scoped::Scoped;
 use std::cell::RefCell;
 
 /// The most ranges that [`rowids_in_order`] collects.

@@ -14,10 +14,10 @@ use crate::language::quote::identifier;
 use crate::language::tokens::{self, Token, Tokens};
 use crate::own_table;
 use crate::own_table::rowid_marks::HighWaterMarks;
-use crate::scoped::Scoped;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use crate::table_info;
 use ferrolite_base::command::{Outcome, Reservation, ValueRef};
+use ferrolite_sqlite::scoped::Scoped;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

@@ -17,9 +17,10 @@ use crate::language::tokens::{self, Token, Tokens, begins_with};
 use crate::own_table::{self, catalogue};
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{authorizer, shadow};
-use crate::sqlite::{Message, Script, SqliteError, code};
+use crate::statement_cache::Script;
 use crate::table_info;
 use ferrolite_base::command::Code;
+use ferrolite_sqlite::{Message, SqliteError, code};
 use std::ops::Range;
 
 /// The parts of the statement.

@@ -14,8 +14,8 @@ use crate::fatal::Fatal;
 use crate::language::quote::literal;
 use crate::language::tokens::{Token, Tokens, begins_with};
 use crate::policy::settings::PragmaSetting;
-use crate::sqlite::SqliteError;
 use ferrolite_base::command::{Code, Statement};
+use ferrolite_sqlite::SqliteError;
 
 /// How the names of most copies begin. Other inserts are told apart without a look at the schema.
 const STARTS: [&str; 4] = ["__new_", "_alembic_tmp_", "_knex_temp_alter", "new__"];

@@ -23,9 +23,9 @@ use crate::apply::statement::{Core, TEXT_FOREIGN_KEY};
 use crate::language::quote::identifier;
 use crate::language::tokens::{Token, Tokens, begins_with};
 use crate::policy::grants;
-use crate::sqlite::SqliteError;
 use crate::table_info;
 use ferrolite_base::command::Code;
+use ferrolite_sqlite::SqliteError;
 
 /// What drizzle-kit and Alembic call the copy that will replace a table.
 fn copy_names(table: &str) -> [String; 2] {

@@ -49,10 +49,11 @@ use crate::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::policy::{change_counts, grants, shadow};
 use crate::session::kind::{self, Kind};
 use crate::session::statement;
-use crate::sqlite::{Script, SqliteError};
+use crate::statement_cache::Script;
 use alter_column::AlterColumn;
 use copy_rows::CopyRows;
 use drop_table::{DropPlan, DropTable, Dropped, may_change_schema};
+use ferrolite_sqlite::SqliteError;
 
 const TEXT_FORM: &str = "this form of the statement is not supported";
 

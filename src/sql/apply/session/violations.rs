@@ -11,8 +11,8 @@ use crate::apply::observers::schema::StatementInfo;
 use crate::apply::statement::Core;
 use crate::changes::tables::TableSet;
 use crate::language::quote::{identifier, literal};
-use crate::sqlite::{Connection, SqliteError};
 use crate::table_info::{self, ForeignKey};
+use ferrolite_sqlite::{Connection, SqliteError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For a hash of each rowid and key without a parent, the number of rows that have them.

@@ -7,8 +7,8 @@
 
 use crate::language::quote::{identifier, literal};
 use crate::language::tokens::{Token, Tokens};
-use crate::sqlite::{Connection, SqliteError};
 use crate::table_info;
+use ferrolite_sqlite::{Connection, SqliteError};
 
 /// The table to which this statement adds a column (or a constraint), if it does that.
 pub fn table_with_new_column(sql: &str) -> Option<String> {

@@ -13,9 +13,10 @@ use crate::language::tokens::{self, Leading};
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::policy::{grants, shadow};
 use crate::session::kind::{self, Determinism};
-use crate::sqlite::memory::Budget;
-use crate::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
+use crate::statement_cache::{Script, StatementCache};
 use ferrolite_base::command::Grants;
+use ferrolite_sqlite::memory::Budget;
+use ferrolite_sqlite::{PreparedStatement, SqliteError, code};
 
 impl Core<'_> {
     /// Resets the connection before `sql` is compiled. False: the entry must be applied alone.

@@ -9,8 +9,9 @@ use crate::Writer;
 use crate::apply::observers::observer::{Observer, UndoableList};
 use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::language::tokens::{self, Token};
-use crate::sqlite::{Connection, Message, Script, SqliteError, code};
+use crate::statement_cache::Script;
 use crate::table_info;
+use ferrolite_sqlite::{Connection, Message, SqliteError, code};
 use std::collections::BTreeSet;
 use std::ops::Range;
 

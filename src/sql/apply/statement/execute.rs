@@ -25,11 +25,11 @@ use crate::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::policy::change_counts;
 use crate::policy::functions::NO_ROWID;
 use crate::session::{self, spool};
-use crate::sqlite::memory::Budget;
-use crate::sqlite::schema_copies;
-use crate::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
 use crate::unfit_rows;
 use ferrolite_base::command::{Column, Ending, VALUE_BYTES, ValueRef};
+use ferrolite_sqlite::memory::Budget;
+use ferrolite_sqlite::schema_copies;
+use ferrolite_sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
 use std::collections::BTreeSet;
 
 /// The estimated cost in steps of reloading the schema, which SQLite does not count.

@@ -13,9 +13,9 @@ use crate::fatal::Fatal;
 use crate::policy::captured_rows::{self, Captured};
 use crate::policy::clock;
 use crate::policy::random::{self, Random};
-use crate::scoped::Scoped;
-use crate::sqlite::Connection;
 use ferrolite_base::command::Ending;
+use ferrolite_sqlite::Connection;
+use ferrolite_sqlite::scoped::Scoped;
 
 #[derive(Default)]
 pub(super) struct StatementInputs<'a> {

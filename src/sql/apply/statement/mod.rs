@@ -54,9 +54,10 @@ use crate::integrity::digest;
 use crate::language::tokens::Leading;
 use crate::limits::{ENTRY_RESULT_BYTES_MAX, SHORT_ERROR_BYTES, shortened_error};
 use crate::policy::{authorizer, change_counts, random};
-use crate::sqlite::{Aftermath, Cached, SqliteError, code};
+use crate::statement_cache::Cached;
 use execute::{Executed, Stepped, schema_steps};
 use ferrolite_base::command::{Ending, MemoryLimit};
+use ferrolite_sqlite::{Aftermath, SqliteError, code};
 use guard::{StatementGuard, StatementInputs};
 
 pub const TEXT_FOREIGN_KEY: &str = ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;

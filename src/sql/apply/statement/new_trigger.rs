@@ -10,9 +10,9 @@ use crate::fatal::{ErrorCause, error_cause};
 use crate::language::quote::identifier;
 use crate::language::tokens::{Token, Tokens};
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
-use crate::sqlite::memory::Budget;
-use crate::sqlite::{Connection, Message, SqliteError, code};
 use crate::table_info;
+use ferrolite_sqlite::memory::Budget;
+use ferrolite_sqlite::{Connection, Message, SqliteError, code};
 
 /// Whether this is CREATE TRIGGER.
 pub fn is_create_trigger(sql: &str) -> bool {

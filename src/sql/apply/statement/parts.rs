@@ -6,9 +6,10 @@ use super::guard::{StatementGuard, StatementInputs};
 use super::{Core, TEXT_WRITE_TIMEOUT};
 use crate::fatal::Fatal;
 use crate::policy::authorizer::{Authority, AuthorityGuard};
-use crate::sqlite::memory::Budget;
-use crate::sqlite::{PreparedStatement, Script, SqliteError, Step, code};
+use crate::statement_cache::Script;
 use ferrolite_base::command::Ending;
+use ferrolite_sqlite::memory::Budget;
+use ferrolite_sqlite::{PreparedStatement, SqliteError, Step, code};
 
 /// What the parts do for their statement.
 #[derive(Clone, Copy, PartialEq, Eq)]

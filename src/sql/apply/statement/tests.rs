@@ -336,9 +336,9 @@ fn statements_that_share_a_commit_have_the_results_of_single_ones() {
 fn a_long_load_with_ddl_takes_few_commits() {
     let (mut node, _) = apply(&[]);
     let sql = "CREATE TABLE t(x);".to_owned() + &"INSERT INTO t VALUES(1);".repeat(5000);
-    let before = crate::sqlite::bytes_written();
+    let before = ferrolite_sqlite::bytes_written();
     assert_eq!(show(&node.one(Action::Script(request_of(&[&sql])))), ["5000/1"]);
-    assert!(crate::sqlite::bytes_written() - before < 500 * 4096);
+    assert!(ferrolite_sqlite::bytes_written() - before < 500 * 4096);
 }
 
 #[test]

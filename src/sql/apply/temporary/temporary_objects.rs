@@ -9,8 +9,8 @@
 use crate::apply::applier::Applier;
 use crate::fatal::Fatal;
 use crate::language::quote::identifier;
-use crate::sqlite::{SqliteError, code};
 use ferrolite_base::command::{Code, SessionState, SqlError};
+use ferrolite_sqlite::{SqliteError, code};
 
 pub(in crate::apply) const TEXT_UNUSED: &str = "temporary tables, indexes, triggers and views are not allowed \
     in the last statement of a request, because they end with it";

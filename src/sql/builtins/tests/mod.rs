@@ -7,10 +7,10 @@ use super::{Exact, SECOND_SCALARS, second_aggregates};
 use crate::policy::callable::BUILT_IN;
 use crate::policy::random::Random;
 use crate::session::overlays::{OpenOverlay, Start};
-use crate::sqlite::{Access, Connection};
 use crate::tests::{Node, execute, request, request_of, show};
 use crate::{ReaderOptions, Readers, extensions};
 use ferrolite_base::command::{Action, FeatureLevel, Request, SessionState, Settings, Statement};
+use ferrolite_sqlite::{Access, Connection};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -8,7 +8,6 @@ use super::*;
 use crate::apply::loads::load_parts::{LOAD_KEPT_US, ROW_PART_FIRST, TEXT_DAMAGED, TEXT_GIVEN_UP};
 use crate::changes::{self, ChangesFound, Cursor};
 use crate::integrity::{dump, hash};
-use crate::sqlite::{Access, Connection};
 use crate::tests::{Scratch, execute, open_with, show};
 use crate::{Item, SnapshotReader, SnapshotWriter, Writer, WriterOptions};
 use ferrolite_base::command::change::Change;
@@ -16,6 +15,7 @@ use ferrolite_base::command::{
     Action, Command, FeatureLevel, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Outcome,
     Repeat, Request, RequestId, Settings, Statement, StatementResult,
 };
+use ferrolite_sqlite::{Access, Connection};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 

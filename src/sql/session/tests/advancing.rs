@@ -1,7 +1,7 @@
 //! Transactions that wait for their clients keep their view, and do not keep the WAL.
 
 use super::*;
-use crate::sqlite::wal::squash::Wal;
+use ferrolite_sqlite::wal::squash::Wal;
 
 const SUM: &str = "SELECT count(*), sum(n), sum(length(body)) FROM t";
 

@@ -1,8 +1,8 @@
 //! How many transactions a node can hold, and which overlays it keeps for the next ones.
 
 use super::*;
-use crate::space::spill::Spill;
 use ferrolite_base::sys::budget::Shares;
+use ferrolite_sqlite::spill::Spill;
 
 const MIB: u64 = 1 << 20;
 

@@ -15,7 +15,6 @@ use super::statement::{bind, digest};
 use crate::changes::{ChangesFound, Cursor, find};
 use crate::integrity::hash;
 use crate::policy::random::Random;
-use crate::sqlite::{self, Access, Connection};
 use crate::tests::{Node, Scratch};
 use crate::{Item, ReaderOptions, Readers};
 use ferrolite_base::command::change::Change;
@@ -23,6 +22,7 @@ use ferrolite_base::command::{
     Action, Batch, BatchResult, Code, Command, Condition, KeepChanges, Observed, Outcome,
     Parameter, RequestId, SessionState, Statement, StatementResult, Step, StepResult, Value,
 };
+use ferrolite_sqlite::{Access, Connection};
 use raft::{Index, LogId, Term};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -217,14 +217,14 @@ fn ask_sqlite(connection: &Connection, sql: &str) -> String {
     let ask = || {
         let mut statement = connection.prepare(sql)?.0.unwrap();
         let mut rows = Vec::new();
-        while statement.step()? == sqlite::Step::Row {
+        while statement.step()? == ferrolite_sqlite::Step::Row {
             rows.push(
                 (0..statement.column_count()).map(|n| statement.column(n).to_owned()).collect(),
             );
         }
         Ok(ferrolite_base::command::StepRows { rows, ..Default::default() })
     };
-    show(&ask().map_err(|error: sqlite::SqliteError| error.into()))
+    show(&ask().map_err(|error: ferrolite_sqlite::SqliteError| error.into()))
 }
 
 #[test]

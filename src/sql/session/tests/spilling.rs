@@ -3,9 +3,9 @@
 use super::*;
 use crate::session::steps::KeptSteps;
 use crate::session::validation::Validation;
-use crate::space::spill::Spill;
 use ferrolite_base::command::{Commit, CommitStep, FeatureLevel, Settings};
 use ferrolite_base::sys::clock::simulated::{self, Time};
+use ferrolite_sqlite::spill::Spill;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
@@ -108,9 +108,9 @@ fn a_malformed_version_of_a_checked_page_fails_every_transaction() {
 fn the_applier_needs_no_temporary_file_for_a_commit_of_a_hundred_pages() {
     let (mut db, _) = with_budget(400, 16 * MIB, 0);
     let commit = commit_of(&db, &["UPDATE t SET n = 1"]);
-    let before = sqlite::bytes_written();
+    let before = ferrolite_sqlite::bytes_written();
     assert!(Commit::has_succeeded(&db.node.one(Action::Commit(commit))));
-    assert!(sqlite::bytes_written() - before < 120 * 4096, "only the WAL is written");
+    assert!(ferrolite_sqlite::bytes_written() - before < 120 * 4096, "only the WAL is written");
 }
 
 #[test]

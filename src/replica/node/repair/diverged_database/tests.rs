@@ -4,10 +4,10 @@ use super::*;
 use crate::node::database::Database;
 use crate::node::repair::quarantine::Quarantine;
 use ferrolite_base::sys::testing::Scratch;
-use ferrolite_sql::sqlite::{Access, Connection};
 use ferrolite_sql::testing::{Node, open_with};
 use ferrolite_sql::transfer::testing::{copied, left_at_steps};
 use ferrolite_sql::{Incoming, WriterOptions};
+use ferrolite_sqlite::{Access, Connection};
 use raft::ClusterId;
 
 const WHY: &str = "it differs at index 7";

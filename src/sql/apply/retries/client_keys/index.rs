@@ -19,8 +19,8 @@ use super::unreadable;
 use crate::fatal::Fatal;
 use crate::own_table;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use ferrolite_base::command::ValueRef;
+use ferrolite_sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 

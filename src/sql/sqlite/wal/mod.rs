@@ -1,6 +1,0 @@
-//! SQLite's write-ahead log, which this crate also reads and rewrites without SQLite.
-
-pub(crate) mod checkpoint_throttle;
-pub mod header;
-pub(super) mod index;
-pub(crate) mod squash;
