@@ -2,8 +2,6 @@
 """SQLite's own test files, sent through a node's API. See README.md beside this file."""
 import argparse
 import base64
-import collections
-import glob
 import http.client
 import json
 import math
@@ -12,8 +10,6 @@ import re
 import subprocess
 import sys
 import tempfile
-import threading
-import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(HERE)))
@@ -23,14 +19,9 @@ from pyscript import Failed  # noqa: E402
 from pysettings import HTTPS, Settings  # noqa: E402
 import differences  # noqa: E402
 import sqlite  # noqa: E402
+from driver import CONTROL, PRAGMA, PRAGMAS_THAT_LOOK, PRAGMAS_THAT_WRITE, ROWS_MAX, Driver, add_arguments, without_temp  # noqa: E402
+from release import Release  # noqa: E402
 
-ROWS_MAX = 200000
-# Both sides report success and do nothing, so that the rest of the file can still be compared.
-CONTROL = re.compile(rb"(?i)(?:\s|--[^\n]*\n)*(?:begin|commit|end|rollback|savepoint|release)\b")
-PRAGMA = re.compile(rb"(?i)(?:\s|--[^\n]*\n)*(?:explain\s+)?pragma\s+(?:\w+\.)?(\w+)\s*(=|\()?")
-PRAGMAS_THAT_LOOK = {b"table_info", b"table_xinfo", b"index_list", b"index_info", b"index_xinfo", b"foreign_key_list",
-                     b"integrity_check", b"quick_check", b"foreign_key_check"}
-PRAGMAS_THAT_WRITE = {b"user_version", b"application_id"}
 # Documented differences. Neither side runs such a statement.
 REFUSED = re.compile(
     "not allowed|disallowed pragma|prohibited|not authorized|largest rowid|no such function: fts3_tokenizer|"
@@ -64,26 +55,36 @@ def are_same(result, rows):
         len(one) == len(other) and all(map(is_same, one, other, kinds)) for one, other in zip(shown, rows))
 
 
-def tcl_number(value):
-    if value != value or math.isinf(value):
-        return "Inf" if value > 0 else "-Inf"
-    return re.sub(r"e([+-])0*", lambda m: "e" + m[1].replace("+", ""), repr(value)) if "e" in repr(value) else repr(value)
-
-
-class Bench:
+class Bench(Driver):
     """A node and SQLite itself, which run the same statements."""
 
     def __init__(self, args, folder, report):
-        self.args, self.folder, self.report = args, folder, report
-        self.library = sqlite.build(args.work, ROOT)
+        super().__init__(args, folder, report)
+        self.library = sqlite.build(args.work, sqlite.pinned_source())
+        self.empty = sqlite.empty_file(folder, self.library)
         self.node = self.client = self.database = None
-        self.count = self.count_before_file = self.nodes = 0
-        self.file = self.test = ""
+        self.nodes = 0
         self.foreign_keys = False
         self.since_reset = []
         self.is_apart = self.may_fail_halfway = False
-        self.tally = collections.Counter()
-        self.unexpected = []
+
+    def reason(self, line):
+        return differences.reason(line)
+
+    def begin_file(self, path):
+        foreign_keys = bool(re.search("fkey|foreign", path))
+        if foreign_keys != self.foreign_keys:
+            self.foreign_keys = foreign_keys
+            self.close()
+        self.reset()
+
+    def end_file(self):
+        _, memory = self.node.memory() if self.node.is_running() else (0, 0)
+        return "node %4d MB" % (memory >> 20)
+
+    def close(self):
+        if self.node is not None:
+            self.node.kill()
 
     def turn(self, of):
         """Counts the statements of one file, so that its report does not depend on the files before it."""
@@ -106,21 +107,11 @@ class Bench:
         self.since_reset, self.is_apart, self.may_fail_halfway = [], False, False
         if self.node is None or self.node.proc.poll() is not None:
             return self.start()
-        status, body = self.call("POST", "/db/load", EMPTY)
+        status, body = self.call("POST", "/db/load", self.empty)
         if status != 200 or b"error" in body:
             self.note("reset", "", "%s %r" % (status, body[:300]), "")
             self.node.kill()
             self.start()
-
-    def note(self, kind, sql, node, reference):
-        self.tally[kind] += 1
-        line = {"kind": kind, "file": self.file, "test": self.test, "sql": sql[:3000], "node": str(node)[:600],
-                "sqlite": str(reference)[:600]}
-        line["reason"] = differences.reason(line)
-        if not line["reason"] and kind != "test failed":
-            self.unexpected.append(line)
-        self.report.write(json.dumps(line) + "\n")
-        self.report.flush()
 
     def call(self, method, path, body):
         """Returns the node's answer. If the node has ended, reports it with all requests that it had received, and starts a new one."""
@@ -171,8 +162,7 @@ class Bench:
     def run(self, sql, parameters):
         """Runs a script. Returns (columns, values) of all its statements together. Raises SqliteError where SQLite fails."""
         columns, values = [], []
-        # The node refuses temporary tables. Ordinary tables are sufficient for most tests.
-        sql = re.sub(rb"(?i)\bcreate\s+temp(?:orary)?\s+", b"CREATE ", sql)
+        sql = without_temp(sql)
         while sql.strip():
             self.count += 1
             pragma = PRAGMA.match(sql)
@@ -209,6 +199,7 @@ class Bench:
 
     def run_one(self, statement, text, parameters):
         shown_text = text.decode("utf-8", "replace")
+        # Both sides report success and do nothing, so that the rest of the file can still be compared.
         if CONTROL.match(text):
             return []
         pragma = PRAGMA.match(text)
@@ -267,135 +258,21 @@ class Bench:
                 self.note("other count", shown_text, path + ": " + str(result), self.database.changes())
 
 
-def decoded(word):
-    return base64.b64decode(word[1:]) if word.startswith("+") else word.encode()
-
-
-def parameter(word):
-    name, kind, value = word.split(":", 2)
-    value = base64.b64decode(value)
-    name = base64.b64decode(name).decode("utf-8", "replace")
-    if kind == "blob":
-        return name, value
-    value = value.decode("utf-8", "surrogateescape")
-    return name, int(value) if kind == "int" else float(value) if kind == "real" else value
-
-
-def encoded(value):
-    if value is None:
-        return "null"
-    if isinstance(value, bytes):
-        return "+" + base64.b64encode(value).decode()
-    text = tcl_number(value) if isinstance(value, float) else str(value)
-    return "+" + base64.b64encode(text.encode("utf-8", "surrogateescape")).decode()
-
-
-def run_file(bench, path, limit_s):
-    """Runs one test file. Returns the reason why it ended."""
-    bench.file, bench.test = os.path.basename(path), ""
-    foreign_keys = bool(re.search("fkey|foreign", path))
-    if foreign_keys != bench.foreign_keys:
-        bench.foreign_keys = foreign_keys
-        bench.node.kill()
-    bench.reset()
-    bench.count_before_file, began = bench.count, time.monotonic()
-    scratch = tempfile.mkdtemp(dir=bench.folder)
-    shim = subprocess.Popen(["tclsh", os.path.join(HERE, "shim.tcl"), path], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                            stderr=subprocess.DEVNULL, cwd=scratch, text=True, encoding="latin-1", bufsize=1)
-    ended = "ended early"
-    # A test may loop without sending a request.
-    watchdog = threading.Timer(limit_s, shim.kill)
-    watchdog.start()
-    try:
-        while words := shim.stdout.readline().split():
-            if words[0] == "done":
-                ended = "done"
-                break
-            answer_word(bench, shim, words)
-        else:
-            ended = "time" if time.monotonic() >= began + limit_s else ended
-    except BrokenPipeError:
-        ended = "time"
-    finally:
-        watchdog.cancel()
-        shim.kill()
-        shim.wait()
-        shim.stdout.close()
-    _, memory = bench.node.memory() if bench.node.proc.poll() is None else (0, 0)
-    print("%-28s %-12s %6d statements %6.1f s  node %4d MB  %s" % (
-        bench.file, ended, bench.count - bench.count_before_file, time.monotonic() - began, memory >> 20, dict(bench.tally)), flush=True)
-
-
-def answer_word(bench, shim, words):
-    kind = words[0]
-    if kind == "reset":
-        bench.reset()
-        answer = "ok"
-    elif kind == "test":
-        bench.test = decoded(words[1]).decode("utf-8", "replace")
-        return
-    elif kind != "sql":
-        bench.tally["test " + kind] += 1
-        if kind == "failed" and bench.args.verbose:
-            texts = [decoded(word).decode("utf-8", "replace") for word in words[1:]]
-            bench.note("test failed", "", texts[0], texts[1])
-        return
-    else:
-        try:
-            columns, values = bench.run(decoded(words[1]).split(b"\0")[0], dict(map(parameter, words[2:])))
-            answer = " ".join(["ok", str(len(columns)), *map(encoded, columns), *map(encoded, values)])
-        except sqlite.SqliteError as error:
-            answer = "error 1 " + encoded(str(error))
-        except (Failed, ValueError, OverflowError) as error:
-            answer = "error 1 " + encoded("UNSUPPORTED: %s" % error)
-    shim.stdin.write(answer + "\n")
-    shim.stdin.flush()
-
-
-def empty_database(folder, library):
-    path = os.path.join(folder, "empty.sqlite")
-    code = ("import ctypes,sys; l=ctypes.CDLL(sys.argv[1]); d=ctypes.c_void_p(); l.sqlite3_open(sys.argv[2].encode(), ctypes.byref(d));"
-            "l.sqlite3_exec(d, b'PRAGMA user_version=0; CREATE TABLE t(a); DROP TABLE t; VACUUM', None, None, None); l.sqlite3_close(d)")
-    subprocess.run([sys.executable, "-c", code, library, path], check=True)
-    with open(path, "rb") as f:
-        return f.read()
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--server", default=os.path.join(ROOT, "target", "release", "ferrolite"))
-    parser.add_argument("--work", default=os.path.join(tempfile.gettempdir(), "ferrolite-sqlite-tests"), help="keeps library and reports")
-    parser.add_argument("--limit", type=float, default=60, help="seconds for one file")
-    parser.add_argument("--total", type=float, default=1e9, help="seconds after which no further file begins")
-    parser.add_argument("--skip", type=int, default=0, help="number of files to skip")
-    parser.add_argument("--verbose", action="store_true", help="report tests that fail although the node answered as SQLite")
-    parser.add_argument("files", nargs="+", help="test files, or folders of them")
+    parser.add_argument("--old", metavar="PROGRAM", help="compare with this release instead of SQLite")
+    parser.add_argument("--level", type=int, default=9, help="the feature level of that release")
+    add_arguments(parser)
     args = parser.parse_args()
     os.makedirs(args.work, exist_ok=True)
-    files = []
-    for name in args.files:
-        files += sorted(glob.glob(os.path.join(name, "*.test"))) if os.path.isdir(name) else [name]
-    began = time.monotonic()
     with tempfile.TemporaryDirectory() as folder, open(os.path.join(args.work, "report.jsonl"), "a") as report:
-        bench = Bench(args, folder, report)
-        global EMPTY
-        EMPTY = empty_database(folder, bench.library)
-        bench.start()
-        for number, path in enumerate(files[args.skip:], args.skip):
-            if time.monotonic() > began + args.total:
-                print("next: --skip %d" % number)
-                break
-            try:
-                run_file(bench, os.path.abspath(path), args.limit)
-            except Failed as error:
-                print("%s: %s" % (path, error), flush=True)
-        bench.node.kill()
-    print(bench.count, "statements;", dict(bench.tally))
-    for line in bench.unexpected:
-        print("not in differences.py:", json.dumps(line))
-    sys.exit(1 if bench.unexpected or not bench.count else 0)
+        driver = (Release if args.old else Bench)(args, folder, report)
+        driver.run_files()
+    for line in driver.unexpected:
+        print("not intended:", json.dumps(line))
+    sys.exit(1 if driver.unexpected or not driver.count else 0)
 
 
-EMPTY = b""
 if __name__ == "__main__":
     main()

@@ -1,4 +1,4 @@
-# Runs one of SQLite's test files in a plain tclsh: the commands that the files use, with SQL going to run.py on the other end
+# Runs one of SQLite's test files in a plain tclsh: the commands that the files use, with SQL going to driver.py on the other end
 # of stdin and stdout, and from there to a node. What only SQLite's own test program can do (files, faults, C functions) is an
 # error that begins with UNSUPPORTED, and its test is skipped.
 #
@@ -66,7 +66,7 @@ set null_value {}
 set is_new 1
 
 proc sqlite3 {name args} {
-    if {[string match -* $name]} {return 3.54.1}
+    if {[string match -* $name]} {return 3.55.0}
     # A database that was deleted, or that was never there, is empty.
     if {$::is_new || [lindex $args 0] in {:memory: {}}} {tell reset; gets stdin}
     set ::is_new 0
@@ -219,7 +219,7 @@ proc working_64bit_int {} {return 1}
 proc wal_is_wal_mode {} {return 1}
 proc wal_set_journal_mode args {}
 proc wal_check_journal_mode args {}
-proc sqlite3_version args {return 3.54.1}
+proc sqlite3_version args {return 3.55.0}
 proc fix_ifcapable_expr expr {return $expr}
 
 # What a file reads of its surroundings: our commands stand in for tester.tcl, helpers come from the folder.

@@ -7,26 +7,49 @@ import glob
 import os
 import re
 import subprocess
+import sys
+import tomllib
+from pathlib import Path
 
+ROOT = Path(__file__).resolve().parents[3]
 ROW, DONE = 100, 101
 DBCONFIG = {1002: 0, 1010: 1, 1013: 1, 1014: 1}   # foreign keys (see open), defensive, "text" as a string in DML, in DDL
-LIMITS = {0: 16 << 20, 1: 16 << 20, 6: 1000, 7: 1, 8: 5000}   
+LIMITS = {0: 16 << 20, 1: 16 << 20, 6: 1000, 7: 1, 8: 5000}
 
-def build(folder, root):
-    """Compiles the bundled amalgamation once. Returns the path of the library."""
-    path = os.path.join(folder, "libsqlite3-reference.so")
-    if os.path.exists(path):
-        return path
+
+def pinned_source():
+    """Returns the path of the amalgamation that Cargo.lock names."""
+    packages = tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]
+    [version] = (package["version"] for package in packages if package["name"] == "libsqlite3-sys")
     home = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
-    sources = sorted(glob.glob(home + "/registry/src/*/libsqlite3-sys-*/sqlite3/sqlite3.c"))
+    sources = glob.glob(f"{home}/registry/src/*/libsqlite3-sys-{version}/sqlite3/sqlite3.c")
     if not sources:
-        raise SystemExit("the bundled sqlite3.c is not there: build Ferrolite first")
-    with open(os.path.join(root, "src/sqlite/build.rs")) as f:
-        options = re.findall(r'(?m)^ +"(-D\w+(?:=\w+)?)",$', f.read())
-    command = ["cc", "-O1", "-g", "-w", "-shared", "-fPIC", "-ffp-contract=off", *options,
-               "-I" + os.path.dirname(sources[-1]), sources[-1], "-o", path, "-lm", "-ldl", "-lpthread"]
-    subprocess.run(command, check=True)
+        raise SystemExit(f"the source of libsqlite3-sys {version} is not there: build Ferrolite first")
+    return Path(sources[0])
+
+
+def version(source):
+    return re.search(r'#define SQLITE_VERSION +"(.*)"', source.with_suffix(".h").read_text())[1]
+
+
+def build(folder, source):
+    """Compiles an amalgamation once. Returns the path of the library."""
+    path = os.path.join(os.path.abspath(folder), f"libsqlite3-{version(source)}.so")
+    if not os.path.exists(path):
+        options = re.findall(r'(?m)^ +"(-D\w+(?:=\w+)?)",$', (ROOT / "src/sqlite/build.rs").read_text())
+        subprocess.run(["cc", "-O1", "-w", "-shared", "-fPIC", "-Wl,-Bsymbolic", "-ffp-contract=off", *options,
+                        source, "-o", path, "-lm", "-ldl", "-lpthread"], check=True)
     return path
+
+
+def empty_file(folder, library):
+    """Returns the bytes of a database without tables."""
+    path = Path(folder, "empty.sqlite")
+    database = Database(library, path=path)
+    for sql in (b"CREATE TABLE t(a)", b"DROP TABLE t", b"VACUUM"):
+        database.query(sql)
+    database.close()
+    return path.read_bytes()
 
 
 class SqliteError(Exception):
@@ -96,9 +119,9 @@ class Statement:
 
 
 class Database:
-    """A database in memory, with the same settings as the node's."""
+    """A database in memory or in the file `path`, with the same settings as the node's."""
 
-    def __init__(self, library, foreign_keys=False):
+    def __init__(self, library, foreign_keys=False, path=":memory:", read_only=False):
         lib = self.lib = ctypes.CDLL(library)
         for name, result in [("sqlite3_errmsg", ctypes.c_char_p), ("sqlite3_column_name", ctypes.c_char_p),
                              ("sqlite3_bind_parameter_name", ctypes.c_char_p), ("sqlite3_column_int64", ctypes.c_int64),
@@ -119,7 +142,7 @@ class Database:
         lib.sqlite3_prepare_v2.argtypes = [void, void, number, void, void]
         lib.sqlite3_limit.argtypes = [void, number, number]
         self.handle = ctypes.c_void_p()
-        assert lib.sqlite3_open(b":memory:", ctypes.byref(self.handle)) == 0
+        assert lib.sqlite3_open_v2(os.fsencode(path), ctypes.byref(self.handle), 1 if read_only else 6, None) == 0
         for option, value in {**DBCONFIG, 1002: int(foreign_keys)}.items():
             lib.sqlite3_db_config(self.handle, number(option), number(value), ctypes.c_void_p(0))
         for limit, value in LIMITS.items():
@@ -148,6 +171,10 @@ class Database:
             raise SqliteError(self.message())
         used = (tail.value or start) - start
         return (Statement(self, handle, sql[:used]) if handle.value else None), used
+
+    def query(self, sql):
+        """Runs one statement, and returns all its rows."""
+        return self.prepare(sql)[0].run(sys.maxsize)
 
     def changes(self):
         return self.lib.sqlite3_changes64(self.handle)
