@@ -70,15 +70,17 @@ class Pair:
         self.cluster.start()
         wait(f"level {level}", lambda: all(node.metric("ferrolite_feature_level") == level for node in self.cluster.nodes), despite=ERRORS)
 
-    def settle(self):
-        """Returns when the files of both nodes have all writes."""
+    def contents(self, library):
+        """Returns the rows of both nodes at one entry, or None if the leader has added an entry of its own meanwhile."""
         index = self.clients[0].ask("/db/execute?raft_index", [WRITE])["raft_index"]
         self.clients[1].ask(f"/db/query?level=none&min_index={index}", ["SELECT 1"])
+        rows = {node.name: content(library, node) for node in self.cluster.nodes}
+        return rows if self.clients[0].ask("/status?key=store.raft.last_log_index") == index else None
 
     def alarm(self):
         """A repair can remove a difference before the files are compared, but its line stays in the log."""
         lines = [line for node in self.cluster.nodes for line in Path(node.log).read_text("utf-8", "replace").splitlines()]
-        return next((line for line in lines if "may have diverged" in line), None)
+        return next((line for line in lines if re.search("may have diverged|divergence check .* differ", line)), None)
 
     def remove(self):
         self.cluster.kill()
@@ -128,8 +130,7 @@ class Release(Driver):
         return ""
 
     def is_equal(self, pair):
-        pair.settle()
-        rows = {node.name: content(self.library, node) for node in pair.cluster.nodes}
+        rows = wait("the log is at rest", lambda: pair.contents(self.library))
         self.tally["databases compared"] += 1
         differing = [(new, old) for new, old in itertools.zip_longest(rows["new"], rows["old"]) if new != old]
         alarm = pair.alarm()
