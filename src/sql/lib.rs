@@ -25,6 +25,7 @@
 //! | [`undo`] | the SQL that reverts the difference between two states |
 //! | [`json`] | results and changes as JSON |
 //! | [`language`] | SQL as text: tokens, statements, quoting, placeholders |
+//! | `stale_indexes` | indexes that another version of SQLite has computed differently |
 //! | `statement_cache` | prepared statements by their text |
 //!
 //! `writer` uses `apply`, which uses `policy` and `own_table`, and all of them use the crate
@@ -62,6 +63,8 @@
 //!   functions.
 //! - Level 9: the sizes in `ResponseLimit`, the search in `sqlite/c/own_effects.c`, and the texts
 //!   of `command::strict` and `apply::temporary`.
+//! - Levels 1 to 9: the patches in `sqlite/patches/3.54/`.
+//! - Level 10: the version of SQLite, and the rebuild of indexes in `apply::configure`.
 //!
 //! Each file in `sqlite/patches/` names its level.
 //!
@@ -111,6 +114,7 @@ mod rng;
 pub mod session;
 mod snapshot;
 pub mod space;
+mod stale_indexes;
 mod statement_cache;
 mod table_info;
 pub mod transfer;
@@ -153,6 +157,7 @@ pub use space::growth::{
 };
 pub use space::overtaking::Obstacle;
 pub use space::shortage::SpaceShortage;
+pub use stale_indexes::IndexTrust;
 pub use transfer::delta;
 pub use transfer::reader::{SnapshotHeader, SnapshotReader};
 pub use transfer::writer::{Incoming, SnapshotWriter};

@@ -123,6 +123,7 @@ pub(crate) fn pin(path: &Path) -> Result<(Connection, Record), Fatal> {
     connection.execute(&settings).map_err(failed)?;
     match record::read(&connection) {
         Ok(Some(record)) => {
+            connection.use_old_results(!record.level.has_newest_sqlite());
             // Indexes and computed columns may need them.
             let in_force = InForce::read(&connection).map_err(|fatal| fatal.within(path))?;
             add_for_reads(&connection, &in_force.extensions).map_err(failed)?;

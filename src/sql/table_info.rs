@@ -56,14 +56,6 @@ pub fn has_rowids(connection: &Connection, table: &str) -> Result<bool, SqliteEr
     Ok(ask(connection, "main.index_info", table, |_| ())?.is_empty())
 }
 
-/// The position that [`index_keys`] gives for an expression.
-pub(crate) const EXPRESSION: i64 = -2;
-
-/// The positions in [`columns`] of the keys of an index.
-pub(crate) fn index_keys(connection: &Connection, index: &str) -> Result<Vec<i64>, SqliteError> {
-    ask(connection, "main.index_info", index, |row| row.column_integer(1).unwrap_or_default())
-}
-
 /// Whether the primary key has an index. It has none if it is the rowid.
 pub fn has_key_index(connection: &Connection, table: &str) -> Result<bool, SqliteError> {
     Ok(ask(connection, "main.index_list", table, |row| row.column_bytes(3) == b"pk")?

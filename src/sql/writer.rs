@@ -8,6 +8,7 @@
 use crate::apply::applier::Applier;
 use crate::apply::checkpoints::wal_squashing::WalSquasher;
 use crate::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
+use crate::apply::configure;
 use crate::apply::entry::Entry;
 use crate::apply::group;
 use crate::apply::item::Item;
@@ -21,8 +22,9 @@ use crate::own_table::record::{self, Record};
 use crate::policy::clock;
 use crate::read::pool::Readers;
 use crate::space::shortage::SpaceShortage;
+use crate::stale_indexes::IndexTrust;
 use crate::{build_check, limits};
-use ferrolite_base::command::{Command, Outcome, Settings};
+use ferrolite_base::command::{Action, Command, Outcome, Settings};
 use ferrolite_base::sys::machine::memory;
 use ferrolite_sqlite::files::disk_space;
 use ferrolite_sqlite::wal::squash::Wal;
@@ -98,6 +100,9 @@ impl Writer {
                 within(Fatal::new("SQLite was in use before its memory was limited")).into()
             );
         }
+        #[cfg(test)]
+        ferrolite_sqlite::memory::HAS_SMALL_STATEMENTS
+            .store(true, std::sync::atomic::Ordering::Relaxed);
         build_check::check().map_err(Fatal::new).map_err(within)?;
         clock::install();
         if !path.exists() {
@@ -244,8 +249,8 @@ impl Writer {
             readers.renew_connections();
             memory::release();
         }
-        for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
-            if let (Some(lack), Some(entry)) = (&self.lack, first_needing_extensions(part)) {
+        for part in entries.chunk_by(|a, b| !a.1.reconnects() && !b.1.reconnects()) {
+            if let (Some(lack), Some(entry)) = (&self.lack, self.first_needing_extensions(part)) {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
             }
             let expected = outcomes.len() + part.len();
@@ -310,10 +315,14 @@ impl Writer {
             Applier::open(connection, found, cluster, foreign_keys).map_err(within)?;
         applier.observers.partial_results.cached =
             std::mem::take(&mut self.applier.observers.partial_results.cached);
+        // Only a new level can rebuild indexes.
+        let keeps_trust = applier.rules.level == self.applier.rules.level;
         self.applier = applier;
         self.lack = extensions::lack(&self.applier.extensions.in_force.extensions);
-        if let Some(readers) = readers {
-            self.attach_readers(readers);
+        match readers {
+            Some(readers) if keeps_trust => self.inform_readers(readers),
+            Some(readers) => self.attach_readers(readers),
+            None => {}
         }
         Ok(())
     }
@@ -336,7 +345,18 @@ impl Writer {
     /// Why the first of these entries that needs extensions of SQLite cannot be applied here.
     /// `None`: all can.
     pub fn lack_for(&self, entries: &[(LogId, Item)]) -> Option<&str> {
-        self.lack.as_deref().filter(|_| first_needing_extensions(entries).is_some())
+        self.lack.as_deref().filter(|_| self.first_needing_extensions(entries).is_some())
+    }
+
+    /// The first entry that may need extensions of SQLite.
+    fn first_needing_extensions(&self, entries: &[(LogId, Item)]) -> Option<Index> {
+        let needs = |item: &Item| match item.command().map(|it| &it.action) {
+            Some(Action::Configure(wanted)) => {
+                configure::changes_sqlite(&self.applier, wanted) && self.has_computed_indexes()
+            }
+            _ => item.needs_extensions(),
+        };
+        entries.iter().find(|(_, item)| needs(item)).map(|(id, _)| id.index)
     }
 
     /// Why entries cannot be applied that need extensions of SQLite. `None`: they can.
@@ -427,6 +447,13 @@ impl Writer {
     /// Sets the readers that may be held off when the WAL gets large, and that must use new planner
     /// statistics and learn which tables are written.
     pub fn attach_readers(&mut self, readers: Arc<Readers>) {
+        self.inform_readers(Arc::clone(&readers));
+        let has_old_results = !self.applier.record.level.has_newest_sqlite();
+        let needs_check = has_old_results && self.has_computed_indexes();
+        IndexTrust::begin(&readers, needs_check);
+    }
+
+    fn inform_readers(&mut self, readers: Arc<Readers>) {
         let in_force = &self.applier.extensions.in_force.extensions;
         readers.use_extensions(match in_force.is_empty() {
             true => extensions::offered(),
@@ -439,6 +466,15 @@ impl Writer {
         self.applier.observers.schema.attach_readers(Arc::clone(&readers));
         self.applier.observers.written.attach_readers(Arc::clone(&readers));
         self.applier.observers.checkpoints.attach_readers(readers);
+    }
+
+    fn has_computed_indexes(&self) -> bool {
+        !self.connection().computed_indexes().is_ok_and(|all| all.is_empty())
+    }
+
+    /// The entry that has brought the newest SQLite to an upgraded cluster, or 0.
+    pub fn sqlite_since(&self) -> Index {
+        record::read_sqlite_since(self.connection()).unwrap_or_default()
     }
 
     /// The readers that were attached.
@@ -514,11 +550,6 @@ impl Writer {
     pub fn connection(&self) -> &Connection {
         &self.applier.connection
     }
-}
-
-/// The first entry that may need extensions of SQLite.
-fn first_needing_extensions(entries: &[(LogId, Item)]) -> Option<Index> {
-    entries.iter().find(|(_, item)| item.needs_extensions()).map(|(id, _)| id.index)
 }
 
 /// Opens a connection that has changed nothing yet, and changes nothing when it is closed.

@@ -76,16 +76,17 @@ fn main() {
 
     let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
     check_connection_fields(&text);
-    std::fs::write(&patched, apply_patches(text)).expect("OUT_DIR is writable");
+    let text = ["patches/3.54", "patches"].into_iter().fold(text, apply_patches);
+    std::fs::write(&patched, text).expect("OUT_DIR is writable");
     let object = out.join("sqlite3.o");
     let status = compile.arg("-o").arg(&object).status().expect("a C compiler is installed");
     assert!(status.success(), "SQLite does not compile: {compile:?}");
     build.object(object).link_lib_modifier("+whole-archive").compile("ferrolite_sqlite3");
 }
 
-/// Applies the patches in the order of their names.
-fn apply_patches(mut source: String) -> String {
-    let mut paths: Vec<_> = std::fs::read_dir("patches")
+/// Applies the patches of a directory in the order of their names.
+fn apply_patches(mut source: String, directory: &str) -> String {
+    let mut paths: Vec<_> = std::fs::read_dir(directory)
         .expect("the patches are part of this crate")
         .map(|entry| entry.expect("the directory is readable").path())
         .filter(|path| path.extension().is_some_and(|ending| ending == "patch"))

@@ -171,7 +171,7 @@ impl Arguments<'_> {
     }
 
     /// Runs `f` on the connection that calls the function. `f` may only read its counters.
-    fn with_db<T>(&self, f: impl FnOnce(*mut ffi::sqlite3) -> T) -> T {
+    pub(crate) fn with_db<T>(&self, f: impl FnOnce(*mut ffi::sqlite3) -> T) -> T {
         // SAFETY: the context is valid during the call.
         f(unsafe { ffi::sqlite3_context_db_handle(self.context) })
     }

@@ -18,6 +18,8 @@
 //!   error or a failure of this machine.
 //! - Each patch names its feature level. A patch with a level does nothing until a connection
 //!   switches it on, so earlier levels replay as they did.
+//! - With [`Connection::use_old_results`], the patches in `patches/3.54/` make SQLite behave as
+//!   version 3.54.1, down to the number of steps.
 //!
 //! # Formats
 //!
@@ -53,6 +55,7 @@ pub mod wal;
 
 pub use additions::definitions::is_complete;
 pub use additions::inspection::{Object, Use};
+pub use additions::old_results::ComputedIndex;
 pub use additions::patched::Aftermath;
 pub use additions::resets::SchemaFingerprint;
 pub use additions::row_watch::{ColumnSets, RowWatch};

@@ -17,8 +17,18 @@ use std::sync::atomic::AtomicU64;
 /// The memory budget of a statement in a log that has no limit of its own (`write_memory`), while
 /// it is compiled or run. Caches count too, so the number is not exact, but they are smaller than a
 /// hundredth of it.
-pub const STATEMENT_BYTES_MAX: i64 =
-    if cfg!(test) { 128 * 1024 * 1024 } else { 1024 * 1024 * 1024 };
+pub fn statement_bytes_max() -> i64 {
+    #[cfg(feature = "testing")]
+    if HAS_SMALL_STATEMENTS.load(std::sync::atomic::Ordering::Relaxed) {
+        return 128 * MIB;
+    }
+    1024 * MIB
+}
+
+/// Unit tests set this, so that they reach that limit quickly.
+#[cfg(feature = "testing")]
+pub static HAS_SMALL_STATEMENTS: std::sync::atomic::AtomicBool =
+    std::sync::atomic::AtomicBool::new(false);
 
 const MIB: i64 = 1024 * 1024;
 /// Long SQL gets more memory: a list of numbers is compiled into about thirty times its length.
@@ -62,8 +72,8 @@ thread_local! {
     static ACCOUNT: Cell<Option<Account>> = const { Cell::new(None) };
     /// The last statement of this thread needed more than its budget.
     static IS_EXCEEDED: Cell<bool> = const { Cell::new(false) };
-    /// The budget of a write. Only a thread that discards its results may lower it.
-    pub static WRITE_BYTES_MAX: Cell<i64> = const { Cell::new(STATEMENT_BYTES_MAX) };
+    /// A lower budget for writes. Only a thread that discards its results may set it.
+    pub static WRITE_BYTES_MAX: Cell<Option<i64>> = const { Cell::new(None) };
     /// The system has refused memory to this thread.
     static IS_REFUSED: Cell<bool> = const { Cell::new(false) };
     /// The statement of this thread has taken more than `LARGE_STATEMENT_BYTES` at some moment.
@@ -202,7 +212,7 @@ pub fn large_read_bytes(sql_bytes: usize) -> usize {
     // The request holds its SQL twice: as its body, and as a statement.
     let beside_sql = shares.work_bytes().saturating_sub(sql_bytes.saturating_mul(2));
     let bytes = shares.read_bytes_max.saturating_add(for_sql).min(beside_sql);
-    bytes.max(shares.read_bytes_max).min(STATEMENT_BYTES_MAX as usize)
+    bytes.max(shares.read_bytes_max).min(statement_bytes_max() as usize)
 }
 
 /// Installs the allocator, if that has not been done. False: SQLite was in use before, so there are
@@ -319,14 +329,17 @@ impl Budget {
     pub fn begin() -> Budget {
         match ACCOUNT.get() {
             Some(_) => Budget { is_inner: true },
-            None => Budget::of(WRITE_BYTES_MAX.get(), Kind::Write),
+            None => {
+                Budget::of(WRITE_BYTES_MAX.get().unwrap_or_else(statement_bytes_max), Kind::Write)
+            }
         }
     }
 
     /// Runs the check of a database that a client has sent, which takes its memory as a write does.
     /// Also returns its limit, if it has found no memory.
     pub fn for_check<T>(check: impl FnOnce() -> T) -> (T, Option<i64>) {
-        let (shares, fixed) = (budget::get(), WRITE_BYTES_MAX.get());
+        let (shares, fixed) =
+            (budget::get(), WRITE_BYTES_MAX.get().unwrap_or_else(statement_bytes_max));
         // Outside a node, nothing is known of the memory.
         let own = (shares.source != "default").then(|| shares.write_bytes_max() as i64);
         let budget = own.and_then(|bytes| Budget::begin_write(bytes, 0, Origin::Check));
@@ -343,8 +356,7 @@ impl Budget {
         if ACCOUNT.get().is_some() {
             return None;
         }
-        let lowered = Some(WRITE_BYTES_MAX.get()).filter(|it| *it < STATEMENT_BYTES_MAX);
-        let bytes_max = lowered.unwrap_or(bytes_max);
+        let bytes_max = WRITE_BYTES_MAX.get().unwrap_or(bytes_max);
         let most = SMALL_WRITE_BYTES.min(bytes_max);
         let limited =
             Limited { bytes_max, taken: 0, origin, is_large: false, peak: 0, excess: None };

@@ -22,6 +22,7 @@ mod leaving;
 mod life;
 mod maintenance;
 mod monitoring;
+mod new_sqlite;
 mod old_objects;
 mod panics;
 mod probes;

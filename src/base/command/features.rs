@@ -69,4 +69,7 @@ features! {
     protects_temporary: NINTH,
     /// A request that is no transaction can stop at its first error.
     stops_at_errors: NINTH,
+
+    /// Writes and indexes have the results of the linked SQLite, and not those of 3.54.1.
+    has_newest_sqlite: TENTH,
 }

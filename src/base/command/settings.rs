@@ -29,8 +29,10 @@ impl FeatureLevel {
     pub const EIGHTH: FeatureLevel = FeatureLevel(8);
     /// A result describes its own statement, and foreign keys lose no rows unasked.
     pub const NINTH: FeatureLevel = FeatureLevel(9);
+    /// Writes have the results of SQLite 3.55.
+    pub const TENTH: FeatureLevel = FeatureLevel(10);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: FeatureLevel = FeatureLevel::NINTH;
+    pub const NEWEST: FeatureLevel = FeatureLevel::TENTH;
     /// The level of the previous release. Lower ones are replayed and read, but take no new writes,
     /// and a build that does not know this one is no peer.
     pub const SERVED_MIN: FeatureLevel = FeatureLevel::EIGHTH;

@@ -199,6 +199,8 @@ impl Applier {
         foreign_keys: bool,
     ) -> Result<Applier, Fatal> {
         let failed = |error| Fatal::sqlite("opening", &error);
+        let level = found.as_ref().map(|record| record.level).unwrap_or_default();
+        connection.use_old_results(!level.has_newest_sqlite());
         connection.set_checkpoint_on_close(true).map_err(failed)?;
         if connection.query_texts("PRAGMA journal_mode = WAL").map_err(failed)? != ["wal"] {
             return Err(Fatal::new("it cannot be put into WAL mode"));
@@ -248,6 +250,7 @@ impl Applier {
         record: Record,
         foreign_keys: bool,
     ) -> Result<Applier, Fatal> {
+        connection.use_old_results(!record.level.has_newest_sqlite());
         connection.execute(CHECKS).map_err(|error| Fatal::sqlite("opening", &error))?;
         let extensions = ExtensionsInUse::load(&connection, Rules::of(record.level))?;
         Applier::new(connection, record, extensions, foreign_keys, false)
@@ -585,6 +588,11 @@ impl Applier {
             Authority::Internal,
             "only we write the applied index"
         );
+        if self.connection.has_differed()
+            && let Some(readers) = self.observers.checkpoints.readers()
+        {
+            readers.index_trust().lose("a write has computed a value that SQLite 3.55 corrects");
+        }
         self.record.write(&self.connection)?;
         wait();
         large::before_commit(self)?;

@@ -5,6 +5,7 @@
 //! an entry whose request id was applied before: it gets the stored outcome and does not run.
 
 use crate::apply::applier::Applier;
+use crate::apply::configure;
 use crate::apply::entry_guard::{EntryGuard, EntryInputs};
 use crate::apply::group::row_bytes;
 use crate::apply::item::Item;
@@ -24,7 +25,6 @@ use crate::apply::session::{batch, commit};
 use crate::fatal::Fatal;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, EntryProgress};
-use crate::own_table::settings;
 use crate::session::kind::{self, Determinism};
 use ferrolite_base::command::{
     Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, codec, strict, time,
@@ -109,9 +109,13 @@ impl Entry<'_> {
     /// Runs a command that is not a repeat. Returns `None` if it must be applied alone.
     fn run_in_group(&mut self, command: &Command) -> Result<Option<Applied>, Fatal> {
         // A cluster that has only its settings has not been written to, and has no time yet.
-        if !matches!(command.action, Action::Configure(_)) {
-            self.start(command, false)?;
+        if let Action::Configure(wanted) = &command.action {
+            if configure::changes_sqlite(self.db, wanted) {
+                self.start_limits(command, false)?;
+            }
+            return Ok(Some(self.apply_bookkeeping(&command.action)?.into()));
         }
+        self.start(command, false)?;
         let db = &mut *self.db;
         let id = self.id;
         let applied = match &command.action {
@@ -164,25 +168,14 @@ impl Entry<'_> {
             Action::LoadScript(_) => return Ok(error(TEXT_GIVEN_UP)),
             Action::ChangesSent(upto) => db.observers.changes.note_sent(*upto),
             Action::KeepChanges(wanted) => db.keep_changes(index, *wanted)?,
-            // The writer opens its connection anew when one of these two is committed.
-            Action::Configure(wanted) if wanted.level >= db.record.level => {
-                db.record.level = wanted.level;
-                db.record.digest.begin_anew(index, wanted.level);
-                db.with_foreign_keys_off(|db| {
-                    db.record.add_digest_row(&db.connection)?;
-                    settings::write(&db.connection, wanted)
-                })?;
-            }
+            // The writer opens its connection anew when this or `UseExtensions` is committed.
+            Action::Configure(wanted) => return configure::apply(db, self.id, wanted),
             Action::Hash => db.record.digest.begin_anew(index, db.record.level),
             Action::UseExtensions(extensions) => {
                 let in_force = InForce { extensions: extensions.clone(), since: index };
                 db.with_foreign_keys_off(|db| in_force.write(&db.connection))?;
             }
-            Action::Configure(_)
-            | Action::Barrier
-            | Action::Verdict { .. }
-            | Action::Skip { .. }
-            | Action::Decide(_) => {}
+            Action::Barrier | Action::Verdict { .. } | Action::Skip { .. } | Action::Decide(_) => {}
             Action::Execute(_)
             | Action::Request(_)
             | Action::Script(_)
@@ -429,6 +422,13 @@ impl Entry<'_> {
         }
     }
 
+    /// Puts the entry under the leader's decisions about time, memory and disk space.
+    fn start_limits(&mut self, command: &Command, is_alone: bool) -> Result<(), Fatal> {
+        let mut refusals = supervision::entry_begins(self.id, command, self.db.rules);
+        self.db.memory.entry_begins(self.id.index, command, refusals.memory.take());
+        large::entry_begins(self.db, self.id, command, is_alone, refusals)
+    }
+
     /// Resets the connection for the entry, so that its SQL sees the same state on every replica.
     fn start(&mut self, command: &Command, is_alone: bool) -> Result<(), Fatal> {
         debug_assert_eq!(
@@ -437,9 +437,7 @@ impl Entry<'_> {
         );
         let id = self.id;
         let progress = self.db.record.progress;
-        let mut refusals = supervision::entry_begins(id, command, self.db.rules);
-        self.db.memory.entry_begins(id.index, command, refusals.memory.take());
-        large::entry_begins(self.db, id, command, is_alone, refusals)?;
+        self.start_limits(command, is_alone)?;
         self.note_time(command.unix_time_us);
         // A request that writes no row returns the counters of the previous write, by any user. A
         // user with restricted grants must not see those.

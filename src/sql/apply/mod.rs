@@ -61,6 +61,7 @@
 pub mod applier;
 pub mod changes;
 pub mod checkpoints;
+pub(crate) mod configure;
 pub(crate) mod entry;
 pub(super) mod entry_guard;
 pub(crate) mod group;

@@ -7,6 +7,9 @@
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::mutant::mutant;
 
+/// The last level whose writes have the results of SQLite 3.54.1.
+pub(crate) const LAST_OF_OLD_SQLITE: FeatureLevel = FeatureLevel::NINTH;
+
 /// The rules of one level. A connection is opened anew when the level rises.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {

@@ -10,14 +10,14 @@ use crate::limits::{
 use crate::{TEXT_MEMORY, TEXT_READ_MEMORY, TEXT_TOO_LARGE};
 use ferrolite_base::command::value::VALUE_BYTES;
 use ferrolite_base::sys::budget;
-use ferrolite_sqlite::memory::STATEMENT_BYTES_MAX;
+use ferrolite_sqlite::memory::statement_bytes_max;
 use std::borrow::Cow;
 
 /// The error, followed by its limit if that is one of Ferrolite's own.
 pub fn with_limit(error: &str) -> Cow<'_, str> {
     let limit = match error {
         TEXT_MEMORY => {
-            format!("limit is {} MiB on every node", STATEMENT_BYTES_MAX >> 20)
+            format!("limit is {} MiB on every node", statement_bytes_max() >> 20)
         }
         "result too large" | TEXT_TOO_LARGE => {
             format!(

@@ -1,8 +1,5 @@
 //! Finds and rebuilds the stale indexes of a file that `upload` checks.
-//!
-//! An index is *computed* if SQL decides its entries: it is on an expression or a virtual generated
-//! column, or its condition does more than compare values. Another version of SQLite may get other
-//! results from that SQL. Then the file is sound, but the index is *stale* and gives wrong rows.
+//! Such a file is sound, but another version of SQLite has computed the entries of its indexes.
 //!
 //! The rebuild runs once, before the file enters the log, so all replicas get the same bytes.
 
@@ -10,41 +7,30 @@ use super::error::{LoadError, invalid};
 use crate::builtins::vector_index;
 use crate::language::quote::identifier;
 use crate::language::tokens::{self, Token, Tokens};
-use crate::table_info::{self, EXPRESSION};
+use crate::{stale_indexes, table_info};
 use ferrolite_sqlite::{Connection, SqliteError, code};
 
 /// How many conditions one table scan evaluates. It must be below SQLite's limit on columns.
 const CONDITIONS_PER_SCAN: usize = 500;
 
-struct Index {
-    name: String,
-    table: String,
-    /// `None` unless the index is partial.
-    condition: Option<String>,
-}
-
-/// The computed indexes, ordered by table.
-fn computed_indexes(connection: &Connection) -> Result<Vec<Index>, SqliteError> {
-    let sql = "SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index' ORDER BY 2, 1";
-    let indexes = connection.query_rows(sql, |row| Index {
-        name: row.column_text(0),
-        table: row.column_text(1),
-        condition: condition_of(&row.column_text(2)),
-    })?;
-    let mut computed = Vec::new();
-    for index in indexes {
-        let keys = table_info::index_keys(connection, &index.name)?;
-        let columns = table_info::columns(connection, &index.table)?;
-        let is_virtual = |at: usize| columns.get(at).is_some_and(|column| column.is_computed);
-        let has_virtual = columns.iter().any(|column| column.is_computed);
-        let computes = |condition: &str| has_virtual || !only_compares(condition);
-        if keys.iter().any(|&key| key == EXPRESSION || usize::try_from(key).is_ok_and(is_virtual))
-            || index.condition.as_deref().is_some_and(computes)
-        {
-            computed.push(index);
+/// The indexes to rebuild in a database that has failed its check. There are none if stale indexes
+/// cannot be the cause, because a rebuild must not hide damaged pages.
+pub(super) fn candidates(connection: &Connection) -> Result<Vec<String>, LoadError> {
+    // The quick check covers everything but the agreement of index entries with their rows.
+    let is_sound = connection.query_texts("PRAGMA quick_check(1)")? == ["ok"];
+    if !is_sound || vector_index::is_of_libsql(connection)? {
+        return Ok(Vec::new());
+    }
+    let mut candidates = Vec::new();
+    for index in connection.computed_indexes()? {
+        let has_virtual =
+            table_info::columns(connection, &index.table)?.iter().any(|it| it.is_computed);
+        let computes = condition_of(&index.definition).is_some_and(|it| !only_compares(&it));
+        if index.has_computed_key || has_virtual || computes {
+            candidates.push(index.name);
         }
     }
-    Ok(computed)
+    Ok(candidates)
 }
 
 /// Whether a condition is free of function calls, patterns, arithmetic and decimal fractions.
@@ -66,15 +52,12 @@ fn only_compares(condition: &str) -> bool {
     true
 }
 
-/// The indexes to rebuild in a database that has failed its check. There are none if stale indexes
-/// cannot be the cause, because a rebuild must not hide damaged pages.
-pub(super) fn candidates(connection: &Connection) -> Result<Vec<String>, LoadError> {
-    // The quick check covers everything but the agreement of index entries with their rows.
-    let is_sound = connection.query_texts("PRAGMA quick_check(1)")? == ["ok"];
-    if !is_sound || vector_index::is_of_libsql(connection)? {
-        return Ok(Vec::new());
-    }
-    Ok(computed_indexes(connection)?.into_iter().map(|index| index.name).collect())
+/// The indexes to rebuild in a database that is sound under the results of another feature level.
+pub(super) fn stale(connection: &Connection) -> Result<Vec<String>, LoadError> {
+    Ok(stale_indexes::find_despite_checks(connection)?
+        .into_iter()
+        .map(|index| index.name)
+        .collect())
 }
 
 /// Rebuilds `indexes`. There is no rollback, so the database must be discarded after an error.
@@ -92,14 +75,14 @@ pub(super) fn rebuild(connection: &Connection, indexes: &[String]) -> Result<(),
     Ok(())
 }
 
-/// Fails if a computed partial index has entries for rows that do not meet its condition. SQLite's
-/// own check finds only missing entries.
+/// Fails if a partial index has entries for rows that do not meet its condition. With the old
+/// results, SQLite's own check finds only missing entries.
 pub(super) fn check_partial_indexes(connection: &Connection) -> Result<(), LoadError> {
-    for of_table in computed_indexes(connection)?.chunk_by(|a, b| a.table == b.table) {
+    for of_table in connection.computed_indexes()?.chunk_by(|a, b| a.table == b.table) {
         let table = identifier(&of_table[0].table);
         let mut mismatches = Vec::new();
         for (position, index) in of_table.iter().enumerate() {
-            let Some(condition) = &index.condition else { continue };
+            let Some(condition) = condition_of(&index.definition) else { continue };
             let name = identifier(&index.name);
             let sql = format!("SELECT count(*) FROM {table} INDEXED BY {name} WHERE {condition}");
             let Some(entries) = integer_if_supported(connection, &sql)? else { continue };

@@ -17,7 +17,7 @@ use crate::space::disk::SpaceError;
 use crate::{backup, extensions, limits};
 use byteorder::{BE, ByteOrder};
 use ferrolite_base::command::Settings;
-use ferrolite_base::command::{Extensions, LOAD_CHUNK_BYTES};
+use ferrolite_base::command::{Extensions, FeatureLevel, LOAD_CHUNK_BYTES};
 use ferrolite_base::sys::machine::loans;
 use ferrolite_sqlite::memory::Budget;
 use ferrolite_sqlite::overlay::{JOURNAL_BYTES, Overlay};
@@ -184,6 +184,8 @@ pub struct Upload {
     pub(super) warning: Option<String>,
     /// The settings of the cluster that the file comes from, if it is a node's own file.
     pub settings: Option<Settings>,
+    /// These fit only the SQLite of the level for which the file was checked.
+    pub has_computed_indexes: bool,
 }
 
 impl Upload {
@@ -193,11 +195,16 @@ impl Upload {
     /// Checks the whole file, which may take long for a large one. The database may need the
     /// extensions of SQLite that the flags of this process name.
     pub fn check(source: LoadSource) -> Result<Upload, String> {
-        Upload::check_with(source, extensions::offered())
+        Upload::check_with(source, extensions::offered(), None)
     }
 
-    /// Like `check`, with these extensions instead of those of the flags.
-    pub fn check_with(source: LoadSource, extensions: Arc<Extensions>) -> Result<Upload, String> {
+    /// Like `check`, with these extensions instead of those of the flags. With a `level`, the
+    /// indexes are made to fit its SQLite. Without one, they may fit that of any level.
+    pub fn check_with(
+        source: LoadSource,
+        extensions: Arc<Extensions>,
+        level: Option<FeatureLevel>,
+    ) -> Result<Upload, String> {
         let bytes = source.bytes();
         let mut start = [0; START_BYTES];
         if source.read_at(0, &mut start).is_ok() && is_joined_database(&start) {
@@ -220,12 +227,19 @@ impl Upload {
         let dir = temporary_dir().map_or_else(std::env::temp_dir, Path::to_owned);
         let spill = Spill::on_disk(CHANGED_BYTES_MAX, &dir);
         let overlay = Arc::new(Overlay::spilling(&spill, page_bytes, pages, Box::new(read)));
-        let mut upload =
-            Upload { overlay, page_bytes, given: 0, extensions, warning: None, settings: None };
+        let mut upload = Upload {
+            overlay,
+            page_bytes,
+            given: 0,
+            extensions,
+            warning: None,
+            settings: None,
+            has_computed_indexes: false,
+        };
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));
         let writer_version = BE::read_i32(&header[96..]);
-        let (checked, exceeded) = Budget::for_check(|| upload.check_content(writer_version));
+        let (checked, exceeded) = Budget::for_check(|| upload.check_content(writer_version, level));
         CHECK_ENDS.set(None);
         if let Some(limit) = exceeded.filter(|_| checked.is_err()) {
             return Err(format!(
@@ -247,23 +261,44 @@ impl Upload {
 
     /// Checks the schema and every page, and rebuilds stale indexes in the overlay.
     /// `writer_version` is the version of SQLite that last wrote the file.
-    fn check_content(&mut self, writer_version: i32) -> Result<(), LoadError> {
+    fn check_content(
+        &mut self,
+        writer_version: i32,
+        level: Option<FeatureLevel>,
+    ) -> Result<(), LoadError> {
         self.settings = check_schema(&self.overlay, &self.extensions)?;
-        let finding = match self.rehearse(check_pages_and_first_use) {
+        self.has_computed_indexes =
+            !connect(&self.overlay, &self.extensions)?.computed_indexes()?.is_empty();
+        let is_old = level.is_some_and(|level| !level.has_newest_sqlite());
+        let finding = match self.rehearse(is_old, check_pages_and_first_use) {
             Err(LoadError::Invalid(finding)) => finding,
             other => return other,
         };
-        // Our own version computes the same entries, so a missing one means a damaged row or index.
+        let fits_other = self.rehearse(!is_old, check_pages_and_first_use).is_ok();
+        if fits_other && level.is_none() {
+            return Ok(());
+        }
+        // Our own SQLite computes the same entries, so a missing one means a damaged row or index.
         // Surplus entries are still repaired, because a load of an older release has let them in.
-        if writer_version == sqlite_version_number() {
-            self.rehearse(check_integrity)?;
+        // The old check does not see those.
+        if writer_version == sqlite_version_number() && !fits_other {
+            self.rehearse(true, check_integrity)?;
         }
-        let indexes = self.rehearse(reindex::candidates)?;
+        let indexes = match fits_other {
+            true => self.rehearse(is_old, reindex::stale)?,
+            false => self.rehearse(is_old, reindex::candidates)?,
+        };
         if indexes.is_empty() {
-            return invalid(finding);
+            return if fits_other { Ok(()) } else { invalid(finding) };
         }
-        reindex::rebuild(&connect(&self.overlay, &self.extensions)?, &indexes)?;
-        self.rehearse(check_pages_and_first_use)?;
+        let connection = connect(&self.overlay, &self.extensions)?;
+        connection.use_old_results(is_old);
+        reindex::rebuild(&connection, &indexes)?;
+        drop(connection);
+        // Rows may violate a CHECK only because the two versions differ, and must stay.
+        if !fits_other {
+            self.rehearse(is_old, check_pages_and_first_use)?;
+        }
         let warning = format!(
             "an index in the file does not match its table, because another SQLite built it or a \
              value is damaged; rebuilt: {}",
@@ -275,16 +310,22 @@ impl Upload {
     }
 
     /// Runs `check` on the ordinary tables, in a second overlay whose changes are discarded.
+    /// `is_old` chooses the results of SQLite 3.54.
     ///
     /// Views and triggers are dropped: if SQLite's check meets a view first, it leaves out what
     /// belongs to no table, such as the list of free pages. Of a virtual table only the shadow
     /// tables stay. Its own check would report what is no damage of the file: for example, a
     /// full-text index that a client has not updated.
-    fn rehearse<T>(&self, check: fn(&Connection) -> Result<T, LoadError>) -> Result<T, LoadError> {
+    fn rehearse<T>(
+        &self,
+        is_old: bool,
+        check: fn(&Connection) -> Result<T, LoadError>,
+    ) -> Result<T, LoadError> {
         let source = Arc::clone(&self.overlay);
         let read = move |page: u32, out: &mut [u8]| source.read_page(page, out);
         let copy = Overlay::new(self.page_bytes, self.overlay.pages(), Box::new(read));
         let connection = connect(&copy, &self.extensions)?;
+        connection.use_old_results(is_old);
         connection.execute(
             "PRAGMA writable_schema = ON;
              DELETE FROM sqlite_schema
@@ -368,7 +409,9 @@ fn check_schema(overlay: &Overlay, extensions: &Extensions) -> Result<Option<Set
 /// Checks every page. Then makes the first writes that each node will make to the database.
 fn check_pages_and_first_use(connection: &Connection) -> Result<(), LoadError> {
     check_integrity(connection)?;
-    reindex::check_partial_indexes(connection)?;
+    if connection.has_old_results() {
+        reindex::check_partial_indexes(connection)?;
+    }
     let record = Record::new(ClusterId(0));
     record
         .create(connection)

@@ -19,6 +19,7 @@
 //!   The content hash leaves it out, so that equal content clears a mismatch of digests.
 //! - 13 lists the last skipped entries of which statements were kept (index u64, their number u64
 //!   each), from feature level 6 on.
+//! - 14 is the index (u64) at which an upgraded cluster got the newest SQLite, from level 10 on.
 //! - 20: see `own_table::lost_indexes`.
 //! - 256 to 511: see `own_table::rowid_marks`.
 
@@ -50,6 +51,7 @@ pub const ROW_TRIMMED: i64 = 5;
 pub const TRIMMED_BYTES: usize = 16;
 const ROW_SKIPPED: i64 = 7;
 const ROW_KEPT: i64 = 13;
+const ROW_SQLITE_SINCE: i64 = 14;
 
 const ADVICE_FOREIGN: &str = "another program made this file: move it out of the data directory, start the node again, and \
                               write what is in it through the HTTP API";
@@ -413,6 +415,18 @@ pub fn prepare_read(connection: &Connection) -> Result<PreparedStatement, Fatal>
 
 fn read_row(connection: &Connection, row: i64) -> Result<Option<Vec<u8>>, Fatal> {
     own_table::read_row(connection, row, "reading the applied row")
+}
+
+/// Notes, inside the open transaction, that this entry has brought the newest SQLite.
+pub fn write_sqlite_since(connection: &Connection, index: Index) -> Result<(), Fatal> {
+    let mut put = own_table::prepare_put(connection)?;
+    own_table::write_row(&mut put, ROW_SQLITE_SINCE, &index.0.to_le_bytes(), "noting an upgrade")
+}
+
+/// 0: the database has always had the SQLite of its level.
+pub fn read_sqlite_since(connection: &Connection) -> Result<Index, Fatal> {
+    let row = own_table::read_row(connection, ROW_SQLITE_SINCE, "reading the last upgrade")?;
+    Ok(Index(row.and_then(|it| it.try_into().ok()).map_or(0, u64::from_le_bytes)))
 }
 
 #[cfg(test)]

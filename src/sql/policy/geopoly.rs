@@ -20,7 +20,7 @@ struct Originals {
     transform: PreparedStatement,
     regular: PreparedStatement,
     /// The last field: statements of a closed connection cannot be prepared again.
-    _connection: Connection,
+    connection: Connection,
 }
 
 impl Originals {
@@ -28,7 +28,7 @@ impl Originals {
         let connection = Connection::in_memory()?;
         let transform = connection.prepare_internal("SELECT geopoly_xform(?, ?, ?, ?, ?, ?, ?)")?;
         let regular = connection.prepare_internal("SELECT geopoly_regular(?, ?, ?, ?)")?;
-        Ok(Originals { transform, regular, _connection: connection })
+        Ok(Originals { transform, regular, connection })
     }
 }
 
@@ -47,7 +47,9 @@ fn call_original(arguments: &Arguments<'_>, choose: fn(&mut Originals) -> &mut P
         if originals.is_none() {
             *originals = Some(Originals::open()?);
         }
-        let statement = choose(originals.as_mut().expect("set above"));
+        let originals = originals.as_mut().expect("set above");
+        originals.connection.use_old_results(arguments.has_old_results());
+        let statement = choose(originals);
         let outcome = compute(arguments, statement);
         statement.reset();
         statement.clear_bindings();

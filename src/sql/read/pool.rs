@@ -155,6 +155,7 @@ pub struct Readers {
     /// On an edge replica, delays or refuses reads of data not yet verified against its source.
     expected: ExpectedDigests,
     pub(crate) slow: SlowReads,
+    pub(crate) index_trust: Mutex<Arc<crate::IndexTrust>>,
 }
 
 #[derive(Default)]
@@ -224,6 +225,7 @@ impl Readers {
             overlays: Overlays::default(),
             expected: ExpectedDigests::default(),
             slow: SlowReads::default(),
+            index_trust: Mutex::default(),
         }
     }
 
@@ -745,6 +747,7 @@ impl Readers {
         let Settings { foreign_keys, zone, .. } = self.settings.lock().clone();
         let options = ConnectionOptions {
             extensions: self.extensions(),
+            index_trust: self.index_trust(),
             foreign_keys,
             zone,
             cache_kib,

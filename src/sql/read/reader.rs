@@ -84,6 +84,7 @@ pub struct ConnectionOptions {
     /// The size of the cache of prepared statements.
     pub statement_bytes: usize,
     pub extensions: Arc<Extensions>,
+    pub index_trust: Arc<crate::IndexTrust>,
 }
 
 pub struct Reader {
@@ -103,6 +104,8 @@ pub struct Reader {
     overlay: Option<Box<CatalogueOverlay>>,
     footprint: Option<Footprint>,
     views: ViewColumns,
+    /// Once it is false, it stays so for this connection.
+    uses_computed_indexes: bool,
     options: ConnectionOptions,
     connection: Connection,
 }
@@ -220,7 +223,8 @@ impl Reader {
         let snapshot =
             policy::without_client_policy(|| connection.prepare_internal(HOLD_SNAPSHOT))?;
         let cache = StatementCache::growing(RECENT_STATEMENTS_MAX, options.statement_bytes, true);
-        Ok(Reader {
+        let mut reader = Reader {
+            uses_computed_indexes: true,
             cache,
             snapshot,
             schemas_seen: 0,
@@ -233,7 +237,17 @@ impl Reader {
             views: ViewColumns::default(),
             options: options.clone(),
             connection,
-        })
+        };
+        reader.follow_index_trust();
+        Ok(reader)
+    }
+
+    fn follow_index_trust(&mut self) {
+        if self.uses_computed_indexes && !self.options.index_trust.allows_use() {
+            self.uses_computed_indexes = false;
+            self.connection.avoid_computed_indexes();
+            self.cache.clear();
+        }
     }
 
     /// From now on the connection's memory counts in `account`.
@@ -470,6 +484,7 @@ impl Reader {
             self.schemas_seen = schemas_seen;
             self.cache.clear();
         }
+        self.follow_index_trust();
         Ok(())
     }
 

@@ -140,7 +140,7 @@ impl Drop for Prefetch {
 }
 
 fn work(readers: &Arc<Readers>, calls: &Receiver<()>, waiting: &Waiting, read_bytes: &AtomicU64) {
-    WRITE_BYTES_MAX.set(STATEMENT_BYTES_MAX);
+    WRITE_BYTES_MAX.set(Some(STATEMENT_BYTES_MAX));
     slow::IS_MUTED.set(true);
     let mut counted = 0;
     let next = || waiting.lock().pop_front();
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn only_small_changes_of_rows_are_tried() {
         let (node, readers) = node();
-        WRITE_BYTES_MAX.set(STATEMENT_BYTES_MAX);
+        WRITE_BYTES_MAX.set(Some(STATEMENT_BYTES_MAX));
         let tried = |sql: &[&str]| try_entry(&readers, &mut None, &payload(sql));
         assert_eq!(tried(&["INSERT INTO t VALUES(1, 1)", "DROP TABLE t", "UPDATE t SET x = 2"]), 2);
         assert_eq!(tried(&["INSERT INTO t VALUES(1, hex(zeroblob(4000000)))"]), 0);

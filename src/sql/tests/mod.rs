@@ -12,6 +12,7 @@ mod hash;
 pub(crate) mod holes;
 mod kept;
 mod keys;
+mod new_sqlite;
 mod outbox;
 mod plans;
 mod poison;

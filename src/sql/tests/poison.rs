@@ -91,6 +91,7 @@ fn survives_on_half_the_stack(mut node: Node, writes: &[String], reads: &[String
             zone: Default::default(),
             cache_kib: 1000,
             extensions: Arc::default(),
+            index_trust: Arc::default(),
         };
         let mut reader = Reader::open(&path, &options).unwrap();
         for sql in reads.iter().chain(writes) {
@@ -530,6 +531,7 @@ fn statements_that_need_gigabytes_fail_without_ending_the_process() {
         cache_kib: 1000,
         statement_bytes: 1 << 20,
         extensions: Arc::default(),
+        index_trust: Arc::default(),
     };
     let mut reader = Reader::open(&node.scratch.file(), &options).unwrap();
     for sql in ["SELECT x FROM v40", &wide[wide.find("SELECT").expect("it is in there")..]] {

@@ -342,6 +342,7 @@ fn open(path: &Path, extensions: &Extensions) -> Result<Connection, SqliteError>
     // Views and triggers may use the time zone. A state without our table has UTC.
     if let Ok(Some(settings)) = crate::own_table::settings::read(&connection) {
         connection.set_time_zone(&settings.zone)?;
+        connection.use_old_results(!settings.level.has_newest_sqlite());
     }
     limits::set_all(&connection, 1);
     extensions::add_for_reads(&connection, extensions)?;

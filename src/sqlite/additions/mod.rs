@@ -4,6 +4,7 @@
 pub(super) mod definitions;
 pub(super) mod inspection;
 pub(super) mod key_questions;
+pub(super) mod old_results;
 pub(super) mod own_effects;
 pub(super) mod patched;
 pub(super) mod resets;

@@ -13,8 +13,6 @@ unsafe extern "C" {
     pub(crate) fn ferrolite_parameter_names(of: *mut sqlite3_stmt, names: *mut *const c_char);
     fn ferrolite_set_random(db: *mut sqlite3, random: extern "C" fn() -> u64);
     fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32, c_int) -> c_int);
-    fn ferrolite_correct_secure_delete(db: *mut sqlite3);
-    fn ferrolite_let_new_tables_join(db: *mut sqlite3);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
     fn ferrolite_switch_foreign_keys(db: *mut sqlite3, on: c_int);
     fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
@@ -73,19 +71,6 @@ impl Connection {
     pub fn meter_functions(&self, charge: extern "C" fn(u32, c_int) -> c_int) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_set_charge(self.db, charge) }
-    }
-
-    /// FTS5's `secure-delete` no longer corrupts the index, as it can before SQLite 3.55: with
-    /// `detail=none`, after an update of a long list of positions, and when a frequent term goes.
-    pub fn correct_secure_delete(&self) {
-        // SAFETY: `db` is open.
-        unsafe { ferrolite_correct_secure_delete(self.db) }
-    }
-
-    /// A new virtual table takes part in the open savepoints, so that a rollback reaches it.
-    pub fn let_new_tables_join(&self) {
-        // SAFETY: `db` is open.
-        unsafe { ferrolite_let_new_tables_join(self.db) }
     }
 
     /// The PRAGMAs and options under which a statement would be compiled now.
@@ -197,8 +182,9 @@ impl PreparedStatement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Step;
+    use crate::{Access, Limit, Step};
     use ferrolite_base::command::ValueRef;
+    use ferrolite_base::sys::testing::Scratch;
 
     #[test]
     fn a_statement_is_compiled_again_only_for_values_that_can_change_its_plan() {
@@ -227,5 +213,51 @@ mod tests {
             assert_eq!(statement.times_reprepared(), compiled, "{column} from {first}");
             assert_eq!(statement.step(), Ok(Step::Done), "the parameter is NULL");
         }
+    }
+
+    #[test]
+    fn a_snippet_needs_no_search() {
+        let connection = Connection::in_memory().unwrap();
+        connection
+            .execute("CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('x y')")
+            .unwrap();
+        let sql = "SELECT snippet(f, 0, '[', ']', '', 5) FROM f";
+        assert_eq!(connection.query_texts(sql).unwrap(), ["x y"]);
+    }
+
+    #[test]
+    fn a_read_only_connection_knows_triggers() {
+        let scratch = Scratch::new();
+        let open = |access| Connection::open(&scratch.file(), access, None).unwrap();
+        let sql = "CREATE VIEW v AS SELECT 1;
+                   CREATE TRIGGER t INSTEAD OF DELETE ON v BEGIN SELECT 1; END";
+        open(Access::ReadWrite).execute(sql).unwrap();
+        assert!(open(Access::ReadOnly).prepare("DELETE FROM v").is_ok());
+    }
+
+    #[test]
+    fn a_write_that_fails_after_its_first_returned_row_is_undone() {
+        let connection = Connection::in_memory().unwrap();
+        connection.execute("CREATE TABLE t(a UNIQUE); BEGIN").unwrap();
+        let sql = "INSERT INTO t VALUES (1), (2) RETURNING printf('%.*c', a * a * 500, 'x')";
+        let mut insert = connection.prepare_internal(sql).unwrap();
+        assert_eq!(insert.step(), Ok(Step::Row));
+        connection.set_limit(Limit::Length, 100);
+        assert!(insert.step().is_err() && insert.aftermath() == Aftermath::Undone);
+        insert.reset();
+        assert_eq!(connection.query_integer("SELECT count(*) FROM t"), Ok(Some(0)));
+    }
+
+    #[test]
+    fn a_list_of_values_keeps_the_place_of_nulls() {
+        let connection = Connection::in_memory().unwrap();
+        let sql = "CREATE TABLE t AS
+                   WITH s(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM s LIMIT 4000)
+                   SELECT n / 4 AS k, n % 4 / 2 AS a, nullif(n % 2, 0) AS b FROM s;
+                   CREATE INDEX i ON t(k, a, b); ANALYZE";
+        connection.execute(sql).unwrap();
+        let sql = "SELECT a || quote(b) FROM t WHERE k = 1 AND a IN (0, 1, 2, 3)
+                   ORDER BY a, b NULLS LAST";
+        assert_eq!(connection.query_texts(sql).unwrap(), ["01", "0NULL", "11", "1NULL"]);
     }
 }

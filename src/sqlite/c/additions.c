@@ -8,6 +8,7 @@
 #include "row_watch.c"
 #include "seeks.c"
 #include "plans.c"
+#include "stale_indexes.c"
 #include "statistics.c"
 #include "transactions.c"
 
@@ -175,7 +176,7 @@ void ferrolite_run_only(sqlite3 *db, const char *name, int arguments) {
     if (function) function->funcFlags |= SQLITE_FUNC_RUNONLY;
 }
 
-// `patched.rs` describes the functions from here on.
+// `patched.rs` and `old_results.rs` describe the functions from here on.
 void ferrolite_authorize_all(sqlite3 *db) {
     db->ferrolite.bAuthAll = 1;
 }
@@ -235,49 +236,23 @@ void ferrolite_set_charge(sqlite3 *db, int (*charge)(u32, int)) {
     db->ferrolite.xCharge = charge;
 }
 
+void ferrolite_use_old_results(sqlite3 *db, int is_on) {
+    if (AS_3_54(db) == is_on) return;
+    AS_3_54(db) = is_on;
+    sqlite3ExpirePreparedStatements(db, 0);
+    sqlite3ResetAllSchemasOfConnection(db);
+}
+
+int ferrolite_has_old_results(sqlite3 *db) {
+    return AS_3_54(db);
+}
+
 void ferrolite_correct_secure_delete(sqlite3 *db) {
-    db->ferrolite.bSoundDeletes = 1;
-}
-
-// A page's doclist index belongs to its last term. When that term goes, the one before it must not
-// inherit the index.
-static void ferrolite_drop_doclist_index(Fts5Index *index, Fts5SegIter *term) {
-    Fts5Config *config = index->pConfig;
-    if (index->rc != SQLITE_OK || !term->pDlidx || !config->db->ferrolite.bSoundDeletes) return;
-    index->rc = fts5ExecPrintf(
-        config->db, 0, "UPDATE %Q.'%q_idx' SET pgno = pgno - 1 WHERE segid = %d AND pgno = %lld",
-        config->zDb, config->zName, term->pSeg->iSegid, 2 * (i64)term->iTermLeafPgno + 1);
-}
-
-// The delete flag is the lowest bit of a varint, of which SQLite 3.54 reads only the first byte.
-static int ferrolite_replaces_entry(Fts5Index *index, const u8 *size) {
-    while (index->pConfig->db->ferrolite.bSoundDeletes && *size & 0x80) size++;
-    return *size & 1;
-}
-
-// An entry with the delete flag says that older segments have the row too. A merge in SQLite 3.54
-// forgets that if a newer entry hides it, and a secure delete of that one brings the old row back.
-static void ferrolite_hide_entry(Fts5SegIter *newer, Fts5SegIter *older) {
-    if (older->bDel || older->bFerroliteHidesDel) newer->bFerroliteHidesDel = 1;
-    older->bFerroliteHidesDel = 0;
-}
-
-static void ferrolite_inherit_delete(Fts5Index *index, Fts5SegIter *merged) {
-    if (merged->bFerroliteHidesDel && index->pConfig->db->ferrolite.bSoundDeletes) merged->bDel = 1;
-    merged->bFerroliteHidesDel = 0;
+    db->bFerroliteSoundDeletes = 1;
 }
 
 void ferrolite_let_new_tables_join(sqlite3 *db) {
-    db->ferrolite.bNewTablesJoin = 1;
-}
-
-// Does for a new virtual table what sqlite3VtabBegin() does for an old one.
-static int ferrolite_join_savepoints(sqlite3 *db, VTable *table) {
-    const sqlite3_module *module = table->pVtab->pModule;
-    int open = db->nStatement + db->nSavepoint;
-    if (!db->ferrolite.bNewTablesJoin || !open || module->iVersion < 2 || !module->xSavepoint) return SQLITE_OK;
-    table->iSavepoint = open;
-    return module->xSavepoint(table->pVtab, open - 1);
+    db->bFerroliteTablesJoin = 1;
 }
 
 u64 ferrolite_flags(sqlite3 *db) {

@@ -175,9 +175,13 @@ alarms! {
          setting](cluster.md#settings-of-the-whole-cluster), a flag cannot take effect before an \
          upgrade, or a member lacks `-auth`."
         => "Give all nodes the same settings, and finish any upgrade.";
+    LevelHeld("level_held", "upgrade", None)
+        "The feature level cannot rise, because an index cannot be rebuilt for the new SQLite."
+        => "[Correct the rows, or make room](upgrading.md#indexes-and-the-new-sqlite).";
     UpgradeCheck("upgrade_check", "upgrade", DAY)
         "While nodes ran different builds, their replicas differed or could not be compared."
-        => "Finish the [upgrade](upgrading.md), then run `POST /verify`.";
+        => "Finish the [upgrade](upgrading.md), unless [replicas still \
+            differ](troubleshooting.md#replicas-differ). Run `POST /verify`.";
 
     Reload("reload", "reload", None)
         "A changed users file, certificate or key is invalid. The old one stays in force, and the \

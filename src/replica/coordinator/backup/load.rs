@@ -184,7 +184,8 @@ impl Load<'_> {
         let source = source
             .into_database(&coordinator.settings.data_dir, &extensions, &node.settings().zone)
             .map_err(|error| unfit(error.to_string()))?;
-        let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
+        let level = node.await_served_level();
+        let mut upload = Upload::check_with(source, extensions, Some(level)).map_err(unfit)?;
         if is_first {
             node.inherit_settings(&coordinator.settings.data_dir, upload.settings.as_ref())
                 .map_err(|error| {
@@ -204,6 +205,13 @@ impl Load<'_> {
         };
         while let Some(bytes) = upload.next_chunk().map_err(unfit)? {
             self.submit_and_wait(staging.chunk(bytes), None, timeout).map_err(with_permit)?;
+        }
+        if node.level().has_newest_sqlite() != level.has_newest_sqlite()
+            && upload.has_computed_indexes
+        {
+            let text =
+                "the feature level has risen during the load, which has changed nothing: try again";
+            return Err(Error::Request(text.to_owned()));
         }
         let timeout = timeout + Duration::from_secs(upload.bytes() / FILE_BYTES_PER_S_MIN);
         let written = self.submit_and_wait(staging.file(), key, timeout).map_err(with_permit)?;

@@ -59,6 +59,7 @@ impl Coordinator {
             && check_ready(node.shared()).is_ok()
             && !self.is_too_far_behind(node)
             && !node.readers().is_unavailable(READ_WAIT_DEFAULT)
+            && !node.readers().index_trust().is_checking()
             // The first writes should wait until the feature level and extensions are agreed on.
             && !node.shared().upgrade.is_rising()
             && !node.shared().applier.extensions_pending.load(Ordering::Acquire)

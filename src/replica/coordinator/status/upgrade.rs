@@ -24,6 +24,8 @@ impl Service for UpgradeReport {
         state.is_watched.store(true, Ordering::Release);
         let roster = Roster::read(&self.node, &self.net, &self.own_id);
         let silent = state.silent.lock().clone();
+        let mut held_by = roster.holds(silent.as_ref().map(|id| &*id.0));
+        held_by.extend(state.obstacle.lock().clone());
         let nodes = roster.entries.iter().map(|entry| {
             (
                 entry.member.id.to_string(),
@@ -33,7 +35,7 @@ impl Service for UpgradeReport {
         json!({
             "level": roster.in_force.level.0,
             "level_newest": FeatureLevel::NEWEST.0,
-            "held_by": roster.holds(silent.as_ref().map(|id| &*id.0)),
+            "held_by": held_by,
             "foreign_keys": roster.in_force.foreign_keys,
             "asks_about_foreign_keys": roster.in_force.asks_about_keys(),
             "requires_users": roster.in_force.requires_users,

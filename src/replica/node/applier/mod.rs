@@ -101,6 +101,14 @@ pub(crate) struct ApplyMachine {
     truncate_at: Option<Instant>,
 }
 
+fn log_change(before: &Settings, now: &Settings) {
+    if before != now {
+        let keys = now.fk_choice().map_or("no choice of -fk".to_owned(), |on| format!("-fk={on}"));
+        let (level, zone) = (now.level, now.zone.name());
+        log::info!(target: "store", "the cluster is at feature level {level}, with {keys} and the time zone {zone}");
+    }
+}
+
 impl ApplyMachine {
     pub fn new(
         writer: Database,
@@ -276,6 +284,7 @@ impl ApplyMachine {
         let outcomes = outcomes?;
         let Some((last, item)) = items[..outcomes.len()].last() else { return Ok(outcomes) };
         if item.reconnects() {
+            log_change(&self.state.upgrade.in_force(), &self.writer.settings());
             self.state.publish_setup(&self.writer);
         }
         if let Some(index) = self.writer.take_deviation() {
@@ -320,16 +329,11 @@ impl ApplyMachine {
     /// other value, the results may be wrong. Call it before the settings are applied.
     fn on_settings(&mut self, agreed: &Settings, batch: &[(LogId, Item)]) {
         let own = self.writer.settings();
-        let Settings { level, foreign_keys, .. } = *agreed;
-        let keys =
-            agreed.fk_choice().map_or("no choice of -fk".to_owned(), |on| format!("-fk={on}"));
-        let zone = agreed.zone.name();
-        log::info!(target: "store", "the cluster is at feature level {level}, with {keys} and the time zone {zone}");
         let has_data = self.writer.applied().changed > Index(0)
             || batch.iter().any(|(_, item)| item.has_sql());
         // A sole voter could never leave the quarantine, because nobody can send it a snapshot.
         if !own.level.logs_settings()
-            && own.foreign_keys != foreign_keys
+            && own.foreign_keys != agreed.foreign_keys
             && has_data
             && self.state.has_other_voters()
         {

@@ -57,6 +57,7 @@ impl SharedState {
     pub(in crate::node) fn publish_setup(&self, writer: &Writer) {
         *self.applier.extensions.lock() = writer.extensions().clone();
         self.applier.extensions_changed.notify_all();
+        self.upgrade.sqlite_since.store(writer.sqlite_since().0, Ordering::Release);
         self.upgrade.show(writer.settings());
     }
 

@@ -446,7 +446,7 @@ pub(in crate::node) fn shared_state(
         space: Space::new(Disk::new(&options.data_dir, options.disk_free_min)),
         // Nothing is dropped until the archive says what it has.
         archive_needs_from: AtomicU64::new(u64::from(options.is_archived)),
-        upgrade: UpgradeState::new(writer.settings()),
+        upgrade: UpgradeState::new(writer.settings(), writer.sqlite_since()),
         change_list: ChangeList::new(writer.delivery()),
         key_retention: writer.key_retention().into(),
         lost_indexes: writer.lost_indexes()?.into(),

@@ -47,13 +47,19 @@ pub(super) fn of_restore(dir: &Path) -> io::Result<Option<Settings>> {
 }
 
 impl NodeHandle {
+    /// Waits briefly until the level is one that takes writes, and returns the level.
+    pub(crate) fn await_served_level(&self) -> FeatureLevel {
+        let deadline = Instant::now() + super::RISING_WAIT_MAX;
+        while self.state.upgrade.is_rising() && Instant::now() < deadline {
+            std::thread::sleep(super::RISING_INTERVAL);
+        }
+        self.level()
+    }
+
     /// Gives an empty cluster that is about to load a backup the settings of its `source`, apart
     /// from those that this node's flags choose. `dir` is the data directory.
     pub(crate) fn inherit_settings(&self, dir: &Path, source: Option<&Settings>) -> io::Result<()> {
         let deadline = Instant::now() + super::PROPOSE_TIMEOUT;
-        while self.state.upgrade.is_rising() && Instant::now() < deadline {
-            std::thread::sleep(super::RISING_INTERVAL);
-        }
         let in_force = self.settings();
         if !in_force.level.logs_settings() {
             return note_restore(dir, source);

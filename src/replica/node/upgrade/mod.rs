@@ -5,7 +5,8 @@
 //! profiles ask for a change (`roster`), the leader has each member confirm its own, and proposes
 //! the change. `first_settings` has those of a new or restored cluster. `transition` compares
 //! replicas while builds are mixed, `extensions` agrees on SQLite extensions, and `last_build`
-//! keeps a build that is too old out of the data directory.
+//! keeps a build that is too old out of the data directory. `obstacle` waits while an index keeps
+//! the level from rising.
 //!
 //! A new cluster and one with old data begin below [`FeatureLevel::SERVED_MIN`]. Their members are
 //! *rising*: they hold writes and new transactions, and are not ready. The leader applies its log,
@@ -24,6 +25,7 @@
 pub mod extensions;
 pub mod first_settings;
 mod last_build;
+mod obstacle;
 mod roster;
 mod transition;
 
@@ -44,14 +46,15 @@ use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sql::{build_check, text_outgrows};
 use ferrolite_transport::net::{NetHandle, Profile};
 use last_build::LastBuild;
+use obstacle::Obstacle;
 use parking_lot::{Condvar, Mutex};
 use raft::{Index, NodeId};
-use roster::RosterEntry;
+pub(crate) use roster::RosterEntry;
 use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -80,13 +83,21 @@ pub struct UpgradeState {
     pub is_watched: AtomicBool,
     /// The member that has not confirmed its profile.
     pub silent: Mutex<Option<NodeId>>,
+    /// On the leader: why the last attempt to raise the level has failed.
+    pub obstacle: Mutex<Option<String>>,
+    /// See `Writer::sqlite_since`.
+    pub sqlite_since: AtomicU64,
     /// The largest commit that fits into the memory of each member, and the member with the least.
     commit_limit: Mutex<Option<(u64, NodeId)>>,
 }
 
 impl UpgradeState {
-    pub(super) fn new(in_force: Settings) -> UpgradeState {
-        UpgradeState { in_force: Mutex::new(in_force), ..UpgradeState::default() }
+    pub(super) fn new(in_force: Settings, sqlite_since: Index) -> UpgradeState {
+        UpgradeState {
+            in_force: Mutex::new(in_force),
+            sqlite_since: sqlite_since.0.into(),
+            ..UpgradeState::default()
+        }
     }
 
     /// Refuses a commit for which a member lacks the memory. That member would be killed again
@@ -120,6 +131,10 @@ impl UpgradeState {
         self.woken.notify_all();
     }
 
+    pub(super) fn in_force(&self) -> Settings {
+        self.in_force.lock().clone()
+    }
+
     pub(super) fn level(&self) -> FeatureLevel {
         self.in_force.lock().level
     }
@@ -132,7 +147,7 @@ impl UpgradeState {
 impl NodeHandle {
     /// The settings at the applied index.
     pub fn settings(&self) -> Settings {
-        self.state.upgrade.in_force.lock().clone()
+        self.state.upgrade.in_force()
     }
 
     /// Refuses an entry, other than a commit, that is too long for the smallest member. Queued
@@ -210,6 +225,7 @@ pub struct Upgrade {
     flags: ClusterFlags,
     /// See `first_settings`. This node has led the cluster while it was new.
     of_new_cluster: Option<Settings>,
+    obstacle: Option<Obstacle>,
 }
 
 impl Upgrade {
@@ -271,6 +287,7 @@ impl Upgrade {
             warned: Vec::new(),
             flags,
             of_new_cluster: None,
+            obstacle: None,
         })
     }
 
@@ -333,6 +350,12 @@ impl Upgrade {
         self.net.builds().retain(is_member);
         self.net.builds().require(roster.in_force.level);
         *node.state.upgrade.commit_limit.lock() = roster.commit_limit();
+        if self.obstacle.is_some()
+            && (!node.is_leader() || roster.in_force.level.has_newest_sqlite())
+        {
+            self.obstacle = None;
+            Obstacle::clear(node);
+        }
         let has_risen = self.build.level != roster.in_force.level;
         self.asked.retain(|id, _| is_member(id) && !has_risen);
         self.build.level = roster.in_force.level;
@@ -355,7 +378,9 @@ impl Upgrade {
     fn lead(&mut self, node: &NodeHandle) -> bool {
         let mut roster = self.roster(node);
         let silent = &node.state.upgrade.silent;
-        if roster.change(self.flags.zone.as_ref(), None).is_none() || node.is_quarantined() {
+        if self.permitted(node, roster.change(self.flags.zone.as_ref(), None)).is_none()
+            || node.is_quarantined()
+        {
             *silent.lock() = None;
             return false;
         }
@@ -423,7 +448,7 @@ impl Upgrade {
 
     /// Proposes what `choose` makes of this node's zone and the origin, as in [`Roster::change`].
     fn propose(
-        &self,
+        &mut self,
         node: &NodeHandle,
         choose: impl FnOnce(Option<&Zone>, Option<&Settings>) -> Option<Settings>,
     ) -> bool {
@@ -432,9 +457,22 @@ impl Upgrade {
             None
         });
         let origin = restored.as_ref().or(self.of_new_cluster.as_ref());
-        let Some(settings) = choose(self.flags.zone.as_ref(), origin) else { return false };
-        let deadline = Instant::now() + PROPOSE_TIMEOUT;
-        verify::propose(node, Action::Configure(settings), deadline).is_ok()
+        let wanted = choose(self.flags.zone.as_ref(), origin);
+        let Some(settings) = self.permitted(node, wanted) else { return false };
+        let began = Instant::now();
+        // It has no deadline, because it may rebuild indexes.
+        let Ok(Ok(applied)) = node.submit(Action::Configure(settings)).recv() else { return false };
+        if let Some(cause) = &applied.outcome.request_error {
+            self.obstacle = Some(Obstacle::new(node, cause, began.elapsed()));
+        }
+        true
+    }
+
+    fn permitted(&self, node: &NodeHandle, wanted: Option<Settings>) -> Option<Settings> {
+        match &self.obstacle {
+            Some(obstacle) => obstacle.limit(wanted?, &node.settings()),
+            None => wanted,
+        }
     }
 
     /// Proposes a new limit for the memory of a write, which needs nobody's confirmation.

@@ -193,7 +193,9 @@ pub(in crate::apply) fn entry_begins(
     refusals: Refusals,
 ) -> Result<(), Fatal> {
     let tag = Tag::of(&command.action);
-    if !db.rules.asks_for_space || !(tag.has_sql() || tag == Tag::Vacuum) {
+    let may_be_large = db.rules.asks_for_space && (tag.has_sql() || tag == Tag::Vacuum);
+    // New settings get here only if they may rebuild indexes.
+    if !may_be_large && tag != Tag::Configure {
         return Ok(());
     }
     let done = db.record.progress.statements;

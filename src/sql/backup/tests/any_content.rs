@@ -418,6 +418,7 @@ fn check(sql: &[String]) -> Result<(), String> {
     let text = backup(&node, Format::Text { tables: Vec::new() })?;
     let text = String::from_utf8(text).map_err(|error| error.to_string())?;
     let plain = Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();
+    plain.use_old_results(node.writer().connection().has_old_results());
     plain.execute(&text).map_err(|error| format!("SQLite refuses the text: {error}\n{text}"))?;
     differs("text in SQLite", &expected, &content(&plain))?;
     let mut other = Node::new();

@@ -45,7 +45,7 @@ impl Answer {
             | Error::SqlInputError { error, msg: message, .. } => (error, message),
             other => panic!("{other:?}"),
         };
-        let code = match error.extended_code & 0xff {
+        let code = match error.extended_code.get() & 0xff {
             ffi::SQLITE_ERROR => "SQLITE_ERROR",
             ffi::SQLITE_CONSTRAINT => "SQLITE_CONSTRAINT",
             ffi::SQLITE_MISMATCH => "SQLITE_MISMATCH",

@@ -119,9 +119,12 @@ impl Archiver {
         let restore_test = state.due_test();
         let fingerprint = self.history.now().digest();
         let last_repair = &self.node.shared().last_repair;
+        // A restore should not depend on the results of an older SQLite.
+        let sqlite_since = self.node.shared().upgrade.sqlite_since.load(Ordering::Acquire);
         let usable = state.bases.last().filter(|base| {
             !state.chain.is_broken()
                 && base.rules == fingerprint
+                && base.applied.index.0 >= sqlite_since
                 && !last_repair.outdates(base.applied.index)
         });
         let is_due =
