@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from pyscript import output
+
 CORPUS = Path(__file__).resolve().parent / "corpus"
 BLOCK = re.compile(r"^(?P<skipped> *<!-- not run: .*\n\s*?)?^(?P<indent> *)```sh\n(?P<text>(?s:.*?))^ *```$", re.MULTILINE)
 NEEDS_ANOTHER_HOST = re.compile(r"\b(pip3?|npm) |\b(https?|wss?|s3|gs)://(?!localhost\b)|\bdb\d\b(?!\.)")
@@ -110,12 +112,20 @@ def of_corpus(file: Path) -> Iterator[Example]:
         yield Example(f"{file.stem}: {name}", command.strip())
 
 
-def pages(release: Path) -> dict[str, list[Example]]:
-    """`release` has the files of the release. The examples of a page build on each other."""
+def with_other_commands(page: str, program: str) -> str:
+    """From 0.8.0 on, the page of flags only names the other commands, and the program's help has their flags."""
+    if "\n## ferrolite shell\n" in page:
+        return page
+    sections = output(program, "help", "-markdown").split("\n### ")
+    return "\n## ".join([page, *(section for section in sections if section.startswith("ferrolite "))])
+
+
+def pages(release: Path, program: str) -> dict[str, list[Example]]:
+    """`release` has the files of the release, and `program` is its build. The examples of a page build on each other."""
     manual = {str(path.relative_to(release)): path.read_text() for path in [release / "README.md", *sorted(release.glob("docs/*.md"))]}
     found = {
         "inputs": of_inputs(release / "tests/inputs"),
-        "flags": of_flags(manual["docs/flags.md"]),
+        "flags": of_flags(with_other_commands(manual["docs/flags.md"], program)),
         **{file.stem: of_corpus(file) for file in sorted(CORPUS.glob("*.sh"))},
         **{name: of_manual(name, text) for name, text in manual.items()},
     }

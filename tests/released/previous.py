@@ -165,7 +165,7 @@ def main() -> int:
         release = Path(folder)
         output("git", "archive", "-o", f"{release}/files.tar", options.release, "README.md", "docs", "packaging", "tests/inputs", cwd=ROOT)
         output("tar", "-xf", "files.tar", cwd=release)
-        found = pages(release)
+        found = pages(release, options.old)
         names = [example.name for page in found.values() for example in page]
         expect(len(set(names)) == len(names), "two examples have the same name")
         chosen = [page for name, page in found.items() if options.only in (None, name)]

@@ -112,7 +112,7 @@ class Release:
         self.sh("ferrolite key > cluster.key; kubectl create secret generic ferrolite-key --from-file=cluster.key")
 
     def install_old(self, flags=""):
-        """0.7.0 without users. It ignores the variable, with which the current program can stand in for it."""
+        """The chart of 0.7.0, without users. The variable lets the program of the last release run in it."""
         self.unpack_old()
         self.sh("kubectl create configmap old --from-literal=FERROLITE_TRUST_NETWORK=true")
         self.install(f"--set image.tag=old,clusterKey.existingSecret=ferrolite-key,envFrom[0].configMapRef.name=old {flags}", OLD_CHART)

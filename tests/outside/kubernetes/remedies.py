@@ -62,7 +62,7 @@ def own_users(release):
 
 
 def on_delete(release):
-    """0.7.0 has a voter down, and gets a new image and users through OnDelete. Then rolling updates work again."""
+    """The old release has a voter down, and gets a new image and users through OnDelete. Then rolling updates work again."""
     release.install_old()
     release.log_in("gW3")
     flags = f"--set image.tag=2 --set-json 'envFrom=[]' {with_users(release, users('gW3'))}"

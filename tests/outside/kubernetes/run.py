@@ -21,14 +21,14 @@ S3_USER, S3_SECRET = "ferrolite", "not-a-secret"
 
 
 def upgrade(release):
-    """From 0.7.0 without users, then to generated users, and then to five voters, back, and up again."""
+    """From the last release in the chart of 0.7.0, without users, then to generated users, and then to five voters, back, and up again."""
     release.install_old("--set readReplicas=1")
     release.refuses("--reset-values", "set clusterKey as before, or pass --reuse-values")
     release.refuses("--set image.tag=2", "this release has no users")
     with release.writing():
         release.upgrade("--set image.tag=2,trustNetwork=true --set-json 'envFrom=[]'")
         release.settle()
-    release.say("0.7.0 is upgraded")
+    release.say("the last release is upgraded")
 
     release.upgrade("--set trustNetwork=false,auth.generate=true")
     release.log_in()
@@ -180,7 +180,7 @@ def plain(release):
     with release.writing():
         apply(manifest, "1")
     expect(not is_open(release.service()), "a stranger can read")
-    release.say("0.7.0 is upgraded")
+    release.say("the last release is upgraded")
 
     back_up_and_lose_all(release)
     release.sh(manual(BACKUPS)[0])
