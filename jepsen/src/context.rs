@@ -17,8 +17,6 @@ pub struct Context {
     pub(crate) edges: Vec<usize>,
     /// Rises when the directory of a node is wiped. After that, the node may know less than before.
     wipes: Vec<AtomicU32>,
-    /// The node runs the release before an upgrade.
-    old: Vec<AtomicBool>,
     /// Start no new operations.
     stop: AtomicBool,
     /// Also give up running operations.
@@ -38,7 +36,6 @@ impl Context {
             active: (0..ports.len()).map(|node| AtomicBool::new(node < count)).collect(),
             edges: Vec::new(),
             wipes: ports.iter().map(|_| AtomicU32::new(0)).collect(),
-            old: ports.iter().map(|_| AtomicBool::new(false)).collect(),
             ports,
             stop: AtomicBool::new(false),
             quit: AtomicBool::new(false),
@@ -58,14 +55,6 @@ impl Context {
 
     pub fn set_active(&self, node: usize, active: bool) {
         self.active[node].store(active, SeqCst);
-    }
-
-    pub(crate) fn is_old(&self, node: usize) -> bool {
-        self.old[node].load(SeqCst)
-    }
-
-    pub(crate) fn set_old(&self, node: usize, is_old: bool) {
-        self.old[node].store(is_old, SeqCst);
     }
 
     pub fn wipes(&self, node: usize) -> u32 {

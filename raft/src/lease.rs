@@ -12,8 +12,8 @@
 //! - Only the voters of the configuration in force count. Once an entry of the term is committed,
 //!   their quorums overlap with all that can still elect a leader.
 //!
-//! All this travels in the highest bits of a heartbeat's `round`. Releases up to 0.7.0 return that
-//! number unchanged, which promises nothing.
+//! All this travels in the highest bits of a heartbeat's `round`. A node without leases returns
+//! that number unchanged, which promises nothing.
 
 use crate::Term;
 use crate::config::MEMBERS_MAX;
@@ -105,11 +105,6 @@ impl Replica {
         quorum::reached_by(&mut ends[..count], membership.quorum()).unwrap_or(0)
     }
 
-    /// Whether this node follows a leader whose heartbeats have shown that it uses leases.
-    pub fn leader_uses_leases(&self) -> bool {
-        matches!(&self.role, Role::Follower(following) if following.leader_uses_leases)
-    }
-
     /// Starts a round of heartbeats whose answers renew the lease.
     pub(crate) fn start_lease_round(&mut self) {
         if let (Role::Leader(leader), true) = (&mut self.role, self.promises.is_on) {
@@ -167,9 +162,6 @@ impl Replica {
     /// Gives the promise that a heartbeat of the current leader asks for. Returns the round for the
     /// answer.
     pub(crate) fn promise(&mut self, round: u64) -> u64 {
-        if let Role::Follower(following) = &mut self.role {
-            following.leader_uses_leases = round & (ASKS | RELEASES) != 0;
-        }
         let promises = &mut self.promises;
         if !promises.is_on || round & ASKS == 0 {
             return round;

@@ -43,8 +43,6 @@ pub(crate) struct FollowerState {
     pub(crate) acknowledged: Index,
     /// The index of the configuration that the leader uses, from its last heartbeat.
     pub(crate) leader_membership: Index,
-    /// The leader's last heartbeat has asked for a promise, or released one.
-    pub(crate) leader_uses_leases: bool,
     /// An Append was not answered yet. The answer is sent when its entries are durable.
     pub(crate) answer_owed: bool,
 }

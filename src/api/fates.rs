@@ -22,8 +22,6 @@ pub(crate) fn refusal(call: &ApiCall, statements: &[Statement]) -> Option<&'stat
     let holds_several = |it: &Statement| split::each(&it.sql).nth(1).is_some();
     if stops && [Flag::Transaction, Flag::Atomic, Flag::KeepGoing].into_iter().any(has) {
         Some("stop_at_error contradicts transaction, atomic and keep_going: leave out one of them")
-    } else if stops && !call.feature_level.stops_at_errors() {
-        Some("until the cluster has feature level 9, a request cannot stop at its first error")
     } else if has(Flag::Fates) && has(Flag::KeepGoing) {
         Some("fates cannot be used with keep_going: leave out one of them")
     } else if has(Flag::Fates) && statements.iter().any(holds_several) {

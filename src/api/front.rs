@@ -25,7 +25,6 @@ use crate::router::{self, Clients, OnEdge, Route};
 use crate::sites;
 use crate::streams::{self, Streams};
 use ferrolite_base::auth::{AccessControl, AccessDecision, Credentials, Origin, Permission};
-use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::{Config, Launch, build_info};
 use ferrolite_base::sys::admission::Permit;
 use ferrolite_base::sys::reload::Reloader;
@@ -84,8 +83,6 @@ pub struct ApiCall {
     pub started: Instant,
     /// The memory reserved for a large body, which is held until the response is made.
     pub turn: Option<Permit>,
-    /// The cluster's, as far as this node knows it.
-    pub feature_level: FeatureLevel,
     /// The number of statements in the request, once it is known.
     pub statements: usize,
 }
@@ -294,7 +291,6 @@ fn dispatch(mut call: ApiCall, reply: ApiReply) {
     if coordinator.lacks_users() && !is_probe_of_life() {
         return reply.send(streams::readable(route, reply::text_error(503, LACKS_USERS)));
     }
-    call.feature_level = coordinator.replica.level();
     // An edge replica refuses what needs the leader, and reads locally by default.
     let refusal = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect));
     // It never gets a leader, so it holds no request for one.
@@ -421,7 +417,6 @@ impl Handler for Front {
                     caller,
                     started,
                     turn: None,
-                    feature_level: FeatureLevel::default(),
                     statements: 0,
                 };
                 if let Some(refusal) = dry_run::refusal(route, &mut call) {

@@ -29,7 +29,7 @@ pub(crate) fn admit_write(
         return Ok(None);
     }
     let params = &call.params;
-    if call.feature_level.logs_response_limits() && !params.has(Flag::Exact) {
+    if !params.has(Flag::Exact) {
         request.response_limit = Some(ResponseLimit {
             bytes_max: call.api.config.db.result_bytes_max,
             associative: params.has(Flag::Associative),

@@ -6,9 +6,8 @@
 //! is wrong with the element. Pure functions.
 
 use crate::scan::{HalfSurrogate, Malformed, Scanner};
-use ferrolite_base::command::{FeatureLevel, Parameter, Statement, Value};
+use ferrolite_base::command::{Parameter, Statement, Value};
 use ferrolite_base::text;
-use ferrolite_sql::language::ADVICE_BYTES;
 
 /// The limit of statements and parameters in one body, together. A size limit is not enough: an
 /// item of two bytes needs about a hundred bytes of memory, and its result as much again.
@@ -128,17 +127,6 @@ pub(crate) fn prepare(statements: &mut [Statement], is_strict: bool) {
     if !is_strict {
         convert_blob_literals(statements);
     }
-}
-
-/// Refuses a string such as `x'48'` while replicas would store it in a BLOB column as text.
-pub(crate) fn check_strings(statements: &[Statement], level: FeatureLevel) -> Result<(), String> {
-    if level.keeps_strings_as_text() || !has_blob_literal(statements) {
-        return Ok(());
-    }
-    Err(format!(
-        "a string such as x'48' can be written as text only when all nodes are upgraded: \
-         {ADVICE_BYTES}"
-    ))
 }
 
 struct Reader<'a> {

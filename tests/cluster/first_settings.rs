@@ -49,22 +49,6 @@ fn a_new_cluster_asks_until_a_flag_is_given_and_then_keeps_the_choice() {
 }
 
 #[test]
-fn an_existing_cluster_keeps_its_foreign_keys_and_utc() {
-    for fk in [false, true] {
-        let dir = TempDir::new("kept-settings");
-        let launch = || Launch::new(dir.path(), &[]).env("TZ", TOKYO);
-        let old = launch().flag("-feature-level-max=8");
-        let mut node = if fk { old.flag("-fk") } else { old }.start();
-        node.execute(&json!([format!("CREATE TABLE t(x, at DEFAULT ({MIDNIGHT}))")]).to_string());
-        node.terminate();
-        let node = launch().start();
-        wait_for_settings(&node, Some(fk), "UTC");
-        node.execute(r#"["INSERT INTO t(x) VALUES(1)"]"#);
-        wait_for_rows(&node, "SELECT at FROM t", &json!([["00:00:00"]]));
-    }
-}
-
-#[test]
 fn members_and_edge_replicas_use_the_zone_of_the_first_leader() {
     let dir = TempDir::new("cluster-zone");
     let launch = |name, flags: &[&str], zone| {

@@ -32,43 +32,41 @@ fn insert(node: &Node, keys: impl Iterator<Item = u32>) {
 }
 
 #[test]
-fn at_level_8_a_budget_that_evicts_raises_an_alarm_until_all_nodes_have_a_larger_one() {
-    const HOLD: &str = "-feature-level-max=8";
-    let mut group = Group::start("idempotency-budget", 2, &[SMALL, HOLD]);
+fn the_limit_changes_when_all_nodes_have_a_larger_one() {
+    let mut group = Group::start("idempotency-budget", 2, &[SMALL]);
     let leader = group.node(group.leader());
     execute_until_done(leader, "CREATE TABLE t(x)");
     insert(leader, 0..1);
     assert_eq!((metric(leader, "keys"), metric(leader, "keys_max")), (1, 1000));
-    assert_eq!(metric(leader, "retention_seconds"), 86_400);
     std::thread::scope(|scope| {
         for first in 1..=8 {
-            scope.spawn(move || insert(leader, (first..1300).step_by(8)));
+            scope.spawn(move || insert(leader, (first..1000).step_by(8)));
         }
     });
     group.assert_equal_copies(&[]);
     for node in group.nodes.iter().flatten() {
-        assert!(get(node, "/readyz?alarms").contains("the budget of 1000 keys is used up"));
-        assert!(metric(node, "retention_seconds") < 86_400);
-        assert_eq!(metric(node, "keys") + metric(node, "keys_evicted_total"), 1300);
+        node.wait_raised("idempotency_keys");
+        assert_eq!((metric(node, "keys"), metric(node, "keys_evicted_total")), (1000, 0));
+        assert_eq!(metric(node, "retention_seconds"), 86_400);
     }
     for at in [1, 0] {
         group.stop(at);
-        group.replan(at, &[LARGE, HOLD]);
+        group.replan(at, &[LARGE]);
         group.restart(at);
         if at == 1 {
             group.node(1).wait_for_alarms(&format!("follows the cluster's {SMALL}"));
-            group.node(1).wait_for_alarms("is used up");
+            group.node(1).wait_raised("idempotency_keys");
         }
     }
     for node in group.nodes.iter().flatten() {
-        poll("the new budget", LIMIT, || {
+        poll("the new limit", LIMIT, || {
             let has_changed = status(node, "idempotency.keys_max") == 5000;
             (has_changed && get(node, "/readyz?alarms").contains("no alarms")).then_some(())
         });
     }
     let leader = group.node(group.leader());
-    insert(leader, 1292..1300);
-    assert_eq!(leader.number("SELECT count(*) FROM t"), 1300);
+    insert(leader, 992..1008);
+    assert_eq!(leader.number("SELECT count(*) FROM t"), 1008);
 }
 
 #[test]

@@ -4,9 +4,8 @@
 use crate::support::group::{Group, LIMIT, execute_until_done, query, status};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, TempDir, poll};
+use ferrolite_base::command::FeatureLevel;
 use serde_json::{Value, json};
-
-const HOLD: &str = "-feature-level-max=8";
 
 fn get(node: &Node, path: &str) -> String {
     node.client().get(path).expect("an answer").text()
@@ -86,23 +85,26 @@ fn nodes_that_form_a_cluster_together_begin_at_the_newest_level() {
 
 #[test]
 fn the_level_rises_when_no_member_holds_it_or_is_away() {
-    let mut group = Group::start("upgrade-hold", 1, &[HOLD]);
+    let level = FeatureLevel::SERVED_MIN;
+    let hold = format!("-feature-level-max={level}");
+    let reason = format!("node n1 has -feature-level-max {level}");
+    let mut group = Group::start("upgrade-hold", 1, &[&hold]);
     group.add(&[]);
     group.add(&[]);
     let replica = group.add(&["-raft-non-voter"]);
     group.wait_voters(3);
     wait_status(group.node(1), "upgrade.nodes.n4.version", json!(env!("CARGO_PKG_VERSION")));
-    wait_status(group.node(1), "upgrade.held_by", json!(["node n1 has -feature-level-max 8"]));
+    wait_status(group.node(1), "upgrade.held_by", json!([reason]));
     let metrics = get(group.node(1), "/metrics");
-    assert!(metrics.contains("\nferrolite_feature_level 8\n"), "{metrics}");
-    assert!(metrics.contains("_held{reason=\"node n1 has -feature-level-max 8\"} 1"), "{metrics}");
+    assert!(metrics.contains(&format!("\nferrolite_feature_level {level}\n")), "{metrics}");
+    assert!(metrics.contains(&format!("_held{{reason=\"{reason}\"}} 1")), "{metrics}");
     group.stop(replica);
     restart_with(&mut group, 0, &[]);
     wait_status(group.node(group.leader()), "upgrade.held_by", json!(["node n4 has not answered"]));
     group.restart(replica);
     let newest = status(group.node(0), "upgrade.level_newest");
     wait_status(group.node(0), "upgrade.level", newest.clone());
-    restart_with(&mut group, 0, &[HOLD]);
+    restart_with(&mut group, 0, &[&hold]);
     assert_eq!(status(group.node(0), "upgrade.level"), newest);
 }
 

@@ -131,13 +131,10 @@ def a_run_happens_once(page: Page, site: Site) -> None:
     assert total(site) == 500
 
 
-@story(sql=USERS, address="#/query", flags=["-feature-level-max=8"])
-def a_run_offers_no_undo_without_backups_and_no_steps_at_level_8(page: Page, site: Site) -> None:
+@story(sql=USERS, address="#/query")
+def a_run_offers_no_undo_without_backups(page: Page, site: Site) -> None:
     with page.expect_response("**/status?key=continuous_backups") as asked:
         run(page, ADD)
     asked.value.finished()
     expect(page.locator(".results")).to_contain_text("Log index")
     expect(page.locator(".results")).not_to_contain_text("undo")
-    page.get_by_label("All or nothing").uncheck()
-    run(page, ADD)
-    expect(page.locator(".results")).to_contain_text('Tick "All or nothing" again.')

@@ -85,23 +85,21 @@ fn a_new_cluster_asks_on_every_route_but_those_of_drivers() {
 }
 
 #[test]
-fn a_load_that_fails_or_is_empty_has_an_error_status_at_levels_8_and_9() {
-    for (level, kept) in [("8", "before it were kept"), ("9", "nothing was kept")] {
-        let dir = TempDir::new("failed-load");
-        let node = Node::start(&dir.path().join("data"), &["-feature-level-max", level]);
-        // So much SQL goes through the log in parts.
-        for padding in [String::new(), format!("/* {} */", "x".repeat(4_200_000))] {
-            node.execute(r#"["CREATE TABLE IF NOT EXISTS t(v)", "INSERT INTO t VALUES('old')"]"#);
-            let sql = format!(
-                "DROP TABLE t;\nCREATE TABLE t(v NOT NULL);{padding}\nINSERT INTO t VALUES(NULL);"
-            );
-            for (sql, error) in [(&sql, kept), (&padding, "nothing was loaded")] {
-                let reply = load(&node, "", &[], sql.as_bytes());
-                let text = reply.json()["results"][0]["error"].to_string();
-                assert!(reply.status == 400 && text.contains(error), "{level}: {}", reply.text());
-            }
-            assert_eq!(node.number("SELECT count(*) > 0 FROM t"), i64::from(level == "9"));
+fn a_load_that_fails_or_is_empty_has_an_error_status() {
+    let dir = TempDir::new("failed-load");
+    let node = Node::start(&dir.path().join("data"), &[]);
+    // So much SQL goes through the log in parts.
+    for padding in [String::new(), format!("/* {} */", "x".repeat(4_200_000))] {
+        node.execute(r#"["CREATE TABLE IF NOT EXISTS t(v)", "INSERT INTO t VALUES('old')"]"#);
+        let sql = format!(
+            "DROP TABLE t;\nCREATE TABLE t(v NOT NULL);{padding}\nINSERT INTO t VALUES(NULL);"
+        );
+        for (sql, error) in [(&sql, "nothing was kept"), (&padding, "nothing was loaded")] {
+            let reply = load(&node, "", &[], sql.as_bytes());
+            let text = reply.json()["results"][0]["error"].to_string();
+            assert!(reply.status == 400 && text.contains(error), "{}", reply.text());
         }
+        assert_eq!(node.number("SELECT count(*) > 0 FROM t"), 1);
     }
 }
 

@@ -48,19 +48,18 @@ const FAMILIES: [(&str, &str, &str); 16] = [
     ),
     // What worked before.
     ("BEGIN; DELETE FROM p; COMMIT;", "", "9"),
-    ("DROP TABLE p;", "", "9"),
+    ("DROP TABLE p;", "DROP TABLE p would delete", "1,9"),
     ("PRAGMA foreign_keys=OFF; INSERT INTO c VALUES(2);", "", "1,9,2"),
     (
         "CREATE TABLE o(p REFERENCES p); INSERT INTO o VALUES(1); DELETE FROM p; INSERT INTO p VALUES(1);",
-        "FOREIGN KEY constraint failed (line 3",
+        "FOREIGN KEY constraint failed",
         "1,9",
     ),
     // Orphans.
     (
         "INSERT INTO c VALUES(1); INSERT INTO c VALUES(2); INSERT INTO c VALUES(3); INSERT INTO p VALUES(2);",
-        "rows of c have no parent in p (line 4; its transaction was rolled back, and the statement \
-      before line 2 was kept)",
-        "1,9,1",
+        "rows of c have no parent in p",
+        "1,9",
     ),
     ("BEGIN; INSERT INTO c VALUES(9); COMMIT;", "no parent in p (line 3; nothing was kept)", "1,9"),
     ("CREATE TABLE o(u REFERENCES u); INSERT INTO o VALUES(1);", "o have no parent in u", "1,9"),
@@ -73,21 +72,10 @@ const FAMILIES: [(&str, &str, &str); 16] = [
     ("INSERT INTO c VALUES(2); INSERT INTO p VALUES(2); DROP TABLE p;", "c have no parent", "1,9"),
     (
         "INSERT INTO c VALUES(1); INSERT INTO nope VALUES(1);",
-        "no such table: nope (line 2; the statement before it was kept)",
-        "1,9,1",
+        "no such table: nope (line 2; nothing was kept)",
+        "1,9",
     ),
 ];
-
-/// Level 9 keeps nothing of a failed load, and its DROP TABLE deletes no children.
-fn at_level_9<'a>(
-    (sql, error, children): (&'a str, &'a str, &'a str),
-) -> (&'a str, &'a str, &'a str) {
-    match (sql, error) {
-        ("DROP TABLE p;", _) => (sql, "DROP TABLE p would delete", "1,9"),
-        (_, "") => (sql, error, children),
-        _ => (sql, error.split(" (line").next().unwrap_or(error), "1,9"),
-    }
-}
 
 /// Loads the SQL into a new `FAMILY`, and gives its error, or else the empty text.
 fn error_of(node: &Node, sql: &str) -> String {
@@ -105,18 +93,13 @@ fn check(node: &Node, (sql, error, children): (&str, &str, &str), separator: &st
 
 #[test]
 fn children_may_precede_their_parents_but_must_have_them() {
-    check_families("8", FAMILIES);
-    check_families("9", FAMILIES.map(at_level_9));
-}
-
-fn check_families(level: &str, families: [(&str, &str, &str); 16]) {
     let dir = TempDir::new("load-keys");
-    let node = Node::start(&dir.path().join("data"), &["-fk", "-feature-level-max", level]);
-    families.into_iter().for_each(|case| check(&node, case, ";\n"));
+    let node = Node::start(&dir.path().join("data"), &["-fk"]);
+    FAMILIES.into_iter().for_each(|case| check(&node, case, ";\n"));
     assert_eq!(error_of(&node, "INSERT INTO c VALUES(2)"), "FOREIGN KEY constraint failed");
     // So much SQL goes through the log in parts.
     let long = format!("; /* {} */\n", "x".repeat(1_500_000));
-    [families[3], families[10]].into_iter().for_each(|case| check(&node, case, &long));
+    [FAMILIES[3], FAMILIES[10]].into_iter().for_each(|case| check(&node, case, &long));
     // From the 64th on, statements share a commit.
     for before in [62, 63, 64, 65, 100] {
         let known = "INSERT INTO c VALUES(1);\n".repeat(before);

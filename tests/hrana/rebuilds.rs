@@ -64,11 +64,3 @@ fn a_rebuild_copies_old_orphans_and_makes_no_new_ones() {
     stream.run(CREATE);
     assert_eq!(stream.error(COPY)["code"], "SQLITE_CONSTRAINT");
 }
-
-#[test]
-fn below_level_9_the_copy_fails_as_in_sqlite() {
-    let server = Server::start(&["-feature-level-max", "8"]);
-    let mut stream = with_orphan(&server);
-    stream.run(CREATE);
-    assert_eq!(stream.error(COPY)["message"], "SQLite error: FOREIGN KEY constraint failed");
-}

@@ -34,7 +34,7 @@ fn a_temporary_table_that_hides_another_cannot_outlast_its_request() {
 }
 
 #[test]
-fn temporary_rows_and_triggers_must_be_dropped_from_level_9_on() {
+fn temporary_rows_and_triggers_must_be_dropped() {
     for (create, cause, drop) in [
         ("CREATE TEMP TABLE s AS SELECT * FROM t", "table s has rows", "DELETE FROM s"),
         ("CREATE TEMP TRIGGER g DELETE ON t BEGIN SELECT 1; END", "trigger g", "DROP TRIGGER g"),
@@ -62,11 +62,6 @@ fn temporary_rows_and_triggers_must_be_dropped_from_level_9_on() {
         stream.run(drop);
         stream.run("COMMIT");
         assert_eq!(server.count(), 0);
-
-        let old = Server::start(&["-feature-level-max", "8"]);
-        let text =
-            post(&old, "/db/execute", &["INSERT INTO t VALUES (1)", create, "DELETE FROM t"]);
-        assert!(!text.contains("error"), "{text}");
     }
 }
 

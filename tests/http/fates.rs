@@ -74,9 +74,8 @@ fn each_statement_has_the_fate_of_its_rows() {
 
 #[test]
 fn what_cannot_be_kept_is_refused() {
-    let (node, _dir) = start(&["-feature-level-max=8"]);
+    let (node, _dir) = start(&[]);
     for (parameters, script, cause) in [
-        ("stop_at_error", "+", "feature level 9"),
         ("stop_at_error&transaction", "+", "contradicts"),
         ("fates&keep_going", "+", "keep_going"),
         ("fates", "+; SELECT 1;SELECT 2", "one statement"),

@@ -1,9 +1,9 @@
 //! A request is atomic, and its answer is true. Prevents: a request is stored in part, a result
 //! claims what was not stored, or a typing mistake passes in silence.
 
-use crate::support::group::{Group, LIMIT, status};
+use crate::support::group::{Group, status};
 use crate::support::node::program;
-use crate::support::{Node, Reply, TempDir, poll};
+use crate::support::{Node, Reply, TempDir};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -392,17 +392,6 @@ fn the_flag_of_the_receiving_node_applies_on_all_replicas() {
     });
     assert!(first == second && !first.contains("error"), "{first} {second}");
     group.assert_equal_copies(&["t"]);
-}
-
-#[test]
-fn at_level_8_requests_are_atomic_and_no_bytes_are_stored_as_text() {
-    let (node, _dir) = start(&["-feature-level-max=8"]);
-    poll("the level rises", LIMIT, || (status(&node, "upgrade.level") == 8).then_some(()));
-    for last in [json!(insert(0)), misspelt(2), json!(["UPDATE t SET b = ?", "x'48'"])] {
-        let errors = errors(&post(&node, "/db/execute", &json!([insert(1), last])));
-        assert!(errors.len() == 2 && errors.iter().all(|it| !it.is_empty()), "{errors:?}");
-    }
-    assert_eq!(stored(&node), [0]);
 }
 
 #[test]

@@ -70,23 +70,21 @@ fn a_value_is_returned_as_it_is_stored_or_is_an_error_on_every_node() {
 }
 
 #[test]
-fn an_error_about_the_rows_of_a_write_undoes_it_or_says_that_it_is_stored() {
-    for (level, is_stored) in [("-feature-level-max=0", false), ("-feature-level-max=8", true)] {
-        let group = with_latin_text(&[level]);
-        let node = group.node(0);
-        let insert = format!("INSERT INTO t VALUES({LATIN}) RETURNING v");
-        let twice = "INSERT INTO t VALUES('a') RETURNING v, v";
-        for error in [
-            result(node, "/db/execute", &insert)["error"].take(),
-            result(node, "/db/request", &insert)["error"].take(),
-            result(node, "/db/request?associative", twice)["error"].take(),
-            Stream::of(node).error(&insert)["message"].take(),
-        ] {
-            assert_eq!(error.as_str().expect("an error").contains(STORED), is_stored, "{error}");
-        }
-        assert_eq!(node.number("SELECT count(*) FROM t"), if is_stored { 2 + 4 } else { 2 });
-        assert!(!result(node, "/db/query", "SELECT v FROM t").to_string().contains(STORED));
+fn an_error_about_the_rows_of_a_write_undoes_it() {
+    let group = with_latin_text(&[]);
+    let node = group.node(0);
+    let insert = format!("INSERT INTO t VALUES({LATIN}) RETURNING v");
+    let twice = "INSERT INTO t VALUES('a') RETURNING v, v";
+    for error in [
+        result(node, "/db/execute", &insert)["error"].take(),
+        result(node, "/db/request", &insert)["error"].take(),
+        result(node, "/db/request?associative", twice)["error"].take(),
+        Stream::of(node).error(&insert)["message"].take(),
+    ] {
+        assert!(!error.as_str().expect("an error").contains(STORED), "{error}");
     }
+    assert_eq!(node.number("SELECT count(*) FROM t"), 2);
+    assert!(!result(node, "/db/query", "SELECT v FROM t").to_string().contains(STORED));
 }
 
 #[test]

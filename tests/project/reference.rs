@@ -272,7 +272,8 @@ fn metrics(scraped: &str) -> BTreeMap<&str, Metric<'_>> {
 #[test]
 fn the_metrics_page_is_current() {
     // Some metrics exist only on a leader, on a follower, or while the feature level is held.
-    let group = Group::start("metrics-page", 2, &["-feature-level-max=8"]);
+    let hold = format!("-feature-level-max={}", ferrolite_base::command::FeatureLevel::SERVED_MIN);
+    let group = Group::start("metrics-page", 2, &[&hold]);
     // Others exist only on an edge replica with an outbox.
     let dir = TempDir::new("metrics-page-edge");
     let hub = Node::start(&dir.path().join("hub"), &[]);

@@ -79,7 +79,6 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     execute(cluster.members[0].http_port, &SCHEMA.map(String::from))?;
     services.begin(&mut cluster)?;
     cluster.awake().into_iter().for_each(|at| context.set_active(at, true));
-    (0..cluster.members.len()).for_each(|at| context.set_old(at, true));
 
     // The old program raises the level by itself, a moment after the cluster has formed.
     let level = retry(HEALTHY_LIMIT, || {
@@ -323,7 +322,6 @@ impl Upgrade<'_> {
         role.server = Some(if build == Build::Old { &self.old } else { &self.new }.clone());
         role.level_max = (build == Build::Held).then_some(self.level);
         self.builds[at] = build;
-        self.nemesis.context.set_old(at, build == Build::Old);
     }
 
     fn any_fault(&mut self) -> Fault {

@@ -35,13 +35,9 @@ fn read(worker: &mut Worker, key: u64) {
     let node = worker.session.any_node();
     let level = LEVELS[worker.session.rng.between(0, 3) as usize];
     let wipes = worker.session.context.wipes(node);
-    let was_old = worker.session.context.is_old(node);
     let path = format!("/db/query?level={level}&timeout=5s&linearizable_timeout=5s");
     let body = format!(r#"[["SELECT client, seq FROM appends WHERE k = ? ORDER BY rowid",{key}]]"#);
     let Some(answer) = worker.read("list read", node, &path, &body) else { return };
-    // Up to 0.7.0, a weak read may be stale.
-    let is_old = was_old || worker.session.context.is_old(node);
-    let level = if level == "weak" && is_old { "weak of the old release" } else { level };
     let number = |value: &serde_json::Value| value.as_u64().unwrap_or(u64::MAX);
     let list = rows(&answer.json).iter().map(|row| (number(&row[0]), number(&row[1]))).collect();
     let (reader, began_us, ended_us) = (worker.number, answer.began_us, answer.ended_us);

@@ -91,8 +91,6 @@ fn a_leader_without_leases_gets_its_round_back_unchanged() {
     old.lead();
     let reply = only(n.hear(1, heartbeat(old.tick_to(1000))));
     assert!(matches!(reply, Message::HeartbeatReply { round: 0, .. }), "{reply:?}");
-    assert!(!n.replica.leader_uses_leases());
-    assert!(bound_follower().replica.leader_uses_leases());
 }
 
 #[test]

@@ -63,9 +63,6 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
         vars::http::QUEUED_EXECUTIONS_WAIT.add(1);
     }
     let mut request = to_request(&mut call, statements);
-    if let Err(response) = super::check_strings(&call, &request.statements) {
-        return reply.send(response);
-    }
     if call.params.is_atomic() || request.transaction {
         strict::add_header(&mut request, false);
     }

@@ -39,14 +39,14 @@ use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::router;
 use crate::statements::{self, BodyError};
-use crate::{errors, results, streams};
+use crate::{results, streams};
 use ferrolite_base::command::{Request, Statement, request_id::Lifetime, strict};
 use ferrolite_base::sys::{admission, budget};
 use ferrolite_base::text::script;
 use ferrolite_import::dump_refusal;
 use ferrolite_replica::coordinator::write::strict::make_strict;
 use ferrolite_replica::coordinator::{
-    AdminOptions, Coordinator, Error, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions,
+    AdminOptions, Coordinator, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions,
     WriteDone, unpacked_start,
 };
 use std::io::{self, Seek};
@@ -240,9 +240,8 @@ fn write(
     keywords: &[&str],
     send: fn(&Coordinator, Request, &RequestOptions, WriteDone),
 ) {
-    let admitted = check_strings(&call, &request.statements).and_then(|()| {
-        Ok((write_options(&call)?, results::admit_write(&call, &mut request, keywords)?))
-    });
+    let admitted = write_options(&call)
+        .and_then(|options| Ok((options, results::admit_write(&call, &mut request, keywords)?)));
     let (options, slot) = match admitted {
         Ok(admitted) => admitted,
         Err(response) => return reply.send(response),
@@ -258,9 +257,4 @@ fn write(
     let coordinator = call.api.coordinator.clone();
     let done = results::when_written(call, reply, &request, slot);
     send(&coordinator, request, &options, done);
-}
-
-fn check_strings(call: &ApiCall, statements: &[Statement]) -> Result<(), Response> {
-    let checked = statements::check_strings(statements, call.feature_level);
-    checked.map_err(|text| errors::data_endpoint(call, &Error::Request(text)))
 }

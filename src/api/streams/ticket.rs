@@ -8,8 +8,7 @@
 //! details of a transaction = index u64, and the byte 1
 //! ```
 //!
-//! The highest bit of `kind` is `PRAGMA query_only`. So a node of 0.7.0 refuses such a baton,
-//! instead of going on without the guard.
+//! The highest bit of `kind` is `PRAGMA query_only`.
 //!
 //! The id is random, and it alone guards an open transaction. The check needs no secret, so that
 //! every node can read a ticket: it only refuses damaged ones and those of another user. Whoever

@@ -168,10 +168,9 @@ impl Exchange {
         self.writes = kinds.iter().any(kind::Kind::writes);
         let is_commit = |at: &usize| kinds[*at] == kind::Kind::Control(Control::Commit);
         self.commits = (0..kinds.len()).filter(is_commit).collect();
-        let level = self.streams.coordinator.replica.level();
         if self.verb == Verb::Begin {
             let state = &mut self.ticket.state;
-            state.is_exact = self.asked.params.has(Flag::Exact) && level.logs_response_limits();
+            state.is_exact = self.asked.params.has(Flag::Exact);
             // After BEGIN it would do nothing, but the client has sent it first.
             if let Some((setting @ PragmaSetting::ForeignKeys, value)) =
                 statements.first().and_then(|it| pragma::assignment(&it.sql))
@@ -179,7 +178,6 @@ impl Exchange {
                 state.pragmas = PragmaSettings::decode(state.pragmas).with(setting, value).encode();
             }
         }
-        statements::check_strings(&statements, level).map_err(bad_request)?;
         let first = match self.verb {
             Verb::Commit | Verb::Rollback if !statements.is_empty() => {
                 let text = "commit and rollback take no statements: send them before";
@@ -202,7 +200,7 @@ impl Exchange {
     /// The request's options, always with an idempotency key, so that any commit can be retried.
     fn options(&self) -> RequestOptions {
         let mut options = self.asked.options();
-        if options.idempotency_key.is_none() && self.has_short_lived_verdict() {
+        if options.idempotency_key.is_none() {
             options.key_lifetime = Lifetime::Short;
         }
         if self.ticket.has_own_verdict {
@@ -212,10 +210,6 @@ impl Exchange {
         let key = || format!("transaction-{:032x}", u128::from_be_bytes(self.ticket.id));
         options.idempotency_key.get_or_insert_with(|| key().into_bytes().into());
         options
-    }
-
-    fn has_short_lived_verdict(&self) -> bool {
-        self.streams.coordinator.replica.level().has_short_lived_verdicts()
     }
 
     fn forward(self, steps: Vec<Step>, reply_to: ReplyTo) {
@@ -243,9 +237,7 @@ impl Exchange {
             // lasts a day, or an expired one would read as "not committed".
             // The client's key is dropped in any case, because another request may have used it.
             self.asked.key = None;
-            if self.has_short_lived_verdict() {
-                self.asked.lifetime = Lifetime::Short;
-            }
+            self.asked.lifetime = Lifetime::Short;
         }
         let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
         self.run(session, None, steps, reply_to);

@@ -51,24 +51,10 @@ features! {
     /// Edge replicas can send writes, and a load carries their streams over.
     has_outboxes: SEVENTH,
 
-    /// The DROP TABLE of a request changes no rows of other tables.
-    protects_children: NINTH,
     /// The time zone is a setting.
     has_time_zone: NINTH,
     /// No idempotency key is evicted. A write that would exceed their limit is refused.
     keeps_all_keys: NINTH,
-    /// The verdict of a transaction of the native API is short-lived, unless its client has a key.
-    has_short_lived_verdicts: NINTH,
-    /// Replicas refuse a string such as `x'48'` beside a BLOB column, so it can be text elsewhere.
-    keeps_strings_as_text: NINTH,
-    /// A request can have a `ResponseLimit`.
-    logs_response_limits: NINTH,
-    /// Grants can limit what `RETURNING` shows to a user with the permission `execute`.
-    guards_returning: NINTH,
-    /// A request or COMMIT fails if it would discard a temporary trigger or temporary rows.
-    protects_temporary: NINTH,
-    /// A request that is no transaction can stop at its first error.
-    stops_at_errors: NINTH,
 
     /// Writes and indexes have the results of the linked SQLite, and not those of 3.54.1.
     has_newest_sqlite: TENTH,

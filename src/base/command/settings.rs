@@ -35,9 +35,9 @@ impl FeatureLevel {
     pub const NEWEST: FeatureLevel = FeatureLevel::TENTH;
     /// The level of the previous release. Lower ones are replayed and read, but take no new writes,
     /// and a build that does not know this one is no peer.
-    pub const SERVED_MIN: FeatureLevel = FeatureLevel::EIGHTH;
+    pub const SERVED_MIN: FeatureLevel = FeatureLevel::NINTH;
     /// The release whose newest level is [`Self::SERVED_MIN`].
-    pub const SERVED_MIN_RELEASE: &str = "0.7.0";
+    pub const SERVED_MIN_RELEASE: &str = "0.8.0";
 
     pub fn is_served(self) -> bool {
         self >= FeatureLevel::SERVED_MIN

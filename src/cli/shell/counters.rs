@@ -79,7 +79,7 @@ impl Counters {
         if !is_told && split::each(sql).any(kind::inserts) {
             *rowid = None;
         } else if done.last_insert_id != 0 && done.rows_affected > 0 {
-            // Below feature level 9, other writes repeat the id of some earlier insert.
+            // In rqlite, other writes repeat the id of some earlier insert.
             *rowid = split::each(sql).any(kind::inserts).then_some(done.last_insert_id).or(*rowid);
         }
     }

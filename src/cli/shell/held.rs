@@ -14,8 +14,6 @@ use super::results::{self, Failure, SqlError, Value};
 use super::session::{Session, has_word, json};
 use super::transaction;
 use anyhow::{Result, anyhow, bail, ensure};
-use ferrolite_base::command::FeatureLevel;
-use ferrolite_sql::language::definition::{Head, Object, Verb};
 use ferrolite_sql::language::tokens::{self, begins_with};
 use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::PragmaSetting;
@@ -240,10 +238,8 @@ impl Held {
         // What is deleted after an export must stay if the export fails.
         let exports = self.pending().iter().any(|it| session.exports(it));
         let all = texts(&self.statements);
-        let may_cascade =
-            session.open.is_none() && session.may_cascade(&all, &self.pragmas(session));
         let counts = session.counters.are_needed(&all);
-        if session.open.is_some() || exports && self.has_writes() || may_cascade || counts {
+        if session.open.is_some() || exports && self.has_writes() || counts {
             self.advance(session, false)?;
         }
         if session.open.is_some() {
@@ -266,15 +262,9 @@ impl Held {
         }
         // One request would commit before the export has succeeded.
         self.has_exported |= exports && session.out.is_redirected() && session.nodes.is_ferrolite();
-        if let Some(obstacle) = &self.obstacle {
+        if self.obstacle.is_some() {
             self.check_fallback()?;
             session.counters.in_request().check(&all)?;
-            ensure!(
-                !session.may_cascade(&all, &self.pragmas(session)),
-                "{obstacle}. Below feature level 9, only an interactive transaction keeps the \
-                 child rows of a dropped table. Finish the upgrade, or put PRAGMA foreign_keys = \
-                 OFF before BEGIN"
-            );
         }
         match &unanswered(std::mem::take(&mut self.statements))[..] {
             [] => Ok(()),
@@ -359,45 +349,15 @@ impl Session {
         }
     }
 
-    pub fn cluster_has_foreign_keys(&mut self) -> Result<bool> {
-        Ok(self.ask(&["PRAGMA foreign_keys"], "")? != [[Value::Number("0".into())]])
-    }
-
     /// Whether the next statement runs with foreign keys on.
     pub fn has_foreign_keys(&mut self) -> Result<bool> {
         let pragmas =
             self.held.as_ref().map_or_else(|| self.pragmas.clone(), |it| it.pragmas(self));
-        self.has_foreign_keys_under(&pragmas)
+        match pragmas.get(PragmaSetting::ForeignKeys) {
+            Some(value) => Ok(value != 0),
+            None => Ok(self.ask(&["PRAGMA foreign_keys"], "")? != [[Value::Number("0".into())]]),
+        }
     }
-
-    fn has_foreign_keys_under(&mut self, pragmas: &Pragmas) -> Result<bool> {
-        let chosen = pragmas.get(PragmaSetting::ForeignKeys);
-        chosen.map_or_else(|| self.cluster_has_foreign_keys(), |value| Ok(value != 0))
-    }
-
-    /// Whether a plain request could run the ON DELETE actions of a table that it drops, as it does
-    /// below feature level 9. An interactive transaction never does.
-    pub fn may_cascade(&mut self, texts: &[&str], pragmas: &Pragmas) -> bool {
-        // Each further condition may cost a request.
-        texts.iter().any(|sql| drops_table(sql))
-            && self.lacks(FeatureLevel::protects_children)
-            && self.has_foreign_keys_under(pragmas).unwrap_or(true)
-            && self.may_drop_parent(texts)
-    }
-
-    /// Whether they drop a table while some table may have a foreign key.
-    pub fn may_drop_parent(&mut self, texts: &[&str]) -> bool {
-        let any = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%references%' LIMIT 1";
-        texts.iter().any(|sql| drops_table(sql))
-            && (texts.iter().any(|sql| has_word(sql, "references"))
-                || !self.ask(&[any], "").is_ok_and(|rows| rows.is_empty()))
-    }
-}
-
-fn drops_table(sql: &str) -> bool {
-    Head::of(sql).is_some_and(|it| {
-        (it.verb, it.object, it.is_temporary) == (Verb::Drop, Object::Table, false)
-    })
 }
 
 fn has_rows(Statement { sql, .. }: &Statement) -> bool {

@@ -13,6 +13,7 @@
 //! | `spelling` | `BEGIN WORK` and the like |
 //! | `pragmas`, `counters`, `temporaries` | connection state that a node forgets between requests |
 //! | `nodes` | sends requests, and fails over to other nodes |
+//! | `server` | tells Ferrolite from rqlite, and refuses writes to a release that is too old |
 //! | `results`, `ordered_object` | parse responses |
 //! | `printer`, `format`, `sanitize`, `output` | print results |
 //! | `interrupt` | Ctrl-C |
@@ -34,6 +35,7 @@ mod printer;
 mod results;
 mod sanitize;
 mod script;
+mod server;
 mod session;
 mod spelling;
 mod temporaries;

@@ -51,6 +51,8 @@ pub struct Call<'a> {
     drawn_at: Option<Instant>,
     /// The key is only there to cancel the request.
     is_once: bool,
+    /// It changes nothing, so another node may be asked too.
+    is_question: bool,
     timeout: Option<Duration>,
     /// Most time without a byte, if it is not that of the settings.
     silence_max: Option<Duration>,
@@ -67,7 +69,8 @@ enum Body<'a> {
 impl<'a> Call<'a> {
     fn new(method: &'static str, path: impl Into<String>, body: Body<'a>) -> Call<'a> {
         let content_type = "application/json";
-        Call { method, path: path.into(), body, content_type, ..Call::default() }
+        let is_question = method == "GET";
+        Call { method, path: path.into(), body, content_type, is_question, ..Call::default() }
     }
 
     pub fn get(path: impl Into<String>) -> Call<'a> {
@@ -76,6 +79,11 @@ impl<'a> Call<'a> {
 
     pub fn post(path: impl Into<String>, json: String) -> Call<'a> {
         Call::new("POST", path, Body::Text(json))
+    }
+
+    /// A POST that changes nothing.
+    pub fn question(path: impl Into<String>, json: String) -> Call<'a> {
+        Call { is_question: true, ..Call::post(path, json) }
     }
 
     pub fn delete(path: impl Into<String>, json: String) -> Call<'a> {
@@ -298,7 +306,7 @@ impl Nodes {
                 return Ok(response);
             }
             refusals += 1;
-            let has_others = refusals < self.count() && (call.may_repeat() || call.method == "GET");
+            let has_others = refusals < self.count() && (call.may_repeat() || call.is_question);
             let waits = call.may_repeat() && Instant::now() < until;
             self.leave();
             if !has_others && !waits {
@@ -351,7 +359,7 @@ impl Nodes {
                         // The node is well, but the statement is slow. It would be so elsewhere.
                         ErrorKind::Timeout if self.probe(at).is_ok() => break,
                         ErrorKind::Broken | ErrorKind::Timeout => {
-                            has_perhaps_run |= call.method != "GET";
+                            has_perhaps_run |= !call.is_question;
                         }
                         _ => break,
                     }

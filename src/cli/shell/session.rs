@@ -20,11 +20,11 @@ use super::printer::{Look, Printer, Showing, Statement, print_count, texts};
 use super::results::{self, Done, Failure, Noting, Results, Value};
 use super::sanitize::for_terminal;
 use super::script::Input;
+use super::server::Server;
 use super::spelling;
 use super::temporaries::Temporaries;
 use super::transaction::{self, Transaction};
 use anyhow::{Result, anyhow, bail, ensure};
-use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::language::split;
 use ferrolite_sql::language::tokens::{self, Tokens, begins_with};
 use ferrolite_sql::policy::pragma;
@@ -109,8 +109,8 @@ pub struct Session {
     pub temporaries: Temporaries,
     /// A COMMIT that leaves temporary objects or a running program, until it is known what follows.
     last_commit: Option<Statement>,
-    /// The result of `transaction::feature_level`.
-    level: Option<Option<FeatureLevel>>,
+    /// What `check_server` has found.
+    pub server: Option<Server>,
     /// How many files `.read` has open.
     pub depth: usize,
 }
@@ -157,7 +157,7 @@ impl Session {
             has_written: false,
             temporaries: Temporaries::default(),
             last_commit: None,
-            level: None,
+            server: None,
             depth: 0,
         }
     }
@@ -191,7 +191,7 @@ impl Session {
         let is_script = !self.is_at_prompt();
         // SQLite would have run a COMMIT that still waits.
         let stops = self.settings.stops_at_error || self.last_commit.is_some();
-        let ends = is_script && (stops || !self.is_of_sqlite(&error));
+        let ends = is_script && (stops || !is_of_sqlite(&error));
         // At the prompt, a mistyped command does not cost the transaction.
         if ends || !error.is::<RefusedRows>() && (is_script || self.open.is_some()) {
             let earlier = self.catch_up(Need::Error);
@@ -208,29 +208,6 @@ impl Session {
         }
         self.has_abandoned_script |= ends;
         if error.is::<StatementError>() { self.report(&text) } else { self.report_error(&text) }
-    }
-
-    /// Whether `sqlite3` would give this error too.
-    fn is_of_sqlite(&mut self, error: &anyhow::Error) -> bool {
-        use io::ErrorKind::{IsADirectory, NotFound, PermissionDenied};
-        if let Some(error) = error.downcast_ref::<StatementError>() {
-            // An older node marks no refusals.
-            return error.is_of_sqlite && self.ask_level() != Some(None);
-        }
-        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
-        error.is::<OfSqlite>()
-            || error.is::<RefusedRows>()
-            || matches!(kind, Some(NotFound | PermissionDenied | IsADirectory))
-    }
-
-    fn ask_level(&mut self) -> Option<Option<FeatureLevel>> {
-        self.level = self.level.or_else(|| transaction::feature_level(&mut self.nodes).ok());
-        self.level
-    }
-
-    /// Whether this is a cluster of Ferrolite that may lack the feature.
-    pub fn lacks(&mut self, feature: fn(FeatureLevel) -> bool) -> bool {
-        !self.ask_level().flatten().is_some_and(feature) && self.nodes.is_ferrolite()
     }
 
     pub fn must_stop(&self) -> bool {
@@ -297,14 +274,14 @@ impl Session {
     }
 
     /// Checks a command that loads data.
-    pub fn allow_load(&self) -> Result<()> {
+    pub fn allow_load(&mut self) -> Result<()> {
         if self.has_failed_begin {
             bail!(OfSqlite(format!("{TEXT_NOT_BEGUN}. Leave it with ROLLBACK")));
         }
         if self.open.is_some() && self.held.is_none() {
             bail!("a load would not be a part of this transaction: end it with COMMIT first");
         }
-        Ok(())
+        self.check_server().map(drop)
     }
 
     /// Whether the current transaction has a write, which only it can see.
@@ -369,14 +346,13 @@ impl Session {
     }
 
     /// Whether a line needs the shell between its statements, to do what it does in SQLite.
-    fn needs_parts(&mut self, parts: &[&str]) -> bool {
+    fn needs_parts(&self, parts: &[&str]) -> bool {
         let mut temporaries = Temporaries::default();
         parts.iter().for_each(|sql| temporaries.note(sql));
         self.nodes.is_ferrolite()
             && (temporaries.are_left() && parts.iter().any(|sql| begins_with(sql, &["begin"]))
                 || self.counters.in_request().check(parts).is_err()
-                || parts.iter().any(|sql| self.exports_write(&self.prepare(sql, 0)))
-                || self.may_cascade(parts, &self.pragmas.clone()))
+                || parts.iter().any(|sql| self.exports_write(&self.prepare(sql, 0))))
     }
 
     fn commits(&self, sql: &str) -> bool {
@@ -434,6 +410,9 @@ impl Session {
             }
             _ => {}
         }
+        if self.server.is_none() && split::each(sql).any(|part| Kind::of(part).writes()) {
+            self.check_server()?;
+        }
         if !self.is_in_transaction() {
             (self.known, self.has_written) = (self.counters, false);
             self.temporaries.end();
@@ -463,27 +442,17 @@ impl Session {
         done
     }
 
-    /// Reads the value back, because an older node would ignore it in transactions.
     fn set_pragma(
         &mut self,
         setting: PragmaSetting,
         value: i64,
         statement: Statement,
     ) -> Result<()> {
-        self.pragmas.set(setting, value);
-        let read = format!("PRAGMA {}", setting.name());
-        let response =
-            transaction::rehearse(&mut self.nodes, &[&read], "level=none", &self.pragmas)?;
-        if response.status() == 404 && !self.nodes.is_ferrolite() {
+        if self.check_server()? == Server::Rqlite {
             // rqlite sets it on a connection of its own.
-            self.pragmas = Pragmas::default();
             return self.send(&[statement], false);
         }
-        let rows =
-            transaction::accepted(response).and_then(|response| results::rows(response, false));
-        // If the node refuses this transaction, so it does those that would need the value.
-        let is_ignored = rows.is_ok_and(|rows| rows != [[Value::Number(value.to_string())]]);
-        ensure!(!is_ignored, "the node would ignore {read} in transactions: upgrade it");
+        self.pragmas.set(setting, value);
         self.acknowledge()
     }
 
@@ -557,8 +526,7 @@ impl Session {
         let needs_session = self.open.is_none()
             && split::each(sql).nth(1).is_none()
             && (self.nodes.is_ferrolite() && self.counters.are_needed(&[sql])
-                || self.exports_write(&statement)
-                || self.may_cascade(&[sql], &self.pragmas.clone()));
+                || self.exports_write(&statement));
         if needs_session {
             return Held::run_alone(self, statement);
         }
@@ -584,15 +552,8 @@ impl Session {
 
     /// Begins an interactive transaction. False: the node knows none.
     pub fn open_transaction(&mut self, sql: &str, pragmas: &Pragmas) -> Result<bool> {
-        let (pragmas, counters) = (pragmas.parameters(), self.counters.parameters());
-        let mut begun = Transaction::begin(&mut self.nodes, sql, &format!("{pragmas}{counters}"));
-        if begun.is_err() && !counters.is_empty() && self.ask_level() == Some(None) {
-            // An older node takes no counters.
-            self.counters = self.counters.in_request();
-            self.known = self.counters;
-            begun = Transaction::begin(&mut self.nodes, sql, &pragmas);
-        }
-        self.open = begun?;
+        let settings = pragmas.parameters() + &self.counters.parameters();
+        self.open = Transaction::begin(&mut self.nodes, sql, &settings)?;
         Ok(self.open.is_some())
     }
 
@@ -662,7 +623,7 @@ impl Session {
             // A node refuses settings that only other PRAGMAs follow.
             prelude + if texts.iter().any(|sql| tokens::has_effect(sql)) { "" } else { "SELECT 1" }
         });
-        // These results do not tell the counters, or below feature level 9 not reliably.
+        // These results do not tell the counters, or those of rqlite not reliably.
         let hides = |sql: &&str| {
             let has = |word| tokens::mentions(sql, word) && has_word(sql, word);
             split::each(sql).any(counters::changes_rows)
@@ -855,6 +816,18 @@ impl Session {
 /// JSON of texts, and of lists of texts.
 pub fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
     serde_json::Value::from(items.to_vec()).to_string()
+}
+
+/// Whether `sqlite3` would give this error too.
+fn is_of_sqlite(error: &anyhow::Error) -> bool {
+    use io::ErrorKind::{IsADirectory, NotFound, PermissionDenied};
+    if let Some(error) = error.downcast_ref::<StatementError>() {
+        return error.is_of_sqlite;
+    }
+    let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
+    error.is::<OfSqlite>()
+        || error.is::<RefusedRows>()
+        || matches!(kind, Some(NotFound | PermissionDenied | IsADirectory))
 }
 
 fn is_read(sql: &str) -> bool {

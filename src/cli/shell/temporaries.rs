@@ -1,12 +1,10 @@
 //! The temporary tables and triggers of a transaction, which end with it. A node refuses to discard
-//! them from feature level 9 on. The shell drops them at the end of a script, and asks for them
-//! where that refusal is missing or would cost a person's transaction.
+//! them. The shell drops them at the end of a script, and asks for them where that refusal would
+//! cost a person's transaction.
 
-use super::held::Need;
 use super::results::Value;
 use super::session::{Session, has_word};
 use anyhow::{Result, ensure};
-use ferrolite_base::command::FeatureLevel;
 use ferrolite_sql::language::definition::{Head, Object, Verb};
 use ferrolite_sql::language::quote::identifier;
 use ferrolite_sql::language::tokens::{Tokens, begins_with};
@@ -78,10 +76,8 @@ impl Temporaries {
 
 impl Session {
     /// Fails if a request outside a transaction would leave some, and the node would not say why.
-    pub fn check_temporaries_of_request(&mut self, is_single: bool) -> Result<()> {
-        let is_refused = self.temporaries.are_left()
-            && (self.lacks(FeatureLevel::protects_temporary)
-                || is_single && self.nodes.is_ferrolite());
+    pub fn check_temporaries_of_request(&self, is_single: bool) -> Result<()> {
+        let is_refused = self.temporaries.are_left() && is_single && self.nodes.is_ferrolite();
         ensure!(
             !is_refused,
             "a temporary table or trigger ends with its transaction: create and use it between \
@@ -90,22 +86,15 @@ impl Session {
         Ok(())
     }
 
-    /// Fails if the COMMIT would discard a trigger or rows. The transaction stays open.
+    /// Fails if a person's COMMIT would discard a trigger or rows. The transaction stays open.
     pub fn check_temporaries(&mut self) -> Result<()> {
-        if self.temporaries.made.is_empty()
-            || self.held.is_some() && !self.lacks(FeatureLevel::protects_temporary)
-        {
+        if self.temporaries.made.is_empty() || self.held.is_some() {
             return Ok(());
         }
-        self.catch_up(Need::Read)?;
         let sql = "SELECT type, name FROM sqlite_temp_schema
                    WHERE type IN ('table', 'trigger') AND name NOT GLOB 'sqlite_*'";
         // If the person's transaction has failed, its COMMIT says so.
-        let objects = match self.ask(&[sql], "") {
-            Err(_) if self.held.is_none() => Vec::new(),
-            objects => objects?,
-        };
-        for row in objects {
+        for row in self.ask(&[sql], "").unwrap_or_default() {
             let [Value::Text(kind), Value::Text(name)] = &row[..] else { continue };
             let any = format!("SELECT 1 FROM temp.{} LIMIT 1", identifier(name));
             ensure!(

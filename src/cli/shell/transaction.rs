@@ -7,14 +7,13 @@ use super::pragmas::Pragmas;
 use super::session::{has_word, json};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
-use ferrolite_base::command::FeatureLevel;
 use ferrolite_transport::client::Answer;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PATH: &str = "db/transactions";
+pub const PATH: &str = "db/transactions";
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Transaction {
@@ -104,15 +103,6 @@ pub fn rehearse(
 ) -> Result<Answer> {
     let path = format!("{PATH}?mode=deferred&keep_going&{options}{}", pragmas.parameters());
     nodes.ask(&Call::once(path, json(&[texts, &["ROLLBACK"]].concat())))
-}
-
-/// The cluster's feature level. `Ok(None)`: the node does not tell it, as before release 0.8.0.
-pub fn feature_level(nodes: &mut Nodes) -> Result<Option<FeatureLevel>> {
-    let call = Call::once(format!("{PATH}?mode=deferred&level=none"), json(&["ROLLBACK"]));
-    let response = accepted(nodes.ask(&call)?)?;
-    let level = response.header("x-ferrolite-feature-level").and_then(|it| it.parse().ok());
-    response.text()?;
-    Ok(level.map(FeatureLevel))
 }
 
 /// The parameters with which a transaction begins as it would with this BEGIN through a driver.

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_node_states_no_limits_and_gets_all_indexes_first() {
+    fn a_node_that_states_no_limits_gets_all_indexes_first() {
         assert_eq!(import(json!({}), "-").0, ["auwb"]);
     }
 

@@ -152,7 +152,7 @@ impl Coordinator {
         Arc::new_cyclic(|me| Coordinator {
             restart: routing::restart::Restart::new(Arc::clone(&replica), settings.election_wait),
             parts: Default::default(),
-            permissions: access::grants::Permissions::new(Arc::clone(&replica)),
+            permissions: Default::default(),
             services: Default::default(),
             demands: Default::default(),
             alarm_registry: AlarmRegistry::default(),

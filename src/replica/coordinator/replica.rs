@@ -8,7 +8,6 @@ use super::timer::TimerHandle;
 use super::timer::pending::Pending;
 use super::{Done, Error, ReadPermit};
 use crate::node::NodeHandle;
-use ferrolite_base::command::FeatureLevel;
 use parking_lot::Mutex;
 use raft::{ClusterId, Index, LogId, Term};
 use std::collections::BTreeMap;
@@ -123,11 +122,6 @@ impl LocalReplica {
             None if self.seeking.load(Ordering::Acquire) => Error::LeaderNotFound,
             None => Error::StoreNotOpen,
         })
-    }
-
-    /// The feature level in force. Until the store is open it is the first, which allows nothing.
-    pub fn level(&self) -> FeatureLevel {
-        self.node.get().map_or_else(FeatureLevel::default, |node| node.level())
     }
 
     /// Fails while the feature level is too low for writes and new transactions.

@@ -9,7 +9,7 @@ use ferrolite_sqlite::{PreparedStatement, SqliteError};
 use std::collections::HashMap;
 
 /// What a client can do that sends bytes as a string.
-pub const ADVICE_BYTES: &str = "send bytes as a list such as [72], or have such strings converted \
+const ADVICE_BYTES: &str = "send bytes as a list such as [72], or have such strings converted \
                                 with -strict-requests=false or the header X-Ferrolite-Lenient";
 
 /// Distributes the values of one SQL string to its statements, in order.

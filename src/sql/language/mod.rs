@@ -3,7 +3,6 @@
 //! CREATE, DROP and ALTER, and `pragma` parses a PRAGMA. `target` finds the table of a write.
 
 pub(crate) mod bind;
-pub use bind::ADVICE_BYTES;
 pub mod definition;
 pub mod pragma;
 pub mod quote;

@@ -29,13 +29,13 @@ pub struct Profile {
     pub level_allowed: FeatureLevel,
     /// `-fk`.
     pub foreign_keys: Option<bool>,
-    /// `-fk` is not given, so the node asks for no change. Up to release 0.7.0, that meant "off".
+    /// `-fk` is not given, so the node asks for no change.
     pub lacks_fk_flag: bool,
     /// `-time-zone`, and the checksum of this node's rules for it.
     pub zone: Option<(String, u32)>,
     /// `-idempotency-keys-max`.
     pub keys_max: Option<u64>,
-    /// `-auth`. Releases up to 0.7.0 do not tell it.
+    /// `-auth`.
     pub has_users: Option<bool>,
     /// `-trust-network`.
     pub trusts_network: bool,
@@ -52,7 +52,7 @@ pub struct Profile {
     pub fitness: Option<Fitness>,
     /// See `budget::commit_bytes_max`.
     pub commit_bytes_max: Option<u64>,
-    /// See `Shares::write_bytes_max`. Releases up to 0.7.0 do not tell it.
+    /// See `Shares::write_bytes_max`.
     pub write_mib_max: Option<u16>,
 }
 
@@ -324,12 +324,13 @@ mod tests {
         let judge = |level: u32, as_member| {
             builds.judge(&id, level << LEVEL_SHIFT, as_member).map_err(|it| it.to_string())
         };
-        for (level, as_member) in [(0, true), (0, false), (7, true), (7, false)] {
+        let served = u32::from(FeatureLevel::SERVED_MIN.0);
+        for (level, as_member) in [(0, true), (0, false), (served - 1, true), (served - 1, false)] {
             assert!(judge(level, as_member).unwrap_err().contains("replace them together"));
         }
-        assert_eq!(judge(8, true), Ok(()));
-        builds.require(FeatureLevel::NINTH);
-        assert!(judge(8, true).unwrap_err().contains("upgrade that node"));
-        assert_eq!((judge(8, false), judge(9, true)), (Ok(()), Ok(())));
+        assert_eq!(judge(served, true), Ok(()));
+        builds.require(FeatureLevel(FeatureLevel::SERVED_MIN.0 + 1));
+        assert!(judge(served, true).unwrap_err().contains("upgrade that node"));
+        assert_eq!((judge(served, false), judge(served + 1, true)), (Ok(()), Ok(())));
     }
 }

@@ -1,13 +1,11 @@
-//! The feature bits of the handshake, and what they change on a connection.
+//! The feature bits of the handshake, and what they change on a connection. Releases up to 0.8.0
+//! also set the bits 1, 2, 3, 8, 10 and 11, so those must get no meaning while 0.8.0 can be a peer.
 
 use super::handshake::Lane;
 use super::shared::NetState;
 use super::stream::Stream;
 use raft::NodeId;
 
-/// Every peer has these six features, but release 0.7.0 uses each only if it is announced: paced
-/// frames, snapshots of differences, times in tags, streams, pings and renewals.
-const ANNOUNCED: u32 = (1 << 1) | (1 << 2) | (1 << 3) | (1 << 8) | (1 << 10) | (1 << 11);
 /// The node pays for every byte. This holds for a connection if either end says it.
 pub(super) const METERED: u32 = 1 << 4;
 
@@ -17,8 +15,7 @@ pub(super) const DIRECT: u32 = 1 << 5;
 
 /// The bits that this node sends.
 pub(super) fn offered(shared: &NetState) -> u32 {
-    let metered = if shared.traffic.is_metered() { METERED } else { 0 };
-    ANNOUNCED | metered
+    if shared.traffic.is_metered() { METERED } else { 0 }
 }
 
 /// Sets up a connection after the handshake with `peer`, which has sent the bits `theirs`.

@@ -35,10 +35,13 @@ fn serve(stream: &TcpStream, is_first: bool, fault: Fault, writes: &Mutex<Writes
     let header = |name| head.lines().find_map(|line| line.strip_prefix(name));
     let length = header("content-length: ").map_or(0, |it| it.parse().expect("a number"));
     reader.read_exact(&mut vec![0; length]).ok()?;
-    if head.starts_with("post") {
+    // The shell asks for the feature level with an empty transaction.
+    let is_question = head.contains("/db/transactions");
+    if head.starts_with("post") && !is_question {
         writes.lock().push((is_first, header("idempotency-key: ").map(str::to_owned)));
     }
-    let status = match (if is_first { fault } else { Fault::None }, head.contains("/readyz")) {
+    let is_probe = is_question || head.contains("/readyz");
+    let status = match (if is_first { fault } else { Fault::None }, is_probe) {
         (Fault::Frozen, _) => return reader.read_exact(&mut [0]).ok(),
         (Fault::Drops, false) => return None,
         (Fault::Unready, _) | (Fault::Refuses, false) => 503,

@@ -110,13 +110,11 @@ fn the_counters_carry_over_as_in_sqlite() {
         }
         stock.query_row(query, [], |row| row.get::<_, String>(0)).expect("a row")
     });
-    for level in ["8", "9"] {
-        let place = family(&["-fk", "-feature-level-max", level]);
-        let script = format!("PRAGMA foreign_keys = OFF; {}{query}", steps.join(query));
-        let out = place.print(&["-list"], &script);
-        assert_eq!(Vec::from_iter(out.lines().filter(|it| it.starts_with("is"))), expected);
-        assert_eq!(json!(place.node.rows("SELECT * FROM c")), json!([[7], [22]]));
-    }
+    let place = family(&["-fk"]);
+    let script = format!("PRAGMA foreign_keys = OFF; {}{query}", steps.join(query));
+    let out = place.print(&["-list"], &script);
+    assert_eq!(Vec::from_iter(out.lines().filter(|it| it.starts_with("is"))), expected);
+    assert_eq!(json!(place.node.rows("SELECT * FROM c")), json!([[7], [22]]));
 }
 
 #[test]

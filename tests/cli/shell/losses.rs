@@ -73,26 +73,22 @@ fn a_file_that_is_read_at_the_prompt_discards_no_temporary_table() {
 }
 
 #[test]
-fn a_load_below_level_9_loses_nothing() {
+fn a_load_loses_neither_child_rows_nor_temporary_ones() {
     let rebuild = "BEGIN; CREATE TABLE n(id INTEGER PRIMARY KEY); INSERT INTO n SELECT id FROM p;
                    DROP TABLE p; ALTER TABLE n RENAME TO p; COMMIT;";
     let (on, off) = ("PRAGMA foreign_keys = ON;", "PRAGMA foreign_keys = OFF;");
     for keys in ["-fk", "-fk=false"] {
-        let place = Place::with_flags(&[keys, "-feature-level-max", "8"]);
+        let place = Place::with_flags(&[keys]);
         let family = "CREATE TABLE p(id INTEGER PRIMARY KEY); INSERT INTO p VALUES(1);
                       CREATE TABLE t(p REFERENCES p ON DELETE CASCADE); INSERT INTO t VALUES(1);";
         place.print(&[family], "");
-        for (file, error) in [
-            (format!("{on}{rebuild}"), "child rows"),
-            (format!("{off}{on}{rebuild}"), "child rows"),
-            ("CREATE TEMP TABLE k AS SELECT * FROM t; DELETE FROM t;".to_owned(), "temporary"),
-        ] {
-            place.write("f.sql", file);
-            keeps_the_row(&place, ".restore f.sql", error);
+        place.write("f.sql", "CREATE TEMP TABLE k AS SELECT * FROM t; DELETE FROM t;");
+        keeps_the_row(&place, ".restore f.sql", "temporary");
+        for (before, after) in [(on, ""), (&format!("{off}{on}"), ""), (off, on)] {
+            place.write("f.sql", format!("{before}{rebuild}{after}"));
+            place.print(&[".restore f.sql"], "");
+            assert_eq!(place.node.number("SELECT count(*) FROM t"), 1, "{keys}: {before}");
         }
-        place.write("f.sql", format!("{off}{rebuild}{on}"));
-        place.print(&[".restore f.sql"], "");
-        assert_eq!(place.node.number("SELECT count(*) FROM t"), 1);
     }
 }
 
@@ -142,18 +138,16 @@ fn a_script_that_loses_its_reader_fails_unless_it_ends_there() {
 
 #[test]
 fn the_last_commit_drops_temporary_tables_in_any_order() {
-    for level in ["8", "9"] {
-        let place = with_a_row(&["-fk", "-feature-level-max", level]);
-        for body in [
-            "CREATE TEMP TABLE b(p REFERENCES a); CREATE TEMP TABLE a(id INTEGER PRIMARY KEY);
-             INSERT INTO a VALUES(1); INSERT INTO b VALUES(1);",
-            "CREATE TEMP TABLE k AS SELECT 1; SAVEPOINT s; DROP TABLE k; ROLLBACK TO s;",
-            "CREATE TEMP TABLE k AS SELECT 1; SAVEPOINT s; ALTER TABLE k RENAME TO l; ROLLBACK TO s;",
-        ] {
-            place.print(&[], &format!("BEGIN; {body} INSERT INTO t(v) VALUES(0); COMMIT;"));
-        }
-        assert_eq!(place.node.number("SELECT count(*) FROM t"), 4);
+    let place = with_a_row(&["-fk"]);
+    for body in [
+        "CREATE TEMP TABLE b(p REFERENCES a); CREATE TEMP TABLE a(id INTEGER PRIMARY KEY);
+         INSERT INTO a VALUES(1); INSERT INTO b VALUES(1);",
+        "CREATE TEMP TABLE k AS SELECT 1; SAVEPOINT s; DROP TABLE k; ROLLBACK TO s;",
+        "CREATE TEMP TABLE k AS SELECT 1; SAVEPOINT s; ALTER TABLE k RENAME TO l; ROLLBACK TO s;",
+    ] {
+        place.print(&[], &format!("BEGIN; {body} INSERT INTO t(v) VALUES(0); COMMIT;"));
     }
+    assert_eq!(place.node.number("SELECT count(*) FROM t"), 4);
 }
 
 #[test]

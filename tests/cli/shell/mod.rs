@@ -10,6 +10,7 @@ mod foreign_scripts;
 mod import;
 mod inputs;
 mod losses;
+mod old_nodes;
 mod rqlite;
 mod script;
 mod watch;

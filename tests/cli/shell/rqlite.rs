@@ -198,23 +198,21 @@ fn an_oversized_import_ends_the_script_and_keeps_nothing() {
 
 #[test]
 fn a_script_goes_on_after_the_errors_of_sqlite_but_not_after_a_refusal() {
-    for level in ["8", "9"] {
-        let place = Place::with_flags(&["-feature-level-max", level]);
-        place.list("CREATE TABLE t AS SELECT 0 AS a");
-        let copy = "CREATE TEMP TABLE x AS SELECT 1; SELECT 2";
-        for (first, value) in [
-            ("SELECT nope", 1),
-            ("ATTACH '' AS other", 1),
-            (copy, 1),
-            (&format!("BEGIN; {copy}; COMMIT"), 1),
-            (&format!("{copy}; DROP TABLE x"), 2),
-        ] {
-            let script = format!("{first}\nUPDATE t SET a = a + 1");
-            let before = place.node.number("SELECT a FROM t");
-            let Outcome { status, out, .. } =
-                place.rqlite(&["-p", &place.node.port().to_string()], &script);
-            assert_eq!(status, i32::from(value == before), "{first}: {out}");
-            assert_eq!(place.node.number("SELECT a FROM t"), value, "{first}: {out}");
-        }
+    let place = Place::new();
+    place.list("CREATE TABLE t AS SELECT 0 AS a");
+    let copy = "CREATE TEMP TABLE x AS SELECT 1; SELECT 2";
+    for (first, value) in [
+        ("SELECT nope", 1),
+        ("ATTACH '' AS other", 1),
+        (copy, 1),
+        (&format!("BEGIN; {copy}; COMMIT"), 1),
+        (&format!("{copy}; DROP TABLE x"), 2),
+    ] {
+        let script = format!("{first}\nUPDATE t SET a = a + 1");
+        let before = place.node.number("SELECT a FROM t");
+        let Outcome { status, out, .. } =
+            place.rqlite(&["-p", &place.node.port().to_string()], &script);
+        assert_eq!(status, i32::from(value == before), "{first}: {out}");
+        assert_eq!(place.node.number("SELECT a FROM t"), value, "{first}: {out}");
     }
 }

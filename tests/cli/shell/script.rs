@@ -426,11 +426,7 @@ fn a_user_may_do_what_the_permissions_say() {
 
 #[test]
 fn a_rebuild_keeps_the_child_rows_as_at_the_prompt() {
-    ["8", "9"].into_iter().for_each(check_rebuilds);
-}
-
-fn check_rebuilds(level: &str) {
-    let place = Place::with_flags(&["-fk", "-feature-level-max", level]);
+    let place = Place::with_flags(&["-fk"]);
     place.node.execute(
         r#"["CREATE TABLE orders(id INTEGER PRIMARY KEY, note)", "INSERT INTO orders VALUES(1, 'a'), (2, 'b')",
             "CREATE TABLE items(o REFERENCES orders ON DELETE CASCADE)", "INSERT INTO items VALUES(1), (2), (2)"]"#,

@@ -7,6 +7,7 @@ use crate::support::group::{
     Group, LIMIT, STEADY, execute_until_done, local_rows, status, verify_equal_among,
 };
 use crate::support::{Launch, Node, poll};
+use ferrolite_base::command::FeatureLevel;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,8 +21,7 @@ const UNEQUAL: [&str; 3] = [OF_0_1_0, OF_0_3_0, OF_0_6_0];
 const ALL: [usize; 3] = [0, 1, 2];
 /// Two nodes, and the third.
 const PAIRS: [([usize; 2], usize); 3] = [([0, 1], 2), ([0, 2], 1), ([1, 2], 0)];
-/// The level of release 0.7.0.
-const SERVED: u64 = 8;
+const SERVED: u64 = FeatureLevel::SERVED_MIN.0 as u64;
 const CONTENT: &str = "acknowledged";
 
 /// The nodes of an archive, at their recorded addresses. The fields are dropped in this order.
@@ -300,7 +300,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, blake3::Hash> {
 #[test]
 fn a_hold_below_the_served_level_is_refused_and_nothing_is_written() {
     for archive in UNEQUAL {
-        let cluster = Released::unpack(archive, &["-feature-level-max=7"]);
+        let cluster = Released::unpack(archive, &[&format!("-feature-level-max={}", SERVED - 1)]);
         let launch = &cluster.group.launches[0];
         let before = files(&launch.dir);
         let exit = launch.spawn().wait_exit();
@@ -312,7 +312,7 @@ fn a_hold_below_the_served_level_is_refused_and_nothing_is_written() {
 
 #[test]
 fn a_hold_at_the_served_level_lets_an_older_cluster_rise_that_far() {
-    let mut cluster = Released::unpack(OF_0_6_0, &["-feature-level-max=8"]);
+    let mut cluster = Released::unpack(OF_0_6_0, &[&format!("-feature-level-max={SERVED}")]);
     cluster.spawn(&ALL);
     cluster.assert_serves();
     assert!(cluster.group.nodes.iter().flatten().all(|node| level(node) == SERVED));
@@ -363,5 +363,5 @@ fn folders_from_init_of_0_7_0_start_as_they_are() {
 
 #[test]
 fn folders_from_init_of_0_8_0_start_as_they_are() {
-    assert_site_starts("site-level-9");
+    ["site-level-9", "site-13643cef"].into_iter().for_each(assert_site_starts);
 }

@@ -22,12 +22,12 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 10] = [
+const WITH_SERVICES: [&str; 11] = [
     "3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11", "9125ac51", "ec1be476",
-    "bae9ac86", "level-9",
+    "bae9ac86", "level-9", "13643cef",
 ];
-const SINCE_LEVEL_5: [&str; 6] =
-    ["level-5", "ed90ac11", "9125ac51", "ec1be476", "bae9ac86", "level-9"];
+const SINCE_LEVEL_5: [&str; 7] =
+    ["level-5", "ed90ac11", "9125ac51", "ec1be476", "bae9ac86", "level-9", "13643cef"];
 /// Only the archives from level 5 on have these.
 const ENCRYPTED_BACKUPS: [&str; 2] = ["encrypted-backup.json", "encrypted-continuous.json"];
 
@@ -140,8 +140,31 @@ fn data_directories_of_level_9_open() {
 }
 
 #[test]
+fn data_directories_of_13643cef_open() {
+    assert_directories_open("13643cef");
+}
+
+/// A new cluster would ask about foreign keys, and take the time zone of the machine.
+#[test]
+fn a_cluster_from_before_time_zones_keeps_its_foreign_keys_and_utc() {
+    let frozen = Frozen::unpack("bae9ac86");
+    for (name, foreign_keys) in [("stopped", false), ("stopped-fk", true)] {
+        let node = frozen.launch(name, &["-node-id=n1"]).env("TZ", "JST-9").start();
+        let settings = poll("the newest level", LIMIT, || {
+            let it = node.client().get("/status?key=upgrade").unwrap().json();
+            (it["level"] == it["level_newest"]).then_some(it)
+        });
+        let found =
+            ["foreign_keys", "asks_about_foreign_keys", "time_zone"].map(|it| &settings[it]);
+        assert_eq!(json!(found), json!([foreign_keys, false, "UTC"]));
+        node.execute(r#"["CREATE TABLE at AS SELECT time('2020-01-01 00:00', 'localtime')"]"#);
+        assert_eq!(node.rows("SELECT * FROM at"), [[json!("00:00:00")]]);
+    }
+}
+
+#[test]
 fn a_restored_directory_keeps_its_ancestry_keys_and_backup_directory() {
-    ["9125ac51", "ec1be476", "bae9ac86", "level-9"]
+    ["9125ac51", "ec1be476", "bae9ac86", "level-9", "13643cef"]
         .into_iter()
         .for_each(assert_successor_carries_over);
 }
@@ -179,6 +202,11 @@ fn edge_replicas_of_level_9_serve_offline_and_resume_from_the_log() {
     assert_edge_replicas_resume("level-9");
 }
 
+#[test]
+fn edge_replicas_of_13643cef_serve_offline_and_resume_from_the_log() {
+    assert_edge_replicas_resume("13643cef");
+}
+
 fn assert_edge_replicas_resume(release: &str) {
     let frozen = Frozen::unpack(release);
     let assert_content = |edge: &Node, name: &str| frozen.assert_read(edge, "", name);
@@ -208,7 +236,9 @@ fn assert_edge_replicas_resume(release: &str) {
 
 #[test]
 fn an_outbox_of_level_7_delivers_each_write_once() {
-    ["level-7", "ec1be476", "bae9ac86", "level-9"].into_iter().for_each(assert_outbox_delivers);
+    ["level-7", "ec1be476", "bae9ac86", "level-9", "13643cef"]
+        .into_iter()
+        .for_each(assert_outbox_delivers);
 }
 
 /// The writes have the values 1 to 9, and 2, 5 and 8 are negated to violate a constraint. The
@@ -450,8 +480,10 @@ fn level_8_applies_its_recorded_log_unchanged_and_computes_its_digests() {
 
 #[test]
 fn level_9_applies_its_recorded_log_unchanged_and_computes_its_digests() {
-    assert_log_gives_its_hashes("level-9");
-    assert_log_gives_its_digests("level-9");
+    for archive in ["level-9", "13643cef"] {
+        assert_log_gives_its_hashes(archive);
+        assert_log_gives_its_digests(archive);
+    }
 }
 
 fn assert_log_gives_its_digests(archive: &str) {

@@ -2,7 +2,6 @@
 
 use crate::judge::answer::{Answer, list};
 use crate::judge::cluster::{Cluster, FOLLOWER, LEADER, json_of};
-use crate::judge::differences;
 use crate::judge::program::{Call, Route};
 use crate::judge::trial::Finding;
 use serde_json::{Value as Json, json};
@@ -38,7 +37,7 @@ pub fn nodes_of(call: &Call) -> (usize, usize) {
 }
 
 pub fn send(cluster: &mut Cluster, call: &Call) -> Result<Sent, Finding> {
-    let is_default = differences::adds_transaction(call, cluster.level());
+    let is_default = call.relies_on_default();
     let path = match call.route {
         Route::Execute => "/db/execute?exact&keep_going",
         Route::Request => "/db/request?exact&keep_going",

@@ -174,8 +174,7 @@ impl Trial<'_> {
             let detail = format!("{answer:?}\namong {answers:?}");
             return Err(Finding::new(Check::Stock, "an error quotes no cause", detail));
         }
-        let expected =
-            differences::expect(&self.reference, call, foreign_keys, self.cluster.level());
+        let expected = differences::expect(&self.reference, call, foreign_keys);
         let Some(expected) = expected.filter(|it| !has_gone_on(it)) else {
             // SQLite goes on with the rowids that the cluster has chosen, or the rows it loaded.
             let backup = self.cluster.send(LEADER, "GET", "/db/backup", &[], b"")?;

@@ -308,9 +308,9 @@ def a_sound_read_replica_keeps_its_data_beside_a_damaged_successor(world: World)
 
 @story
 def the_hub_shows_a_stopped_device_behind_a_relay(world: World) -> None:
-    [source] = world.cluster(1, "-feature-level-max", "8")
+    [source] = world.cluster(1, "-feature-level-max", "9")
     relay = world.device("relay", source.url)
-    old = world.device("old", relay.url, "-feature-level-max", "8")
+    old = world.device("old", relay.url, "-feature-level-max", "9")
     source.terminate()
     source.flags = []
     source.start()

@@ -291,14 +291,14 @@ def a_stranded_relay_does_not_end_the_alarm_about_an_old_copy(world: World) -> N
 
 @story
 def an_unknown_feature_level_stops_it_until_it_is_upgraded(world: World) -> None:
-    held = ("-feature-level-max", "8")
+    held = ("-feature-level-max", "9")
     [source] = world.cluster(1, *held)
     old, new = world.device("old", source.url, *held), world.device("new", source.url)
     world.all_equal(old, new)
     source.terminate()
     source.flags = []
     source.start()
-    wait("the level rises without the device", lambda: source.ask("/status?key=upgrade.level") > 8)
+    wait("the level rises without the device", lambda: source.ask("/status?key=upgrade.level") > 9)
     content = source.content()
     world.all_equal(new)
     expect("level" in (text := old.stops()), f"the alarm does not name the cause: {text}")

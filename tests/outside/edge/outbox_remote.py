@@ -92,10 +92,10 @@ def an_outbox_delivers_to_an_old_copy_that_adopts_it(world: World) -> None:
 
 @story
 def an_outdated_outbox_far_behind_delivers_and_retries(world: World) -> None:
-    [member] = world.cluster(1, "-feature-level-max=8")
+    [member] = world.cluster(1, "-feature-level-max=9")
     member.set_users(ROLE, SENSOR)
     member.write(TABLE)
-    van = world.device("van", member.url, "-outbox=1MiB", "-feature-level-max=8")
+    van = world.device("van", member.url, "-outbox=1MiB", "-feature-level-max=9")
     member.flags = []
     world.drop_log()
     van.stops()

@@ -84,7 +84,7 @@ def main():
         with folder_in_memory() as folder, contextlib.ExitStack() as stack:
             # The cluster stays at the old release's feature level, although the new one may found it.
             nodes, edges = ([Node(it, "serve", f"{folder}/{kind}{at}", flags, name=f"{kind}{at}") for at, it in enumerate(servers)]
-                            for kind, flags in [("n", [*STEADY, "-feature-level-max=8"]), ("edge", [])])
+                            for kind, flags in [("n", [*STEADY, "-feature-level-max=9"]), ("edge", [])])
             stack.enter_context(Cluster(joining(nodes)))
             for edge in edges:
                 edge.source = nodes[0].url

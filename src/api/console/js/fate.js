@@ -59,8 +59,7 @@ export async function runWrites(statements, bind, isWhole, options) {
     const fate = fateAfter(error, isTransaction);
     if (!fate) throw error;
     const answers = statements.map(() => ({ fate }));
-    const advice = /cannot stop at its first/.test(error.message) ? '. Tick "All or nothing" again.' : "";
-    return Object.assign(answers, { error: error.message + advice });
+    return Object.assign(answers, { error: error.message });
   }
 }
 

@@ -2,7 +2,7 @@
 //! that a member would refuse before the log.
 
 use crate::statements::{self, BodyError, parse_statements};
-use ferrolite_base::command::{FeatureLevel, Statement};
+use ferrolite_base::command::Statement;
 use ferrolite_services::edge::outbox::batch::BODY_BYTES_MAX;
 use ferrolite_sql::language::{split, tokens};
 
@@ -34,10 +34,10 @@ pub(crate) fn as_sent(body: &[u8]) -> Vec<u8> {
     body.strip_prefix(TEXT_PREFIX).map_or_else(|| body.to_vec(), |rest| [b"[", rest].concat())
 }
 
-/// The statements of a stored body, for a cluster at this level.
-pub(crate) fn statements(body: &[u8], level: FeatureLevel) -> Result<Vec<Statement>, BadBody> {
+/// The statements of a stored body.
+pub(crate) fn statements(body: &[u8]) -> Result<Vec<Statement>, BadBody> {
     let mut statements = parse(body)?;
-    if !body.starts_with(TEXT_PREFIX) || !level.keeps_strings_as_text() {
+    if !body.starts_with(TEXT_PREFIX) {
         statements::convert_blob_literals(&mut statements);
     }
     Ok(statements)

@@ -121,8 +121,7 @@ impl Delivery {
             let id = OutboxId { stream, number: record.number, after, time_us: record.time_us };
             // A bad body is logged without statements. Only the applier may reject it, because a
             // member of another release may have run it.
-            let mut statements =
-                body::statements(&record.body, self.call.feature_level).unwrap_or_default();
+            let mut statements = body::statements(&record.body).unwrap_or_default();
             if record.number < self.before_delete && !statements.is_empty() {
                 announce_delete(&mut statements);
             }
@@ -172,8 +171,7 @@ impl Delivery {
 
     /// The number of the last record that frees space, unless that is the first.
     fn last_delete(&self) -> Option<u64> {
-        let level = self.call.feature_level;
-        let frees = |body: &[u8]| body::statements(body, level).is_ok_and(|it| frees_space(&it));
+        let frees = |body: &[u8]| body::statements(body).is_ok_and(|it| frees_space(&it));
         self.batch.records.iter().skip(1).rfind(|it| frees(&it.body)).map(|it| it.number)
     }
 

@@ -134,7 +134,7 @@ alarms! {
         => "Check its disk.";
     IdempotencyKeys("idempotency_keys", "idempotency", None)
         "The limit of [idempotency keys](using.md#idempotent-retries) is reached, so writes with a \
-         new key are refused (or, below [feature level](upgrading.md) 9, old keys are forgotten)."
+         new key are refused."
         => "Raise or remove `-idempotency-keys-max` on all nodes.";
 
     NoLeader("no_leader", "cluster", None)

@@ -154,7 +154,6 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     if session.held.is_some() {
         return sql_file::join(session, name, &file);
     }
-    sql_file::check_old_load(session, name, &file)?;
     session.forget_counters();
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;

@@ -9,7 +9,6 @@
 //! A transaction is validated under the grants at its commit. If a statement is no longer allowed,
 //! it fails as a conflict.
 
-use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::{Error, access};
 use ferrolite_base::auth::{AccessControl, Callers, Operation};
 use ferrolite_base::command::{Action, Command, Grants, Payload, Sender, Statement, codec};
@@ -17,17 +16,13 @@ use ferrolite_sql::Restriction;
 use ferrolite_sql::language::tokens::{self, Tokens};
 use std::sync::{Arc, OnceLock};
 
+#[derive(Default)]
 pub struct Permissions {
-    replica: Arc<LocalReplica>,
     /// Until it is set, everything is permitted.
     access: OnceLock<Arc<AccessControl>>,
 }
 
 impl Permissions {
-    pub(in crate::coordinator) fn new(replica: Arc<LocalReplica>) -> Permissions {
-        Permissions { replica, access: OnceLock::new() }
-    }
-
     pub fn enforce(&self, access: &Arc<AccessControl>) {
         self.access.get_or_init(|| Arc::clone(access));
     }
@@ -134,7 +129,7 @@ impl Permissions {
         let has_returning = |Statement { sql, .. }: &Statement| {
             tokens::mentions(sql, "returning") && Tokens::new(sql).any(|it| it.is("returning"))
         };
-        if !statements.into_iter().any(has_returning) || !self.replica.level().guards_returning() {
+        if !statements.into_iter().any(has_returning) {
             return None;
         }
         let readable = access.readable(&callers.as_slice().first().cloned().unwrap_or_default())?;

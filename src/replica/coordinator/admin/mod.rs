@@ -97,11 +97,10 @@ fn remove(
 }
 
 /// What the leader's response to a [`MembershipChange`] means. A question is refused only for a
-/// node that the leader does not know. Release 0.7.0 cannot tell, and responds with its history.
+/// node that the leader does not know.
 fn verdict(response: CallAnswer, is_question: bool, operation: Operation) -> Result<(), Error> {
     match response {
         CallAnswer::Done => Ok(()),
-        CallAnswer::History(_) if is_question => Ok(()),
         CallAnswer::Failed(it) if is_question && it.kind == FailureKind::Refused => {
             Err(Error::NodeNotFound)
         }

@@ -160,11 +160,7 @@ impl Read {
                 }
                 self.attempts += 1;
                 self.election.end();
-                // A leader of 0.7.0 would answer a weak read even if it has been replaced.
-                let uses_leases = node.freshness.leader_uses_leases.load(Ordering::Acquire);
-                let confirms = self.is_weak() && !uses_leases;
-                let level = if confirms { ReadLevel::Linearizable } else { self.level };
-                Step::Ask { level, timeout }
+                Step::Ask { level: self.level, timeout }
             }
             Err(Error::LeaderNotFound) if self.redirect && !node.expects_transfer() => {
                 Step::Finish(Err(Error::RedirectUnknown))
@@ -459,17 +455,6 @@ mod tests {
         assert_eq!(linearizable.applied(now, Err(late.clone()), &node), failed);
         let (mut weak, idle, _) = behind(ReadLevel::Weak);
         assert_eq!(weak.applied(now + SECOND, Err(late), &idle), failed);
-    }
-
-    #[test]
-    fn a_leader_without_leases_is_asked_to_confirm_a_weak_read() {
-        let now = Instant::now();
-        for (uses_leases, level) in [(false, ReadLevel::Linearizable), (true, ReadLevel::Weak)] {
-            let (mut read, node) = read(now, ReadLevel::Weak);
-            node.freshness.leader_uses_leases.store(uses_leases, Ordering::Release);
-            let ask = Step::Ask { level, timeout: 5 * SECOND };
-            assert_eq!(read.routed(now, Ok(Destination::Leader), &node), ask);
-        }
     }
 
     #[test]

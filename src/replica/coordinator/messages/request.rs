@@ -47,7 +47,7 @@ pub(crate) enum PeerRequest {
     Probe(Vec<String>),
     /// Asks for the members that were removed for their silence.
     Reaped(ReapedQuestion),
-    /// Asks the leader whether it could remove this node. Release 0.7.0 responds as to `History`.
+    /// Asks the leader whether it could remove this node.
     Removable(String),
     /// Asks the leader for the index of a weak read, for `/readyz`.
     Readiness,
@@ -206,7 +206,7 @@ fn decode_space(text: &str) -> Option<PeerRequest> {
     })
 }
 
-/// Never fails, because release 0.7.0 takes a refusal for the sign of an early release.
+/// Never fails: any other text asks for the history.
 fn decode_history(text: &str) -> PeerRequest {
     let question: Value = serde_json::from_str(text).unwrap_or_default();
     if let Ok(members) = Vec::deserialize(&question["probe"]) {

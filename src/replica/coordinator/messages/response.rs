@@ -50,7 +50,7 @@ pub(crate) struct HistoryReport {
     pub silent_ms: BTreeMap<String, u64>,
     /// The voters to which a follower cannot connect.
     pub blocked: Vec<String>,
-    /// Whether a starting node has `-auto-restore`. Releases up to 0.7.0 do not tell.
+    /// Whether a starting node has `-auto-restore`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<bool>,
 }

@@ -105,10 +105,10 @@ impl Session {
     }
 
     /// With true, the rows of writes may have text that is not UTF-8. An open transaction keeps its
-    /// choice. Below level 9 they always may.
+    /// choice.
     pub fn take_any_text(&mut self, takes_any: bool) {
         if self.is_autocommit() {
-            self.state.is_exact = takes_any && self.level().logs_response_limits();
+            self.state.is_exact = takes_any;
         }
     }
 

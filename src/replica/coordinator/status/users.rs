@@ -1,8 +1,7 @@
 //! Raises an alarm on the leader if a member has other users. Thread `users`.
 //!
 //! Each member sends its digest to the leader, and learns nothing in return. The leader compares
-//! only at its own pace, so that a forged digest cannot serve to test passwords quickly. A member
-//! of release 0.7.0 sends none, and such a leader refuses it.
+//! only at its own pace, so that a forged digest cannot serve to test passwords quickly.
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::messages::PeerRequest;

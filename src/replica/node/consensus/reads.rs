@@ -48,9 +48,8 @@ impl Consensus {
 
     /// Call it after `leads_from` is published, which a read with a lease relies on.
     pub(super) fn publish_lease(&self) {
-        let freshness = &self.state.freshness;
-        freshness.lease_until_ms.store(self.replica.lease_until_ms(), Ordering::Release);
-        freshness.leader_uses_leases.store(self.replica.leader_uses_leases(), Ordering::Release);
+        let until_ms = self.replica.lease_until_ms();
+        self.state.freshness.lease_until_ms.store(until_ms, Ordering::Release);
     }
 
     /// The commit index, if this leader is a quorum by itself and has committed in its term.

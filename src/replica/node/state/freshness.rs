@@ -9,7 +9,7 @@ use ferrolite_base::sys::mutant::mutant;
 use parking_lot::Mutex;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// A lagging replica's staleness is exact to about one part in this many, which bounds the memory.
@@ -25,8 +25,6 @@ pub struct Freshness {
     /// The end of this leader's lease; 0: it has none. It is written before any effect of its round
     /// is carried out, such as a vote for another node.
     pub(in crate::node) lease_until_ms: AtomicU64,
-    /// This node follows a leader that answers weak reads only with a lease or a quorum.
-    pub(crate) leader_uses_leases: AtomicBool,
     /// The commit index, while this node leads as the only voter. A linearizable read needs no
     /// confirmation then. It is written before any effect of its round is carried out.
     pub(crate) sole_voter_commit: Mutex<Option<Index>>,

@@ -88,13 +88,13 @@ mod tests {
     #[test]
     fn a_low_limit_is_refused_unless_the_level_has_risen_already() {
         let scratch = Scratch::new();
-        let refused = || {
-            [Some(7), Some(8), Some(256), None].map(|it| flag_refusal(scratch.dir(), it).is_some())
-        };
+        let served = u64::from(FeatureLevel::SERVED_MIN.0);
+        let flags = [Some(served - 1), Some(served), Some(256), None];
+        let refused = || flags.map(|it| flag_refusal(scratch.dir(), it).is_some());
         assert_eq!(refused(), [true, false, false, false]);
         records::put(scratch.dir(), FILE, RELEASED);
         assert_eq!(refused(), [true, false, false, false]);
-        records::put(scratch.dir(), FILE, &RELEASED.replace(":7,", ":8,"));
+        records::put(scratch.dir(), FILE, &RELEASED.replace(":7,", &format!(":{served},")));
         assert_eq!(refused(), [false; 4]);
     }
 

@@ -327,6 +327,10 @@ pub(super) mod tests {
     use super::*;
     use raft::{Incarnation, NodeId};
 
+    const SERVED: u8 = FeatureLevel::SERVED_MIN.0;
+    /// A member may allow this level even if this build does not know it.
+    const NEXT: u8 = SERVED + 1;
+
     /// Voters `0`, `1`, ... with allowed level and `-fk`. The first is this node.
     pub fn roster(level: u8, foreign_keys: bool, members: &[(u8, bool)]) -> Roster {
         let entry = |(at, (allowed, foreign_keys)): (usize, &(u8, bool))| RosterEntry {
@@ -351,13 +355,21 @@ pub(super) mod tests {
 
     #[test]
     fn the_level_rises_with_the_last_member_and_never_falls() {
-        let held = roster(8, false, &[(9, false), (8, false)]);
-        assert_eq!(held.change(None, None), None);
-        assert_eq!(held.holds(None), ["node 1 has -feature-level-max 8"]);
-        let free = roster(1, false, &[(8, false), (9, false)]);
-        assert_eq!(free.change(None, None).unwrap().level, FeatureLevel(8));
+        let (holding, free) = ((SERVED, false), (NEXT, false));
+        assert_eq!(roster(SERVED, false, &[free, holding]).change(None, None), None);
+        let old = roster(1, false, &[holding, free]);
+        assert_eq!(old.change(None, None).unwrap().level.0, SERVED);
+        assert_eq!(roster(SERVED, false, &[free, free]).change(None, None).unwrap().level.0, NEXT);
+        assert_eq!(roster(NEXT, false, &[holding, holding]).change(None, None), None);
+    }
+
+    #[test]
+    fn a_member_holds_the_level_by_its_flag_or_by_its_silence() {
+        let (newest, before) = (FeatureLevel::NEWEST.0, FeatureLevel::NEWEST.0 - 1);
+        let held = roster(before, false, &[(newest, false), (before, false)]);
+        assert_eq!(held.holds(None), [format!("node 1 has -feature-level-max {before}")]);
+        let free = roster(before, false, &[(newest, false); 2]);
         assert_eq!(free.holds(Some("1")), ["node 1 has not answered"]);
-        assert_eq!(roster(9, false, &[(8, false), (8, false)]).change(None, None), None);
     }
 
     #[test]
@@ -367,13 +379,15 @@ pub(super) mod tests {
             roster.entries.last_mut().unwrap().profile = None;
             roster.rise(None, None).map(|it| (it.level.0, it.foreign_keys))
         };
-        let (off, on) = ((9, false), (9, true));
-        assert_eq!(risen(4, &[off, off, (4, false)]), Some((8, false)));
+        let (off, on) = ((NEXT, false), (NEXT, true));
+        assert_eq!(risen(4, &[off, off, (4, false)]), Some((SERVED, false)));
         assert_eq!(risen(4, &[off, (6, false), off]), None);
         assert_eq!(roster(4, false, &[off, (6, false)]).change(None, None), None);
-        assert_eq!(risen(8, &[off, off, off]), None, "level 9 needs every member");
-        assert_eq!(risen(1, &[off, on, on, on, off]), Some((8, true)));
-        assert_eq!(risen(1, &[off, off, on]), Some((8, false)));
+        assert_eq!(risen(SERVED - 1, &[off, off, off]), Some((SERVED, false)));
+        assert_eq!(risen(SERVED - 1, &[off, (SERVED - 1, false), off]), None);
+        assert_eq!(risen(SERVED, &[off, off, off]), None, "the next level needs every member");
+        assert_eq!(risen(1, &[off, on, on, on, off]), Some((SERVED, true)));
+        assert_eq!(risen(1, &[off, off, on]), Some((SERVED, false)));
         assert_eq!(risen(1, &[off, on, on]), None, "the absent voter decides whose rows stay");
         assert_eq!(risen(1, &[on, off, off]), None);
     }
@@ -386,9 +400,9 @@ pub(super) mod tests {
             roster.entries.last_mut().unwrap().profile = None;
             roster.rise(None, Some(&new)).map(|it| it.level.0)
         };
-        assert_eq!(first(&[(9, false), (9, true), (9, true)]), Some(9));
-        assert_eq!(first(&[(9, false), (8, false), (9, false)]), Some(8));
-        assert_eq!(first(&[(9, false), (7, false), (9, false)]), None);
+        assert_eq!(first(&[(NEXT, false), (NEXT, true), (NEXT, true)]), Some(NEXT));
+        assert_eq!(first(&[(NEXT, false), (SERVED, false), (NEXT, false)]), Some(SERVED));
+        assert_eq!(first(&[(NEXT, false), (SERVED - 1, false), (NEXT, false)]), None);
     }
 
     #[test]
@@ -404,13 +418,13 @@ pub(super) mod tests {
     #[test]
     fn most_voters_choose_the_first_value_and_all_members_a_later_one() {
         let chosen = |level, flags: &[bool]| {
-            let members: Vec<_> = flags.iter().map(|flag| (8, *flag)).collect();
+            let members: Vec<_> = flags.iter().map(|flag| (SERVED, *flag)).collect();
             roster(level, false, &members).change(None, None).map(|settings| settings.foreign_keys)
         };
         assert_eq!(chosen(1, &[false, true, true]), Some(true));
         assert_eq!(chosen(1, &[false, true]), Some(false));
-        assert_eq!(chosen(8, &[true, true, false]), None);
-        assert_eq!(chosen(8, &[true, true, true]), Some(true));
+        assert_eq!(chosen(SERVED, &[true, true, false]), None);
+        assert_eq!(chosen(SERVED, &[true, true, true]), Some(true));
     }
 
     #[test]
@@ -426,10 +440,10 @@ pub(super) mod tests {
             )
         };
         assert_eq!(with(3, 3, [2000; 3]), (None, 1), "only the hold at level 3 is reported");
-        assert_eq!(with(3, 8, [2000, 3000, 2000]), (Some(3000), 0));
-        assert_eq!(with(8, 8, [2000, 2000, 3000]), (None, 1));
-        assert_eq!(with(8, 8, [2000; 3]), (Some(2000), 1));
-        assert_eq!(with(8, 8, [Settings::KEYS_UNLIMITED; 3]), (None, 0));
+        assert_eq!(with(3, SERVED, [2000, 3000, 2000]), (Some(3000), 0));
+        assert_eq!(with(SERVED, SERVED, [2000, 2000, 3000]), (None, 1));
+        assert_eq!(with(SERVED, SERVED, [2000; 3]), (Some(2000), 1));
+        assert_eq!(with(SERVED, SERVED, [Settings::KEYS_UNLIMITED; 3]), (None, 0));
         let unlimited = Settings::KEYS_UNLIMITED;
         assert_eq!(with(8, 9, [unlimited, 2000, 2000]), (Some(unlimited), 0));
     }
@@ -490,8 +504,8 @@ pub(super) mod tests {
             let next = roster.change(None, origin).unwrap_or(roster.in_force);
             assert_eq!(next.fk_choice(), expected, "{level} {in_force:?} {flags:?}");
         }
-        let held = roster(1, false, &[(8, false)]).change(None, Some(&new));
-        assert_eq!(held, Some(Settings::new(FeatureLevel::EIGHTH, false)));
+        let held = roster(1, false, &[(SERVED - 1, false)]).change(None, Some(&new));
+        assert_eq!(held, None);
     }
 
     #[test]

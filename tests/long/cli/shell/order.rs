@@ -213,25 +213,6 @@ fn a_rebuild_may_be_large_and_may_drop_another_parent() {
 }
 
 #[test]
-fn below_level_9_a_rebuild_that_outgrows_an_interactive_transaction_is_refused() {
-    let place = Place::with_flags(&["-fk", "-feature-level-max", "8", BUDGET[0], BUDGET[1]]);
-    let large = format!("UPDATE t SET s = length('{}');\n", "x".repeat(1 << 20)).repeat(13);
-    let script = |first: &str| {
-        format!(
-            "CREATE TABLE c(n REFERENCES t(n) ON DELETE CASCADE); INSERT INTO c VALUES(1); {first}
-             BEGIN; CREATE TABLE u(n UNIQUE, s); INSERT INTO u SELECT * FROM t; DROP TABLE t;
-             ALTER TABLE u RENAME TO t; INSERT INTO t VALUES(2, ''); {large} COMMIT;"
-        )
-    };
-    for (first, status, message, rows) in
-        [("", 1, "Below feature level 9", "1"), ("PRAGMA foreign_keys = OFF;", 0, "", "1,2")]
-    {
-        place.check_scripts(&[], &[(&script(first), status, message, rows)]);
-        assert_eq!(place.list("SELECT n FROM c; DROP TABLE c"), "1\n");
-    }
-}
-
-#[test]
 fn sql_that_is_restored_in_a_transaction_keeps_its_place() {
     let place = Place::with_flags(&["-fk"]);
     let dump =
@@ -358,30 +339,28 @@ fn nothing_temporary_vanishes_unless_the_script_ends() {
     let copy = "BEGIN; CREATE TEMP TABLE x AS SELECT * FROM t; DELETE FROM t;";
     let trigger = "BEGIN; CREATE TEMP TRIGGER g DELETE ON t BEGIN SELECT 1; END; DELETE FROM t;";
     let back = "INSERT INTO t SELECT n + 1, s FROM x;";
-    for level in ["8", "9"] {
-        Place::with_flags(&["-feature-level-max", level]).check_scripts(
-            &[],
-            &[
-                (&format!("{copy} COMMIT; {back}"), 1, "temporary table x", "1"),
-                (&format!("{copy} IMPORT COMMIT;\n.tables"), 1, "temporary table x", "1"),
-                (&format!("{copy} ALTER TABLE x RENAME TO y; END; SELECT 1;"), 1, "table y", "1"),
-                (
-                    &format!("{copy} SAVEPOINT s; DROP TABLE x; ROLLBACK TO s; END; {back}"),
-                    1,
-                    "temporary table x",
-                    "1",
-                ),
-                (&format!("{trigger} COMMIT; SELECT 1;"), 1, "temporary trigger g", "1"),
-                (&format!("{trigger} COMMIT;"), 0, "", ""),
-                (&format!("{copy} {back} COMMIT;\n.output stdout\n.quit"), 0, "", "2"),
-                (&format!("{copy} {back} ALTER TABLE x RENAME TO y; IMPORT END;"), 1, "", "1"),
-                (&format!("{copy} ALTER TABLE x RENAME TO y; IMPORT END;"), 0, "", "2,3"),
-                (&format!("{copy} {back} DROP TABLE x; COMMIT; SELECT 1;"), 0, "", "2"),
-                (&format!("{copy} {back} DELETE FROM x; COMMIT; SELECT 1;"), 0, "", "2"),
-                (&format!("{copy} ROLLBACK; DELETE FROM t;"), 0, "", ""),
-            ],
-        );
-    }
+    Place::new().check_scripts(
+        &[],
+        &[
+            (&format!("{copy} COMMIT; {back}"), 1, "temporary table x", "1"),
+            (&format!("{copy} IMPORT COMMIT;\n.tables"), 1, "temporary table x", "1"),
+            (&format!("{copy} ALTER TABLE x RENAME TO y; END; SELECT 1;"), 1, "table y", "1"),
+            (
+                &format!("{copy} SAVEPOINT s; DROP TABLE x; ROLLBACK TO s; END; {back}"),
+                1,
+                "temporary table x",
+                "1",
+            ),
+            (&format!("{trigger} COMMIT; SELECT 1;"), 1, "temporary trigger g", "1"),
+            (&format!("{trigger} COMMIT;"), 0, "", ""),
+            (&format!("{copy} {back} COMMIT;\n.output stdout\n.quit"), 0, "", "2"),
+            (&format!("{copy} {back} ALTER TABLE x RENAME TO y; IMPORT END;"), 1, "", "1"),
+            (&format!("{copy} ALTER TABLE x RENAME TO y; IMPORT END;"), 0, "", "2,3"),
+            (&format!("{copy} {back} DROP TABLE x; COMMIT; SELECT 1;"), 0, "", "2"),
+            (&format!("{copy} {back} DELETE FROM x; COMMIT; SELECT 1;"), 0, "", "2"),
+            (&format!("{copy} ROLLBACK; DELETE FROM t;"), 0, "", ""),
+        ],
+    );
     let place = Place::new();
     let mut terminal = place.talk(300);
     terminal.keys("BEGIN; CREATE TEMP TABLE x AS SELECT 7000 AS n; COMMIT;\r");
@@ -398,19 +377,17 @@ fn a_rebuild_keeps_its_children_however_it_arrives() {
     let start = "DROP TABLE t; DROP TABLE IF EXISTS p; DROP TABLE IF EXISTS q;
                  CREATE TABLE t(n REFERENCES p ON DELETE CASCADE);
                  CREATE TABLE p(id PRIMARY KEY); INSERT INTO p VALUES(1); INSERT INTO t VALUES(1);";
-    for (level, status) in [("8", 1), ("9", 0)] {
-        let place = Place::with_flags(&["-fk", "-feature-level-max", level]);
-        place.write("rebuild.sql", format!("BEGIN; {rebuild} COMMIT;"));
-        place.check_scripts(
-            &[],
-            &[
-                (&format!("{start} {rebuild}"), 1, "would delete", "1"),
-                (&format!("{start}\n.restore rebuild.sql"), status, "", "1"),
-                (&format!("{start} BEGIN;\n.restore rebuild.sql\nCOMMIT;"), 0, "", "1"),
-                (&format!("{start}\n.read rebuild.sql"), 0, "", "1"),
-            ],
-        );
-    }
+    let place = Place::with_flags(&["-fk"]);
+    place.write("rebuild.sql", format!("BEGIN; {rebuild} COMMIT;"));
+    place.check_scripts(
+        &[],
+        &[
+            (&format!("{start} {rebuild}"), 1, "would delete", "1"),
+            (&format!("{start}\n.restore rebuild.sql"), 0, "", "1"),
+            (&format!("{start} BEGIN;\n.restore rebuild.sql\nCOMMIT;"), 0, "", "1"),
+            (&format!("{start}\n.read rebuild.sql"), 0, "", "1"),
+        ],
+    );
 }
 
 #[test]

@@ -30,19 +30,17 @@ fn hits(shop: &Shop) -> String {
 }
 
 #[test]
-fn several_inserts_and_swapped_unique_values_go_back_at_level_8_too() {
+fn several_inserts_and_swapped_unique_values_go_back() {
     let remove = "INSERT INTO f(f, rowid, body) VALUES('delete', old.id, old.body)";
-    for flags in [&[][..], &["-feature-level-max=8"]] {
-        let shop = Shop::start(flags);
-        shop.write(&[POSTS, EXTERNAL, &full_set(ADD, remove), FILL]);
-        for wrong in [
-            "INSERT INTO p(body) VALUES('salt'), ('salt tea'), ('salt milk')",
-            "UPDATE p SET body = id; UPDATE p SET body = iif(id = 1, 'milk', 'tea')",
-        ] {
-            shop.assert_undone(&shop.write(&[wrong]), &[]);
-            assert_eq!(hits(&shop), "1 2 []", "{flags:?}: {wrong}");
-            shop.write(&["INSERT INTO f(f, rank) VALUES('integrity-check', 1)"]);
-        }
+    let shop = Shop::start(&[]);
+    shop.write(&[POSTS, EXTERNAL, &full_set(ADD, remove), FILL]);
+    for wrong in [
+        "INSERT INTO p(body) VALUES('salt'), ('salt tea'), ('salt milk')",
+        "UPDATE p SET body = id; UPDATE p SET body = iif(id = 1, 'milk', 'tea')",
+    ] {
+        shop.assert_undone(&shop.write(&[wrong]), &[]);
+        assert_eq!(hits(&shop), "1 2 []", "{wrong}");
+        shop.write(&["INSERT INTO f(f, rank) VALUES('integrity-check', 1)"]);
     }
 }
 
@@ -152,12 +150,12 @@ fn keyed_by(key: &str) -> String {
 
 #[test]
 fn assigned_rowids_stay_in_step_with_the_source_although_no_trigger_names_them() {
-    for (posts, module, flags) in [
-        (POSTS, "fts5", &[][..]),
-        ("CREATE TABLE p(body)", "fts4", &[]),
-        ("CREATE TABLE p(body PRIMARY KEY)", "fts5", &["-feature-level-max=8"]),
+    for (posts, module) in [
+        (POSTS, "fts5"),
+        ("CREATE TABLE p(body)", "fts4"),
+        ("CREATE TABLE p(body PRIMARY KEY)", "fts5"),
     ] {
-        let shop = Shop::start(flags);
+        let shop = Shop::start(&[]);
         let index = format!("CREATE VIRTUAL TABLE f USING {module}(key, body)");
         shop.write(&[posts, &index, &keyed_by("length(#.body)"), FILL]);
         let wrong = shop.write(&["DELETE FROM p WHERE rowid = 1"]);

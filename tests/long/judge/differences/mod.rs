@@ -7,7 +7,7 @@
 //!    and EXPLAIN compiles no foreign keys there and accepts indexes on shadow tables.
 //! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and
 //!    ours less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
-//!    From level 9 on, the counters in a request's result describe their own statement, or are 0.
+//!    The counters in a request's result describe their own statement, or are 0.
 //! 3. **The schema** is read again, and virtual tables are connected again, after each transaction
 //!    and after DDL that fails. Virtual tables are connected before DDL. A batch is one transaction.
 //!    A second `optimize()` in a transaction fails only on a table that has stayed connected.
@@ -19,7 +19,7 @@
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
 //!    The rest fails in a session too, unless its SQL asked for the rollback. A ROLLBACK may follow
 //!    the failed COMMIT of such a transaction. `SQLITE_BUSY`, as from `optimize()` in a write, ends
-//!    a transaction too, and in a request from level 9 on any error does. In `/db/transactions`, no
+//!    a transaction too, and in a request any error does. In `/db/transactions`, no
 //!    COMMIT runs after an error in the same request. If that request ends the transaction, the
 //!    results before its last error say so. A first `PRAGMA foreign_keys` precedes the BEGIN.
 //! 6. **An atomic request** takes BEGIN as a savepoint, and stops at an error unless it only reads.
@@ -27,17 +27,17 @@
 //!    `PRAGMA foreign_keys` checks the keys and has an effect outside of the client's transactions.
 //! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
 //!    one of them still hides a table or fires on it, or if a request has only just made its first.
-//!    From level 9 on, it is also refused for any trigger, and for a table with rows.
+//!    It is also refused for any trigger, and for a table with rows.
 //!    A transaction that outlasts its batch is no part of it. If an error has left it open, and the
 //!    batch has older temporary objects, it is rolled back as in (5).
-//! 8. **DROP TABLE** never changes the rows of another table, in a request from level 9 on. Its
+//! 8. **DROP TABLE** never changes the rows of another table. Its
 //!    transaction commits only without new orphans, and without any if it had violated a foreign
 //!    key before. An old orphan whose own key has changed may count as new.
 //! 9. **A bug of SQLite** can corrupt an FTS5 table that has `secure-delete`. We have patched
 //!    it, so such a table is only verified (`reads`).
-//! 10. **A load** goes on after an insert or a DROP TABLE that fails a foreign key, from level 8
-//!     on. `durability::load_keys` checks what it then accepts. It fails if it ends with ROLLBACK.
-//!     From level 9 on it is one transaction as in (6), and checks the keys around each of its own.
+//! 10. **A load** goes on after an insert or a DROP TABLE that fails a foreign key.
+//!     `durability::load_keys` checks what it then accepts. It fails if it ends with ROLLBACK.
+//!     It is one transaction as in (6), and checks the keys around each of its own.
 //!     Only a VACUUM at its end runs. It postpones the keys where an ON DELETE action could reach a
 //!     table that it has filled.
 //! 11. **Errors are repeated.** That of a whole request also stands in each result. A queued write
@@ -65,11 +65,6 @@ pub fn postpones_keys(call: &Call, expected: &[Answer]) -> bool {
     call.route == Route::Load
         && call.statements().any(|sql| starts_with_any(sql, &["INSERT", "REPLACE", "DROP TABLE"]))
         && expected.iter().any(|it| errors.iter().any(|text| it.meets(&Answer::failed(text))))
-}
-
-/// (6) Whether the call is sent without `?transaction`, and is one all the same.
-pub fn adds_transaction(call: &Call, level: u8) -> bool {
-    level >= 9 && call.relies_on_default()
 }
 
 /// (5, 6) The cause follows these words.
@@ -129,12 +124,12 @@ pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
 }
 
 /// Runs the call on the database at `path`. `None`: (1, 2, 9) it has used an unpredictable value.
-pub fn expect(path: &Path, call: &Call, foreign_keys: bool, level: u8) -> Option<Vec<Answer>> {
+pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
     // There is no file before the first call.
     let before = call.route.is_hrana().then(|| std::fs::read(path).unwrap_or_default());
     let mut outlasting = Vec::new();
     loop {
-        match attempt(path, call, foreign_keys, level, &outlasting) {
+        match attempt(path, call, foreign_keys, &outlasting) {
             Ok(answers) => return answers,
             Err(Outlasts(begin)) => outlasting.push(begin),
         }
@@ -149,7 +144,6 @@ fn attempt(
     path: &Path,
     call: &Call,
     foreign_keys: bool,
-    level: u8,
     outlasting: &[usize],
 ) -> Result<Option<Vec<Answer>>, Outlasts> {
     let stock = Stock::open(path);
@@ -160,7 +154,6 @@ fn attempt(
         is_unknown: false,
         has_temporary: false,
         has_virtual: false,
-        is_ninth: level >= 9,
         savepoints: Vec::new(),
         orphans: None,
     };
@@ -168,7 +161,7 @@ fn attempt(
     client.is_unknown = client.meets_bug();
     let answers = match call.route.is_session() {
         true => Session::new(&mut client, path, outlasting).run(call)?,
-        false => Request::new(&mut client, adds_transaction(call, level)).run(call),
+        false => Request::new(&mut client, call.relies_on_default()).run(call),
     };
     let is_unknown = client.is_unknown
         || client.stock.has_random_rowid()
@@ -203,8 +196,6 @@ struct Client {
     is_unknown: bool,
     has_temporary: bool,
     has_virtual: bool,
-    /// The feature level is at least 9.
-    is_ninth: bool,
     /// The open savepoints. BEGIN counts as one.
     savepoints: Vec<String>,
     /// (8) The rows without a parent before the open transaction dropped a parent table.
@@ -344,7 +335,7 @@ impl Client {
             self.stock.finds("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'")
                 || self.stock.texts(tables).iter().any(has_rows)
         };
-        (self.has_temporary && (self.stock.finds(&sql) || self.is_ninth && is_missed()))
+        (self.has_temporary && (self.stock.finds(&sql) || is_missed()))
             .then(|| Answer::failed("the temporary"))
     }
 
@@ -378,11 +369,8 @@ impl Client {
         }
         let (verb, name) = sql.rsplit_once(' ').unwrap_or((sql, ""));
         let depth = self.savepoints.iter().rposition(|it| it == name);
-        let keeps_children = self.route.is_session() || self.is_ninth;
         let answer = match verb {
-            "DROP TABLE" | "DROP TABLE IF EXISTS"
-                if keeps_children && self.stock.foreign_keys() =>
-            {
+            "DROP TABLE" | "DROP TABLE IF EXISTS" if self.stock.foreign_keys() => {
                 self.drop_table(sql, name, is_lone)
             }
             "BEGIN" => self.run("BEGIN"),

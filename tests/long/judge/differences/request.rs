@@ -23,7 +23,7 @@ pub(super) struct Request<'a> {
 impl<'a> Request<'a> {
     pub(super) fn new(client: &'a mut Client, adds_transaction: bool) -> Request<'a> {
         Request {
-            is_wrapped: adds_transaction || client.route == Route::Load && client.is_ninth,
+            is_wrapped: adds_transaction || client.route == Route::Load,
             filled: Vec::new(),
             client,
             answers: Vec::new(),
@@ -55,7 +55,7 @@ impl<'a> Request<'a> {
                 }
             }
             position += unit.len();
-            if self.client.is_ninth && call.route != Route::Load {
+            if call.route != Route::Load {
                 self.after_string(&unit, &mut answer);
             }
             let stops = answer.is_failure() && call.route.is_atomic() && !only_reads; // (6)
@@ -67,7 +67,6 @@ impl<'a> Request<'a> {
         self.finish(call)
     }
 
-    /// What has changed with level 9.
     fn after_string(&mut self, unit: &[&str], answer: &mut Answer) {
         match (answer, unit) {
             // (2)
@@ -162,13 +161,13 @@ impl<'a> Request<'a> {
                 return REFUSED;
             }
             self.failed = None;
-            if self.client.is_ninth && sql == "ROLLBACK" {
+            if sql == "ROLLBACK" {
                 return later
                     .is_empty()
                     .then(|| self.client.leftover())
                     .flatten()
                     .unwrap_or(Answer::DONE);
-            } else if self.client.is_ninth && ends(first, sql) {
+            } else if ends(first, sql) {
                 return Answer::failed(NOT_STORED);
             }
         }
@@ -228,8 +227,7 @@ impl<'a> Request<'a> {
             self.begun.get_or_insert((self.answers.len(), sql));
         } else if let Some((from, first)) = self.begun.take() {
             if answer.is_failure() {
-                let quotes = self.client.is_ninth && !is_end(sql);
-                self.undo(from, if quotes { NOT_STORED } else { "rolled back" });
+                self.undo(from, if is_end(sql) { "rolled back" } else { NOT_STORED });
                 self.failed = (!is_end(sql)).then_some(first);
             } else if self.client.route == Route::Load && sql == "ROLLBACK" && !has_effect(later) {
                 return Answer::failed("the dump ends with ROLLBACK"); // (10)
@@ -244,8 +242,7 @@ impl<'a> Request<'a> {
     /// (7) The last statement commits nothing while a temporary table hides another.
     fn last(&mut self, sql: &str) -> Answer {
         let is_at_risk = self.client.leftover().is_some()
-            || self.client.has_temporary
-                && (sql.starts_with("CREATE") || self.client.is_ninth && sql.contains(" tmp"));
+            || self.client.has_temporary && (sql.starts_with("CREATE") || sql.contains(" tmp"));
         let is_left = self.client.leftover().is_some();
         match self.begun {
             Some((_, first)) if is_left && ends(first, sql) && sql != "ROLLBACK" => REFUSED,
