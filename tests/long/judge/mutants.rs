@@ -5,6 +5,7 @@ use crate::judge::generator::{THEMES, generate};
 use crate::judge::program::{Call, Program};
 use crate::judge::trial::{self, Check, Effort, Finding, Tally};
 use crate::support::Settings;
+use ferrolite_base::command::FeatureLevel;
 use serde_json::json;
 
 const GUESSES: &str = "effects_are_guessed";
@@ -22,7 +23,8 @@ fn finds(mutant: &'static str, check: Check, words: &[&str], first_seed: u64) {
 }
 
 fn finds_with(setup: &str, mutant: &'static str, check: Check, words: &[&str], first_seed: u64) {
-    let start = |mutant| Cluster::start(Settings::named(setup), Some(8), mutant);
+    let level = Some(FeatureLevel::SERVED_MIN.0);
+    let start = |mutant| Cluster::start(Settings::named(setup), level, mutant);
     let run = |cluster: &mut Cluster, seed| {
         trial::run(cluster, &generate(seed), &[check], Effort::Thorough, &mut Tally::default())
     };
