@@ -111,12 +111,21 @@ impl Group {
 
     /// Starts one more node, which joins through the first running node.
     pub fn add(&mut self, flags: &[&str]) -> usize {
+        self.add_launch(self.next_launch(flags))
+    }
+
+    /// How [`Group::add`] would start its node.
+    pub fn next_launch(&self, flags: &[&str]) -> Launch {
         let at = self.launches.len();
         let join = (at > 0).then(|| format!("-join={}", self.raft_address(0)));
         let flags = [join.as_deref().as_slice(), &PROMPT_JOINS, flags].concat();
-        self.launches.push(self.launch(at, &flags));
-        self.nodes.push(Some(self.launches[at].start()));
-        at
+        self.launch(at, &flags)
+    }
+
+    pub fn add_launch(&mut self, launch: Launch) -> usize {
+        self.nodes.push(Some(launch.start()));
+        self.launches.push(launch);
+        self.launches.len() - 1
     }
 
     pub fn node(&self, at: usize) -> &Node {

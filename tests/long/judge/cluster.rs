@@ -1,6 +1,7 @@
 //! A leader and a follower that run one program after the other.
 
 use crate::judge::answer::list;
+use crate::judge::release;
 use crate::judge::trial::{Check, Finding};
 use crate::support::group::{Group, LIMIT, PATIENT};
 use crate::support::{Client, Node, Reply, Settings, TempDir, poll};
@@ -24,6 +25,10 @@ pub struct Cluster {
     level_max: Option<u8>,
     /// The deliberate fault of the nodes, or nothing.
     mutant: &'static str,
+    /// The node that runs the release.
+    old_node: Option<usize>,
+    /// The cluster in which the release leads.
+    pub mirror: Option<Box<Cluster>>,
     pub group: Group,
     clients: [Client; 2],
     scratch: TempDir,
@@ -34,6 +39,21 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn start(settings: Settings, level_max: Option<u8>, mutant: &'static str) -> Cluster {
+        Cluster::start_nodes(settings, level_max, mutant, None)
+    }
+
+    /// The follower runs the release, and so does the leader of the mirror.
+    pub fn start_with_release(settings: Settings, level: u8) -> Cluster {
+        let start = |old| Cluster::start_nodes(settings.clone(), Some(level), "", Some(old));
+        Cluster { mirror: Some(Box::new(start(LEADER))), ..start(FOLLOWER) }
+    }
+
+    fn start_nodes(
+        settings: Settings,
+        level_max: Option<u8>,
+        mutant: &'static str,
+        old_node: Option<usize>,
+    ) -> Cluster {
         // The replays need this allocator, which must precede the first connection.
         assert!(ferrolite_sqlite::memory::install());
         // The replays run on this thread.
@@ -49,10 +69,14 @@ impl Cluster {
         ];
         flags.extend(PATIENT);
         // The replays read the whole log.
-        let group = Group::plan("judge")
+        let mut group = Group::plan("judge")
             .with_settings(&settings, &["raft-snap", "raft-wal"])
-            .with_mutant(mutant)
-            .with_nodes(2, &flags);
+            .with_mutant(mutant);
+        for at in [LEADER, FOLLOWER] {
+            let launch = group.next_launch(&flags);
+            group.add_launch(if old_node == Some(at) { release::instead(launch) } else { launch });
+        }
+        group.wait_voters(2);
         let mut clients = [LEADER, FOLLOWER].map(|at| group.node(at).client());
         for client in &mut clients {
             poll("the feature level", LIMIT, || {
@@ -69,6 +93,8 @@ impl Cluster {
             settings,
             level_max,
             mutant,
+            old_node,
+            mirror: None,
             group,
             clients,
             scratch,
@@ -82,10 +108,16 @@ impl Cluster {
         self.level_max.unwrap_or(FeatureLevel::NEWEST.0)
     }
 
+    pub fn is_mode_concurrent(&self) -> bool {
+        self.group.has_drawn("-transaction-mode=concurrent")
+    }
+
     /// Empties the database. Both nodes then have new connections to it.
     pub fn reset(&mut self) -> Result<(), Finding> {
         if self.programs_left == 0 {
-            *self = Cluster::start(self.settings.clone(), self.level_max, self.mutant);
+            let (settings, mirror) = (self.settings.clone(), self.mirror.take());
+            *self = Cluster::start_nodes(settings, self.level_max, self.mutant, self.old_node);
+            self.mirror = mirror;
         }
         self.programs_left -= 1;
         let reply = self.send(LEADER, "POST", "/db/load", &[], &self.empty_database.clone())?;

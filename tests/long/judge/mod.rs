@@ -13,6 +13,7 @@ mod mutants;
 mod parameters;
 mod program;
 mod reads;
+mod release;
 mod replays;
 mod routes;
 mod shrinker;
@@ -22,6 +23,7 @@ mod trial;
 
 use crate::support::{Rng, Settings};
 use cluster::{Cluster, PROGRAMS_MAX};
+use ferrolite_base::command::FeatureLevel;
 use generator::generate;
 use parking_lot::Mutex;
 use program::Program;
@@ -31,6 +33,9 @@ use trial::{Check, Effort, Finding, Tally};
 
 /// So many clusters run at once, and take the seeds in turn.
 const LANES: u64 = 4;
+
+/// Below this feature level, writes have the results of an older SQLite than the stock one.
+const STOCK_LEVEL: u8 = 10;
 
 /// Settings are drawn once for all the seeds that one cluster runs.
 fn settings_of(seed: u64) -> Settings {
@@ -45,6 +50,29 @@ fn shrink(cluster: &mut Cluster, program: Program, mut finding: Finding) -> (Pro
         found.filter(|it| it.symptom == finding.symptom).map(|it| finding = it).is_some()
     });
     (small, finding)
+}
+
+/// The checks that can hold, unless the environment names some.
+fn chosen_checks(level: Option<u8>) -> Vec<Check> {
+    if let Ok(names) = std::env::var("FERROLITE_CHECKS") {
+        let named =
+            |name| *Check::ALL.iter().find(|it| format!("{it:?}") == name).expect("a check");
+        return names.split(',').map(named).collect();
+    }
+    if release::server().is_some() {
+        return release::CHECKS.to_vec();
+    }
+    let is_old = level.is_some_and(|level| level < STOCK_LEVEL);
+    Check::ALL.iter().copied().filter(|check| !(is_old && *check == Check::Stock)).collect()
+}
+
+fn start(settings: Settings, level: Option<u8>) -> Cluster {
+    match release::server() {
+        Some(_) => {
+            Cluster::start_with_release(settings, level.unwrap_or(FeatureLevel::SERVED_MIN.0))
+        }
+        None => Cluster::start(settings, level, ""),
+    }
 }
 
 fn report(seed: u64, cluster: &Cluster, program: &Program, finding: &Finding) -> String {
@@ -64,12 +92,7 @@ fn generated_programs_have_one_result() {
     // How many failures with the same symptom are shrunk.
     let keep_going =
         std::env::var("FERROLITE_KEEP_GOING").ok().map(|it| it.parse().expect("a number"));
-    let mut checks = Check::ALL.to_vec();
-    if let Ok(names) = std::env::var("FERROLITE_CHECKS") {
-        let named =
-            |name| *Check::ALL.iter().find(|it| format!("{it:?}") == name).expect("a check");
-        checks = names.split(',').map(named).collect();
-    }
+    let checks = chosen_checks(level);
     let failures = Mutex::new(BTreeMap::<_, Vec<u64>>::new());
     let work = |lane| {
         let (mut cluster, mut tally) = (None::<Cluster>, Tally::default());
@@ -80,10 +103,8 @@ fn generated_programs_have_one_result() {
             let calls_before = tally.calls;
             let settings = settings_of(seed);
             cluster.take_if(|it| it.settings != settings);
-            let (cluster, mut program) = (
-                cluster.get_or_insert_with(|| Cluster::start(settings, level, "")),
-                generate(seed),
-            );
+            let (cluster, mut program) =
+                (cluster.get_or_insert_with(|| start(settings, level)), generate(seed));
             let Err(finding) = trial::run(cluster, &program, &checks, Effort::Thorough, &mut tally)
             else {
                 continue;
@@ -112,10 +133,11 @@ fn generated_programs_have_one_result() {
     });
     let sum = |of: fn(&Tally) -> usize| tallies.iter().map(of).sum::<usize>();
     println!(
-        "{} generated statements in {:.0?}, {} of them compared with stock SQLite; {} of {} answers were errors",
+        "{} generated statements in {:.0?}, {} of them compared with {}; {} of {} answers were errors",
         sum(|it| it.sent),
         began.elapsed(),
         sum(|it| it.compared),
+        if release::server().is_some() { "the release" } else { "stock SQLite" },
         sum(|it| it.errors),
         sum(|it| it.answers),
     );

@@ -7,6 +7,7 @@ use crate::judge::differences;
 use crate::judge::parameters;
 use crate::judge::program::{Call, Program, Route};
 use crate::judge::reads;
+use crate::judge::release;
 use crate::judge::replays::{self, Base};
 use crate::judge::routes::{self, Repeatable};
 use crate::judge::stock::Stock;
@@ -29,6 +30,8 @@ pub enum Check {
     ChangeStream,
     LiveQuery,
     Retry,
+    /// The answers equal those of a release. It needs a cluster with a mirror.
+    Release,
     /// No node stops or raises an alarm about its data. It is always checked.
     Health,
 }
@@ -43,6 +46,7 @@ impl Check {
         Check::ChangeStream,
         Check::LiveQuery,
         Check::Retry,
+        Check::Release,
     ];
 }
 
@@ -62,7 +66,7 @@ impl Finding {
 
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// The statements of the calls that were sent, and of those that stock SQLite could predict.
+    /// The statements of the calls that were sent, and of those whose answers were predictable.
     pub sent: usize,
     pub compared: usize,
     pub calls: usize,
@@ -85,17 +89,38 @@ pub fn run(
     effort: Effort,
     tally: &mut Tally,
 ) -> Result<(), Finding> {
+    if cluster.mirror.is_none() {
+        return run_on(cluster, program, checks, effort, tally).map(drop);
+    }
+    let program = release::as_writes(program);
+    let ours = run_on(cluster, &program, checks, effort, tally)?;
+    let mirror = cluster.mirror.as_mut().expect("a mirror");
+    let theirs = run_on(mirror, &program, checks, effort, &mut Tally::default())?;
+    if checks.contains(&Check::Release) {
+        release::compare(&program, cluster.is_mode_concurrent(), [&ours, &theirs], tally)?;
+    }
+    Ok(())
+}
+
+/// Returns the answers to each call that has statements.
+fn run_on(
+    cluster: &mut Cluster,
+    program: &Program,
+    checks: &[Check],
+    effort: Effort,
+    tally: &mut Tally,
+) -> Result<Vec<Vec<Answer>>, Finding> {
     cluster.reset()?;
     let wait_max = Duration::from_millis(if effort == Effort::Quick { 500 } else { 30_000 });
     let has = |check| checks.contains(&check);
     let base = has(Check::Replays).then(|| Base::take(cluster));
     let follows_changes = has(Check::ChangeStream) && cluster.group.has_drawn("-changes-size");
-    let is_concurrent = cluster.group.has_drawn("-transaction-mode=concurrent");
+    let is_concurrent = cluster.is_mode_concurrent();
     let predictable =
         if has(Check::Stock) { differences::predictable_calls(program, is_concurrent) } else { 0 };
     let reference = cluster.directory("stock").join("db.sqlite");
     let mut trial = Trial { cluster, reference, content: Content::default(), tally };
-    let mut states = vec![trial.state()];
+    let (mut states, mut answers) = (vec![trial.state()], Vec::new());
     for (at, call) in program.calls.iter().enumerate().filter(|(_, it)| !it.strings.is_empty()) {
         let node = routes::nodes_of(call).0;
         let watch = call.watch.as_ref().filter(|_| has(Check::LiveQuery));
@@ -135,6 +160,7 @@ pub fn run(
         if let Some((request, first)) = sent.last.filter(|_| is_retried) {
             trial.retry(call, &request, &first)?;
         }
+        answers.push(sent.answers);
     }
     if has(Check::Parameters) {
         let content = trial.content.read_again(trial.cluster, LEADER)?;
@@ -144,9 +170,10 @@ pub fn run(
         streams::check_changes(cluster, &states)?;
     }
     match base {
-        Some(base) => replays::check(cluster, &base, program.seed),
-        None => cluster.settle().map(drop),
+        Some(base) => replays::check(cluster, &base, program.seed)?,
+        None => _ = cluster.settle()?,
     }
+    Ok(answers)
 }
 
 struct Trial<'a> {

@@ -100,7 +100,7 @@ pub fn predictable_calls(program: &Program, is_mode_concurrent: bool) -> usize {
 }
 
 /// (1)
-fn describes_node(sql: &str) -> bool {
+pub fn describes_node(sql: &str) -> bool {
     ["EXPLAIN", "PRAGMA database_list", "PRAGMA page_count", "PRAGMA table_list"]
         .iter()
         .any(|it| sql.contains(it))
@@ -173,7 +173,7 @@ fn is_busy(answer: &Answer) -> bool {
     answer.meets(&Answer::failed("database is locked"))
 }
 
-fn is_end(sql: &str) -> bool {
+pub fn is_end(sql: &str) -> bool {
     matches!(sql, "COMMIT" | "END" | "ROLLBACK")
 }
 
