@@ -11,6 +11,7 @@ use super::repair::verify::spawn_hash;
 use super::startup::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
 use super::threads::inbox::inbox;
 use super::threads::spawn::{spawn_critical, stop_process};
+use crate::node::repair::releases::who_replays;
 use crate::node::space::snapshot_space::{RECLAIM_POLL_INTERVAL, RECLAIM_TIME_MAX};
 use ferrolite_base::command::{Action, Decision, Extensions, FeatureLevel};
 use ferrolite_base::sys::cancel::Cancel;
@@ -366,7 +367,10 @@ impl EdgeReplica {
     fn check_digests(&self, own: impl Iterator<Item = (LogId, Digest)>) -> bool {
         let difference = self.handle.readers.expected_digests().difference(own);
         if let Some(id) = difference.filter(|_| !self.handle.is_quarantined()) {
-            let why = format!("writes up to entry {id} had other results here than at the source");
+            let why = format!(
+                "writes up to entry {id} had other results here than at the source. {}",
+                who_replays(self.database.settings().level)
+            );
             self.handle.state.copy.quarantine.begin(&why);
         }
         difference.is_none()

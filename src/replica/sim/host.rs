@@ -63,6 +63,8 @@ pub struct Host {
     pub flags: Vec<String>,
     /// With a fitness, the node tells that instead of its own judgement.
     pub profile: Profile,
+    /// A fault that only this node has (`sys::mutant`).
+    pub mutant: Option<&'static str>,
     /// Known once the node has opened its store.
     pub incarnation: Incarnation,
     /// A start may fail for other reasons than that no cluster was found.
@@ -103,6 +105,7 @@ impl Host {
             address: format!("n{at}:4002"),
             flags: Vec::new(),
             profile: Profile::default(),
+            mutant: None,
             incarnation: Incarnation(0),
             may_fail: false,
             failure: None,

@@ -139,11 +139,12 @@ impl World {
         self.note(format!("n{at} is open: {:?}", formation.origin));
         let write_lock = self.setup.write_lock;
         let was_unused = is_unused(&mut store, &formation).unwrap();
+        let handshakes = Arc::clone(&self.handshakes);
         let checked_id = self.setup.verifies.then(|| self.hosts[at].id.to_string());
         let process = self.process(at);
         process.start_node(at, store, recovered, incarnation, write_lock);
         if let Some(id) = checked_id {
-            process.start_checker(at, id);
+            process.start_checker(at, id, handshakes);
         }
         let profiles = self.introduce(at);
         let process = self.process(at);

@@ -4,10 +4,7 @@
 use super::process::Post;
 use super::world::World;
 use super::{secs, us};
-use crate::node::NodeHandle;
 use crate::node::peers::raft_peers::PeerNetwork;
-use crate::node::repair::verify::Peers;
-use crate::node::upgrade::Roster;
 use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials};
 use ferrolite_transport::net::{
     AnswerSender, CallError, Calls, Continuation, LinkFigures, Service,
@@ -134,13 +131,6 @@ impl Calls for Transport {
     ) {
         let (from, address) = (self.from, address.to_owned());
         self.post.send(move |world| world.call(from, &address, call, timeout, done));
-    }
-}
-
-impl Peers for Transport {
-    /// All nodes have the same build.
-    fn roster(&self, node: &NodeHandle, _: &str) -> Roster {
-        Roster { entries: Vec::new(), in_force: node.settings() }
     }
 }
 

@@ -1,6 +1,7 @@
 //! A running node: its real parts, and the order in which their threads would get a processor.
 
 use super::network::{Pending, Transport};
+use super::profiles::{Handshakes, Members};
 use super::world::World;
 use super::{ms, secs, us};
 use crate::cluster::runtime::tasks::Tasks;
@@ -173,7 +174,7 @@ impl Process {
     }
 
     /// Starts the divergence checks of an open node.
-    pub fn start_checker(&mut self, at: usize, id: String) {
+    pub fn start_checker(&mut self, at: usize, id: String, handshakes: Arc<Mutex<Handshakes>>) {
         let (post, parts) = (self.post.clone(), self.parts.as_mut().expect("the store is open"));
         // A snapshot that stayed pinned would block the exchange of the database. So it is hashed
         // at once, and only the result is late.
@@ -185,7 +186,8 @@ impl Process {
             });
         });
         let transport = Transport { from: at, post: self.post.clone() };
-        self.checker = Some(Checker::new(parts.handle.clone(), Box::new(transport), id, None));
+        let members = Box::new(Members { transport, handshakes });
+        self.checker = Some(Checker::new(parts.handle.clone(), members, id, None));
         self.deadlines[Thread::Verify as usize] = Some(clock::now());
     }
 

@@ -1,10 +1,15 @@
-//! Stands in for the handshakes in which nodes tell their priority and their fitness.
+//! Stands in for the handshakes in which nodes tell their build, priority and fitness.
 
+use super::network::Transport;
 use super::secs;
 use super::world::World;
+use crate::node::NodeHandle;
 use crate::node::leadership::Leadership;
 use crate::node::leadership::candidates::{Profiles, priority};
-use ferrolite_transport::net::Profile;
+use crate::node::repair::verify::Peers;
+use crate::node::upgrade::{Roster, RosterEntry};
+use ferrolite_transport::net::call::CallWithCredentials;
+use ferrolite_transport::net::{Calls, Continuation, Profile};
 use parking_lot::Mutex;
 use raft::{Member, NodeId};
 use std::collections::BTreeMap;
@@ -38,6 +43,38 @@ impl Profiles for View {
         let (profile, leadership) = handshakes.nodes.get(&member.id)?.clone();
         let fitness = leadership.upgrade()?.fitness();
         Some(Profile { fitness: profile.fitness.clone().or(Some(fitness)), ..profile })
+    }
+}
+
+/// The other members, as the divergence checks reach them.
+pub struct Members {
+    pub transport: Transport,
+    pub handshakes: Arc<Mutex<Handshakes>>,
+}
+
+impl Calls for Members {
+    fn call(
+        &self,
+        address: &str,
+        call: CallWithCredentials,
+        timeout: std::time::Duration,
+        done: Continuation,
+    ) {
+        self.transport.call(address, call, timeout, done);
+    }
+}
+
+impl Peers for Members {
+    /// It is empty unless a script names the engines.
+    fn roster(&self, node: &NodeHandle, own_id: &str) -> Roster {
+        let handshakes = self.handshakes.lock();
+        let entry = |member: Member| {
+            let (profile, _) = handshakes.nodes.get(&member.id)?;
+            let profile = Some(profile).filter(|it| !it.engine.is_empty())?.clone();
+            Some(RosterEntry { is_own: *member.id.0 == *own_id, member, profile: Some(profile) })
+        };
+        let entries = node.members().into_iter().filter_map(entry).collect();
+        Roster { entries, in_force: node.settings() }
     }
 }
 

@@ -10,6 +10,7 @@ use crate::node::startup::open::DATABASE_FILE;
 use crate::rng::Rng;
 use ferrolite_base::command::{Action, FeatureLevel, Settings, StepResult};
 use ferrolite_base::config::{RaftTiming, SnapshotConfig, WriteLockTimes};
+use ferrolite_base::sys::mutant::CHOSEN;
 use ferrolite_base::sys::{clock, random};
 use ferrolite_sql::HashSource;
 use parking_lot::Mutex;
@@ -202,8 +203,10 @@ impl World {
             }
             Some(at) => {
                 self.show_clock(at);
+                let of_all = self.hosts[at].mutant.map(|it| CHOSEN.replace(it));
                 (event.job)(self);
                 self.settle(at);
+                of_all.inspect(|it| CHOSEN.set(it));
             }
         }
         true

@@ -200,6 +200,7 @@ impl ApplyMachine {
         await_log: &dyn Fn(),
     ) {
         if mutant!("follower_alters_a_value") && !self.state.raft.is_leader.load(Ordering::Acquire)
+            || mutant!("previous_release")
         {
             items.iter_mut().for_each(|(_, item)| alter_a_value(item));
         }
@@ -232,6 +233,8 @@ impl ApplyMachine {
             self.schedule
                 .put_back(Batch { items: items.split_off(at), waiters: waiters.split_off(at) });
         }
+        let writes = items.iter().zip(&waiters).filter(|((_, item), _)| item.has_sql());
+        self.state.open_writes.extend(writes.map(|((id, _), waiter)| (*id, waiter.is_some())));
         for ((mut outcome, waiter), (id, _)) in outcomes.into_iter().zip(waiters).zip(&items) {
             if let Some((done, since)) = waiter {
                 self.explain_refusal(id.index, &mut outcome);
@@ -288,7 +291,7 @@ impl ApplyMachine {
             self.state.publish_setup(&self.writer);
         }
         if let Some(index) = self.writer.take_deviation() {
-            self.state.result_mismatch.note(index, now);
+            self.state.result_mismatch.note(index, self.writer.settings().level, now);
         }
         for (table, column) in self.writer.take_copied_names() {
             let text = format!(
@@ -368,6 +371,7 @@ impl ApplyMachine {
         let applied = self.exchange(incoming);
         assert_eq!(applied, meta.last, "the snapshot is what was offered");
         self.state.digests.clear();
+        self.state.open_writes.replace(applied.index);
         self.state.copy.hashes.begin_at(applied.index);
         self.state.replica_mismatch.settle(applied.index);
         self.state.agreement.confirm(applied.index);

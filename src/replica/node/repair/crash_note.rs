@@ -174,6 +174,11 @@ impl CrashNote {
         applied >= self.note.acknowledged
     }
 
+    /// The last entry that an earlier process may have applied.
+    pub(crate) fn ever_applied(&self, applied: Index) -> Index {
+        applied.max(self.note.acknowledged)
+    }
+
     /// Entries up to here must be applied alone, each with a note before it.
     pub(crate) fn careful_to(&self) -> Index {
         self.careful_to

@@ -37,6 +37,12 @@ impl ReplicaMismatch {
         self.0.lock().found = Some((index, text));
     }
 
+    /// This node has refused the verdict about `index`.
+    pub(in crate::node) fn reopen(&self, index: Index) {
+        self.find(index, "this node and the leader");
+        self.0.lock().settled = Index(index.0 - 1);
+    }
+
     /// Whether a difference at `index` would raise the alarm.
     pub(in crate::node) fn is_news(&self, index: Index) -> bool {
         let state = self.0.lock();

@@ -4,8 +4,10 @@
 //! Each such deviation is followed by a divergence check. A follower gets one by asking the leader
 //! for its hash at that entry, which no check has covered yet.
 
+use super::releases::who_replays;
 use super::verify::{Peers, PendingCall};
 use crate::node::NodeHandle;
+use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::backoff::doubled;
 use ferrolite_base::sys::clock;
 use ferrolite_transport::net::call::Call;
@@ -25,21 +27,21 @@ const PAUSE_FACTOR: u32 = 10;
 
 #[derive(Default)]
 pub struct ResultMismatch {
-    /// The entry that the alarm names, and when it was applied.
-    last: Mutex<Option<(Index, Instant)>>,
+    /// The entry that the alarm names, its level, and when it was applied.
+    last: Mutex<Option<(Index, FeatureLevel, Instant)>>,
     /// The last entry that has deviated here, and the last one for which any replica wants a check.
     newest: AtomicU64,
     check_index: AtomicU64,
 }
 
 impl ResultMismatch {
-    pub fn note(&self, index: Index, now: Instant) {
+    pub fn note(&self, index: Index, level: FeatureLevel, now: Instant) {
         self.newest.store(index.0, Ordering::Relaxed);
         self.request_check(index);
         let mut last = self.last.lock();
-        if last.is_none_or(|(_, at)| now - at >= LOG_INTERVAL) {
-            *last = Some((index, now));
-            log::error!(target: "store", "{}", text(index));
+        if last.is_none_or(|(.., at)| now - at >= LOG_INTERVAL) {
+            *last = Some((index, level, now));
+            log::error!(target: "store", "{}", text(index, level));
         }
     }
 
@@ -55,8 +57,8 @@ impl ResultMismatch {
     pub fn alarm(&self) -> Option<String> {
         self.last
             .lock()
-            .filter(|(_, at)| clock::since(*at) < ALARM_TIME)
-            .map(|(index, _)| text(index))
+            .filter(|(.., at)| clock::since(*at) < ALARM_TIME)
+            .map(|(index, level, _)| text(index, level))
     }
 }
 
@@ -96,10 +98,12 @@ impl FollowUp {
     }
 }
 
-fn text(index: Index) -> String {
+fn text(index: Index, level: FeatureLevel) -> String {
+    let release = (level < FeatureLevel::NEWEST).then(|| format!(". {}", who_replays(level)));
     format!(
         "a write of the transaction at index {index} had another result here than its client was \
-         told, so replicas may have diverged. The leader compares them, as POST /verify does"
+         told, so replicas may have diverged. The leader compares them, as POST /verify does{}",
+        release.unwrap_or_default()
     )
 }
 

@@ -284,6 +284,7 @@ pub(crate) fn assemble(
         writer.trim_wal().or_else(|fatal| if fatal.is_damage() { Ok(()) } else { Err(fatal) })?;
     }
     let note = CrashNote::open(&options.data_dir, writer.applied().id.index, found.last.index)?;
+    state.open_writes.start_after(note.ever_applied(writer.applied().id.index));
     let bounds = LogBounds {
         purged_to: found.first,
         bytes: wal.segments_bytes(),

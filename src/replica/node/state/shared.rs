@@ -15,7 +15,9 @@ use crate::node::repair::damage::Damage;
 use crate::node::repair::quarantine::Quarantine;
 use crate::node::repair::replica_mismatch::ReplicaMismatch;
 use crate::node::repair::result_mismatch::ResultMismatch;
-use crate::node::repair::verify::{Agreement, Digests, Hashes, LastRepair, LeaderHistory, Origin};
+use crate::node::repair::verify::{
+    Agreement, Digests, Hashes, LastRepair, LeaderHistory, OpenWrites, Origin,
+};
 use crate::node::snapshots::pins::Pins;
 use crate::node::space::Space;
 use crate::node::space::free_space::VoterSpace;
@@ -97,6 +99,7 @@ pub struct SharedState {
     pub kept_statements: Mutex<Vec<(raft::Index, u64)>>,
     pub origin: Origin,
     pub(crate) leader_history: LeaderHistory,
+    pub(crate) open_writes: OpenWrites,
     pub last_repair: LastRepair,
     /// Whether the applier is executing entries, as opposed to idle or stuck.
     pub is_applying: AtomicBool,

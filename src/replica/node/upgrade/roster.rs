@@ -246,6 +246,12 @@ impl Roster {
         self.own().is_some_and(|own| self.profiles().any(|other| other.engine != own.engine))
     }
 
+    pub fn has_own_engine(&self, id: &str) -> bool {
+        let entry = self.entries.iter().find(|entry| *entry.member.id.0 == *id);
+        let other = entry.and_then(|entry| entry.profile.as_ref());
+        self.own().zip(other).is_some_and(|(own, other)| own.engine == other.engine)
+    }
+
     /// Members apply the log with different values of `-fk`. Only level 1 lets them.
     pub fn has_mixed_flags(&self) -> bool {
         let differs =

@@ -3,8 +3,7 @@
 
 use super::Roster;
 use super::roster::RosterEntry;
-use crate::node::repair::quarantine::Hash;
-use crate::node::repair::verify::{Report, majority};
+use crate::node::repair::verify::Report;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::clock;
 use raft::{Index, Term};
@@ -19,16 +18,11 @@ const PAUSE_FACTOR: u32 = 4;
 pub(crate) struct Transition {
     /// Some replica is still to be compared.
     is_open: bool,
-    /// Different engines are the reason.
-    is_of_engines: bool,
     was_mixed: bool,
     /// At the last poll: the level, and the last entry that could change data.
     seen: Option<(FeatureLevel, Index)>,
     /// The processes that were compared after the last write that may have diverged.
     compared: HashSet<u64>,
-    /// While this node leads in this term, it has responded to every write that is not compared
-    /// yet.
-    responded_in: Option<Term>,
     pause_until: Option<Instant>,
 }
 
@@ -50,10 +44,6 @@ impl Transition {
         let skips = roster.profiles().any(|profile| profile.skips_entry);
         let is_wanted = self.is_open || may_diverge || has_risen || of_engines || skips;
         self.is_open = is_mixed || (is_wanted && self.uncompared(roster).next().is_some());
-        self.is_of_engines = self.is_open && (self.is_of_engines || of_engines);
-        if !self.is_open {
-            self.responded_in = leads_in;
-        }
     }
 
     fn uncompared<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a RosterEntry> {
@@ -74,28 +64,13 @@ impl Transition {
             && self.uncompared(roster).any(|entry| entry.is_own || is_reachable(&entry.member.id.0))
     }
 
-    /// The hash that all replicas must have. Between two engines a majority proves nothing: the
-    /// right results are those that clients have observed, and the leader reported them.
-    pub fn reference(&self, roster: &Roster, report: &Report, term: Term) -> Option<Hash> {
-        let Some(own) = roster.own().filter(|_| self.is_of_engines) else { return report.majority };
-        let hash = |entry: &RosterEntry| report.hashes.get(&*entry.member.id.0)?.as_ref();
-        let is_alike =
-            |entry: &&RosterEntry| entry.profile.as_ref().is_some_and(|p| p.engine == own.engine);
-        let voted = match self.responded_in == Some(term) && roster.has_mixed_engines() {
-            true => majority(roster.entries.iter().filter(is_alike).filter_map(hash)),
-            false => report.majority,
-        };
-        voted.or_else(|| hash(roster.entries.iter().find(|entry| entry.is_own)?).copied())
-    }
-
     /// A check has ended. `roster` is from before it.
-    pub fn note(&mut self, roster: &Roster, report: &Report, term: Term) {
+    pub fn note(&mut self, roster: &Roster, report: &Report) {
         let missing = report.missing();
         let responded =
             roster.entries.iter().filter(|entry| !missing.contains(&&*entry.member.id.0));
         self.compared.extend(responded.filter_map(|entry| Some(entry.profile.as_ref()?.run)));
         self.compared.retain(|run| roster.profiles().any(|profile| profile.run == *run));
-        self.responded_in = Some(term);
     }
 
     pub fn pause(&mut self, check_took: Duration) {
@@ -120,9 +95,7 @@ mod tests {
 
     fn report(hashes: &[u8]) -> Report {
         let named = hashes.iter().enumerate().map(|(at, h)| (at.to_string(), Some([*h; 32])));
-        let mut report = Report { index: Index(1), hashes: named.collect(), majority: None };
-        report.majority = majority(report.hashes.values().flatten());
-        report
+        Report { index: Index(1), hashes: named.collect(), majority: None }
     }
 
     #[test]
@@ -140,23 +113,7 @@ mod tests {
             let roster = with_engines(engines);
             transition.poll(&roster, Index(changed), Some(Term(1)));
             assert_eq!(transition.is_due(&roster, |_| true), is_due, "{engines} {changed}");
-            transition.note(&roster, &report(&[1, 1, 1]), Term(1));
+            transition.note(&roster, &report(&[1, 1, 1]));
         }
-    }
-
-    #[test]
-    fn the_results_that_clients_observed_outrank_a_majority_with_another_engine() {
-        let reference = |engines: &str, hashes: &[u8], term| {
-            let mut transition = Transition::default();
-            transition.poll(&with_engines("oo"), Index(1), Some(Term(1)));
-            let roster = with_engines(engines);
-            transition.poll(&roster, Index(2), Some(Term(term)));
-            transition.reference(&roster, &report(hashes), Term(term)).map(|hash| hash[0])
-        };
-        assert_eq!(reference("onn", &[1, 2, 2], 1), Some(1));
-        assert_eq!(reference("noo", &[1, 2, 2], 2), Some(2), "another leader has answered");
-        assert_eq!(reference("ooon", &[1, 2, 2, 3], 1), Some(2), "the leader is damaged");
-        assert_eq!(reference("nn", &[1, 2], 2), Some(1));
-        assert_eq!(reference("oo", &[1, 2], 1), None, "no upgrade explains it");
     }
 }

@@ -116,7 +116,11 @@ fn alarms_about_events_end_after_their_time() {
         let (row, state) = (alarm.row(), world.node(at).unwrap().shared());
         world.show_clock(at);
         match alarm {
-            Deviation => state.result_mismatch.note(Index(1), ferrolite_base::sys::clock::now()),
+            Deviation => state.result_mismatch.note(
+                Index(1),
+                world.setup.level,
+                ferrolite_base::sys::clock::now(),
+            ),
             _ => assert!(state.alarms.raise(alarm, "", "it has happened")),
         }
         for (time, is_on) in [(row.lasts.unwrap() - secs(1), true), (secs(1), false)] {

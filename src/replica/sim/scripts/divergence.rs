@@ -44,26 +44,26 @@ impl World {
         self.start_and_catch_up(at);
     }
 
-    fn start_and_catch_up(&mut self, at: usize) {
+    pub(super) fn start_and_catch_up(&mut self, at: usize) {
         self.start(at);
         self.until("its store to open", |world| world.node(at).map(drop));
         self.await_replicas();
     }
 
-    fn local_rows(&mut self, at: usize) -> Vec<i64> {
+    pub(super) fn local_rows(&mut self, at: usize) -> Vec<i64> {
         self.read(at, Consistency::None, "SELECT n FROM t ORDER BY n")
     }
 
-    fn is_quarantined(&self, at: usize) -> bool {
+    pub(super) fn is_quarantined(&self, at: usize) -> bool {
         self.node(at).is_some_and(|node| node.is_quarantined())
     }
 
-    fn was_checked(&self, at: usize) -> bool {
+    pub(super) fn was_checked(&self, at: usize) -> bool {
         let Some(node) = self.node(at) else { return false };
         (1..=node.applied().0).any(|index| node.shared().copy.hashes.get(Index(index)).is_some())
     }
 
-    fn make_leader(&mut self, at: usize) {
+    pub(super) fn make_leader(&mut self, at: usize) {
         let (leader, target) = (self.await_leader(), self.hosts[at].id.clone());
         self.on(leader, ms(0), move |world| {
             world.node(leader).unwrap().transfer(Some(target), Box::new(drop));
@@ -74,7 +74,7 @@ impl World {
 
     /// Lets all repairs end, and gives the rows that all replicas have then.
     #[track_caller]
-    fn healed_rows(&mut self) -> Vec<i64> {
+    pub(super) fn healed_rows(&mut self) -> Vec<i64> {
         self.run_for(secs(40));
         self.assert_equal_replicas();
         for at in 0..self.hosts.len() {
@@ -84,7 +84,7 @@ impl World {
     }
 
     /// Sends a write until some node acknowledges it.
-    fn write_anywhere(&mut self, sql: &str) {
+    pub(super) fn write_anywhere(&mut self, sql: &str) {
         let began = self.now;
         loop {
             assert!(self.now - began < secs(30), "the cluster takes no writes");
@@ -363,7 +363,7 @@ impl World {
     }
 
     /// Logs an entry that no checker follows up.
-    fn log(&mut self, leader: usize, action: Action) {
+    pub(super) fn log(&mut self, leader: usize, action: Action) {
         let logged = self.request(leader, move |process, respond| {
             process.node.propose(action, Box::new(move |it| respond(it.is_ok())));
         });

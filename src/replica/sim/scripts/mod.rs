@@ -6,6 +6,7 @@ mod blockage;
 mod clocks;
 mod concurrent;
 mod divergence;
+mod engines;
 mod failover;
 mod freshness;
 mod hand_over;

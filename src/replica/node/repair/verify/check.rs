@@ -1,6 +1,7 @@
 //! One divergence check on the leader: it proposes the position in the log, collects the hashes,
 //! and proposes the verdict. Nodes that have sent no hash by the deadline are reported as missing.
 
+use super::acknowledged::{self, ADVICE};
 use super::checker::Context;
 use super::report::{Report, majority};
 use super::votes::{self, Ballot};
@@ -122,16 +123,18 @@ impl Check {
     /// Gives the report and the verdict, and raises the alarms.
     fn judge(
         &self,
-        cx: &Context,
+        cx: &mut Context,
         index: Index,
         own: Option<Hash>,
         mut ballots: Vec<Ballot>,
     ) -> (Report, Option<Hash>) {
+        // A member may have come back with another build during the check.
+        let roster = cx.roster();
         let state = cx.node.shared();
         let is_sole_voter = ballots.iter().all(|other| !other.is_voter);
         // It knew that it differs before it led, so it is no measure of the others.
         if state.agreement.differs() {
-            ballots.iter_mut().for_each(|other| other.deviates = false);
+            ballots.iter_mut().for_each(|it| (it.deviates, it.parted_in_term) = (false, false));
         }
         let id = cx.own_id.clone();
         let sender = state.origin.sender();
@@ -146,17 +149,26 @@ impl Check {
         if is_sole_voter {
             report.majority = report.majority.or(majority(report.hashes.values().flatten()));
         }
-        report.majority = cx.transition.reference(&self.roster, &report, self.term);
+        let mut claimants = None;
+        if cx.guards_writes(&roster) {
+            ballots.iter_mut().for_each(|it| it.has_own_engine = roster.has_own_engine(&it.id));
+            let leaders = state.open_writes.leaders(|term| state.leader_history.of(term));
+            let own_ballot = ballots.last().expect("it was just added");
+            let winner = acknowledged::winner(&ballots, own_ballot, leaders.as_deref());
+            report.majority = winner.as_ref().ok().copied();
+            claimants = winner.err().map(|ids| ids.join(", "));
+        }
         let verdict = report.majority.filter(|hash| !is_sole_voter || own == Some(*hash));
         // Edge replicas have no vote, but learn from a verdict whether they are right.
         let is_alone = ballots.len() == 1 && state.is_followed.load(Ordering::Relaxed);
         let verdict = verdict.or(own.filter(|_| is_alone));
-        if cx.transition.is_open() && report.equal() == Some(false) {
-            let repair = match report.majority {
-                Some(_) => {
+        if (cx.transition.is_open() || claimants.is_some()) && report.equal() == Some(false) {
+            let repair = match (report.majority, claimants) {
+                (Some(_), _) => {
                     format!("Those of {} are replaced by a snapshot", report.diverged().join(", "))
                 }
-                None => "No majority of them is equal".to_owned(),
+                (None, Some(ids)) => format!("Clients may have the results of {ids}. {ADVICE}"),
+                (None, None) => "No majority of them is equal".to_owned(),
             };
             let text = format!(
                 "replicas differed at index {index}, after nodes had run with different SQLite versions or flags. {repair}. Check the writes of that period"
@@ -183,7 +195,7 @@ impl Check {
         for (id, _) in report.hashes.iter().filter(|(_, hash)| hash.is_some()) {
             cx.watch.settle(id, report.index);
         }
-        cx.transition.note(&self.roster, &report, self.term);
+        cx.transition.note(&self.roster, &report);
         report
     }
 }
@@ -249,7 +261,13 @@ impl Participant {
                     self.ballot.differed_before = !self.ballot.deviates
                         && cx.node.level().chains_digests()
                         && evidence.contradicts(own);
+                    self.ballot.parted_in_term = evidence.parts_between(
+                        &cx.node.shared().digests,
+                        cx.node.leads_from(),
+                        before,
+                    );
                     self.ballot.hash = self.hash;
+                    self.ballot.is_bystander = evidence.is_bystander;
                     self.ballot.sender = evidence.sender;
                     self.ballot.predecessor = evidence.predecessor;
                     self.is_over = true;

@@ -13,6 +13,7 @@ use crate::node::repair::replica_mismatch::Comparison;
 use crate::node::repair::result_mismatch::FollowUp;
 use crate::node::upgrade::{Roster, Transition};
 use ferrolite_base::sys::clock;
+use ferrolite_base::sys::mutant::mutant;
 use ferrolite_sql::transfer::swap::dir_of;
 use raft::{Index, Member, Term};
 use std::sync::atomic::Ordering;
@@ -37,6 +38,8 @@ pub(super) struct Context {
     pub own_id: String,
     pub transition: Transition,
     pub watch: Watch,
+    /// The applied index when the members were last seen to have different engines.
+    mixed_at: Option<Index>,
 }
 
 impl Context {
@@ -45,7 +48,24 @@ impl Context {
         let roster = self.peers.roster(node, &self.own_id);
         let changed = Index(node.shared().applier.changed_index.load(Ordering::Relaxed));
         self.transition.poll(&roster, changed, node.is_leader().then(|| node.term()));
+        if roster.has_mixed_engines() {
+            self.mixed_at = Some(node.applied());
+        }
         roster
+    }
+
+    /// Whether this process has seen different engines since a verdict last confirmed its replica.
+    pub fn has_seen_mixed_engines(&self) -> bool {
+        let confirmed = self.node.shared().open_writes.confirmed();
+        self.mixed_at.is_some_and(|at| confirmed <= at) && !mutant!("previous_release")
+    }
+
+    /// Whether a verdict of this node must follow the rule of `acknowledged`. The engines may also
+    /// have differed before its start.
+    pub fn guards_writes(&self, roster: &Roster) -> bool {
+        let is_unconfirmed = self.node.shared().open_writes.confirmed() == Index(0);
+        self.has_seen_mixed_engines()
+            || is_unconfirmed && roster.profiles().any(|it| it.has_new_engine)
     }
 
     pub fn others(&self) -> Vec<Member> {
@@ -109,7 +129,7 @@ impl Checker {
             repair: None,
             comparison: Comparison::default(),
             follow_up: FollowUp::default(),
-            cx: Context { node, peers, own_id, transition, watch },
+            cx: Context { node, peers, own_id, transition, watch, mixed_at: None },
         }
     }
 
@@ -142,7 +162,8 @@ impl Checker {
             self.end(reason, result, now);
         }
         if self.cx.node.shared().copy.quarantine.has_marker() {
-            is_waiting |= self.repair.get_or_insert_with(|| Repair::new(now)).poll(&self.cx, now);
+            is_waiting |=
+                self.repair.get_or_insert_with(|| Repair::new(now)).poll(&mut self.cx, now);
         } else {
             self.repair = None;
         }

@@ -2,6 +2,7 @@
 //! while the applier goes on, so a verdict may come before the hash that it judges.
 
 use crate::node::repair::quarantine::Hash;
+use crate::node::repair::releases::who_replays;
 use crate::node::snapshots::pins::Pin;
 use crate::node::state::shared::SharedState;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
@@ -134,6 +135,15 @@ impl SharedState {
         let hash = hash.ok().flatten()?;
         self.alarms.clear(Alarm::Damaged, "");
         log::info!(target: "store", "database hash at index {index} computed in {:?}", began.elapsed());
+        // A power cut has set the database back, and this process has applied the entries again.
+        if self.copy.hashes.get(index).is_some_and(|earlier| earlier != hash) {
+            let text = format!(
+                "this node has replayed its log with other results than before, up to entry {index}. {}",
+                who_replays(self.upgrade.level())
+            );
+            log::error!(target: "store", "{text}");
+            self.alarms.raise(Alarm::UpgradeCheck, "replay", text);
+        }
         // Write it down before other nodes can ask for it: this node must still know the hash when
         // it reads the verdict, also after a restart.
         if let Err(error) = self.copy.quarantine.keep_hash(index, hash) {
@@ -166,6 +176,7 @@ impl SharedState {
 
     fn apply_verdict(&self, index: Index, is_right: bool) {
         let quarantine = &self.copy.quarantine;
+        self.open_writes.note_verdict(index, is_right);
         if is_right {
             self.origin.confirm();
             self.agreement.confirm(index);

@@ -3,16 +3,21 @@
 use parking_lot::Mutex;
 use raft::Term;
 
-/// The last two leaders that this node has known since its start, the newer first.
+/// The last leaders that this node has known since its start, the newer first.
 #[derive(Default)]
-pub struct LeaderHistory(Mutex<[Option<(Term, String)>; 2]>);
+pub struct LeaderHistory(Mutex<[Option<(Term, String)>; 4]>);
 
 impl LeaderHistory {
     pub(super) fn note(&self, term: Term, leader: String) {
         let mut leaders = self.0.lock();
         if leaders[0].as_ref().is_none_or(|(newest, _)| *newest < term) {
-            leaders[1] = leaders[0].replace((term, leader));
+            leaders.rotate_right(1);
+            leaders[0] = Some((term, leader));
         }
+    }
+
+    pub(super) fn of(&self, term: Term) -> Option<String> {
+        self.0.lock().iter().flatten().find(|(led, _)| *led == term).map(|(_, id)| id.clone())
     }
 
     /// The last known leader of a term before this one.

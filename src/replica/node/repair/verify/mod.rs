@@ -9,12 +9,14 @@
 //! | `digests`, `watch` | the result digests of this replica, and the leader's comparison of them |
 //! | `agreement` | a follower's comparison with the leader, before it serves a read |
 //! | `check`, `votes`, `report` | one check, the rule for its verdict, and its result |
+//! | `acknowledged` | the rule for a verdict while nodes have different versions of SQLite |
 //! | `hashes`, `origin` | this replica's hashes and its vote |
 //! | `leader_history` | who led before, which breaks a tie |
 //! | `repair` | what a replica in quarantine does |
 //!
 //! None of them blocks. [`Verifier`] drives them on the thread `verify`, as does the simulator.
 
+mod acknowledged;
 mod agreement;
 mod check;
 mod checker;
@@ -30,6 +32,7 @@ mod watch;
 pub use hashes::Hashes;
 pub use report::Report;
 
+pub(crate) use acknowledged::OpenWrites;
 pub(crate) use agreement::{Agreement, Stamp};
 pub(crate) use checker::Checker;
 pub(crate) use digests::Digests;
@@ -38,7 +41,6 @@ pub(crate) use leader_history::LeaderHistory;
 pub(crate) use origin::Origin;
 pub(in crate::node) use origin::SENDER_FILE;
 pub(crate) use repair::LastRepair;
-pub(in crate::node) use report::majority;
 pub(in crate::node) use watch::is_known_to_differ;
 
 use crate::node::upgrade::Roster;

@@ -4,11 +4,16 @@
 //! A verdict must never cost the quorum. So an outvoted replica to which no leader offers a
 //! snapshot applies the log again and may be elected, although it still serves nothing. If it then
 //! reaches no voter that has won, it voids the verdict with one for its own hash.
+//!
+//! While engines differ, a replica may refuse the repair instead: see `acknowledged`.
 
+use super::acknowledged::ADVICE;
 use super::checker::Context;
+use super::watch::DigestReport;
 use super::{PendingCall, is_abstention};
 use crate::node::consensus::RaftInput;
 use crate::node::repair::quarantine::Hash;
+use crate::node::upgrade::Roster;
 use ferrolite_base::command::Action;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_transport::net::call::{Call, CallAnswer};
@@ -51,6 +56,45 @@ pub(super) struct Repair {
     search: Vec<(NodeId, PendingCall, Option<CallAnswer>)>,
     failed_searches: u32,
     transfers: usize,
+    inquiry: Option<Inquiry>,
+    /// The check after which this replica may be replaced without a loss of acknowledged results.
+    conceded: Option<Index>,
+}
+
+/// Asks the leader whether it has the results that this node may have acknowledged.
+struct Inquiry {
+    check: Index,
+    /// The last write that this node may have acknowledged.
+    written: Index,
+    /// About its hash, and about its digests.
+    calls: [(PendingCall, Option<CallAnswer>); 2],
+}
+
+impl Inquiry {
+    fn begin(cx: &Context, leader: &str, check: Index, written: Index) -> Inquiry {
+        let digests = Call::Digests { since: written, index: Index(check.0 - 1) };
+        let calls = [Call::Hash { index: check }, digests];
+        let calls = calls.map(|call| (PendingCall::ask(&*cx.peers, leader, call), None));
+        Inquiry { check, written, calls }
+    }
+
+    /// True: both calls have ended.
+    fn poll(&mut self) -> bool {
+        for (pending, response) in &mut self.calls {
+            *response = response.take().or_else(|| pending.take()?.ok());
+        }
+        self.calls.iter().all(|(pending, _)| !pending.is_open())
+    }
+
+    /// Whether the difference has arisen only after the write. `None`: the leader has not
+    /// responded, or has lost too.
+    fn keeps_results(&self, cx: &Context) -> Option<bool> {
+        let [(_, Some(hash)), (_, Some(digests))] = &self.calls else { return None };
+        let state = cx.node.shared();
+        let report = DigestReport::decode(digests)?;
+        may_have_won(hash, state.copy.hashes.get(self.check))
+            .then(|| report.parts_between(&state.digests, self.written, Index(self.check.0 - 1)))
+    }
 }
 
 impl Repair {
@@ -62,12 +106,27 @@ impl Repair {
             search: Vec::new(),
             failed_searches: 0,
             transfers: 0,
+            inquiry: None,
+            conceded: None,
         }
     }
 
     /// True: it waits for responses.
-    pub fn poll(&mut self, cx: &Context, now: Instant) -> bool {
+    pub fn poll(&mut self, cx: &mut Context, now: Instant) -> bool {
+        let roster = cx.roster();
+        let cx = &*cx;
         let quarantine = &cx.node.shared().copy.quarantine;
+        if let Some(inquiry) = self.inquiry.take_if(Inquiry::poll) {
+            match inquiry.keeps_results(cx) {
+                Some(true) => (self.conceded, self.attempt_at) = (Some(inquiry.check), now),
+                Some(false) if quarantine.outvoted_at() == Some(inquiry.check) => {
+                    refuse(cx, inquiry.check);
+                    *self = Repair::new(now);
+                    return false;
+                }
+                _ => self.attempt_at = now + SEARCH_INTERVAL,
+            }
+        }
         match self.request.take() {
             Some(Ok(CallAnswer::Done)) => self.helped_at = now,
             Some(Err(error)) => {
@@ -76,37 +135,49 @@ impl Repair {
             _ => {}
         }
         match (cx.node.is_leader(), quarantine.outvoted_at()) {
-            (true, Some(index)) => self.find_winner(cx, index, now),
+            (true, Some(index)) => self.find_winner(cx, &roster, index, now),
             (true, None) if now >= self.attempt_at => {
                 self.attempt_at = now + ATTEMPT_INTERVAL;
                 cx.node.transfer(None, Box::new(|_| {}));
             }
             (true, None) => {}
-            (false, outvoted_at) => self.ask_for_snapshot(cx, outvoted_at, now),
+            (false, outvoted_at) => self.ask_for_snapshot(cx, &roster, outvoted_at, now),
         }
         let was_fenced = quarantine.is_fenced();
         quarantine.set_stranded(now >= self.helped_at + LEADER_WAIT_MAX);
         if quarantine.is_fenced() != was_fenced {
             let _ = cx.node.raft_tx.try_send(RaftInput::Applied);
         }
-        self.request.is_open() || !self.search.is_empty()
+        self.request.is_open() || !self.search.is_empty() || self.inquiry.is_some()
     }
 
-    fn ask_for_snapshot(&mut self, cx: &Context, outvoted_at: Option<Index>, now: Instant) {
+    fn ask_for_snapshot(
+        &mut self,
+        cx: &Context,
+        roster: &Roster,
+        outvoted_at: Option<Index>,
+        now: Instant,
+    ) {
         self.search.clear();
         self.failed_searches = 0;
-        let Some((_, leader)) = cx.node.known_leader().filter(|_| now >= self.attempt_at) else {
+        let Some((id, leader)) = cx.node.known_leader().filter(|_| now >= self.attempt_at) else {
             return;
         };
         self.attempt_at = now + ATTEMPT_INTERVAL;
         if let Some(index) = outvoted_at {
+            if let Some(written) = guarded_write(cx, roster, &id)
+                && self.conceded != outvoted_at
+            {
+                self.inquiry = Some(Inquiry::begin(cx, &leader, index, written));
+                return;
+            }
             PendingCall::ask(&*cx.peers, &leader, Call::Outvoted { index });
         }
         self.request =
             PendingCall::ask(&*cx.peers, &leader, Call::SendCopy { id: cx.own_id.clone() });
     }
 
-    fn find_winner(&mut self, cx: &Context, index: Index, now: Instant) {
+    fn find_winner(&mut self, cx: &Context, roster: &Roster, index: Index, now: Instant) {
         if self.search.is_empty() {
             if now < self.attempt_at {
                 return;
@@ -143,9 +214,33 @@ impl Repair {
             && 2 * (responses().count() + 1) > search.len() + 1;
         self.failed_searches = if is_informed { self.failed_searches + 1 } else { 0 };
         if self.failed_searches >= SEARCHES {
-            void(cx, index, own);
+            // A second verdict would bind the winners, whose results clients were told.
+            void(cx, index, own.filter(|_| !cx.guards_writes(roster)));
         }
     }
+}
+
+/// The last write whose result a verdict from the time of mixed engines must not discard.
+fn guarded_write(cx: &Context, roster: &Roster, leader: &str) -> Option<Index> {
+    let own = roster.entries.iter().find(|it| it.is_own && it.votes())?.profile.as_ref()?;
+    let is_unknown =
+        roster.entries.iter().any(|it| *it.member.id.0 == *leader && it.profile.is_none());
+    let may_be_mixed = cx.has_seen_mixed_engines() || is_unknown && own.has_new_engine;
+    cx.node.shared().open_writes.own().filter(|_| may_be_mixed)
+}
+
+/// Keeps the database, as after a check without a verdict.
+fn refuse(cx: &Context, index: Index) {
+    let state = cx.node.shared();
+    state.end_quarantine();
+    let _ = cx.node.raft_tx.try_send(RaftInput::Applied);
+    let text = format!(
+        "this node was outvoted at index {index} while nodes ran different SQLite versions, but \
+         clients may have its results. {ADVICE}"
+    );
+    log::error!(target: "store", "{text}");
+    state.alarms.raise(Alarm::UpgradeCheck, "", text);
+    state.replica_mismatch.reopen(index);
 }
 
 /// A voter without a hash has got a snapshot since, or no verdict has bound it.

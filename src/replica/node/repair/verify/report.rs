@@ -41,7 +41,7 @@ impl Report {
 
 /// The hash of more than half of the nodes that responded, and of two at least: one node alone
 /// proves nothing.
-pub(in crate::node) fn majority<'a>(hashes: impl Iterator<Item = &'a Hash>) -> Option<Hash> {
+pub(super) fn majority<'a>(hashes: impl Iterator<Item = &'a Hash>) -> Option<Hash> {
     let mut counts: BTreeMap<Hash, usize> = BTreeMap::new();
     let mut total = 0;
     for hash in hashes {

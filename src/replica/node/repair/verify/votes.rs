@@ -26,6 +26,12 @@ pub(super) struct Ballot {
     pub deviates: bool,
     /// Its result digest differs from the leader's, and that has not arisen in this term.
     pub differed_before: bool,
+    /// Its results equalled the leader's when this term began, and differ at this check.
+    pub parted_in_term: bool,
+    /// It says that it has acknowledged no open write, as a member does that has just joined.
+    pub is_bystander: bool,
+    /// It has the leader's version of SQLite.
+    pub has_own_engine: bool,
     /// The leader before the present one, as far as this member knows.
     pub predecessor: Option<(Term, String)>,
 }
@@ -95,6 +101,7 @@ mod tests {
             deviates: word.contains('!'),
             differed_before: word.contains('~'),
             predecessor: word.contains('^').then(|| (Term(1), at.to_string())),
+            ..Ballot::default()
         };
         let ballots: Vec<_> = members.split(' ').enumerate().map(ballot).collect();
         winner(&ballots, ballots[0].hash).map(|hash| hash[0] as char)

@@ -5,7 +5,7 @@
 //! the records that statements write and their outcomes. It leaves out secondary indexes, temporary
 //! tables, the schema, and changes by other programs until a write copies them.
 
-use super::{Peers, PendingCall};
+use super::{Digests, Peers, PendingCall};
 use crate::node::NodeHandle;
 use crate::node::state::shared::SharedState;
 use ferrolite_base::record_field;
@@ -48,6 +48,9 @@ pub(super) struct DigestReport {
     /// See [`super::LeaderHistory`].
     #[serde(default, with = "PredecessorField")]
     pub predecessor: Option<(Term, String)>,
+    /// It has acknowledged no open write (`acknowledged`). Release 0.8.0 does not tell.
+    #[serde(default, deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
+    pub is_bystander: bool,
 }
 
 /// Whether this replica has its hash at the entry where its digest began. `false`: that entry was
@@ -73,6 +76,7 @@ impl DigestReport {
             has_hash: has_last_hash(state),
             is_metered,
             predecessor: state.leader_history.before(node.term()),
+            is_bystander: state.open_writes.own().is_none(),
         }
     }
 
@@ -81,6 +85,18 @@ impl DigestReport {
         let last = self.readings.last().filter(|it| it.index == own.index);
         last.and_then(|it| own.digest.agrees_with(it.digest))
             .is_some_and(|agrees| !agrees || self.earlier != Some(own.digest.earlier))
+    }
+
+    /// Whether the member had this node's results up to `equal`, and has others at `differing`.
+    /// The call must have asked about these two entries.
+    pub fn parts_between(&self, own: &Digests, equal: Index, differing: Index) -> bool {
+        let (Some(start), Some(end)) = (own.at(equal), own.at(differing)) else { return false };
+        let agrees = |index, own: Digest| {
+            self.readings.iter().find(|it| it.index == index)?.digest.agrees_with(own)
+        };
+        start.since == end.since
+            && self.earlier == Some(end.earlier)
+            && (agrees(equal, start), agrees(differing, end)) == (Some(true), Some(false))
     }
 
     pub fn encode(&self) -> CallAnswer {
