@@ -130,7 +130,10 @@ fn replayed(
 ) -> Result<(Fetched, Index), BackupError> {
     let shown = &dir.display();
     let work = work_dir::clear(dir).and_then(|()| WorkDir::create(dir)).context(shown)?;
-    let report = |line: &str| log::info!(target: "downloader", "{line}");
+    let report = |line: &str| match line.strip_prefix("Warning: ") {
+        Some(warning) => log::warn!(target: "downloader", "{warning}"),
+        None => log::info!(target: "downloader", "{line}"),
+    };
     let replay = recover(inventory, cluster, None, Moment::Newest, &work.path, &report)?;
     if let Some(difference) = replay.checks.difference() {
         return Err(Failed(difference));

@@ -2,6 +2,8 @@
 //! base backup, the verdicts of divergence checks in the log, and the result digests of segments.
 
 use super::fingerprint::Fingerprint;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_replica::node::repair::releases::who_replays;
 use ferrolite_sql::integrity::digest::{Digest, DigestAt};
 use ferrolite_sql::{Fatal, HashSource, LogicalHash, Writer, build_check};
 use raft::{Index, LogId};
@@ -27,6 +29,10 @@ pub(crate) struct Checks {
     /// The last entry up to which the writes had the cluster's results, and the first mismatch.
     results_right_at: Index,
     results_wrong_at: Option<Index>,
+    /// What was said of the first such mismatch that an equal content hash has overruled.
+    overruled: Option<String>,
+    /// Each feature level, by the entry after which it holds.
+    levels: BTreeMap<Index, FeatureLevel>,
     /// Entries that failed for a crash or a damaged page. The node may have kept a part of them.
     skipped: Vec<Index>,
     /// The first and last write that the cluster applied with another engine, and that engine.
@@ -40,8 +46,22 @@ pub(super) fn foreign_engine(fingerprint: &Fingerprint) -> Option<&str> {
 }
 
 impl Checks {
-    pub fn from_base(index: Index) -> Checks {
-        Checks { right_at: index, ..Checks::default() }
+    pub fn from_base(index: Index, level: FeatureLevel) -> Checks {
+        Checks { right_at: index, levels: [(index, level)].into(), ..Checks::default() }
+    }
+
+    /// The entries after this one have this level.
+    pub fn note_level(&mut self, index: Index, level: FeatureLevel) {
+        self.levels.insert(index, level);
+    }
+
+    /// Sentences that say which program gives the cluster's results up to this entry.
+    fn way_to_replay(&self, index: Index) -> String {
+        let level = self.levels.range(..index).next_back().or(self.levels.first_key_value());
+        let level = level.map(|(_, level)| *level).unwrap_or_default();
+        let engine = self.foreign.as_ref().filter(|(first, ..)| *first <= index);
+        let engine = engine.map(|(.., engine)| format!(" The cluster's build had {engine}."));
+        format!("{}.{}", who_replays(level), engine.unwrap_or_default())
     }
 
     /// Hashes the database at its applied index.
@@ -57,6 +77,15 @@ impl Checks {
         match self.computed.get(&index) {
             None => {}
             Some(hash) if hash == expected => {
+                if let Some(wrong_at) = self.results_wrong_at.filter(|it| *it <= index)
+                    && self.overruled.is_none()
+                    && self.skipped_before(wrong_at).is_none()
+                {
+                    let text = self.mismatch(wrong_at);
+                    self.overruled = Some(format!(
+                        "{text} At entry {index} the content is the cluster's again."
+                    ));
+                }
                 self.matches += 1;
                 self.right_at = self.right_at.max(index);
                 // A second verdict about the same index voids the first.
@@ -109,12 +138,30 @@ impl Checks {
         }
     }
 
+    /// The last entry before a mismatch of digests that is known to have the cluster's results.
+    fn last_right(&self) -> Index {
+        self.results_right_at.max(self.right_at)
+    }
+
+    /// The skipped entry that explains a mismatch of digests.
+    fn skipped_before(&self, wrong_at: Index) -> Option<&Index> {
+        self.skipped.iter().find(|it| self.last_right() < **it && **it <= wrong_at)
+    }
+
+    fn mismatch(&self, wrong_at: Index) -> String {
+        let writes = match self.last_right().next() {
+            first if first < wrong_at => format!("Writes between entries {first} and {wrong_at}"),
+            _ => format!("The write of entry {wrong_at}"),
+        };
+        let way = self.way_to_replay(wrong_at);
+        format!("{writes} had other results in this restore than in the cluster. {way}")
+    }
+
     /// What to say about a mismatch of digests, and whether it fails the restore.
     pub fn other_results(&self) -> Option<(String, bool)> {
         let wrong_at = self.results_wrong_at?;
-        let right_at = self.results_right_at.max(self.right_at);
         // No other restore could do better, and the client was told that the request had failed.
-        if let Some(skipped) = self.skipped.iter().find(|it| right_at < **it && **it <= wrong_at) {
+        if let Some(skipped) = self.skipped_before(wrong_at) {
             let text = format!(
                 "The request of entry {skipped} had failed, and the node may have kept some of its statements. This \
                  restore has none of them. It has the later writes, whose results cannot be compared."
@@ -122,12 +169,11 @@ impl Checks {
             return Some((text, false));
         }
         let text = format!(
-            "Writes between entries {} and {wrong_at} had other results in this restore than in the cluster. The last \
-             state with the cluster's results is -to-index {right_at}.",
-            right_at.next()
+            "{} The last state with the cluster's results is -to-index {}.",
+            self.mismatch(wrong_at),
+            self.last_right()
         );
-        // Another SQLite may count or draw differently, and still have the same content.
-        Some((text, self.foreign.is_none()))
+        Some((text, true))
     }
 
     /// The cluster applied this write with another engine.
@@ -150,11 +196,12 @@ impl Checks {
             )
         });
         let warning = self.other_results().filter(|(_, fails)| !fails);
-        let warning = warning.map(|(text, _)| format!("Warning: {text}"));
+        let warnings = self.overruled.clone().into_iter().chain(warning.map(|(text, _)| text));
+        let warnings = warnings.map(|text| format!("Warning: {text}"));
         let uncompared = self.uncompared.filter(|_| unchecked.is_none()).map(|first| {
             format!("Not checked: the backup has no result digest for the write of entry {first}.")
         });
-        checked.into_iter().chain(unchecked).chain(uncompared).chain(warning).collect()
+        checked.into_iter().chain(unchecked).chain(uncompared).chain(warnings).collect()
     }
 
     /// Why the restored database is not the one that the cluster had.
@@ -165,9 +212,11 @@ impl Checks {
         let right_at = self.right_at;
         let mut text =
             format!("At entry {wrong_at} the restored content differs from what the cluster had.");
-        if let Some((_, _, engine)) = &self.foreign {
-            text += &format!(" For the exact results, restore with the build that has {engine}.");
-        }
+        // The digests tell more exactly where it began.
+        text += &match self.results_wrong_at.filter(|it| *it <= wrong_at) {
+            Some(first) => format!(" {}", self.mismatch(first)),
+            None => format!(" {}", self.way_to_replay(wrong_at)),
+        };
         if right_at < wrong_at {
             text += &format!(" The last state that is known to be exact is -to-index {right_at}.");
         }
@@ -181,7 +230,7 @@ mod tests {
 
     #[test]
     fn writes_of_another_engine_are_confirmed_refuted_or_named() {
-        let mut checks = Checks::from_base(Index(3));
+        let mut checks = Checks::from_base(Index(3), FeatureLevel::NINTH);
         checks.computed.extend([(Index(5), [5; 32]), (Index(9), [9; 32])]);
         checks.note_foreign(Index(4), "sqlite 3.0");
         checks.compare(Index(5), &[5; 32]);
@@ -191,14 +240,16 @@ mod tests {
         assert_eq!(checks.difference(), None);
         checks.compare(Index(9), &[0; 32]);
         let text = checks.difference().unwrap();
-        assert!(["entry 9", "sqlite 3.0", "-to-index 5"].iter().all(|it| text.contains(it)));
+        assert!(
+            ["entry 9", "0.8.0", "sqlite 3.0", "-to-index 5"].iter().all(|it| text.contains(it))
+        );
     }
 
     #[test]
-    fn other_results_fail_a_restore_unless_the_content_is_equal_or_sqlite_is_another() {
+    fn other_results_fail_a_restore_with_any_sqlite_and_are_a_warning_if_the_content_is_equal() {
         let digest = |value| Digest { since: Index(1), value, earlier: 0 };
         let id = |index| LogId { index: Index(index), term: raft::Term(1) };
-        let mut checks = Checks::from_base(Index(3));
+        let mut checks = Checks::from_base(Index(3), FeatureLevel::NINTH);
         checks.expect(&[5, 8, 9].map(|at| DigestAt { index: Index(at), digest: digest(at) }));
         checks.compare_digests((4..=7).map(|at| (id(at), digest(at))));
         assert_eq!(checks.difference(), None);
@@ -206,17 +257,20 @@ mod tests {
         let text = checks.difference().unwrap();
         assert!(text.contains("entries 6 and 8") && text.ends_with("-to-index 5."), "{text}");
         checks.note_foreign(Index(7), "sqlite 3.0");
-        assert_eq!(checks.difference(), None);
-        assert_eq!(checks.summary().last(), Some(&format!("Warning: {text}")));
+        assert!(checks.difference().unwrap().contains("Ferrolite 0.8.0 can replay it"));
         checks.computed.insert(Index(10), [1; 32]);
         checks.compare(Index(10), &[1; 32]);
-        assert_eq!(checks.summary(), ["Content hashes that match: 1, the last at entry 10."]);
+        assert_eq!(checks.difference(), None);
+        let [matched, warning] = checks.summary().try_into().unwrap();
+        assert_eq!(matched, "Content hashes that match: 1, the last at entry 10.");
+        assert!(warning.starts_with("Warning: Writes between entries 6 and 8"), "{warning}");
+        assert!(warning.contains("0.8.0") && warning.contains("At entry 10"), "{warning}");
     }
 
     #[test]
     fn a_restore_compares_its_last_write_or_says_that_it_cannot() {
         let restored = |trail: &[u32], last_value| {
-            let mut checks = Checks::from_base(Index(3));
+            let mut checks = Checks::from_base(Index(3), FeatureLevel::NINTH);
             checks.expect_trail(Index(7), trail);
             checks.compare_digests([(4, 4), (5, last_value)].into_iter().map(|(index, value)| {
                 let digest = Digest { since: Index(1), value, earlier: 0 };
@@ -234,7 +288,7 @@ mod tests {
         let digest = |value| Digest { since: Index(1), value, earlier: 0 };
         let id = |index| LogId { index: Index(index), term: raft::Term(1) };
         for (skipped, fails) in [(5, true), (6, false), (8, false), (9, true)] {
-            let mut checks = Checks::from_base(Index(3));
+            let mut checks = Checks::from_base(Index(3), FeatureLevel::NINTH);
             checks.expect(&[5, 8].map(|at| DigestAt { index: Index(at), digest: digest(at) }));
             checks.note_skipped(Index(skipped));
             checks.compare_digests([(id(5), digest(5)), (id(8), digest(0))].into_iter());

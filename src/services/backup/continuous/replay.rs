@@ -103,7 +103,7 @@ impl Replay {
             cluster: name.cluster,
         };
         let writer = Writer::open(&path, &options).map_err(fatal)?;
-        let mut checks = Checks::from_base(name.applied.index);
+        let mut checks = Checks::from_base(name.applied.index, writer.settings().level);
         checks.begin_with(writer.digests());
         // With the same SQLite, the checksum of the pages says as much.
         if foreign_engine(&description.fingerprint).is_some() {
@@ -230,6 +230,14 @@ impl Replay {
             self.flush()?;
             self.database.apply(entry.id, item).map_err(fatal)?;
             return self.check_memory();
+        }
+        // It runs alone, because the new connection would not know the digests of earlier entries.
+        if item.reconnects() {
+            self.flush()?;
+            self.batch.push((entry.id, item));
+            self.flush()?;
+            self.checks.note_level(entry.id.index, self.database.settings().level);
+            return Ok(());
         }
         let action = item.command().map(|command| &command.action);
         if let Some(Action::Verdict { index, hash }) = action {

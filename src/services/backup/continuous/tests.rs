@@ -17,7 +17,7 @@ use crate::backup::encryption::tests::keys;
 use crate::backup::room::Room;
 use crate::backup::storage::{Metadata, Storage};
 use crate::rng::{self, Rng};
-use ferrolite_base::command::{Action, LoadChunk, LoadCommit};
+use ferrolite_base::command::{Action, FeatureLevel, LoadChunk, LoadCommit, Settings};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_replica::node::database::Database;
 use ferrolite_replica::node::snapshots::local_snapshot::LocalSnapshot;
@@ -163,6 +163,16 @@ fn send(
     last: u64,
     log_chain: u64,
 ) -> SegmentName {
+    send_with(destination, replica, (before, last), log_chain, |_| {})
+}
+
+fn send_with(
+    destination: &Destination,
+    replica: &Replica,
+    (before, last): (u64, u64),
+    log_chain: u64,
+    change: impl FnOnce(&mut Head),
+) -> SegmentName {
     let time_of = |index: u64| index.checked_sub(1).map_or(0, |at| replica.states[at as usize].1);
     let mut builder = Builder::new(time_of(before)).expect("memory");
     let entries = &replica.entries[before as usize..last as usize];
@@ -180,7 +190,7 @@ fn send(
         hash,
     };
     let skipped = replica.database.skipped().expect("it can be read");
-    let head = Head {
+    let mut head = Head {
         cancelled: Vec::new(),
         digests: Vec::new(),
         trail: Vec::new(),
@@ -192,6 +202,8 @@ fn send(
         kept: replica.database.kept_statements().expect("it can be read"),
         writer: None,
     };
+    change(&mut head);
+    let name = head.name.clone();
     let object = encrypted(&name, builder.finish(&head).expect("memory"), &destination.keys);
     put(&destination.storage, &name.text(), &object.expect("memory"));
     name
@@ -530,6 +542,54 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     let no_plan = no_plan.expect_err("another build has applied it");
     assert!(matches!(no_plan.why, Reason::OtherRules { from: Index(21), .. }), "{no_plan:?}");
     assert_eq!(no_plan.before, point(20), "a base backup needs no replay");
+}
+
+#[test]
+fn a_log_of_another_sqlite_is_restored_unless_a_write_has_another_result() {
+    let build = format!("ferrolite 0.1.0 {}", ferrolite_sql::build_check::first_engine());
+    let previous = Fingerprint { build, foreign_keys: false };
+    // The entries 3 and 5 are writes at these levels.
+    let levels = [FeatureLevel::EIGHTH, FeatureLevel::NINTH];
+    for (differing, release) in [(u64::MAX, ""), (3, "0.7.0"), (5, "0.8.0")] {
+        let (mut replica, scratch) = (Replica::new(), Scratch::new());
+        let destination = destination(scratch.dir());
+        replica.apply(command(1, 1, START_US, "CREATE TABLE t(x)"));
+        send_base(&destination, &replica);
+        let mut trail = Vec::new();
+        for index in 2..=5 {
+            let settings = Settings::new(levels[index as usize / 2 - 1], false);
+            replica.apply(match index % 2 {
+                0 => entry(index, 1, START_US, Action::Configure(settings)),
+                _ => command(index, 1, START_US, "INSERT INTO t VALUES(1)"),
+            });
+            let (_, digest) = replica.database.digests().last().expect("the level has digests");
+            trail.push(digest.value as u32 ^ u32::from(index == differing));
+        }
+        send_with(&destination, &replica, (1, 5), 0, |head| {
+            head.name.rules = previous.digest();
+            (head.fingerprint, head.trail) = (previous.clone(), trail);
+        });
+        let backups = &Catalog::read(&*destination.storage).unwrap().clusters[&CLUSTER];
+        for (moment, end) in [(Moment::Newest, 5), (Moment::Index(Index(3)), 3)] {
+            let plan = backups.plan(moment, &backups.fingerprints(), &BadObjects::new()).unwrap();
+            let dir = Scratch::new();
+            let replay = replay::run(
+                &destination,
+                &plan,
+                moment,
+                Default::default(),
+                dir.dir(),
+                &mut |_| {},
+            );
+            let difference = replay.unwrap().checks.difference();
+            assert_eq!(difference.is_some(), differing <= end, "{difference:?}");
+            let names = |text: &String| {
+                text.contains(&format!(" {differing} had other results"))
+                    && text.contains(&format!("Ferrolite {release} can replay it"))
+            };
+            assert!(difference.iter().all(names), "{difference:?}");
+        }
+    }
 }
 
 #[test]
