@@ -11,9 +11,22 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// These patches restore what no response shows: steps, unused bytes, or the behaviour of
-/// extensions and of statements that Ferrolite refuses.
-const INVISIBLE: &[&str] = &[];
+/// These patches restore what no response at level 9 shows, such as steps, unused bytes, or the
+/// behaviour of extensions. The files of all others must give other responses at the newest level.
+const INVISIBLE: &[&str] = &[
+    "expressions-schema-functions",
+    "search-fts5-flushes",
+    "statements-automatic-index-seeks",
+    "statements-nested-schema-changes",
+    "statements-new-virtual-tables",
+    "statements-schema-resets",
+    "statements-statement-ends",
+    "statements-view-columns",
+    "values-copied-rows",
+    "values-journal-assertion",
+    "values-recompiling",
+    "values-unused-bytes",
+];
 
 fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/sqlite-3.54")
