@@ -137,7 +137,9 @@ impl Rules {
         let sixth = level >= FeatureLevel::SIXTH;
         let seventh = level >= FeatureLevel::SEVENTH;
         let eighth = level >= FeatureLevel::EIGHTH;
-        let ninth = level >= FeatureLevel::NINTH;
+        let resets = !mutant!("connection_remembers") && !mutant!("changes_are_unchecked");
+        // It relies on the resets to apply DDL alone.
+        let ninth = level >= FeatureLevel::NINTH && resets;
         Rules {
             level,
             counts_maintenance: !seventh,
@@ -159,9 +161,7 @@ impl Rules {
             accepts_early_triggers: fifth,
             explains_savepoint_limit: fifth,
             digests_values: sixth && !mutant!("changes_are_unchecked"),
-            resets_connection: sixth
-                && !mutant!("connection_remembers")
-                && !mutant!("changes_are_unchecked"),
+            resets_connection: sixth && resets,
             has_second_builtins: sixth,
             corrects_secure_delete: sixth && !mutant!("secure_delete_corrupts"),
             asks_for_space: sixth,
