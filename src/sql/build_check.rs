@@ -89,7 +89,7 @@ pub fn first_engine() -> String {
     format!("{FIRST_SQLITE} {}-bit", usize::BITS)
 }
 
-/// What every build says in a handshake, because release 0.7.0 compares it with its own. It still
+/// What every build says in a handshake, because release 0.8.0 compares it with its own. It still
 /// keeps 32-bit and 64-bit nodes apart.
 pub fn fingerprint_for_peers() -> String {
     format!("{FIRST_PROGRAM} {}", first_engine())

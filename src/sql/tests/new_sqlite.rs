@@ -55,7 +55,7 @@ fn is_sound(node: &Node) -> bool {
     check_integrity(node.writer.path()).is_ok()
 }
 
-/// Each case has a schema, rows, an index that these make stale, and a condition that one row meets.
+/// The columns, a row, an index that it makes stale, and a condition that it meets.
 const CASES: &[[&str; 4]] = &[
     [
         "(day)",

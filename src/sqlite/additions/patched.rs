@@ -239,7 +239,7 @@ mod tests {
     fn a_write_that_fails_after_its_first_returned_row_is_undone() {
         let connection = Connection::in_memory().unwrap();
         connection.execute("CREATE TABLE t(a UNIQUE); BEGIN").unwrap();
-        let sql = "INSERT INTO t VALUES (1), (2) RETURNING printf('%.*c', a * a * 500, 'x')";
+        let sql = "INSERT INTO t VALUES (1), (2) RETURNING printf('%.*c', a * 9000, 'x')";
         let mut insert = connection.prepare_internal(sql).unwrap();
         assert_eq!(insert.step(), Ok(Step::Row));
         connection.set_limit(Limit::Length, 100);
