@@ -76,7 +76,8 @@ fn check(connection: &Connection, path: &Path) -> Result<(), Fatal> {
         LOAN.with_borrow(|loan| loan.as_ref().is_some_and(Loan::is_recalled))
     });
     let found = connection
-        .query_texts("PRAGMA integrity_check(1)")
+        .execute(crate::integrity::IGNORE_CONSTRAINTS)
+        .and_then(|()| connection.query_texts("PRAGMA integrity_check(1)"))
         .map_err(|e| Fatal::sqlite("checking it", &e))?;
     match found.as_slice() {
         [ok] if ok == "ok" => Ok(()),

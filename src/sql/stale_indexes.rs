@@ -5,6 +5,7 @@
 //! ones. So reads use computed indexes only after a check has found none stale, and only until the
 //! applier computes a value in which the two versions differ. `apply::configure` ends that.
 
+use crate::integrity::IGNORE_CONSTRAINTS;
 use crate::read::pool::Readers;
 use ferrolite_base::sys::thread::{OnPanic, Thread};
 use ferrolite_sqlite::quote::identifier;
@@ -17,7 +18,13 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The computed indexes of all tables that do not match their indexes on this connection.
-fn find(connection: &Connection) -> Result<Vec<ComputedIndex>, SqliteError> {
+pub(crate) fn find(connection: &Connection) -> Result<Vec<ComputedIndex>, SqliteError> {
+    connection.execute(IGNORE_CONSTRAINTS)?;
+    let found = check_tables(connection);
+    connection.execute("PRAGMA ignore_check_constraints = OFF").and(found)
+}
+
+fn check_tables(connection: &Connection) -> Result<Vec<ComputedIndex>, SqliteError> {
     let mut stale = Vec::new();
     for of_table in connection.computed_indexes()?.chunk_by(|a, b| a.table == b.table) {
         let sql = format!("PRAGMA main.integrity_check({})", identifier(&of_table[0].table));
@@ -38,16 +45,6 @@ fn find(connection: &Connection) -> Result<Vec<ComputedIndex>, SqliteError> {
         }
     }
     Ok(stale)
-}
-
-/// As `find`, on a connection that can write, and so knows the CHECK constraints. A row that
-/// violates one makes no index stale.
-pub(crate) fn find_despite_checks(
-    connection: &Connection,
-) -> Result<Vec<ComputedIndex>, SqliteError> {
-    connection.execute("PRAGMA ignore_check_constraints = ON")?;
-    let found = find(connection);
-    connection.execute("PRAGMA ignore_check_constraints = OFF").and(found)
 }
 
 /// Whether reads may use the computed indexes of one database. Any thread.

@@ -72,7 +72,7 @@ fn rebuild_indexes(
 
 fn rebuild_stale(db: &mut Applier) -> Result<Option<String>, Fatal> {
     let failed = |error| Fatal::sqlite("checking indexes", &error);
-    let stale = stale_indexes::find_despite_checks(&db.connection).map_err(failed)?;
+    let stale = stale_indexes::find(&db.connection).map_err(failed)?;
     if db.large.refuses_entry() {
         return Ok(Some(format!("the disks have no room to rebuild {}", names(&stale))));
     }

@@ -13,3 +13,7 @@ pub(crate) mod expected;
 pub mod hash;
 pub(crate) mod structure;
 pub(crate) mod wal_damage;
+
+/// Limits SQLite's checks to what is stored. A row may violate a CHECK, or a constraint of a
+/// virtual column, only because another version of SQLite has accepted it.
+pub(crate) const IGNORE_CONSTRAINTS: &str = "PRAGMA ignore_check_constraints = ON";

@@ -25,7 +25,9 @@ pub fn check_structure(path: &Path, may_go_on: MayGoOn) -> Result<(), Fatal> {
         MAY_GO_ON.with_borrow(|it| it.as_ref().is_some_and(|may_go_on| may_go_on().is_err()))
     });
     MAY_GO_ON.set(Some(may_go_on));
-    let found = connection.query_texts("PRAGMA integrity_check(1)");
+    let found = connection
+        .execute(super::IGNORE_CONSTRAINTS)
+        .and_then(|()| connection.query_texts("PRAGMA integrity_check(1)"));
     MAY_GO_ON.set(None);
     match found.map_err(|error| Fatal::sqlite("checking it", &error))?.join("; ").as_str() {
         "ok" => Ok(()),

@@ -54,10 +54,7 @@ fn only_compares(condition: &str) -> bool {
 
 /// The indexes to rebuild in a database that is sound under the results of another feature level.
 pub(super) fn stale(connection: &Connection) -> Result<Vec<String>, LoadError> {
-    Ok(stale_indexes::find_despite_checks(connection)?
-        .into_iter()
-        .map(|index| index.name)
-        .collect())
+    Ok(stale_indexes::find(connection)?.into_iter().map(|index| index.name).collect())
 }
 
 /// Rebuilds `indexes`. There is no rollback, so the database must be discarded after an error.

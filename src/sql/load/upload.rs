@@ -289,16 +289,13 @@ impl Upload {
             false => self.rehearse(is_old, reindex::candidates)?,
         };
         if indexes.is_empty() {
-            return if fits_other { Ok(()) } else { invalid(finding) };
+            return invalid(finding);
         }
         let connection = connect(&self.overlay, &self.extensions)?;
         connection.use_old_results(is_old);
         reindex::rebuild(&connection, &indexes)?;
         drop(connection);
-        // Rows may violate a CHECK only because the two versions differ, and must stay.
-        if !fits_other {
-            self.rehearse(is_old, check_pages_and_first_use)?;
-        }
+        self.rehearse(is_old, check_pages_and_first_use)?;
         let warning = format!(
             "an index in the file does not match its table, because another SQLite built it or a \
              value is damaged; rebuilt: {}",
@@ -326,6 +323,7 @@ impl Upload {
         let copy = Overlay::new(self.page_bytes, self.overlay.pages(), Box::new(read));
         let connection = connect(&copy, &self.extensions)?;
         connection.use_old_results(is_old);
+        connection.execute(crate::integrity::IGNORE_CONSTRAINTS)?;
         connection.execute(
             "PRAGMA writable_schema = ON;
              DELETE FROM sqlite_schema

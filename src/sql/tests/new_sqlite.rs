@@ -147,12 +147,18 @@ fn a_unique_index_that_cannot_be_rebuilt_holds_the_level_and_loses_nothing() {
 fn rows_that_the_old_faults_have_left_stop_nothing() {
     let mut node = at_level_9(&[
         "CREATE TABLE parent(id PRIMARY KEY)",
+        "CREATE TABLE u(x, y AS (log(2, x)) NOT NULL); INSERT INTO u VALUES ('8 bits')",
         &format!("CREATE TABLE t(day CHECK ({TOMORROW} = day), parent REFERENCES parent)"),
         &format!("CREATE INDEX i ON t({TOMORROW}); INSERT INTO t VALUES ('2020-01-01', 7)"),
     ]);
     let settings = Settings::new(FeatureLevel::TENTH, true);
     assert_eq!(node.one(Action::Configure(settings)).request_error, None);
     assert!(node.integer("SELECT count(*) FROM t") == 1 && is_sound(&node));
+    node.writer.checkpoint().unwrap();
+    for level in [None, Some(FeatureLevel::TENTH)] {
+        let file = load::LoadSource::Memory(std::fs::read(node.scratch.file()).unwrap());
+        assert_eq!(load::Upload::check_with(file, Arc::default(), level).err(), None);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ static int ferrolite_default_differs(sqlite3 *db, Table *table, Column *column) 
     if (!column->iDflt || column->colFlags & COLFLAG_GENERATED) return 0;
     sqlite3_value *values[2] = {0, 0};
     for (int at = 0; at < 2; at++) {
-        AS_3_54(db) ^= 1;
+        db->bFerrolite354 ^= 1;
         sqlite3ValueFromExpr(db, sqlite3ColumnExpr(table, column), ENC(db), column->affinity, values + at);
     }
     int differs = !ferrolite_are_same(values[0], values[1]);
@@ -53,18 +53,18 @@ static void ferrolite_note_defaults(sqlite3 *db, Table *table) {
     }
 }
 
-// Operators read the text 'Inf' differently too.
-static void ferrolite_note_number(Mem *text) {
-    if (text->n >= 3 && sqlite3StrNICmp(text->z + text->n - 3, "inf", 3) == 0) {
-        int at = text->n - 3;
-        while (at > 0 && (sqlite3Isspace(text->z[at - 1]) || text->z[at - 1] == '-' || text->z[at - 1] == '+')) at--;
-        if (at == 0) text->db->ferrolite.bHasDiffered = 1;
-    }
+// Operators and casts read some texts differently too, such as 'Inf'.
+static SQLITE_NOINLINE int ferrolite_read_both(sqlite3 *db, const char *text, double *number) {
+    double present;
+    sqlite3AtoF(text, &present);
+    int rc = sqlite3AtoFAs(text, number, 1);
+    if (present != *number) db->ferrolite.bHasDiffered = 1;
+    return rc;
 }
 
 // Makes a call for an index or a generated column, and compares it with that of the present version.
 // That one must leave no trace: it has its own arguments and cache, and counts no steps.
-static void ferrolite_call_both(sqlite3 *db, sqlite3_context *call) {
+static SQLITE_NOINLINE void ferrolite_call_both(sqlite3 *db, sqlite3_context *call) {
     FuncDef *function = call->pFunc;
     int is_of_sqlite = function->funcFlags & SQLITE_FUNC_BUILTIN
         || (sqlite3StrNICmp(function->zName, "geopoly_", 8) == 0 && !function->pUserData);
@@ -84,9 +84,9 @@ static void ferrolite_call_both(sqlite3 *db, sqlite3_context *call) {
     }
     int (*charge)(u32, int) = db->ferrolite.xCharge;
     db->ferrolite.xCharge = 0;
-    AS_3_54(db) = 0;
+    db->bFerrolite354 = 0;
     function->xSFunc(other, other->argc, other->argv);
-    AS_3_54(db) = 1;
+    db->bFerrolite354 = 1;
     db->ferrolite.xCharge = charge;
     sqlite3VdbeDeleteAuxData(db, &machine.pAuxData, -1, 0);
 
