@@ -71,6 +71,8 @@ fn main() {
     compile.args(usual.get_args().filter(|flag| !changes_results(flag)));
     let patched = out.join("sqlite3.c");
     compile.args(SQLITE_OPTIONS).args(EXACT_ARITHMETIC).arg("-include").arg(&patched);
+    // This lets the compiler inline SQLite's public functions in SQLite itself.
+    compile.arg("-fno-semantic-interposition");
     compile.args(has_assertions.then_some("-DSQLITE_DEBUG"));
     compile.args(["-c", "c/additions.c"]);
 

@@ -238,7 +238,7 @@ void ferrolite_set_charge(sqlite3 *db, int (*charge)(u32, int)) {
 
 void ferrolite_use_old_results(sqlite3 *db, int is_on) {
     if (AS_3_54(db) == is_on) return;
-    AS_3_54(db) = is_on;
+    db->bFerrolite354 = is_on;
     sqlite3ExpirePreparedStatements(db, 0);
     sqlite3ResetAllSchemasOfConnection(db);
 }

@@ -53,6 +53,7 @@ impl SpillFile {
         }
     }
 
+    #[allow(clippy::len_without_is_empty, reason = "it is the size of a file")]
     pub fn len(&self) -> u64 {
         self.len
     }
