@@ -608,8 +608,10 @@ fn five_thousand_idle_connections_use_little_memory() {
         assert_eq!(client.answer().status, 200);
     }
     let (now_kb, _) = server.resident_kb();
-    println!("{} bytes per idle connection", (now_kb - before_kb) * 1024 / 5_000);
-    assert!(now_kb - before_kb < 5_000 * 6, "{} kB", now_kb - before_kb);
+    // The kernel may have reclaimed more pages of code than the connections take.
+    let added_kb = now_kb.saturating_sub(before_kb);
+    println!("{} bytes per idle connection", added_kb * 1024 / 5_000);
+    assert!(added_kb < 5_000 * 6, "{added_kb} kB");
     assert_eq!(server.counter("connections") / 10, 500);
     honest.check("idle connections");
     drop(clients);
