@@ -6,7 +6,7 @@
 //! - Its pages do not count for the memory budget of a statement.
 //! - [`changed_pages_exceed`] gives the same result whether pages have spilled or not.
 //!
-//! The same wrapper lets a long scan of a read bypass its cache: see [`scanning`].
+//! The same wrapper lets a long scan of a read bypass its cache: see `scanning`.
 
 use super::files::vfs;
 use super::{Connection, SqliteError, memory};

@@ -3,7 +3,7 @@
 //! The records up to the last one with a salt describe the database file as it was when the WAL
 //! with that salt began. So whatever happens to this file, it is right or it says nothing.
 //!
-//! All numbers are little-endian words of 32 bits. After [`MAGIC`], each record has its length in
+//! All numbers are little-endian words of 32 bits. After `MAGIC`, each record has its length in
 //! bytes, its body, and a CRC32C of the body that continues that of the record before. A body has
 //! the salt, the page size, the number of pages, whether all sums are known, the number of damaged
 //! pages, those pages, and then runs: a first page, a count, and so many sums.
