@@ -511,8 +511,7 @@ impl Reader {
             let has_yielded = memory::has_yielded();
             let held = memory::held_bytes();
             drop(budget);
-            // If this fails, only memory is lost, and the outcome stands.
-            let _ = policy::without_client_policy(|| self.views.trim(&self.connection, held));
+            self.views.trim(&self.connection, held);
             match outcome {
                 Ok(()) => return Ok(()),
                 Err(Failure::SchemaInUse) => {

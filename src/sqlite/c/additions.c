@@ -75,6 +75,11 @@ const WalIndexHdr *ferrolite_wal_header(Pager *pager) {
     return pager->pWal ? &pager->pWal->hdr : 0;
 }
 
+// See `view_columns.rs`.
+void ferrolite_reset_views(sqlite3 *db) {
+    sqliteViewResetAll(db, 0);
+}
+
 // The counterpart of sqlite3_set_last_insert_rowid(). It leaves total_changes() as it is.
 void ferrolite_set_changes(sqlite3 *db, sqlite3_int64 changes) {
     db->nChange = changes;

@@ -157,8 +157,8 @@ impl WriteMemory {
     }
 
     /// Frees what earlier statements have added to the schema.
-    pub fn trim(&mut self, connection: &Connection) -> Result<(), SqliteError> {
-        self.views.trim(connection, std::mem::take(&mut self.statement.held))
+    pub fn trim(&mut self, connection: &Connection) {
+        self.views.trim(connection, std::mem::take(&mut self.statement.held));
     }
 
     /// The statement of this number is about to be compiled.

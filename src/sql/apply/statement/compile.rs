@@ -29,7 +29,7 @@ impl Core<'_> {
         &mut self,
         script: &mut Script<'_>,
     ) -> Result<Option<Compiled>, SqliteError> {
-        self.db.memory.trim(&self.db.connection)?;
+        self.db.memory.trim(&self.db.connection);
         // What follows the last statement of a string has the number of the next string's first.
         if let Err(refusal) = self.db.memory.statement_begins(self.scope.statements)
             && tokens::has_statement(script.rest())
