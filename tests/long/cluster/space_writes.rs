@@ -2,7 +2,7 @@
 //! disk can help; a refused write that some replica has applied; a transfer without end.
 
 use crate::support::fault::SmallDisk;
-use crate::support::group::{Group, LIMIT, applied, local_rows, status};
+use crate::support::group::{Group, LIMIT, applied, local_rows, status, verify_equal_among};
 use crate::support::http::Reply;
 use crate::support::space::{DISK_BYTES, FLAG, accepts, free_bytes, take, take_the_rest};
 use crate::support::tools::MOUNT;
@@ -643,6 +643,8 @@ fn deletes_are_refused_before_the_backlog_of_a_webhook_stops_the_log() {
     let receiver = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let flag = format!("-cdc-config=http://{}/", receiver.local_addr().expect("an address"));
     let (_disks, group) = full_cluster("room-backlog", &[&flag], &[]);
+    // A new leader may be comparing the replicas. Until that ends, their -wal files only grow.
+    verify_equal_among(&group, 3);
     let mut replies =
         (0..77).map(|part| post(group.node(0), "/db/execute", &[&scattered_delete(part)]));
     let refusal = replies.find(|reply| reply.status == 507).expect("a refusal");
